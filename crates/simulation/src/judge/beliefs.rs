@@ -7,7 +7,7 @@
 use super::Judge;
 use crate::plan::Weather;
 use crate::server::Server;
-use crate::time::{MILLISECOND, Nanos, nanos};
+use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::{Event, World};
 use redismutex_core::engine::Lease;
 use redismutex_core::machine::{LossReason, Outcome};
@@ -176,9 +176,10 @@ impl World {
         let expiry = nanos(belief.lease.expiry());
         // A request that takes as long as the lease may come when the record has ended.
         let is_short = expiry < 2 * self.one_way();
-        let is_new = self.now < belief.extended + RENEWED_OFTEN * expiry;
+        // The background may have to connect first.
+        let in_time = |since| since + RENEWED_OFTEN * expiry + SECOND < self.now;
         if is_short
-            || is_new
+            || !in_time(belief.extended)
             || self.plan.late_turns > 0.0
             || self.tally.faults() > 0
             || self.plan.weather != Weather::Quorum
@@ -196,10 +197,10 @@ impl World {
             });
             last.is_some_and(|last| last > fence)
         };
-        let is_reached =
-            |server: &Server| server.cut_off_from.1 + RENEWED_OFTEN * expiry < self.now;
         let lacks_it = |server: &&Server| {
-            is_reached(server) && server.machine.peek(lock).is_none() && !has_later_grant(server)
+            in_time(server.cut_off_from.1)
+                && server.machine.peek(lock).is_none()
+                && !has_later_grant(server)
         };
         if let Some(server) = self.servers.iter().find(lacks_it) {
             let text = format!(
