@@ -33,7 +33,7 @@ pub(crate) struct Client {
     /// The replies that are to come, in order.
     expected: VecDeque<ReplySlot>,
     channels: Vec<Arc<str>>,
-    last_read: Instant,
+    last_reply: Instant,
 }
 
 impl Client {
@@ -46,7 +46,7 @@ impl Client {
             dialler: None,
             expected: VecDeque::new(),
             channels: Vec::new(),
-            last_read: now,
+            last_reply: now,
         }
     }
 }
@@ -116,8 +116,8 @@ impl Connection for Link {
         self.sim.with(|world| world.close(self.wire, why));
     }
 
-    fn last_read(&self) -> Instant {
-        self.client(|it| it.last_read)
+    fn last_reply(&self) -> Instant {
+        self.client(|it| it.last_reply)
     }
 
     fn read_if_idle(&self) {}
@@ -190,7 +190,9 @@ impl World {
         }
         let (now, server) = (self.clock(process), self.wires[wire].server);
         let client = &mut self.wires[wire].client;
-        client.last_read = now;
+        if !matches!(down, Down::Message(_) | Down::Unsubscribed(_)) {
+            client.last_reply = now;
+        }
         match down {
             Down::Opened(server) => self.greeted(wire, Ok(server)),
             Down::Refused(why) if why.is_empty() => {

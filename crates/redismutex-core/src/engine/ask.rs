@@ -150,7 +150,7 @@ impl<E: Env> Ask<E> {
         }
     }
 
-    /// Closes the connection if nothing was read for `patience` after this was written.
+    /// Closes each connection that has been silent for `patience` since this was written.
     pub(super) fn suspect(&self, patience: Duration) {
         match self {
             Self::One(exchange) => exchange.suspect(patience),

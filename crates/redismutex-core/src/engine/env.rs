@@ -113,8 +113,8 @@ pub trait Connection: 'static {
     /// Closes it. Every request without a reply fails with
     /// [`FaultKind::Unknown`](crate::protocol::FaultKind::Unknown).
     fn close(&self, why: &str);
-    /// When something was last read.
-    fn last_read(&self) -> Instant;
+    /// When a reply was last read. A message does not show that requests arrive.
+    fn last_reply(&self) -> Instant;
     /// Reads without blocking, for a connection that is read only while a thread waits, or whose
     /// runtime may be busy.
     fn read_if_idle(&self);

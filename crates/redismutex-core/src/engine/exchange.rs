@@ -199,8 +199,8 @@ impl<E: Env> Exchange<E> {
         Some((self.node.clone(), self.connection()?.clone()))
     }
 
-    /// Whether the connection is silent: no reply for `patience`, nor anything else. Then it is
-    /// given up.
+    /// Gives the connection up if it is silent: no reply for `patience`, to this or to another
+    /// request.
     pub(super) fn suspect(&self, patience: Duration) {
         let Some(connection) = self.connection() else { return };
         self.node.suspect(connection, self.sent, patience);

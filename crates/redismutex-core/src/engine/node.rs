@@ -261,18 +261,18 @@ impl<E: Env> Node<E> {
 
     /// A request over `connection` had no reply since `sent`.
     pub(super) fn suspect(&self, connection: &E::Connection, sent: Instant, patience: Duration) {
-        let (now, last_read) = (self.env.now(), connection.last_read());
-        if last_read > sent {
+        let (now, last_reply) = (self.env.now(), connection.last_reply());
+        if last_reply > sent {
             return;
         }
-        let since = self.silent_since(connection.id(), sent, last_read);
+        let since = self.silent_since(connection.id(), sent, last_reply);
         if since + patience.min(SILENT_CONNECTION_TIMEOUT) <= now {
-            connection.close(&format!("nothing was read for {:?}", since.until(now)));
+            connection.close(&format!("no reply for {:?}", since.until(now)));
         }
     }
 
     /// When the first request was sent that had no reply over this connection.
-    fn silent_since(&self, connection: u64, sent: Instant, last_read: Instant) -> Instant {
+    fn silent_since(&self, connection: u64, sent: Instant, last_reply: Instant) -> Instant {
         let mut state = lock(&self.state);
         let State { callers, background, .. } = &mut *state;
         let mut lanes = [callers, background].into_iter();
@@ -280,7 +280,7 @@ impl<E: Env> Node<E> {
             lane.connection.as_ref().is_some_and(|it| it.id() == connection)
         };
         let Some(lane) = lanes.find(is_its_own) else { return sent };
-        let earlier = lane.silent.filter(|(id, since)| *id == connection && last_read <= *since);
+        let earlier = lane.silent.filter(|(id, since)| *id == connection && last_reply <= *since);
         let since = earlier.map_or(sent, |(_, since)| since.min(sent));
         lane.silent = Some((connection, since));
         since

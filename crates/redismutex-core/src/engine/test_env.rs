@@ -141,7 +141,7 @@ impl Connection for TestConnection {
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
-    fn last_read(&self) -> Instant {
+    fn last_reply(&self) -> Instant {
         Instant(0)
     }
 

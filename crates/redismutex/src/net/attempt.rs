@@ -4,7 +4,7 @@
 use super::cell::Cell;
 use super::connection::{Connection, ReadBy};
 use super::dial::{Connector, Outcome, Target};
-use crate::sys::pacing::LastRead;
+use crate::sys::pacing::LastReply;
 use crate::sys::reactor::TaskId;
 use redismutex_core::engine::{Connection as _, Opening, lock};
 use std::future::Future;
@@ -44,7 +44,7 @@ impl Dial {
             }
             let opened = connector.open(&target, &opening).await;
             match &opened {
-                Ok(connection) => connector.pacing.opened(&server, last_read(connection)),
+                Ok(connection) => connector.pacing.opened(&server, last_reply(connection)),
                 Err(_) => connector.pacing.failed(&server),
             }
             close(put.put(opened.map(|connection| hand_over(connection, read_by, attach))));
@@ -58,12 +58,12 @@ impl Dial {
     }
 }
 
-/// When a connection last read something, for as long as it stands.
-fn last_read(connection: &Arc<Connection>) -> LastRead {
+/// When a connection last read a reply, for as long as it stands.
+fn last_reply(connection: &Arc<Connection>) -> LastReply {
     let connection = Arc::downgrade(connection);
     Box::new(move || {
         let connection = connection.upgrade().filter(|it| !it.is_closed())?;
-        Some(connection.last_read())
+        Some(connection.last_reply())
     })
 }
 

@@ -73,7 +73,7 @@ pub(crate) struct Connection {
     is_open: AtomicBool,
     is_closed: AtomicBool,
     pub(super) inbox: Arc<Inbox>,
-    pub(super) last_read: AtomicU64,
+    pub(super) last_reply: AtomicU64,
     /// Channels on which messages come in.
     pub(super) channels: Mutex<Vec<Arc<str>>>,
     /// Whether messages can come in at all.
@@ -104,7 +104,7 @@ impl Connection {
             is_open: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             inbox,
-            last_read: AtomicU64::new(clock::now().0),
+            last_reply: AtomicU64::new(clock::now().0),
             channels: Mutex::default(),
             takes_messages: AtomicBool::new(false),
             server: OnceLock::new(),
@@ -315,8 +315,8 @@ impl engine::Connection for Connection {
         flusher.into_iter().for_each(Waker::wake);
     }
 
-    fn last_read(&self) -> Instant {
-        Instant(self.last_read.load(Ordering::Acquire))
+    fn last_reply(&self) -> Instant {
+        Instant(self.last_reply.load(Ordering::Acquire))
     }
 
     fn write_now(&self) {

@@ -137,7 +137,6 @@ impl Connection {
         let Some(value) = incoming.buffer.next()? else { return Ok(None) };
         // Each has an instant of its own: which was read first decides what a message is worth.
         let now = clock::now();
-        self.last_read.store(now.0, Ordering::Release);
         let received = match value {
             Resp::Push(values) => self.parse_push(encode::parse_push(&values)),
             reply => {
@@ -148,6 +147,9 @@ impl Connection {
                 Received::Reply(slot, encode::reply(reply))
             }
         };
+        if let Received::Reply(..) = received {
+            self.last_reply.store(now.0, Ordering::Release);
+        }
         Ok(Some((received, now)))
     }
 

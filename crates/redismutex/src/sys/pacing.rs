@@ -19,8 +19,8 @@ const PROVED_AFTER: Duration = Duration::from_secs(1);
 /// How soon an attempt that waits for its turn notices that the server is well.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// When a connection last read something; `None`: it has ended.
-pub(crate) type LastRead = Box<dyn Fn() -> Option<Instant> + Send>;
+/// When a connection last read a reply; `None`: it has ended.
+pub(crate) type LastReply = Box<dyn Fn() -> Option<Instant> + Send>;
 
 /// The attempts to connect of all mutexes, by server.
 #[derive(Default)]
@@ -31,13 +31,13 @@ struct Pace {
     /// When the last repeated attempt began.
     last: Instant,
     /// The connections that were opened since an attempt last failed.
-    opened: Vec<(Instant, LastRead)>,
+    opened: Vec<(Instant, LastReply)>,
 }
 
 impl Pace {
     fn is_well(&self, now: Instant) -> bool {
-        self.opened.iter().any(|(since, last_read)| {
-            *since + PROVED_AFTER <= now && last_read().is_some_and(|read| read > *since)
+        self.opened.iter().any(|(since, last_reply)| {
+            *since + PROVED_AFTER <= now && last_reply().is_some_and(|read| read > *since)
         })
     }
 }
@@ -63,10 +63,10 @@ impl Pacing {
     }
 
     /// A connection was opened.
-    pub(crate) fn opened(&self, server: &str, last_read: LastRead) {
+    pub(crate) fn opened(&self, server: &str, last_reply: LastReply) {
         self.at(server, |pace, now| {
-            pace.opened.retain(|(_, last_read)| last_read().is_some());
-            pace.opened.push((now, last_read));
+            pace.opened.retain(|(_, last_reply)| last_reply().is_some());
+            pace.opened.push((now, last_reply));
         });
     }
 

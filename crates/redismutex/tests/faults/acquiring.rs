@@ -2,12 +2,15 @@
 
 use crate::support::{Bench, Kind, acquire_requests, ms, on_both_faces, release_requests, within};
 use redismutex::{Error, RedisMutex};
+use redismutex_testkit::Reply;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 on_both_faces! {
     acquire_whose_reply_is_lost_is_granted_and_locks_nobody_out
     acquire_whose_reply_never_comes_is_granted_in_the_end
+    messages_do_not_keep_a_connection_whose_requests_are_stuck
     acquire_that_fails_leaves_no_key_behind
     acquire_that_arrives_after_its_timeout_leaves_no_key
     the_late_twin_of_a_repeated_acquire_leaves_no_key_behind
@@ -47,6 +50,41 @@ fn acquire_whose_reply_never_comes_is_granted_in_the_end(kind: Kind) {
     assert_eq!(bench.admin.get("k").as_deref(), Some(guard.value()));
     guard.release().unwrap();
     assert!(!bench.admin.exists("k"));
+}
+
+/// They came in time, so the connection was taken for a good one for as long as they came.
+fn messages_do_not_keep_a_connection_whose_requests_are_stuck(kind: Kind) {
+    let bench = Bench::new(kind);
+    let mutex = bench.mutex().block(ms(10_000)).expiry(ms(30_000));
+    let publisher = bench.server.admin();
+    bench.admin.cmd(&["SET", "busy", "somebody", "PX", "60000"]);
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| mutex.acquire("busy").unwrap().release().unwrap());
+        let channel = || {
+            let channels = bench.admin.cmd(&["PUBSUB", "CHANNELS", "redismutex:*"]);
+            channels.parts().first().and_then(Reply::text)
+        };
+        assert!(within(ms(5000), || channel().is_some()), "it listens");
+        let channel = channel().unwrap();
+        let is_over = &is_over;
+        scope.spawn(move || {
+            while !is_over.load(Ordering::Relaxed) {
+                publisher.cmd(&["PUBLISH", &channel, "something"]);
+                std::thread::sleep(ms(50));
+            }
+        });
+        let stuck = Rule::when(acquire_requests()).first(1).then(Action::HoldRequest);
+        let stuck = bench.proxy.rule(stuck);
+        let begun = Instant::now();
+        let acquired = mutex.acquire("free").map(|guard| guard.release());
+        let waited = begun.elapsed();
+        is_over.store(true, Ordering::Relaxed);
+        bench.admin.cmd(&["DEL", "busy"]);
+        assert!(matches!(acquired, Ok(Ok(()))), "{acquired:?}");
+        assert_eq!(stuck.fired(), 1);
+        assert!(waited < ms(8000), "{waited:?}");
+    });
 }
 
 fn acquire_that_fails_leaves_no_key_behind(kind: Kind) {
