@@ -70,7 +70,7 @@ fn mutants_of_scripts_and_world_are_found_out() {
         "own lock counts as somebody else's",
         "hand-off lasts for less than was asked",
         "release without waiters deletes nothing",
-        "hand-off forgets the last fence",
+        "grant forgets the last fence",
         "no timer watches the deadline",
         "silence is success",
         "server grants while it settles",

@@ -1,7 +1,7 @@
 -- inspect.lua: who holds the lock and who waits. Changes nothing.
 --
--- KEYS    lock, queue, seen, grant (see common.lua), last (see once_begin.lua), and, if the server
---         may have forgotten grants, era (see settling.lua)
+-- KEYS    lock, queue, seen, grant (see keys.lua), last (see once_begin.lua), and, if the server
+--         may have forgotten grants, era (see era.lua)
 -- ARGV[1] most  how many waiters to list
 -- returns {server time us, token or nil, left ms, grant or nil, number of waiters,
 --          {waiter, ticket, waiter, ticket, ...}, last run or nil, era record or nil}

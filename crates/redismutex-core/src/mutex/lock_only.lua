@@ -27,12 +27,11 @@ if holder == token and verb ~= 'extend' then
   expiry = math.max(tonumber(expiry), call('PTTL', lock))
 end
 if verb == 'acquire' or verb == 'adopt' then
-  local time = call('TIME')
-  local now = time[1] .. string.sub('00000' .. time[2], -6)
+  --#include clock.lua
   local is_free = not holder and verb == 'acquire' or verb == 'adopt' and holder == giver
-  if not is_free and holder ~= token then return { now, call('PTTL', lock), 0, 1 } end
+  if not is_free and holder ~= token then return { now_us, call('PTTL', lock), 0, 1 } end
   local set = pcall('SET', lock, token, 'PX', expiry)
-  return set.err and set or now
+  return set.err and set or now_us
 end
 if holder ~= token then return 0 end
 if verb == 'release' then return pcall('DEL', lock) end

@@ -1,9 +1,8 @@
-
 -- restore.lua: a valid holder shows itself while the server settles. A record that the server has
 -- forgotten is put back. So is a vote that the holder never had: without it, the lock would end
 -- with one of the servers that did vote.
 --
--- KEYS    lock, queue, seen, grant, era, shown (see common.lua and settling.lua)
+-- KEYS    lock, queue, seen, grant, era, shown (see keys.lua and era.lua)
 -- ARGV[1] token    owner token of the holder
 -- ARGV[2] expiry   ms from now
 -- ARGV[3] owner    what follows the fence in the grant record
@@ -13,6 +12,9 @@
 -- ARGV[7] votes    1: this server votes with others
 -- returns 1 it lasts for expiry at least, 0 not ours
 
+--#include keys.lua
+--#include clock.lua
+
 -- Tells how long ago the last holder was here.
 local record_left = pcall('PTTL', grant)
 -- Before any answer a write: a replica refuses it.
@@ -20,7 +22,7 @@ local kept = pcall('PEXPIRE', grant, ARGV[4])
 if type(kept) == 'table' then return kept end
 local holder = pcall('GET', lock)
 if type(holder) == 'table' then return holder end
-local left, history, pause = era()
+--#include era.lua
 local settles = left and left > 0 and history == ARGV[6]
 local has_shown = pause and pcall('GET', KEYS[6]) == pause
 
@@ -70,6 +72,8 @@ end
 -- A vote that this server has forgotten may still count for somebody else.
 if settles and pause and not votes then
   call('SET', KEYS[6], pause, 'PX', ARGV[4])
+  --#include waiters.lua
+  --#include hint_first.lua
   -- Waiters that came before meant to sleep until the pause is over. Now only this lease counts.
   if not has_shown then hint_first(call('PTTL', lock)) end
 end

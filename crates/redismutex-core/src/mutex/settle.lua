@@ -1,7 +1,7 @@
 -- settle.lua: which history this server is in, and for how long it settles. Begins to settle where
 -- that is a new one: after a failover, after a restart, or where the data is another server's.
 --
--- KEYS[1] era      the era record (see settling.lua)
+-- KEYS[1] era      the era record (see era.lua)
 -- ARGV[1] longest  ms: no lease is longer
 -- ARGV[2] known    the history that the client knew before; empty: none
 -- ARGV[3] replicas '-': replicas need not confirm; otherwise the history that enough of them have

@@ -3,6 +3,7 @@
 
 mod fault;
 mod keys;
+mod lua;
 pub mod native;
 mod once;
 mod reply;

@@ -150,6 +150,7 @@ impl Request {
             Command::Acquire { token, expiry, label, entry, window, ticket, giver } => {
                 let (fifth, count) = match (giver, entry) {
                     (Some(giver), _) => (giver.as_bytes(), 5),
+                    (None, Some(entry)) if window.is_zero() && *ticket == 0 => (&**entry, 5),
                     (None, Some(entry)) => (&**entry, 7),
                     (None, None) => (&b""[..], 4),
                 };

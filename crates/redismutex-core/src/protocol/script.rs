@@ -1,5 +1,6 @@
 //! The scripts, by what they do.
 
+use super::lua::{Gate, assemble};
 use std::sync::OnceLock;
 
 /// A script.
@@ -65,73 +66,32 @@ impl Script {
     ];
 
     /// The script in full.
-    pub const fn source(self) -> &'static str {
-        match self {
-            Self::Acquire => concat!(
-                include_str!("../mutex/acquire.lua"),
-                include_str!("../mutex/acquire_free.lua"),
-                include_str!("../mutex/waiters.lua"),
-                include_str!("../mutex/acquire_busy.lua"),
-                include_str!("../mutex/common.lua"),
-                include_str!("../mutex/acquire_queued.lua")
-            ),
-            Self::AcquireSettling | Self::AcquireInSlot => concat!(
-                include_str!("../mutex/acquire.lua"),
-                include_str!("../mutex/settling.lua"),
-                include_str!("../mutex/acquire_gate.lua"),
-                "if not settles then\n",
-                include_str!("../mutex/acquire_free.lua"),
-                "end\n",
-                include_str!("../mutex/waiters.lua"),
-                include_str!("../mutex/acquire_busy.lua"),
-                include_str!("../mutex/acquire_settling.lua"),
-                include_str!("../mutex/common.lua"),
-                include_str!("../mutex/acquire_queued.lua")
-            ),
-            Self::ReleaseSettling | Self::ReleaseInSlot => concat!(
-                include_str!("../mutex/release_alone.lua"),
-                include_str!("../mutex/companions.lua"),
-                include_str!("../mutex/waiters.lua"),
-                include_str!("../mutex/common.lua"),
-                include_str!("../mutex/settling.lua"),
-                include_str!("../mutex/release_settling.lua"),
-                include_str!("../mutex/release.lua"),
-                include_str!("../mutex/release_queued.lua")
-            ),
-            Self::Release => concat!(
-                include_str!("../mutex/release.lua"),
-                include_str!("../mutex/waiters.lua"),
-                include_str!("../mutex/common.lua"),
-                include_str!("../mutex/release_queued.lua")
-            ),
-            Self::Extend => concat!(
-                include_str!("../mutex/extend.lua"),
-                include_str!("../mutex/waiters.lua"),
-                include_str!("../mutex/common.lua"),
-                include_str!("../mutex/extend_shorter.lua")
-            ),
-            Self::Adopt => concat!(
-                include_str!("../mutex/adopt.lua"),
-                include_str!("../mutex/waiters.lua"),
-                include_str!("../mutex/common.lua"),
-                include_str!("../mutex/adopt_given.lua")
-            ),
-            Self::AdoptSettling | Self::AdoptInSlot => concat!(
-                include_str!("../mutex/adopt.lua"),
-                include_str!("../mutex/settling.lua"),
-                include_str!("../mutex/adopt_gate.lua"),
-                include_str!("../mutex/waiters.lua"),
-                include_str!("../mutex/common.lua"),
-                include_str!("../mutex/adopt_given.lua")
-            ),
-            Self::Renew => include_str!("../mutex/renew.lua"),
-            Self::Inspect | Self::InspectSettling | Self::InspectInSlot => {
-                include_str!("../mutex/inspect.lua")
+    pub fn source(self) -> &'static str {
+        static SOURCES: [OnceLock<String>; Script::ALL.len()] =
+            [const { OnceLock::new() }; Script::ALL.len()];
+        let (file, gate) = match self {
+            Self::Acquire => (include_str!("../mutex/acquire.lua"), Gate::Off),
+            Self::AcquireSettling | Self::AcquireInSlot => {
+                (include_str!("../mutex/acquire.lua"), Gate::On)
             }
-            Self::OnceBegin => include_str!("../mutex/once_begin.lua"),
-            Self::OnceEnd => include_str!("../mutex/once_end.lua"),
-            Self::LockOnly => include_str!("../mutex/lock_only.lua"),
-        }
+            Self::Release => (include_str!("../mutex/release.lua"), Gate::Off),
+            Self::ReleaseSettling | Self::ReleaseInSlot => {
+                (include_str!("../mutex/release.lua"), Gate::On)
+            }
+            Self::Adopt => (include_str!("../mutex/adopt.lua"), Gate::Off),
+            Self::AdoptSettling | Self::AdoptInSlot => {
+                (include_str!("../mutex/adopt.lua"), Gate::On)
+            }
+            Self::Extend => (include_str!("../mutex/extend.lua"), Gate::Off),
+            Self::Renew => (include_str!("../mutex/renew.lua"), Gate::Off),
+            Self::Inspect | Self::InspectSettling | Self::InspectInSlot => {
+                (include_str!("../mutex/inspect.lua"), Gate::Off)
+            }
+            Self::OnceBegin => (include_str!("../mutex/once_begin.lua"), Gate::Off),
+            Self::OnceEnd => (include_str!("../mutex/once_end.lua"), Gate::Off),
+            Self::LockOnly => (include_str!("../mutex/lock_only.lua"), Gate::Off),
+        };
+        SOURCES[self as usize].get_or_init(|| assemble(file, gate))
     }
 
     /// The digest by which a server knows the script.

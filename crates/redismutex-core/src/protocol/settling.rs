@@ -1,11 +1,12 @@
 //! Requests to a server that may have forgotten grants, after a failover or a restart without the
 //! latest data.
 
+use super::lua::{Gate, assemble};
 use super::native::Words;
 use super::request::{Arg, FENCE_RETENTION};
 use super::{Fault, FaultKind, LockKeys, Value};
 use crate::Fence;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 /// Where a server's era record stands: which history it is in, and since when. In a cluster each
@@ -13,13 +14,8 @@ use std::time::Duration;
 pub const ERA: &[u8] = b"redismutex:{0}:era";
 
 const SETTLE: &str = include_str!("../mutex/settle.lua");
-const RESTORE: &str = concat!(
-    include_str!("../mutex/companions.lua"),
-    include_str!("../mutex/settling.lua"),
-    include_str!("../mutex/waiters.lua"),
-    include_str!("../mutex/common.lua"),
-    include_str!("../mutex/restore.lua")
-);
+static RESTORE: LazyLock<String> =
+    LazyLock::new(|| assemble(include_str!("../mutex/restore.lua"), Gate::On));
 
 /// Whether replicas have to follow a server before its history counts.
 #[derive(Clone, Copy, Debug)]
@@ -177,10 +173,10 @@ pub fn restore(
     ];
     let args = args.iter().map(Arg::to_bytes).collect();
     if in_full {
-        return script(RESTORE, &names, args);
+        return script(&RESTORE, &names, args);
     }
     static DIGEST: OnceLock<String> = OnceLock::new();
-    let digest = DIGEST.get_or_init(|| sha1_smol::Sha1::from(RESTORE).digest().to_string());
+    let digest = DIGEST.get_or_init(|| sha1_smol::Sha1::from(&*RESTORE).digest().to_string());
     let mut words = script(digest, &names, args);
     words[0] = b"EVALSHA".to_vec();
     words

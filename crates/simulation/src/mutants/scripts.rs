@@ -4,31 +4,25 @@ use crate::mutant::{Mutant, script};
 use crate::plan::Weather::{Calm, Deadly, Rough, SetBack};
 
 pub(super) const MUTANTS: &[Mutant] = &[
-    script("release compares no token", Rough, "if holder == ARGV[1] then", "if holder then"),
-    script("release hands the lock to nobody", Calm, "head = pcall('ZPOPMIN', queue)", "head = {}"),
+    script("release compares no token", Rough, "is_ours = holder == ARGV[1]", "is_ours = holder"),
+    script("release hands the lock to nobody", Calm, "pcall('ZPOPMIN', queue)", "{}"),
     script(
         "acquire overtakes the queue",
         Rough,
-        "local no_queue = ticket == '0' and call('EXISTS', queue) == 0",
-        "local no_queue = ticket == '0'",
+        "if not (holder or has_queue or has_queued) then",
+        "if not (holder or has_queued) then",
     ),
     script(
-        "hand-off forgets the last fence",
+        "grant forgets the last fence",
         SetBack,
         "type(last) == 'table' or last >= fence",
         "false",
     ),
     script(
-        "acquire forgets the last fence",
-        SetBack,
-        "(type(last) == 'string' and last < fence)",
-        "true",
-    ),
-    script(
         "grant is published before it is known whether anybody listens (S1)",
         Rough,
         "  if is_deserted(channel) then return nil end\n",
-        "  if is_deserted(channel) then\n    local early = next_fence(' ' .. length .. ' ' .. string.sub(waiter, start), kept)\n    publish(channel, id .. ' ' .. now_us .. ' ' .. early .. ' ' .. expiry .. ' ' .. length .. ' ' .. token .. lock)\n    return nil\n  end\n",
+        "  if is_deserted(channel) then\n    publish(channel, id .. ' ' .. now_us .. ' ' .. now_us .. ' ' .. expiry .. ' ' .. length .. ' ' .. token .. lock)\n    return nil\n  end\n",
     ),
     script(
         "lock is handed to the dead",
@@ -54,12 +48,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "return others < 4 and others or rank",
         "return rank",
     ),
-    script("waiter that gives up stays in the queue", Calm, "  call('ZREM', queue, ARGV[2])\n", ""),
+    script(
+        "waiter that gives up stays in the queue",
+        Calm,
+        "queue, me)\n  call('ZREM', queue, me)",
+        "queue, me)",
+    ),
     script(
         "own lock counts as somebody else's",
         Rough,
-        "if holder and holder ~= token then return busy(holder) end",
-        "if holder then return busy(holder) end",
+        "not holder or holder == token, nil",
+        "not holder, nil",
     ),
     script(
         "extension creates a lost record again",
@@ -70,32 +69,32 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "grant lasts for less than was asked",
         Rough,
-        "pcall('SET', lock, token, 'NX', 'PX', ARGV[2])",
-        "pcall('SET', lock, token, 'NX', 'PX', math.ceil(ARGV[2] * 0.9))",
+        "taken = pcall('SET', lock, token, 'PX', expiry)",
+        "taken = pcall('SET', lock, token, 'PX', math.ceil(expiry * 0.9))",
     ),
     script(
         "hand-off lasts for less than was asked",
         Rough,
-        "call('SET', lock, token, 'PX', expiry)",
-        "call('SET', lock, token, 'PX', math.ceil(expiry * 0.9))",
+        " call('SET', lock, token, 'PX', expiry)",
+        " call('SET', lock, token, 'PX', math.ceil(expiry * 0.9))",
     ),
     script(
         "release without waiters deletes nothing",
         Calm,
-        "if head.err or not head[1] then return call('DEL', lock) end",
-        "if head.err or not head[1] then return 1 end",
+        "== 0 then return call('DEL', lock) end",
+        "== 0 then return 1 end",
     ),
     script(
         "fence is kept forever",
         Calm,
-        "pcall('SET', grant, fence .. ARGV[3], 'PX', ARGV[4], 'GET')",
-        "pcall('SET', grant, fence .. ARGV[3], 'GET')",
+        "pcall('SET', grant, fence .. owner, 'PX', kept, 'GET')",
+        "pcall('SET', grant, fence .. owner, 'GET')",
     ),
     script(
         "acquire takes a lock that is held",
         Rough,
-        "pcall('SET', lock, token, 'NX', 'PX', ARGV[2])",
-        "pcall('SET', lock, token, 'PX', ARGV[2])",
+        "call('EXISTS', lock, queue)",
+        "2 * call('EXISTS', queue)",
     ),
     script(
         "hand-off is told and not written",

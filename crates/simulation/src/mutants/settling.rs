@@ -7,25 +7,25 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "server grants while it settles",
         Failovers,
-        "if settles == 0 then settles = nil end",
-        "settles = nil",
+        "if is_grant and not settles then",
+        "if is_grant then",
     ),
     script(
         "own token is granted while the server settles",
         Failovers,
-        "if not present or present == token then",
-        "if not present then",
+        "if is_grant then",
+        "if not holder then",
     ),
     script(
         "lock is handed on while the server settles",
         Failovers,
-        "if settles > 0 then",
-        "if false then",
+        "if is_ours and not settles then",
+        "if is_ours then",
     ),
     script(
         "era record of another history counts",
         Failovers,
-        "or not string.find(info, 'master_replid:' .. history, 1, true)",
+        "and string.find(info, 'master_replid:' .. history, 1, true)",
         "",
     ),
     script(
@@ -55,8 +55,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "holder that has shown itself counts in later histories",
         Failovers,
-        "pause and pcall('GET', KEYS[6]) == pause then",
-        "pause and pcall('GET', KEYS[6]) then",
+        "pause and pcall('GET', KEYS[6]) == pause) then",
+        "pause and pcall('GET', KEYS[6])) then",
     ),
     script(
         "forgotten holder comes back after the server has settled",
@@ -79,8 +79,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "holder shows itself before replicas confirm the history",
         Failovers,
-        "if state == '0' then return tonumber(longest), history end",
-        "if state == '0' then return tonumber(longest), history, history .. ' ' .. since end",
+        "left, pause = tonumber(longest), nil",
+        "left = tonumber(longest)",
     ),
     script(
         "pause begins before replicas confirm the history",
@@ -122,7 +122,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "lock is taken over while the server settles",
         Failovers,
-        "if settles > 0 then return { now_us, 0, 0, 0, settles } end",
+        "if settles then return { now_us, 0, 0, 0, settles } end",
         "",
     ),
     // Scripts of a single server and of a cluster's slots.

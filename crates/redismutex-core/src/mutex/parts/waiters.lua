@@ -1,4 +1,4 @@
--- waiters.lua: the processes of those who wait. A channel with a hash tag is a sharded one.
+-- waiters.lua: the processes of waiters. A channel with a hash tag is a sharded one.
 
 local function publish(channel, message)
   return pcall(string.find(channel, '{', 1, true) and 'SPUBLISH' or 'PUBLISH', channel, message)
@@ -21,4 +21,3 @@ local function is_deserted(channel)
   end
   return deserted[channel]
 end
-

@@ -1,0 +1,44 @@
+//! Assembles a script from its file and the parts that it includes.
+//!
+//! A server runs a script from its first line at every call, and allocates each function whose
+//! definition it passes. So shared code is included as text, in the branch that needs it.
+
+/// Begins a line that is replaced by a file of `mutex/parts`.
+const INCLUDE: &str = "--#include ";
+
+/// Whether a script checks, before it grants, that the server has forgotten no grants.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gate {
+    On,
+    Off,
+}
+
+/// The text of a script with all its parts.
+pub(super) fn assemble(file: &str, gate: Gate) -> String {
+    let mut script = String::new();
+    for line in file.split_inclusive('\n') {
+        match line.trim().strip_prefix(INCLUDE) {
+            Some("gate.lua") if gate == Gate::Off => {}
+            Some(name) => script += &assemble(part(name), gate),
+            None => script += line,
+        }
+    }
+    script
+}
+
+fn part(name: &str) -> &'static str {
+    match name {
+        "clock.lua" => include_str!("../mutex/parts/clock.lua"),
+        "era.lua" => include_str!("../mutex/parts/era.lua"),
+        "fence.lua" => include_str!("../mutex/parts/fence.lua"),
+        "gate.lua" => include_str!("../mutex/parts/gate.lua"),
+        "hand_to.lua" => include_str!("../mutex/parts/hand_to.lua"),
+        "hint_all.lua" => include_str!("../mutex/parts/hint_all.lua"),
+        "hint_first.lua" => include_str!("../mutex/parts/hint_first.lua"),
+        "keys.lua" => include_str!("../mutex/parts/keys.lua"),
+        "place.lua" => include_str!("../mutex/parts/place.lua"),
+        "take_over.lua" => include_str!("../mutex/parts/take_over.lua"),
+        "waiters.lua" => include_str!("../mutex/parts/waiters.lua"),
+        _ => unreachable!("a script includes {name}, which is not listed here"),
+    }
+}
