@@ -27,7 +27,7 @@ const LONGEST: Duration = ms(3_000);
 type Case = fn(&mut Steps) -> bool;
 
 /// All of them, by what must not happen.
-const CASES: [(&str, Case); 15] = [
+const CASES: [(&str, Case); 16] = [
     ("a waiter gets the lock that a forgotten holder gives back", hands_nothing_on),
     ("an acquisition whose grant may be over is told of it", grants_no_old_grant),
     ("a late request of a holder brings back what it has released", stays_released),
@@ -41,6 +41,7 @@ const CASES: [(&str, Case); 15] = [
     ("a server waits for the leases of its last client only", heeds_the_longest_lease),
     ("a holder takes the vote that another has", leaves_votes_alone),
     ("a vote that was taken away by force comes back", leaves_released_votes_alone),
+    ("the last server that voted gives its vote no second time", votes_again),
     ("a lock is taken over while the server settles", waits_before_it_is_adopted),
     ("a holder is enough for a server that votes", settles_as_voter),
 ];
@@ -290,4 +291,12 @@ fn settles_as_voter(steps: &mut Steps) -> bool {
     steps.shows("holder", Fence(1), &history, true)
         && steps.releases("holder")
         && steps.acquires("next").is_none()
+}
+
+/// The holder's fence is that of the servers that voted first, so this one has noted a greater one.
+fn votes_again(steps: &mut Steps) -> bool {
+    let (history, fence) = steps.begins();
+    let Some(Fence(fence)) = fence else { return false };
+    steps.now += 4 * SECOND;
+    steps.shows("first", Fence(fence - 1), &history, true)
 }

@@ -57,9 +57,11 @@ else
   if holder and (votes or not (fence < tonumber(ARGV[5]) and (names(holder) or is_kept()))) then return 0 end
   -- A later grant, or this one's release. That may have been by force: a vote that others had and
   -- gave back since is not taken either.
-  if not holder and fence >= tonumber(ARGV[5]) and not (fence == tonumber(ARGV[5]) and names(ARGV[1])) then return 0 end
+  if not holder and fence >= tonumber(ARGV[5]) and not names(ARGV[1]) then return 0 end
   call('SET', lock, ARGV[1], 'PX', ARGV[2])
-  call('SET', grant, ARGV[5] .. ARGV[3], 'PX', ARGV[4])
+  -- The record of this very grant may have a greater fence than the holder knows: this server voted
+  -- last, or executed a repeated request.
+  if fence < tonumber(ARGV[5]) then call('SET', grant, ARGV[5] .. ARGV[3], 'PX', ARGV[4]) end
   -- As far as the server knows, the holder may still wait.
   for _, waiter in ipairs(call('ZRANGE', queue, 0, 99)) do
     local size, from = string.match(waiter, '^%d+ %d+ (%d+) %S+ %d+ ()')
