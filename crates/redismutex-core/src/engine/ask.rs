@@ -7,7 +7,7 @@ use super::servers::{Detached, Handover};
 use super::settling::Holder;
 use super::{Env, Lane};
 use crate::Instant;
-use crate::machine::{Answered, Doubt};
+use crate::machine::{ANY_CONNECTION, Answered, Doubt};
 use crate::protocol::{Command, Fault, Request};
 use crate::quorum::Ballot;
 use std::future::Future;
@@ -131,9 +131,8 @@ impl<E: Env> Ask<E> {
         };
         match self {
             Self::One(exchange) => of(exchange),
-            // No single connection puts several servers' requests in order.
             Self::Several(several) => {
-                several.written().filter_map(of).map(|(sent, _)| (sent, u64::MAX)).min()
+                several.written().filter_map(of).map(|(sent, _)| (sent, ANY_CONNECTION)).min()
             }
         }
     }

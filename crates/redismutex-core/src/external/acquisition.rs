@@ -61,7 +61,7 @@ pub struct Acquisition {
     forgotten_before: Option<Instant>,
     /// The lock, once it is granted.
     granted: Option<Grant>,
-    /// A reply is missing or lost.
+    /// A reply was lost. Its request may arrive after any later one, over another connection.
     is_in_doubt: bool,
     has_queue: bool,
 }
@@ -138,11 +138,9 @@ impl Acquisition {
                     self.machine.subscribed(now, now, Ok(Subscription::NoQueue));
                 }
                 machine::Step::Ask(request, _) => {
-                    self.asked = Some(now);
+                    self.is_in_doubt |= self.asked.replace(now).is_some();
                     let forgotten_at = now + self.settings.expiry + AFTER_LEASE;
                     self.forgotten_before = self.forgotten_at.replace(forgotten_at);
-                    // Until the reply is there.
-                    self.is_in_doubt = true;
                     return Ok(Step::Ask(request));
                 }
                 machine::Step::Wait(until) => {
@@ -180,7 +178,7 @@ impl Acquisition {
     pub fn answered(&mut self, now: Instant, reply: Reply) {
         let Some(asked) = self.asked.take() else { return };
         let parsed = reply.clone().and_then(|value| AcquireReply::parse(&value));
-        self.is_in_doubt = parsed.as_ref().is_err_and(Fault::may_have_run);
+        self.is_in_doubt |= parsed.as_ref().is_err_and(Fault::may_have_run);
         if parsed.as_ref().is_err_and(Fault::is_of_the_login) {
             // It was not executed.
             self.forgotten_at = self.forgotten_before;
@@ -212,7 +210,8 @@ impl Acquisition {
         }
         let until = self.forgotten_at?;
         let Requester { keys, token, .. } = self.requester.clone();
-        let doubt = if self.is_in_doubt { Doubt::Anywhere } else { Doubt::None };
+        let is_in_doubt = self.is_in_doubt || self.asked.is_some();
+        let doubt = if is_in_doubt { Doubt::Anywhere } else { Doubt::None };
         let entry = self.machine.queue_entry();
         let pending = PendingRelease::new(keys, token, until);
         Some(Cleanup::new(PendingRelease { entry, doubt, ..pending }))

@@ -59,8 +59,6 @@ use crate::protocol::{Command, Fault, Inspection, LockKeys, Request, Value};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The driver's client counts as one connection.
-const CONNECTION: u64 = 1;
 /// How many waiters an inspection lists.
 const LISTED_WAITERS: usize = 100;
 
@@ -103,9 +101,10 @@ fn keys_of(key: &[u8]) -> Result<Arc<LockKeys>, Error> {
     LockKeys::of(key).map(Arc::new).map_err(|message| Error::Invalid { message })
 }
 
-/// A request that was handed out at `asked`, answered by `now`.
+/// A request that was handed out at `asked`, answered by `now`. The driver's client may have a
+/// pool, so the reply names no connection.
 fn answered(asked: Instant, now: Instant, reply: Reply) -> Answered {
-    Answered { sent: asked, read: now, connection: CONNECTION, reply }
+    Answered { sent: asked, read: now, connection: 0, reply }
 }
 
 #[cfg(test)]

@@ -121,6 +121,29 @@ fn dropped_extension_may_still_cut_the_lease() {
     assert!(grant.remaining(START) <= SECOND, "{:?}", grant.remaining(START));
 }
 
+/// A client may send each request over another connection of its pool.
+#[test]
+fn later_reply_rules_out_no_unanswered_extension() {
+    let grant = grant();
+    assert!(matches!(grant.extend(SECOND).unwrap().step(START), Ok(Step::Ask(_))));
+    for now in [START + SECOND / 4, START + SECOND / 2] {
+        let mut renewal = grant.renew();
+        assert!(matches!(renewal.step(now), Ok(Step::Ask(_))));
+        renewal.answered(now, DONE);
+        assert!(grant.remaining(now) <= SECOND, "{:?}", grant.remaining(now));
+    }
+}
+
+#[test]
+fn later_reply_rules_out_no_unanswered_acquire() {
+    let mut acquisition = acquisition(&Settings::default());
+    for reply in [silence(), BUSY] {
+        assert!(matches!(acquisition.step(START, true), Ok(Step::Ask(_))));
+        acquisition.answered(START, reply);
+    }
+    assert!(acquisition.cleanup(START).unwrap().is_in_doubt());
+}
+
 #[test]
 fn renewal_asks_again_until_it_is_answered() {
     let grant = grant();

@@ -15,6 +15,10 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// the lock.
 const LONGEST_PAUSE_IN_DOUBT: Duration = Duration::from_secs(30);
 
+/// Stands for the connection of a request that no reply puts in order: it went to several servers,
+/// or over any connection of a pool.
+pub(crate) const ANY_CONNECTION: u64 = u64::MAX;
+
 /// Whether an earlier request may still be executed, and take the lock after its release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Doubt {

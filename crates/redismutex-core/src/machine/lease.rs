@@ -4,7 +4,7 @@ mod extension;
 
 pub use extension::{Extended, Extension};
 
-use super::{Answered, Doubt};
+use super::{ANY_CONNECTION, Answered, Doubt};
 use crate::Instant;
 use crate::lease::{deadline, length_for};
 use crate::protocol::{Fault, FaultKind, OwnerReply};
@@ -201,7 +201,7 @@ impl LeaseState {
         let by = match doubt {
             Doubt::None => return,
             Doubt::On(connection) => connection,
-            Doubt::Anywhere => u64::MAX,
+            Doubt::Anywhere => ANY_CONNECTION,
         };
         let id = self.id();
         self.replacements.push(Replacement { id, length, state: Progress::Unanswered(by, now) });

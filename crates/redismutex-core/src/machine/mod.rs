@@ -14,7 +14,7 @@ mod run;
 pub use acquire::{
     Acquisition, Failure, Granted, Message, REPLY_TIMEOUT, Requester, Step, Subscription,
 };
-pub(crate) use cleanup::AFTER_LEASE;
+pub(crate) use cleanup::{AFTER_LEASE, ANY_CONNECTION};
 pub use cleanup::{Doubt, DroppedGuard, PendingRelease, Told};
 pub(crate) use jitter::Jitter;
 pub(crate) use lease::LATE_REPLY_WINDOW;
