@@ -7,7 +7,7 @@ use super::shared::SharedReply;
 use super::{Connection, Lane, Lease};
 use crate::deployment::{self, DEFAULT_LONGEST_LEASE};
 use crate::protocol::native::Words;
-use crate::protocol::settling::Settling;
+use crate::protocol::settling::{About, Settling};
 use crate::protocol::{Command, LockKeys, Request, slot_of};
 use crate::{Deployment, Instant};
 use std::collections::HashMap;
@@ -162,6 +162,11 @@ impl Eras {
     /// Whether each slot has an era record of its own.
     pub(super) fn is_by_slot(&self) -> bool {
         self.kind == Kind::Slots
+    }
+
+    /// What the era record of the server itself is about.
+    pub(super) fn about(&self) -> About<'static> {
+        if self.kind == Kind::Replaced { About::Service } else { About::Server }
     }
 
     /// Whether the server may have forgotten grants now.

@@ -7,7 +7,8 @@
 -- ARGV[3] replicas '-': replicas need not confirm; otherwise the history that enough of them have
 --                  confirmed, or '' if there is none yet
 -- ARGV[4] history, ARGV[5] since, ARGV[6] state
---                  the record of the server itself, if KEYS[1] belongs to one slot of a cluster
+--                  the record of the server itself, if KEYS[1] belongs to one slot of a cluster.
+--                  ARGV[4] 'service' instead: another server may have been the primary before
 -- ARGV[7] speaks   '1': that slot speaks for the server from now on
 -- returns {history, ms for which the server settles, longest lease in ms, since, state}; the
 --         history is empty if this user may not run INFO
@@ -35,6 +36,8 @@ local function left() return math.max(0, math.floor((since - now) / 1000) + long
 -- The least uptime in seconds, if no replica can have taken over: then a new history began with a
 -- restart. The first replica makes a promoted server forget that it was promoted.
 local function uptime()
+  -- A replica that restarts as a primary shows no sign of having taken over.
+  if ARGV[4] == 'service' then return 0 end
   local no_replicas = { 'connected_slaves:0\r', 'repl_backlog_active:0\r', 'master_replid2:' .. string.rep('0', 40) }
   for _, word in ipairs(no_replicas) do
     if not string.find(info, word, 1, true) then return 0 end

@@ -33,6 +33,8 @@ pub enum Confirmed<'a> {
 pub enum About<'a> {
     /// A server.
     Server,
+    /// The primary of a service. Another server may have granted its locks since it started.
+    Service,
     /// A slot of a server that said this of itself.
     Slot(&'a Settling),
     /// The same of the slot that speaks for the server from now on.
@@ -56,6 +58,7 @@ pub fn settle(
     let mut args = vec![Arg::Millis(longest).to_bytes(), known.into(), confirmed.into()];
     match about {
         About::Server => {}
+        About::Service => args.push(b"service".to_vec()),
         About::Slot(Settling { history, since, state, .. })
         | About::Speaker(Settling { history, since, state, .. }) => {
             args.extend([history, since, state].map(|it| it.as_bytes().to_vec()));

@@ -4,7 +4,7 @@ use crate::{Place, eventually, living_keep_their_locks};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Sentinels, Server};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Longer than a failover takes on a busy machine: the holder has to reach the new primary within
 /// it.
@@ -70,4 +70,25 @@ fn restart_without_data_takes_no_lock_away() {
         eventually("it is restored", || is_back(&guard.key().to_string()));
         guard.release().unwrap();
     }
+}
+
+/// A replica that has restarted as a primary looks like a server that has always been alone. The
+/// Sentinels may name it, and the old primary has granted locks since its start.
+#[test]
+fn uptime_of_the_new_primary_shortens_no_pause() {
+    let (sentinels, new) = (Sentinels::start(), Server::start());
+    let mutex = connect(&sentinels);
+    std::thread::sleep(Duration::from_secs(4));
+    let granted = Instant::now();
+    mutex.acquire("key").unwrap().leak();
+    sentinels.servers().iter().for_each(Server::kill9);
+    for sentinel in sentinels.sentinels() {
+        let (admin, port) = (sentinel.admin(), new.port().to_string());
+        admin.cmd(&["SENTINEL", "REMOVE", Sentinels::SERVICE]);
+        admin.cmd(&["SENTINEL", "MONITOR", Sentinels::SERVICE, "127.0.0.1", &port, "2"]);
+    }
+    let settles = || mutex.try_acquire("key").unwrap_err().to_string().contains("settling for");
+    eventually("the new primary answers", settles);
+    let pause = mutex.inspect("key").unwrap().settles.unwrap() + granted.elapsed();
+    assert!(pause >= LEASE, "it grants the lock {pause:?} after the old primary did");
 }

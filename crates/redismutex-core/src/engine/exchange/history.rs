@@ -178,7 +178,7 @@ impl<E: Env> Exchange<E> {
         let (about, known) = match (&said, &before) {
             (Some(server), _) => (About::Slot(server), "".into()),
             (None, Some(server)) => (About::Speaker(server), "".into()),
-            (None, None) => (About::Server, eras.last(asked)),
+            (None, None) => (eras.about(), eras.last(asked)),
         };
         let confirmed = match confirmed {
             _ if eras.replicas == 0 => Confirmed::NotNeeded,
