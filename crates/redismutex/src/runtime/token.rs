@@ -40,8 +40,10 @@ impl Tokens {
     fn random(&self) -> io::Result<[u8; TOKEN_BYTES]> {
         let mut pool = lock(&self.0);
         if pool.len() < TOKEN_BYTES {
-            pool.resize(TOKEN_BYTES * TOKENS_PER_READ, 0);
-            getrandom::fill(&mut pool).map_err(|error| io::Error::other(error.to_string()))?;
+            // Not read into the pool: a failure would leave zeros there, and equal tokens.
+            let mut fresh = [0; TOKEN_BYTES * TOKENS_PER_READ];
+            getrandom::fill(&mut fresh).map_err(|error| io::Error::other(error.to_string()))?;
+            pool.extend(fresh);
         }
         let rest = pool.len() - TOKEN_BYTES;
         let mut bytes = [0; TOKEN_BYTES];
