@@ -68,6 +68,7 @@ impl World {
     /// A replica takes over, with the data that it has, and the others follow it.
     pub(crate) fn promote(&mut self, new: usize) {
         self.tally.failovers += 1;
+        self.tally.acknowledged += u64::from(self.plan.acknowledged_by > 0);
         let old = std::mem::replace(&mut self.primary, new);
         (self.servers[new].follows, self.servers[new].missed) = (None, None);
         self.note(|_| format!("** server {} takes over", new + 1));

@@ -37,6 +37,8 @@ pub enum Twist {
     SilenceIsSuccess,
     /// Requests without a reply count as never sent when their connection ends.
     SilenceIsNotSent,
+    /// A replica of the new primary goes back to the old one, which was never demoted.
+    ReplicaReturns,
 }
 
 pub(crate) const fn script(

@@ -1,6 +1,8 @@
 //! What random runs seldom meet, and what no script shows alone: the engine in one certain order of
 //! events.
 
+mod old_primary;
+
 use crate::crowd::Worker;
 use crate::env::{SimEnv, pause};
 use crate::mutant::Mutant;
@@ -50,7 +52,7 @@ pub(crate) fn wrong_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static str
         ("a lock is restored for less than its holder relies on", extended),
     ];
     let broken = |(what, it): (_, Outcome)| Some((what, promise(&it.verdict?).to_owned()));
-    wrong.into_iter().filter_map(broken).collect()
+    wrong.into_iter().chain(old_primary::play_all(&behind_address)).filter_map(broken).collect()
 }
 
 impl Worker {
@@ -81,11 +83,16 @@ impl Worker {
         held
     }
 
-    async fn gives_back(&self, held: Option<Held<SimEnv>>) {
+    async fn releases(&self, held: Option<Held<SimEnv>>) {
         if let Some(held) = held {
             self.with(|world| world.had(held.lease()));
             release(held).await;
         }
+    }
+
+    /// Releases the lock, and wants no other one.
+    async fn gives_back(&self, held: Option<Held<SimEnv>>) {
+        self.releases(held).await;
         self.with(|world| world.finishes_work(self.env.process));
     }
 }

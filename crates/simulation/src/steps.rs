@@ -1,6 +1,9 @@
 //! What random runs seldom meet: a server that may have forgotten grants is asked in one certain
 //! order. Each mistake in the scripts that only such an order shows has a case here.
 
+mod eras;
+mod holders;
+
 use crate::client::value;
 use crate::matrix::STEPS;
 use crate::mutant::Mutant;
@@ -26,7 +29,7 @@ const LONGEST: Duration = ms(3_000);
 /// A case: whether the server does what it should.
 type Case = fn(&mut Steps) -> bool;
 
-/// All of them, by what must not happen.
+/// The cases about grants and votes, by what must not happen.
 const CASES: [(&str, Case); 16] = [
     ("a waiter gets the lock that a forgotten holder gives back", hands_nothing_on),
     ("an acquisition whose grant may be over is told of it", grants_no_old_grant),
@@ -49,7 +52,8 @@ const CASES: [(&str, Case); 16] = [
 /// What goes wrong with this mistake in one certain order of events, if any of it does, and which
 /// promise that breaks; `steps` where only scripts were run.
 pub fn wrong_steps(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String)> {
-    let wrong = CASES.iter().filter(|(_, case)| !case(&mut Steps::new(mutant)));
+    let cases = CASES.iter().chain(eras::CASES).chain(holders::CASES);
+    let wrong = cases.filter(|(_, case)| !case(&mut Steps::new(mutant)));
     wrong.map(|(what, _)| (*what, STEPS.to_owned())).chain(wrong_scenes(mutant)).collect()
 }
 

@@ -29,6 +29,8 @@ pub struct Tally {
     pub restarts: u64,
     /// Times that another server became the primary.
     pub failovers: u64,
+    /// The failovers at which a majority had to acknowledge each lease.
+    pub(crate) acknowledged: u64,
     pub(crate) refusals: u64,
     /// Slots that moved to another server.
     pub moves: u64,
@@ -57,7 +59,7 @@ impl Tally {
 
     /// Adds another run.
     pub fn add(&mut self, other: &Self) {
-        let sums: [(&mut u64, u64); 19] = [
+        let sums: [(&mut u64, u64); 20] = [
             (&mut self.simulated, other.simulated),
             (&mut self.events, other.events),
             (&mut self.scripts, other.scripts),
@@ -75,6 +77,7 @@ impl Tally {
             (&mut self.stalls, other.stalls),
             (&mut self.restarts, other.restarts),
             (&mut self.failovers, other.failovers),
+            (&mut self.acknowledged, other.acknowledged),
             (&mut self.refusals, other.refusals),
             (&mut self.moves, other.moves),
         ];
@@ -90,7 +93,7 @@ impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { acquisitions, by_message, given_up, cancelled, renewals, losses, .. } = self;
         let Self { crashes, pauses, cuts, stalls, restarts, failovers, refusals, .. } = self;
-        let Self { scripts, events, extensions, moves, .. } = self;
+        let Self { scripts, events, extensions, moves, acknowledged, .. } = self;
         let hours = self.seconds() / 3600.0;
         writeln!(f, "{hours:.1} hours of virtual time, {events} events, {scripts} scripts run")?;
         writeln!(
@@ -101,7 +104,8 @@ impl fmt::Display for Tally {
         writeln!(
             f,
             "{} faults: {cuts} connections cut, {stalls} stalled, {pauses} standstills, {crashes} crashes, \
-             {restarts} restarts, {failovers} failovers, {refusals} times of refusals; {moves} slots moved",
+             {restarts} restarts, {failovers} failovers ({acknowledged} with acknowledged leases), \
+             {refusals} times of refusals; {moves} slots moved",
             self.faults()
         )?;
         write!(

@@ -54,6 +54,19 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
         "lock is taken over while the server settles",
         "server heeds only those who come first",
         "slot does not settle with its server",
+        "server settles in the history that its client names",
+        "uptime is rounded up",
+        "uptime counts for a replica that restarted as a primary",
+        "uptime counts where a replica masks the promotion",
+        "slot leaves its pause behind when it moves",
+        "longer lease does not lengthen the pause",
+        "new primary relies on the longest lease in its record",
+        "renewal of a longer lease writes nothing",
+        "holder is restored without comparing fences",
+        "release leaves its fence plus one",
+        "release leaves its mark over another holder's record",
+        "own record is refused after the server has settled",
+        "replica returns to the old primary",
     ];
     for name in seldom_met {
         assert!(!wrong_steps(mutant(name)).is_empty(), "`{name}` shows in no step");

@@ -82,6 +82,27 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "false",
     ),
     source(
+        "history behind WAIT is not read",
+        Failovers,
+        "engine/exchange/acknowledged.rs",
+        "said.history != it.history",
+        "false",
+    ),
+    source(
+        "pushed grant needs no acknowledgement",
+        Failovers,
+        "machine/acquire.rs",
+        "!self.asks_after_messages",
+        "true",
+    ),
+    source(
+        "client decides that the server has settled",
+        Failovers,
+        "engine/exchange/history.rs",
+        "era.is_refused",
+        "era.is_refused || era.settles_until <= self.sent",
+    ),
+    source(
         "guard believes after its deadline",
         Rough,
         "machine/lease.rs",

@@ -9,13 +9,14 @@ mod scripts;
 mod settling;
 
 use crate::mutant::{Mutant, Twist, world};
-use crate::plan::Weather::{Late, Rough};
+use crate::plan::Weather::{Failovers, Late, Rough};
 
 /// In the world around the engine.
 const WORLD: &[Mutant] = &[
     world("no timer watches the deadline", Rough, Twist::NoTimer),
     world("silence is success", Rough, Twist::SilenceIsSuccess),
     world("silence is called not sent (S3)", Late, Twist::SilenceIsNotSent),
+    world("replica returns to the old primary", Failovers, Twist::ReplicaReturns),
 ];
 
 /// All of them. Their order is that of the table, and numbers them.

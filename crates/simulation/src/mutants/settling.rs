@@ -150,4 +150,72 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "if is_open and is_slot and ARGV[6] == '1' and since <= ARGV[5] then",
         "if false then",
     ),
+    // The length of the pause, and the records of holders.
+    script(
+        "server settles in the history that its client names",
+        Failovers,
+        "local history = string.match(info,",
+        "local history = ARGV[2] ~= '' and ARGV[2] or string.match(info,",
+    ),
+    script("uptime is rounded up", Restarts, "(seconds or 0) - 1", "seconds or 0"),
+    script(
+        "uptime counts for a replica that restarted as a primary",
+        Failovers,
+        "if ARGV[4] == 'service' then return 0 end",
+        "",
+    ),
+    script(
+        "uptime counts where a replica masks the promotion",
+        Failovers,
+        "'connected_slaves:0\\r', 'repl_backlog_active:0\\r', ",
+        "",
+    ),
+    script(
+        "slot leaves its pause behind when it moves",
+        Slots,
+        " and (state == '2' or now - since > 2000 * longest)",
+        "",
+    ),
+    script(
+        "longer lease does not lengthen the pause",
+        Failovers,
+        "longest = math.max(longest or 0, ARGV[1])",
+        "longest = math.max(longest or 0, known == history and 0 or ARGV[1])",
+    ),
+    script(
+        "new primary relies on the longest lease in its record",
+        Failovers,
+        "longest = math.max(longest or 0, ARGV[1])",
+        "longest = math.max(longest or 0, known and known ~= history and 0 or ARGV[1])",
+    ),
+    script(
+        "renewal of a longer lease writes nothing",
+        Failovers,
+        "local written = holder and redis.pcall(",
+        "if holder == ARGV[1] and redis.call('PTTL', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end\nlocal written = holder and redis.pcall(",
+    ),
+    script(
+        "holder is restored without comparing fences",
+        Failovers,
+        "not (fence < tonumber(ARGV[5]) and (names",
+        "not ((names",
+    ),
+    script(
+        "release leaves its fence plus one",
+        Failovers,
+        "fence .. ' 0 '",
+        "string.format('%.0f 0 ', fence + 1)",
+    ),
+    script(
+        "release leaves its mark over another holder's record",
+        Failovers,
+        "  if is_ours then\n    call('DEL', lock)",
+        "  if holder then\n    if is_ours then call('DEL', lock) end",
+    ),
+    script(
+        "own record is refused after the server has settled",
+        Failovers,
+        "if holder == ARGV[1] then\n  if call('PTTL'",
+        "if holder == ARGV[1] and settles then\n  if call('PTTL'",
+    ),
 ];

@@ -1,0 +1,103 @@
+//! Scenes in which a process keeps its connections to a primary that was replaced.
+
+use super::{LONGEST, both};
+use crate::crowd::Worker;
+use crate::env::{SimEnv, pause};
+use crate::mutant::Twist;
+use crate::plan::Plan;
+use crate::run::{Outcome, play};
+use crate::time::{SECOND, ms};
+use crate::world::World;
+use redismutex_core::engine::Held;
+use std::time::Duration;
+
+const OLD: usize = 0;
+const NEW: usize = 1;
+const REPLICA: usize = 2;
+/// Longer than a server settles.
+const BLOCK_TIME: Duration = ms(8_000);
+
+/// Each scene, by what must not happen. `plan` has no Sentinels, which would tell of the failover.
+pub(super) fn play_all(plan: &Plan) -> [(&'static str, Outcome); 4] {
+    let acknowledged = || Plan { acknowledged_by: 1, ..plan.clone() };
+    [
+        ("a reinstated primary grants at once", play(plan.clone(), is_reinstated)),
+        ("replicas acknowledge a lost grant", play(acknowledged(), is_reinstated_before_wait)),
+        ("the old primary grants a lock", play(acknowledged(), grants)),
+        ("the old primary hands a lock on", play(acknowledged(), hands_on)),
+    ]
+}
+
+impl World {
+    /// This server and the replica are the majority now. No connection ends.
+    fn switch_to(&mut self, server: usize) {
+        self.promote(server);
+        self.follow_primary(REPLICA);
+    }
+}
+
+/// `stale` is connected to the old primary, and `holder` gets the lock from the new one.
+async fn split(stale: &Worker, holder: &Worker) -> Option<Held<SimEnv>> {
+    stale.releases(stale.takes("before", BLOCK_TIME).await).await;
+    stale.with(|world| world.switch_to(NEW));
+    holder.takes("holder", BLOCK_TIME).await
+}
+
+/// The old primary takes over again, without the data of the new one.
+async fn is_reinstated([stale, holder, idle]: [Worker; 3]) {
+    let held = split(&stale, &holder).await;
+    stale.with(|world| world.switch_to(OLD));
+    stale.gives_back(stale.takes("stale", ms(300)).await).await;
+    holder.gives_back(held).await;
+    idle.gives_back(None).await;
+}
+
+/// The same between a grant and its WAIT, which counts the replicas of the new history.
+async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
+    let held = split(&stale, &holder).await;
+    let reinstate = async {
+        let until = stale.with(|world| world.now) + SECOND / 10;
+        let has_granted = |world: &mut World| {
+            let lock = world.judge.keys[0].lock.as_bytes();
+            world.servers[OLD].machine.peek(lock).is_some() || world.now >= until
+        };
+        while !stale.with(has_granted) {
+            pause(&stale.env, Duration::from_micros(10)).await;
+        }
+        stale.with(|world| world.switch_to(OLD));
+    };
+    let (none, ()) = both(stale.takes("stale", ms(300)), reinstate).await;
+    stale.gives_back(none).await;
+    holder.gives_back(held).await;
+    idle.gives_back(None).await;
+}
+
+/// No replica acknowledges a grant of the old primary, unless one returns to it.
+async fn grants([stale, holder, idle]: [Worker; 3]) {
+    let held = split(&stale, &holder).await;
+    stale.with(|world| {
+        if world.plan.is(Twist::ReplicaReturns) {
+            world.servers[REPLICA].follows = Some(OLD);
+        }
+    });
+    stale.gives_back(stale.takes("stale", ms(300)).await).await;
+    holder.gives_back(held).await;
+    idle.gives_back(None).await;
+}
+
+/// Renewals without an acknowledgement keep a lock at the old primary until the new one has granted
+/// it. Then the release sends a message to a waiter at the old one.
+async fn hands_on([stale, holder, waiter]: [Worker; 3]) {
+    let lost = stale.takes("stale", BLOCK_TIME).await;
+    let fail_over = async {
+        // The first renewal opens the second connection.
+        pause(&stale.env, LONGEST / 2).await;
+        stale.with(|world| world.switch_to(NEW));
+        let held = holder.takes("holder", BLOCK_TIME).await;
+        stale.gives_back(lost).await;
+        held
+    };
+    let (none, held) = both(waiter.takes("waiter", ms(4_800)), fail_over).await;
+    waiter.gives_back(none).await;
+    holder.gives_back(held).await;
+}

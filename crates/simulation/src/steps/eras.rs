@@ -1,0 +1,82 @@
+//! When the pause of a server begins, and how long it lasts.
+
+use super::{Case, LONGEST, Steps};
+use crate::time::{MILLISECOND, SECOND, ms, nanos};
+use redismutex_core::protocol::Script;
+use redismutex_core::protocol::settling::{About, Confirmed, ERA, settle};
+use redismutex_testkit::Replication;
+
+pub(super) const CASES: &[(&str, Case)] = &[
+    ("a server settles in the history that its client names", names_its_own_history),
+    ("a rounded uptime shortens the pause", rounds_its_uptime_down),
+    ("the uptime of a service's primary shortens the pause", ignores_uptime_in_a_service),
+    ("the uptime of a server with replicas shortens the pause", ignores_uptime_with_replicas),
+    ("a slot leaves its pause behind when it moves", settles_in_slot_that_moved),
+    ("a longer lease does not lengthen the pause", lengthens_its_pause),
+    ("old data with a shorter lease shortens the pause", heeds_the_declared_lease),
+];
+
+fn names_its_own_history(steps: &mut Steps) -> bool {
+    let (known, _) = steps.begins();
+    steps.fails_over();
+    steps.settles(&known, Confirmed::NotNeeded);
+    steps.now += 2 * nanos(LONGEST);
+    steps.acquires("next").is_some()
+}
+
+/// The server starts just before a full second, and reports an uptime of one second just after it.
+fn rounds_its_uptime_down(steps: &mut Steps) -> bool {
+    steps.now = SECOND - steps.server.us(0) * 1000 % SECOND - 50 * MILLISECOND;
+    let (known, _) = steps.begins();
+    steps.forgets();
+    steps.server.set_started(steps.server.us(steps.now));
+    steps.now += 100 * MILLISECOND;
+    steps.settles(&known, Confirmed::NotNeeded);
+    steps.now += nanos(LONGEST) - SECOND / 2;
+    steps.acquires("next").is_none()
+}
+
+/// A replica has restarted as a primary, long before the Sentinels name it.
+fn ignores_uptime_in_a_service(steps: &mut Steps) -> bool {
+    steps.now += 10 * nanos(LONGEST);
+    steps.send(settle(ERA, LONGEST, "the old primary's", Confirmed::NotNeeded, About::Service));
+    steps.acquires("next").is_none()
+}
+
+/// Its first replica has made the server forget that it was promoted.
+fn ignores_uptime_with_replicas(steps: &mut Steps) -> bool {
+    steps.now += 10 * nanos(LONGEST);
+    let masked = Replication { replicas: 1, has_backlog: true, ..Replication::default() };
+    steps.server.machine.set_replication(masked);
+    steps.settles("the old primary's", Confirmed::NotNeeded);
+    steps.acquires("next").is_none()
+}
+
+/// The slot comes from a server that settles to one that has run for long.
+fn settles_in_slot_that_moved(steps: &mut Steps) -> bool {
+    steps.now += 10 * nanos(LONGEST);
+    steps.fails_over();
+    steps.settles_slot("");
+    steps.server.machine.set_replication(Replication::default());
+    drop(steps.server.machine.command(&[b"DEL", ERA]));
+    steps.settles_slot("");
+    steps.acquires_by(Script::AcquireInSlot, None, "next").is_none()
+}
+
+/// The era record was lost, and the first client has short leases only.
+fn lengthens_its_pause(steps: &mut Steps) -> bool {
+    steps.fails_over();
+    steps.settles_for(ms(10), "", Confirmed::NotNeeded);
+    steps.settles("", Confirmed::NotNeeded);
+    steps.now += SECOND;
+    steps.acquires("next").is_none()
+}
+
+/// The new primary has not heard that the longest lease was raised.
+fn heeds_the_declared_lease(steps: &mut Steps) -> bool {
+    steps.settles_for(ms(10), "", Confirmed::NotNeeded);
+    steps.fails_over();
+    steps.settles("", Confirmed::NotNeeded);
+    steps.now += SECOND;
+    steps.acquires("next").is_none()
+}
