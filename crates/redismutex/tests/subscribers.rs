@@ -210,6 +210,20 @@ fn acquire_wait_and_release(server: &Server) {
 }
 
 #[test]
+fn wait_for_a_quorum_is_reported_with_all_its_rounds() {
+    let _turn = my_turn();
+    set(Behaviour::Quick);
+    let servers = [(); 3].map(|()| Server::start());
+    let builder = redismutex::blocking::RedisMutex::builder(servers[0].url());
+    let mutex = builder.node(servers[1].url()).node(servers[2].url()).connect().unwrap();
+    servers.iter().for_each(|it| drop(it.admin().cmd(&["SET", "voted", "other", "PX", "2000"])));
+    mutex.acquire("voted").unwrap().release().unwrap();
+    let waited = |line: &String| line.split_once("waited_ms=")?.1.split(' ').next()?.parse().ok();
+    let waited_ms = lock(&TOLD).iter().filter(|it| it.contains("voted")).find_map(waited);
+    assert!(waited_ms > Some(500), "{waited_ms:?}");
+}
+
+#[test]
 fn every_lease_is_renewed_whatever_a_subscriber_does() {
     let _turn = my_turn();
     let server = Server::start();

@@ -123,8 +123,7 @@ async fn acquire_by_vote<E: Env>(
         }
         let token = if round == 1 { token.clone() } else { format!("{token}.{round}").into() };
         let once = Settings { block_time: Duration::ZERO, ..settings.clone() };
-        let begun = servers.env().now();
-        match acquire_once(giver.clone(), servers, &once, keys, token, begun, trouble).await {
+        match acquire_once(giver.clone(), servers, &once, keys, token, started, trouble).await {
             Err(Failure::Busy) if servers.env().now() < give_up => trouble.note(None),
             Err(Failure::Unavailable(fault)) if servers.env().now() < give_up => {
                 trouble.note(Some(&fault));
@@ -158,7 +157,7 @@ async fn acquire_once<E: Env>(
     let requester = Requester { keys: keys.clone(), token: token.clone(), label, id, giver };
     let channel = servers.standing_channel(keys);
     let mut acquisition = Acquisition::new(requester, settings, started, channel);
-    if servers.needs_acknowledgement(keys) {
+    if servers.needs_acknowledgement() {
         acquisition.ask_after_messages();
     }
     let mut mailbox: Option<Registered> = None;
