@@ -70,8 +70,10 @@ impl Hold {
 
     /// Gives the lock back; `None` in a forked child.
     async fn give_back(self) -> Option<Outcome> {
-        self.core.read_here();
+        // This may be the last handle, and the watchdog has to retry a release that fails.
+        let core = self.core.clone();
         let (held, _holding) = self.consume()?;
+        core.read_here();
         Some(release(held).await)
     }
 
@@ -104,10 +106,10 @@ impl Hold {
         let settings = Settings { expiry, ..Settings::default() };
         settings.check_values().map_err(Error::config)?;
         self.core.servers.check_expiry(expiry).map_err(Error::config)?;
-        self.core.read_here();
         let lease = self.lease();
         let held = self.held.as_mut().filter(|_| self.core.env().is_of_this_process());
         let Some((held, _)) = held else { return Err(Error::lost(self.key(), None)) };
+        self.core.read_here();
         match extend(held, expiry).await {
             ExtendOutcome::Extended => Ok(()),
             ExtendOutcome::Lost => Err(lease.error()),
@@ -129,13 +131,15 @@ impl Hold {
 
     /// Gives the lock back from the background, without any I/O here.
     pub(crate) fn release_later(self) {
+        // This may be the last handle, and the watchdog must not end before it has the release.
+        let _core = self.core.clone();
         self.consume().into_iter().for_each(|(held, _holding)| held.release_later());
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        if !self.core.env().is_of_this_process() {
+        if self.held.is_some() && !self.core.env().is_of_this_process() {
             std::mem::forget(self.held.take());
         }
     }

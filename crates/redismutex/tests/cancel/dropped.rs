@@ -49,6 +49,19 @@ fn a_guard_dropped_inside_a_runtime_gives_back() {
     bench.assert_free_soon();
 }
 
+/// The watchdog ended with the last handle, before the release had failed.
+#[test]
+fn failed_release_is_retried_after_the_mutex_is_gone() {
+    let (server, runtime) = (Server::start(), runtime());
+    let guard = runtime.block_on(mutex(server.url()).acquire("k")).unwrap();
+    let admin = server.admin();
+    admin.cmd(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    runtime.block_on(guard.release()).unwrap_err();
+    std::thread::sleep(ms(100));
+    admin.cmd(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    assert!(soon(|| !admin.exists("k")), "held for {} ms yet", admin.pttl("k"));
+}
+
 #[test]
 fn a_guard_dropped_on_a_plain_thread_gives_back() {
     let bench = Bench::new();
