@@ -13,14 +13,14 @@ use crate::protocol::native::Dialect;
 use crate::protocol::{Fault, Key, LockKeys};
 pub(super) use connecting::Connecting;
 use connecting::Dial;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Wake;
 use std::time::Duration;
 
-/// A connection is given up when a request had no reply for this long and nothing else was read
-/// either.
+/// A connection is given up when a request had no reply for this long, and no other request had
+/// one either.
 const SILENT_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How many locks to remember whose companion keys this user may not access. Forgetting one costs a
@@ -42,7 +42,8 @@ pub struct Node<E: Env> {
 struct State<E: Env> {
     callers: LaneState<E>,
     background: LaneState<E>,
-    channels: Vec<Arc<str>>,
+    /// In a cluster there is one for each slot in which this process has waited.
+    channels: BTreeSet<Arc<str>>,
     dialect: Dialect,
     /// Plain commands were used that replace the length of a lease, and may be again.
     has_replaced_leases: bool,
@@ -117,7 +118,7 @@ impl<E: Env> Node<E> {
         let state = State {
             callers: LaneState::default(),
             background: LaneState::default(),
-            channels: Vec::new(),
+            channels: BTreeSet::new(),
             dialect: Dialect::default(),
             has_replaced_leases: false,
             alone: HashSet::new(),
@@ -318,10 +319,7 @@ impl<E: Env> Node<E> {
             }
         }
         // Also where the waiter that subscribed was cancelled before it heard of that.
-        let mut state = lock(&self.state);
-        if !state.channels.contains(&channel) {
-            state.channels.push(channel.clone());
-        }
+        lock(&self.state).channels.insert(channel.clone());
         Ok(Subscription::Stands(channel))
     }
 }

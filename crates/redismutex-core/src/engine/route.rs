@@ -1,16 +1,16 @@
 //! Which server a lock lives on: always the same, or the owner of its slot in a cluster.
 
+mod cluster;
+
 use super::node::channel_of;
 use super::reply::lock;
 use super::settling::{Eras, Histories};
 use super::shared::SharedReply;
-use super::{Connection, Env, Inbox, Lane, Node, within};
-use crate::machine::REPLY_TIMEOUT;
-use crate::protocol::native::Words;
+use super::{Connection, Env, Inbox, Lane, Node};
+use crate::deployment::check_expiry;
 use crate::protocol::{Fault, LockKeys, Value};
 use crate::{Deployment, Instant};
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -141,11 +141,28 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// Whether replies and messages still come over this connection to any of the servers.
-    pub(super) fn is_live(&self, connection: u64) -> bool {
+    /// The open connection of callers that has this id, to any of the servers.
+    pub(super) fn connection(&self, id: u64) -> Option<Arc<E::Connection>> {
+        let of = |node: &Arc<Node<E>>| node.current(Lane::Callers).filter(|it| it.id() == id);
         match self {
-            Self::Server(node) => node.is_live(connection),
-            Self::Cluster(_) => self.nodes().iter().any(|node| node.is_live(connection)),
+            Self::Server(node) => of(node),
+            Self::Cluster(_) => self.nodes().iter().find_map(of),
+        }
+    }
+
+    /// Fails for a lease that is longer than the servers wait for after a failover.
+    pub(super) fn check_expiry(&self, expiry: Duration) -> Result<(), String> {
+        match self {
+            Self::Server(node) => node.eras().map_or(Ok(()), |eras| eras.check_expiry(expiry)),
+            Self::Cluster(cluster) => check_expiry(expiry, cluster.deployment.longest()),
+        }
+    }
+
+    /// Whether replicas have to acknowledge a grant before it counts.
+    pub(super) fn needs_acknowledgement(&self) -> bool {
+        match self {
+            Self::Server(node) => node.eras().is_some_and(|eras| eras.replicas > 0),
+            Self::Cluster(cluster) => cluster.deployment.replicas() > 0,
         }
     }
 
@@ -245,144 +262,5 @@ impl<E: Env> Route<E> {
             owners.into_iter().filter_map(|it| state.nodes.get(it)).cloned().collect();
         drop(state);
         if owners.is_empty() { self.nodes() } else { owners }
-    }
-}
-
-impl<E: Env> Cluster<E> {
-    /// Asks the servers that the user named, until one knows the others.
-    async fn connect(&self) -> Result<(), Fault> {
-        let mut refused = None;
-        for seed in &self.seeds {
-            let node = self.known(&mut lock(&self.state), seed.clone());
-            let asked = async {
-                let connection = node.connection(Lane::Callers).await?;
-                seed.waits_for(connection.id());
-                let closed = || Fault::not_sent("nothing was sent");
-                let reply = self.ask_for_slots(&connection).ok_or_else(closed)?;
-                let until = seed.now() + REPLY_TIMEOUT;
-                let slots = within(seed, until, poll_fn(|cx| reply.poll(cx))).await;
-                let silent =
-                    || Fault::not_sent(format!("no reply from {} in time", seed.address()));
-                slots.ok_or_else(silent)?.0.clone()
-            };
-            match asked.await {
-                Ok(slots) => {
-                    self.learn(&node, &slots);
-                    return Ok(());
-                }
-                // This user may not read the slot map, and follows redirects instead.
-                Err(fault) if &*fault.code == "NOPERM" => {
-                    lock(&self.state).is_partial = false;
-                    return Ok(());
-                }
-                Err(fault) => refused = refused.or(Some(fault)),
-            }
-        }
-        refused.map_or(Ok(()), Err)
-    }
-
-    fn ask_for_slots(&self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
-        let mut state = lock(&self.state);
-        if let Some((at, reply)) = &state.question
-            && *at == connection.id()
-            && !reply.is_there()
-        {
-            return Some(reply.clone());
-        }
-        let words = Words::from([b"CLUSTER".to_vec(), b"SLOTS".to_vec()]);
-        let reply = SharedReply::new(connection.send(&[words]).pop()?, self.seeds[0].now());
-        state.question = Some((connection.id(), reply.clone()));
-        Some(reply)
-    }
-
-    fn node(&self, slot: u16) -> Arc<Node<E>> {
-        let mut state = lock(&self.state);
-        let owner = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
-        if let Some(node) = owner.and_then(|(_, (_, address))| state.nodes.get(address)) {
-            return node.clone();
-        }
-        let seed = self.seeds[state.next_seed % self.seeds.len()].clone();
-        self.known(&mut state, seed)
-    }
-
-    fn known(&self, state: &mut State<E>, env: E) -> Arc<Node<E>> {
-        let eras = || Eras::of_slots(self.deployment, self.histories.clone());
-        let new = || Node::settling(env.clone(), self.inbox.clone(), Some(eras()));
-        state.nodes.entry(env.address()).or_insert_with(new).clone()
-    }
-
-    fn at(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
-        self.known(&mut lock(&self.state), near.env().at(address))
-    }
-
-    fn set_owner(&self, slot: u16, near: &Arc<Node<E>>, address: &str) {
-        let address = near.env().at(address).address();
-        let mut state = lock(&self.state);
-        let known = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
-        let Some((first, (last, before))) = known.map(|(first, it)| (*first, it.clone())) else {
-            state.slots.insert(slot, (slot, address));
-            state.is_partial = true;
-            return;
-        };
-        if before == address {
-            return;
-        }
-        state.is_partial = true;
-        // The range is cut in up to three.
-        state.slots.remove(&first);
-        if first < slot {
-            state.slots.insert(first, (slot - 1, before.clone()));
-        }
-        state.slots.insert(slot, (slot, address));
-        if slot < last {
-            state.slots.insert(slot + 1, (last, before));
-        }
-    }
-
-    fn learn(&self, near: &Arc<Node<E>>, reply: &Value) {
-        let Some(ranges) = reply.list() else { return };
-        let range = |range: &Value| {
-            let [first, last, primary, ..] = range.list()? else { return None };
-            let [host, port, ..] = primary.list()? else { return None };
-            let host = String::from_utf8_lossy(host.bytes().unwrap_or_default()).into_owned();
-            let env = near.env().at(&format!("{host}:{}", port.count()?));
-            Some((first.count()?.try_into().ok()?, last.count()?.try_into().ok()?, env))
-        };
-        let ranges: Vec<(u16, u16, E)> = ranges.iter().filter_map(range).collect();
-        if ranges.is_empty() {
-            return;
-        }
-        let mut state = lock(&self.state);
-        state.is_partial = false;
-        state.slots.clear();
-        for (first, last, env) in ranges {
-            let address = env.address();
-            self.known(&mut state, env);
-            state.slots.insert(first, (last, address));
-        }
-        // A server that no longer owns slots is removed once it is unused.
-        let State { nodes, slots, .. } = &mut *state;
-        nodes.retain(|address, node| {
-            Arc::strong_count(node) > 1 || slots.values().any(|(_, owner)| owner == address)
-        });
-    }
-
-    fn unreachable(&self, slot: u16, node: &Arc<Node<E>>) {
-        let address = node.env().address();
-        let mut state = lock(&self.state);
-        // Another server may know who took over; it answers for every slot of the one that is gone.
-        state.next_seed = state.next_seed.wrapping_add(1);
-        let others: Vec<_> =
-            state.nodes.keys().filter(|known| **known != address).cloned().collect();
-        let known = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
-        if let Some((first, (last, owner))) = known.map(|(first, it)| (*first, it.clone()))
-            && owner == address
-        {
-            state.is_partial = true;
-            match others.get(state.next_seed % others.len().max(1)) {
-                Some(other) => state.slots.insert(first, (last, other.clone())),
-                None => state.slots.remove(&first),
-            };
-        }
     }
 }

@@ -93,6 +93,11 @@ impl<E: Env> Servers<E> {
         self.voters.iter().flat_map(Route::nodes).collect()
     }
 
+    /// The open connection of callers that has this id.
+    pub fn connection(&self, id: u64) -> Option<Arc<E::Connection>> {
+        self.voters.iter().find_map(|route| route.connection(id))
+    }
+
     /// The server, where there is one for all locks.
     pub fn only_node(&self) -> Option<&Arc<Node<E>>> {
         match &*self.voters {
@@ -130,14 +135,12 @@ impl<E: Env> Servers<E> {
     /// # Errors
     /// A sentence that names the values and the remedy.
     pub fn check_expiry(&self, expiry: Duration) -> Result<(), String> {
-        let nodes = self.nodes();
-        nodes.iter().filter_map(|node| node.eras()).try_for_each(|eras| eras.check_expiry(expiry))
+        self.voters.iter().try_for_each(|route| route.check_expiry(expiry))
     }
 
     /// Whether replicas have to acknowledge a grant before it counts.
-    pub(super) fn needs_acknowledgement(&self, keys: &LockKeys) -> bool {
-        let needs = |route: &Route<E>| route.node(keys).eras().is_some_and(|it| it.replicas > 0);
-        self.voters.iter().any(needs)
+    pub(super) fn needs_acknowledgement(&self) -> bool {
+        self.voters.iter().any(Route::needs_acknowledgement)
     }
 
     /// Subscribes this process to its channel. A quorum has no queue: its order would differ from
@@ -185,7 +188,7 @@ impl<E: Env> Servers<E> {
         match listens && route.node(keys).is_live(connection) {
             true => self.standing_channel(keys).is_some(),
             // A server that is about to get the slot has answered: no messages come from there yet.
-            false => route.is_live(connection),
+            false => route.connection(connection).is_some(),
         }
     }
 

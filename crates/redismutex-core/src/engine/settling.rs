@@ -10,7 +10,7 @@ use crate::protocol::native::Words;
 use crate::protocol::settling::{About, Settling};
 use crate::protocol::{Command, LockKeys, Request, slot_of};
 use crate::{Deployment, Instant};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -73,7 +73,7 @@ struct OnConnection {
     has_asked: bool,
     /// What the server last said of itself, with the slot of that era record.
     of_server: Option<(u16, Arc<Settling>)>,
-    eras: HashMap<u16, Era>,
+    eras: BTreeMap<u16, Era>,
     /// The questions on their way, by the slot of the era record, with their arguments.
     questions: HashMap<u16, (Words, Arc<SharedReply>)>,
 }

@@ -3,23 +3,26 @@
 use super::reply::lock;
 use super::{Env, Event, Servers, What};
 use crate::protocol::{Fault, Key, LockKeys};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 /// The waits of one mutex that get no answer at present.
 #[derive(Default)]
-pub struct Troubles(Mutex<Vec<(u64, Key, Fault)>>);
+pub struct Troubles(Mutex<BTreeMap<u64, (Key, Fault)>>);
 
 impl Troubles {
     /// Why a wait for this lock gets no answer; `None`: the server answers, or nobody waits.
     pub fn of(&self, lock_key: &Key) -> Option<Fault> {
         let waits = lock(&self.0);
-        waits.iter().find(|(_, key, _)| key == lock_key).map(|(_, _, fault)| fault.clone())
+        waits.values().find(|(key, _)| key == lock_key).map(|(_, fault)| fault.clone())
     }
 
     fn replace(&self, id: u64, trouble: Option<(Key, Fault)>) {
         let mut waits = lock(&self.0);
-        waits.retain(|(known, ..)| *known != id);
-        waits.extend(trouble.map(|(key, fault)| (id, key, fault)));
+        match trouble {
+            Some(trouble) => waits.insert(id, trouble),
+            None => waits.remove(&id),
+        };
     }
 }
 

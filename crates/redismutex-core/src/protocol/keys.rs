@@ -76,7 +76,8 @@ pub struct LockKeys {
     grant_at: usize,
     last_at: usize,
     shown_at: usize,
-    /// Made where it is asked for: in a cluster.
+    /// Both are made where they are asked for: in a cluster.
+    slot: OnceLock<u16>,
     era: OnceLock<Box<[u8]>>,
 }
 
@@ -110,7 +111,8 @@ impl LockKeys {
         let shown_at = push(b"last");
         push(b"shown");
         let (lock, companions) = (Key::new(key), companions.into());
-        Ok(Self { lock, companions, seen_at, grant_at, last_at, shown_at, era: OnceLock::new() })
+        let (slot, era) = (OnceLock::new(), OnceLock::new());
+        Ok(Self { lock, companions, seen_at, grant_at, last_at, shown_at, slot, era })
     }
 
     /// The sorted set of waiters.
@@ -145,7 +147,7 @@ impl LockKeys {
 
     /// The slot of a cluster that all of them share.
     pub fn slot(&self) -> u16 {
-        slot_of(self.lock.as_bytes())
+        *self.slot.get_or_init(|| slot_of(self.lock.as_bytes()))
     }
 
     /// The name of a sharded channel in the slot of this lock, for the process `process`.
@@ -168,7 +170,7 @@ impl LockKeys {
 
 /// The era record of a slot: since when its server is in which history.
 pub fn era_of(slot: u16) -> Vec<u8> {
-    format!("redismutex:{{{}}}:era", number_in_slot(slot)).into()
+    ["redismutex:{", itoa::Buffer::new().format(number_in_slot(slot)), "}:era"].concat().into()
 }
 
 /// What a companion's name begins with. [`LockKeys::key_of_grant_record`] is the way back.

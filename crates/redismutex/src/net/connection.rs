@@ -15,7 +15,7 @@ use redismutex_core::engine::{self, How, Inbox, Reply, ReplySlot, lock};
 use redismutex_core::protocol::native::Words;
 use redismutex_core::protocol::{Fault, Request, Script};
 use rustix::event::PollFlags;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -75,7 +75,7 @@ pub(crate) struct Connection {
     pub(super) inbox: Arc<Inbox>,
     pub(super) last_reply: AtomicU64,
     /// Channels on which messages come in.
-    pub(super) channels: Mutex<Vec<Arc<str>>>,
+    pub(super) channels: Mutex<BTreeSet<Arc<str>>>,
     /// Whether messages can come in at all.
     pub(super) takes_messages: AtomicBool,
     pub(super) server: OnceLock<String>,
@@ -279,7 +279,7 @@ impl engine::Connection for Connection {
     }
 
     fn is_subscribed(&self, channel: &str) -> bool {
-        lock(&self.channels).iter().any(|known| **known == *channel)
+        lock(&self.channels).contains(channel)
     }
 
     fn takes_messages(&self) -> bool {

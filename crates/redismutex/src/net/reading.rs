@@ -157,7 +157,7 @@ impl Connection {
         match parse_push {
             PushMessage::Subscribed => self.subscribed(),
             PushMessage::Unsubscribed(channel) => {
-                lock(&self.channels).retain(|known| known.as_bytes() != channel);
+                lock(&self.channels).remove(&*String::from_utf8_lossy(&channel));
                 Received::Unsubscribed(channel)
             }
             PushMessage::Notice(text) => Received::Notice(text),

@@ -9,9 +9,7 @@ use crate::net::sentinel::Sentinels;
 use crate::sys::reactor::TaskId;
 use crate::sys::threads::Threads;
 use redismutex_core::AfterRestart;
-use redismutex_core::engine::{
-    Connection as _, Env as _, Inbox, Lane, Node, Route, Servers, Watchdog, lock,
-};
+use redismutex_core::engine::{Env as _, Inbox, Lane, Node, Route, Servers, Watchdog, lock};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -130,12 +128,10 @@ impl Core {
     }
 
     /// Has the caller's runtime read the connections, too: the one that opened them may stand
-    /// still.
+    /// still. A forked child must not call this.
     pub(crate) fn read_here(&self) {
         #[cfg(feature = "tokio")]
-        if self.env().is_of_this_process()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             self.was_in_runtime.store(true, Ordering::Relaxed);
             match self.servers.only_node() {
                 Some(node) => read_in(&runtime, node),
@@ -217,7 +213,5 @@ pub(crate) fn read_by_waiters(core: &Core) -> Option<Arc<Connection>> {
     if let Some(node) = core.servers.only_node() {
         return node.current(Lane::Callers);
     }
-    let nodes = core.servers.nodes();
-    let mut open = nodes.iter().filter_map(|node| node.current(Lane::Callers));
-    open.find(|connection| connection.id() == waited_for())
+    core.servers.connection(waited_for())
 }

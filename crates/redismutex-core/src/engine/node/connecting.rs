@@ -105,7 +105,7 @@ impl<E: Env> Node<E> {
         let is_short = state.lane(lane).last_opened.is_some_and(|it| now < it + SHORT_LIVED);
         let is_repeated = self.dials.fetch_add(1, Ordering::Relaxed) > 0 || is_short;
         let channels = match lane {
-            Lane::Callers => state.channels.clone(),
+            Lane::Callers => state.channels.iter().cloned().collect(),
             Lane::Background => Vec::new(),
         };
         let opening = Opening {

@@ -1,0 +1,151 @@
+//! The slot map of a cluster: how it is loaded, and corrected by redirects and failures.
+
+use super::{Cluster, State};
+use crate::engine::reply::lock;
+use crate::engine::settling::Eras;
+use crate::engine::shared::SharedReply;
+use crate::engine::{Connection, Env, Lane, Node, within};
+use crate::machine::REPLY_TIMEOUT;
+use crate::protocol::native::Words;
+use crate::protocol::{Fault, Value};
+use std::future::poll_fn;
+use std::sync::Arc;
+
+impl<E: Env> Cluster<E> {
+    /// Asks the servers that the user named, until one knows the others.
+    pub(super) async fn connect(&self) -> Result<(), Fault> {
+        let mut refused = None;
+        for seed in &self.seeds {
+            let node = self.known(&mut lock(&self.state), seed.clone());
+            let asked = async {
+                let connection = node.connection(Lane::Callers).await?;
+                seed.waits_for(connection.id());
+                let closed = || Fault::not_sent("nothing was sent");
+                let reply = self.ask_for_slots(&connection).ok_or_else(closed)?;
+                let until = seed.now() + REPLY_TIMEOUT;
+                let slots = within(seed, until, poll_fn(|cx| reply.poll(cx))).await;
+                let silent =
+                    || Fault::not_sent(format!("no reply from {} in time", seed.address()));
+                slots.ok_or_else(silent)?.0.clone()
+            };
+            match asked.await {
+                Ok(slots) => {
+                    self.learn(&node, &slots);
+                    return Ok(());
+                }
+                // This user may not read the slot map, and follows redirects instead.
+                Err(fault) if &*fault.code == "NOPERM" => {
+                    lock(&self.state).is_partial = false;
+                    return Ok(());
+                }
+                Err(fault) => refused = refused.or(Some(fault)),
+            }
+        }
+        refused.map_or(Ok(()), Err)
+    }
+
+    pub(super) fn ask_for_slots(&self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
+        let mut state = lock(&self.state);
+        if let Some((at, reply)) = &state.question
+            && *at == connection.id()
+            && !reply.is_there()
+        {
+            return Some(reply.clone());
+        }
+        let words = Words::from([b"CLUSTER".to_vec(), b"SLOTS".to_vec()]);
+        let reply = SharedReply::new(connection.send(&[words]).pop()?, self.seeds[0].now());
+        state.question = Some((connection.id(), reply.clone()));
+        Some(reply)
+    }
+
+    pub(super) fn node(&self, slot: u16) -> Arc<Node<E>> {
+        let mut state = lock(&self.state);
+        let owner = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
+        if let Some(node) = owner.and_then(|(_, (_, address))| state.nodes.get(address)) {
+            return node.clone();
+        }
+        let seed = self.seeds[state.next_seed % self.seeds.len()].clone();
+        self.known(&mut state, seed)
+    }
+
+    pub(super) fn known(&self, state: &mut State<E>, env: E) -> Arc<Node<E>> {
+        let eras = || Eras::of_slots(self.deployment, self.histories.clone());
+        let new = || Node::settling(env.clone(), self.inbox.clone(), Some(eras()));
+        state.nodes.entry(env.address()).or_insert_with(new).clone()
+    }
+
+    pub(super) fn at(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
+        self.known(&mut lock(&self.state), near.env().at(address))
+    }
+
+    pub(super) fn set_owner(&self, slot: u16, near: &Arc<Node<E>>, address: &str) {
+        let address = near.env().at(address).address();
+        let mut state = lock(&self.state);
+        let known = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
+        let Some((first, (last, before))) = known.map(|(first, it)| (*first, it.clone())) else {
+            state.slots.insert(slot, (slot, address));
+            state.is_partial = true;
+            return;
+        };
+        if before == address {
+            return;
+        }
+        state.is_partial = true;
+        // The range is cut in up to three.
+        state.slots.remove(&first);
+        if first < slot {
+            state.slots.insert(first, (slot - 1, before.clone()));
+        }
+        state.slots.insert(slot, (slot, address));
+        if slot < last {
+            state.slots.insert(slot + 1, (last, before));
+        }
+    }
+
+    pub(super) fn learn(&self, near: &Arc<Node<E>>, reply: &Value) {
+        let Some(ranges) = reply.list() else { return };
+        let range = |range: &Value| {
+            let [first, last, primary, ..] = range.list()? else { return None };
+            let [host, port, ..] = primary.list()? else { return None };
+            let host = String::from_utf8_lossy(host.bytes().unwrap_or_default()).into_owned();
+            let env = near.env().at(&format!("{host}:{}", port.count()?));
+            Some((first.count()?.try_into().ok()?, last.count()?.try_into().ok()?, env))
+        };
+        let ranges: Vec<(u16, u16, E)> = ranges.iter().filter_map(range).collect();
+        if ranges.is_empty() {
+            return;
+        }
+        let mut state = lock(&self.state);
+        state.is_partial = false;
+        state.slots.clear();
+        for (first, last, env) in ranges {
+            let address = env.address();
+            self.known(&mut state, env);
+            state.slots.insert(first, (last, address));
+        }
+        // A server that no longer owns slots is removed once it is unused.
+        let State { nodes, slots, .. } = &mut *state;
+        nodes.retain(|address, node| {
+            Arc::strong_count(node) > 1 || slots.values().any(|(_, owner)| owner == address)
+        });
+    }
+
+    pub(super) fn unreachable(&self, slot: u16, node: &Arc<Node<E>>) {
+        let address = node.env().address();
+        let mut state = lock(&self.state);
+        // Another server may know who took over; it answers for every slot of the one that is gone.
+        state.next_seed = state.next_seed.wrapping_add(1);
+        let others: Vec<_> =
+            state.nodes.keys().filter(|known| **known != address).cloned().collect();
+        let known = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
+        if let Some((first, (last, owner))) = known.map(|(first, it)| (*first, it.clone()))
+            && owner == address
+        {
+            state.is_partial = true;
+            match others.get(state.next_seed % others.len().max(1)) {
+                Some(other) => state.slots.insert(first, (last, other.clone())),
+                None => state.slots.remove(&first),
+            };
+        }
+    }
+}
