@@ -58,6 +58,10 @@ if me then
     call('PEXPIRE', seen, QUEUE_KEPT_MS)
   end
   if has_queued or not has_queue then call('PEXPIRE', queue, QUEUE_KEPT_MS) end
+else
+  -- A write that changes nothing: a replica, whose data may be old, refuses it.
+  local written = pcall('ZREM', seen, '')
+  if type(written) == 'table' then return written end
 end
 if not has_queued then return settles and { now_us, settles, 0, 0, settles } or '-' .. now_us end
 

@@ -16,6 +16,7 @@ on_both_faces! {
     waiters_at_a_demoted_server_come_over_in_time
     lease_is_renewed_at_the_new_primary
     user_who_may_not_ask_for_the_server_follows_too
+    demoted_server_is_not_believed_that_a_lock_is_busy
     both_connections_end_at_one_server
     late_grant_of_a_demoted_server_is_not_believed
 }
@@ -150,4 +151,16 @@ fn late_grant_of_a_demoted_server_is_not_believed(kind: Kind) {
     let (guard, _) = waiter.guard_after(Instant::now());
     assert_eq!(new.get("k").as_deref(), Some(guard.value()), "not while another has it");
     guard.release().unwrap();
+}
+
+fn demoted_server_is_not_believed_that_a_lock_is_busy(kind: Kind) {
+    let pair = Pair::new(kind);
+    let mutex = pair.mutex().block(ms(0));
+    mutex.acquire("k").unwrap().release().unwrap();
+    pair.old.admin().cmd(&["SET", "k", "another holder"]);
+    pair.fail_over();
+    pair.old.fall_behind();
+    pair.new.admin().cmd(&["DEL", "k"]);
+    let tried = mutex.acquire("k").err();
+    assert!(!matches!(tried, Some(redismutex::Error::BlockTimeExceeded { .. })), "{tried:?}");
 }
