@@ -10,6 +10,7 @@ use crate::network::Down;
 use crate::peers::Kept;
 use crate::plan::{Plan, Weather};
 use crate::run::{Outcome, play};
+use crate::server::Refusal;
 use crate::shrink::promise;
 use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::World;
@@ -39,6 +40,7 @@ pub(crate) fn wrong_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static str
     };
     let repeated = play(plan(Weather::Failovers), repeats_release_elsewhere);
     let unknown = play(plan(Weather::Slots), survives_those_who_asked);
+    let refused = play(plan(Weather::Slots), refuses_the_first_question);
     let outvoted = play(plan(Weather::Quorum), misses_a_vote);
     let behind_address = Plan { is_behind_address: true, ..plan(Weather::Failovers) };
     // The order of packets matters, and how much faster the server's clock runs.
@@ -48,6 +50,7 @@ pub(crate) fn wrong_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static str
     let wrong = [
         ("a release is repeated, and takes the lock from the next holder", repeated),
         ("nobody knows the history of a server but those that have died", unknown),
+        ("a server that is not ready yet is not told of its restart", refused),
         ("a lock of a majority never gets the last vote", outvoted),
         ("a lock is restored for less than its holder relies on", extended),
     ];
@@ -194,6 +197,35 @@ async fn survives_those_who_asked([first, second, third]: [Worker; 3]) {
     let none = third.takes("third", ms(1_000)).await;
     third.gives_back(none).await;
     second.gives_back(held).await;
+}
+
+/// A cluster's server restarts without any data, and becomes ready right after the first request of
+/// the only process that can tell it so.
+async fn refuses_the_first_question([first, second, third]: [Worker; 3]) {
+    let held = first.takes("first", ms(1_000)).await;
+    second.releases(second.takes("before", ms(0)).await).await;
+    pause(&second.env, ms(600)).await;
+    let refused_after = second.with(|world| {
+        world.processes[first.env.process].offline_until = world.now + 10 * SECOND;
+        world.primary = world.owner_of(world.judge.keys[0].slot());
+        world.restart_peer(Kept::Nothing);
+        world.server_mut().away_until = 0;
+        world.server_mut().refuses = Some((Refusal::CLUSTER_DOWN, world.now + SECOND));
+        for wire in world.wires_of(second.env.process) {
+            world.close(wire, "the server restarted");
+        }
+        world.tally.scripts
+    });
+    let become_ready = async {
+        while second.with(|world| world.tally.scripts == refused_after) {
+            pause(&second.env, Duration::from_micros(10)).await;
+        }
+        second.with(|world| world.server_mut().refuses = None);
+    };
+    let (none, ()) = both(second.takes("second", ms(1_000)), become_ready).await;
+    second.gives_back(none).await;
+    first.gives_back(held).await;
+    third.gives_back(None).await;
 }
 
 /// One of the servers that vote still has the holder before. Later it is out of reach for longer

@@ -28,6 +28,9 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
+    /// What a server of a cluster says for a while after its start.
+    pub(crate) const CLUSTER_DOWN: Self = Self::All("CLUSTERDOWN The cluster is down");
+
     pub(crate) const KINDS: [Self; 6] = [
         Self::All("LOADING Redis is loading the dataset in memory"),
         Self::All("READONLY You can't write against a read only replica."),

@@ -113,6 +113,12 @@ pub(super) struct Era {
 }
 
 impl Era {
+    /// The server has named no history. The scripts ask for one if they need it.
+    fn unknown(now: Instant) -> Self {
+        let (asked, answered, settles_until) = (now, now, now);
+        Self { said: None, is_refused: false, was_open: true, settles_until, asked, answered }
+    }
+
     pub(super) fn is_fresh(&self, now: Instant) -> bool {
         now < self.answered + HISTORY_FRESH_FOR
     }
@@ -348,10 +354,16 @@ impl Eras {
 
     /// The server has granted a lock though nobody asked it first, so it does not settle.
     pub(super) fn grants(&self, lane: Lane, connection: u64, slot: u16, now: Instant) {
-        let (asked, answered) = (now, now);
-        let (is_refused, was_open) = (false, true);
-        let era = Era { said: None, is_refused, was_open, settles_until: now, asked, answered };
-        lock(&self.known).on(lane, connection).eras.entry(slot).or_insert(era);
+        lock(&self.known).on(lane, connection).eras.entry(slot).or_insert(Era::unknown(now));
+    }
+
+    /// The slot that spoke for the server has moved away: the slot of each lock speaks for itself.
+    pub(super) fn moved(&self, lane: Lane, connection: u64, slot: u16, now: Instant) {
+        let mut known = lock(&self.known);
+        let on = known.on(lane, connection);
+        on.has_asked = true;
+        on.questions.remove(&slot);
+        on.eras.insert(slot, Era::unknown(now));
     }
 }
 
@@ -374,27 +386,5 @@ impl Holder {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn said(left: Duration) -> Settling {
-        let [history, since] = ["a1", "1"].map(str::to_owned);
-        Settling { history, left, longest: DEFAULT_LONGEST_LEASE, since, state: "1".into() }
-    }
-
-    /// The background may just have sent what brings a lock back after its release.
-    #[test]
-    fn server_has_settled_only_once_no_connection_says_otherwise() {
-        let eras = Eras::of_primary(Deployment::default());
-        let (now, second) = (Instant(5_000_000_000), Duration::from_secs(1));
-        let learn = |lane, id, left| eras.learn(lane, id, (0, true), now, now, Some(said(left)));
-        let has_settled = |id, now| eras.has_settled(Lane::Callers, id, 0, now);
-        assert!(!has_settled(1, now), "nobody has asked");
-        learn(Lane::Callers, 1, Duration::ZERO);
-        assert!(has_settled(1, now));
-        assert!(!has_settled(2, now), "another connection");
-        learn(Lane::Background, 3, second);
-        assert!(!has_settled(1, now), "the background knows better");
-        assert!(has_settled(1, now + second));
-    }
-}
+#[path = "settling_tests.rs"]
+mod tests;

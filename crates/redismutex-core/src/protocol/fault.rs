@@ -91,6 +91,11 @@ impl Fault {
         matches!(&*self.code, "READONLY" | "MASTERDOWN")
     }
 
+    /// Whether the slot of the request is at another server, or on its way there.
+    pub(crate) fn is_redirect(&self) -> bool {
+        matches!(&*self.code, "MOVED" | "ASK" | "TRYAGAIN")
+    }
+
     /// Whether the request may have been executed in spite of the fault, or may be later.
     pub fn may_have_run(&self) -> bool {
         self.kind == FaultKind::Unknown

@@ -75,6 +75,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "false",
     ),
     source(
+        "server that is not ready counts as refusing for good",
+        Slots,
+        "engine/exchange/history.rs",
+        "fault.may_pass()",
+        "fault.may_pass() && (is_own || fault.code.is_empty())",
+    ),
+    source(
         "acknowledgement is asked for and not read",
         Failovers,
         "engine/exchange/acknowledged.rs",

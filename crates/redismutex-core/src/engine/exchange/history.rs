@@ -224,10 +224,12 @@ impl<E: Env> Exchange<E> {
         let is_own = slot == eras.slot(&self.request.keys);
         let said = match reply {
             Ok(value) => Settling::parse(&value),
-            Err(fault) if fault.may_pass() && (is_own || fault.code.is_empty()) => {
-                return Err(fault);
+            Err(fault) if fault.is_redirect() && !is_own => {
+                eras.moved(self.lane, connection.id(), slot, self.node.env().now());
+                return Ok(());
             }
-            // This user may not touch the record, or it has moved to another server just now.
+            Err(fault) if fault.may_pass() => return Err(fault),
+            // This user may not touch the record.
             Err(_) => None,
         };
         let may_ask = said.as_ref().is_some_and(|said| !said.history.is_empty());
