@@ -14,7 +14,7 @@ use std::time::Instant;
 /// A mutant that breaks promises in this many runs is known well enough.
 const ENOUGH_KILLS: u64 = 3;
 /// One that breaks none in this many runs lives.
-const MOST_RUNS: u64 = 300;
+const MOST_RUNS: u64 = 3000;
 /// So many runs have shown that each condition is necessary.
 const MOST_RUNS_WITHOUT: u64 = 3000;
 

@@ -17,6 +17,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The column of what only certain steps show, in the place of a promise.
 pub(crate) const STEPS: &str = "steps";
 
+/// Random runs for a mistake that certain steps have shown already.
+const MOST_RUNS_BESIDE_STEPS: u64 = 60;
+
 /// The promises that the simulation checks.
 const PROMISES: [&str; 15] = [
     "P1", "P2", "P3", "P4", "P5", "P7", "P8", "P9", "P10", "P11", "P12", "P13", "P14", "P15", "P16",
@@ -50,7 +53,7 @@ pub fn mutant(name: &str) -> Option<&'static Mutant> {
 /// certain steps show the mistake, a part of these runs has to do.
 pub fn hunt(mutant: &'static Mutant, enough: u64, most: u64) -> Kills {
     let wrong = wrong_steps(Some(mutant));
-    let most = if wrong.is_empty() { most } else { most / 5 };
+    let most = if wrong.is_empty() { most } else { most.min(MOST_RUNS_BESIDE_STEPS) };
     let mut kills = count_kills(|plan| plan.with(mutant), enough, most);
     if kills.is_alive() {
         for (_, promise) in wrong {
