@@ -14,7 +14,7 @@ use crate::server::Server;
 use crate::time::{MILLISECOND, Nanos, SECOND, ms};
 use redismutex_core::Fence;
 use redismutex_core::protocol::native::Words;
-use redismutex_core::protocol::settling::{About, Confirmed, ERA, Grant, Settling};
+use redismutex_core::protocol::settling::{About, Confirmed, ERA, Grant, Settling, Vote};
 use redismutex_core::protocol::settling::{restore, settle};
 use redismutex_core::protocol::{
     AcquireReply, Command, LockKeys, Request, Script, Value, era_of, waiter_entry,
@@ -143,14 +143,14 @@ impl Steps {
 
     /// A valid holder shows itself.
     fn restores(&mut self, token: &str, fence: Fence, history: &str) -> bool {
-        self.shows(token, fence, history, false)
+        self.shows(token, fence, history, Vote::Sole)
     }
 
-    /// The same; `votes`: the server votes with others.
-    fn shows(&mut self, token: &str, fence: Fence, history: &str, votes: bool) -> bool {
+    /// The same at a server that may vote with others.
+    fn shows(&mut self, token: &str, fence: Fence, history: &str, vote: Vote) -> bool {
         let keys = self.keys.clone();
         let grant = Grant { keys: &keys, token, label: "", fence };
-        self.send(restore(ERA, grant, LONGEST, history, votes, true)) == Some(Value::Int(1))
+        self.send(restore(ERA, grant, LONGEST, history, vote, true)) == Some(Value::Int(1))
     }
 
     fn holder(&self) -> Option<Vec<u8>> {
@@ -278,29 +278,30 @@ fn leaves_votes_alone(steps: &mut Steps) -> bool {
     steps.fails_over();
     let history = steps.settles("", Confirmed::NotNeeded);
     let Some(Fence(fence)) = fence else { return false };
-    !steps.shows("elsewhere", Fence(fence + 1), &history, true)
+    !steps.shows("elsewhere", Fence(fence + 1), &history, Vote::OneOfSeveral)
 }
 
 /// The holder does not know yet that somebody has released its lock.
 fn leaves_released_votes_alone(steps: &mut Steps) -> bool {
     let (history, fence) = steps.begins();
     let Some(fence) = fence else { return false };
-    steps.releases("first") && !steps.shows("first", fence, &history, true)
+    steps.releases("first") && !steps.shows("first", fence, &history, Vote::OneOfSeveral)
 }
 
 /// It may have forgotten a vote that still counts for somebody else.
 fn settles_as_voter(steps: &mut Steps) -> bool {
     steps.fails_over();
     let history = steps.settles("", Confirmed::NotNeeded);
-    steps.shows("holder", Fence(1), &history, true)
+    steps.shows("holder", Fence(1), &history, Vote::OneOfSeveral)
         && steps.releases("holder")
         && steps.acquires("next").is_none()
 }
 
 /// The holder's fence is that of the servers that voted first, so this one has noted a greater one.
 fn votes_again(steps: &mut Steps) -> bool {
-    let (history, fence) = steps.begins();
-    let Some(Fence(fence)) = fence else { return false };
+    let Some(Fence(fence)) = steps.begins().1 else { return false };
     steps.now += 4 * SECOND;
-    steps.shows("first", Fence(fence - 1), &history, true)
+    steps.fails_over();
+    let history = steps.settles("", Confirmed::NotNeeded);
+    steps.shows("first", Fence(fence - 1), &history, Vote::OneOfSeveral)
 }

@@ -62,10 +62,11 @@ impl<E: Env> Ask<E> {
             return Self::One(Exchange::new(route, lane, request, until));
         }
         let ballot = Ballot::new(&request, voters.len(), now);
-        let vote = |route| Exchange::new(route, lane, request.clone(), until).of_several();
+        let vote =
+            |(number, route)| Exchange::new(route, lane, request.clone(), until).of_voter(number);
         // A server that is reached under two names executes one release only.
         let voted = (!matches!(request.command, Command::Release { .. })).then(Vec::new);
-        let votes = voters.iter().map(vote).collect();
+        let votes = voters.iter().enumerate().map(vote).collect();
         let (handover, env) = (handover.clone(), voters[0].env().clone());
         Self::Several(Box::new(Several {
             votes,

@@ -60,8 +60,8 @@ pub struct Exchange<E: Env> {
     must_settle: bool,
     /// The server seems to have forgotten the lock: it is restored once.
     is_missing: bool,
-    /// The server votes with others, and may lack the lock where they have it.
-    votes: bool,
+    /// The server's number, if it votes with others.
+    voter: Option<usize>,
     /// Where replicas have to acknowledge what the server says.
     written_in: Option<WrittenIn>,
 }
@@ -111,14 +111,14 @@ impl<E: Env> Exchange<E> {
             settlings: 0,
             must_settle: false,
             is_missing: false,
-            votes: false,
+            voter: None,
             written_in: None,
         }
     }
 
     /// The same as one vote among several.
-    pub(super) fn of_several(self) -> Self {
-        Self { votes: true, ..self }
+    pub(super) fn of_voter(self, number: usize) -> Self {
+        Self { voter: Some(number), ..self }
     }
 
     /// The connection that the request was written to; 0: it was never written.

@@ -1,6 +1,7 @@
 //! The lease of one guard, as all see it who share it: the guard, the timer, the watchdog, and
 //! those that wait for its loss.
 
+use super::missing_votes::MissingVotes;
 use super::reply::{lock, wake};
 use crate::machine::{Extended, Extension, LeaseState, LossReason, Phase};
 use crate::protocol::{Fault, LockKeys};
@@ -22,6 +23,7 @@ pub struct Lease {
     pub label: Arc<str>,
     /// The fencing token.
     pub fence: Option<Fence>,
+    pub(super) missing_votes: MissingVotes,
     state: Mutex<State>,
     attached: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
@@ -42,7 +44,8 @@ impl Lease {
         lease: LeaseState,
     ) -> Self {
         let state = Mutex::new(State { lease, listeners: Vec::new(), last_id: 0 });
-        Self { keys, token, label, fence, state, attached: OnceLock::new() }
+        let (missing_votes, attached) = Default::default();
+        Self { keys, token, label, fence, missing_votes, state, attached }
     }
 
     /// What a face keeps for as long as the lease: made by the first call, the same for all others.

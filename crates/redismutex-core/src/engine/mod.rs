@@ -17,6 +17,7 @@ mod held;
 mod lease;
 mod line;
 mod mailboxes;
+mod missing_votes;
 mod node;
 mod outvoted;
 mod release;

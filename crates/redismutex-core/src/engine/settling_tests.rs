@@ -1,4 +1,3 @@
-
 use super::*;
 
 fn said(left: Duration) -> Settling {

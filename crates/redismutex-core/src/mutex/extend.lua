@@ -11,7 +11,7 @@
 local holder = pcall('GET', lock)
 if type(holder) == 'table' then return holder end
 -- A write, as in renew.lua.
-local written = holder and pcall('PEXPIRE', grant, ARGV[3]) or pcall('DEL', lock)
+local written = pcall('PEXPIRE', grant, ARGV[3])
 if type(written) == 'table' then return written end
 if holder ~= ARGV[1] then return 0 end
 local before = call('PTTL', lock)

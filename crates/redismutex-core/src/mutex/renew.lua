@@ -2,7 +2,7 @@
 --
 -- A renewal that arrives late, over another connection than an extension, must not cut that short.
 --
--- KEYS[1] lock, KEYS[2] grant (see common.lua)
+-- KEYS[1] lock, KEYS[2] grant (see keys.lua)
 -- ARGV[1] token   owner token of the holder
 -- ARGV[2] expiry  ms from now
 -- ARGV[3] kept    ms that the last fence is kept

@@ -9,14 +9,13 @@
 -- ARGV[4] kept     ms that the last fence is kept
 -- ARGV[5] fence    of the holder's grant
 -- ARGV[6] history  as the server named it on this connection before the holder was seen to be valid
--- ARGV[7] votes    1: this server votes with others
+-- ARGV[7] vote     0: this server decides alone; 1: it votes with others; 2: and a majority has
+--                  renewed the lease since this server first refused to
 -- returns 1 it lasts for expiry at least, 0 not ours
 
 --#include keys.lua
 --#include clock.lua
 
--- Tells how long ago the last holder was here.
-local record_left = pcall('PTTL', grant)
 -- Before any answer a write: a replica refuses it.
 local kept = pcall('PEXPIRE', grant, ARGV[4])
 if type(kept) == 'table' then return kept end
@@ -32,11 +31,9 @@ fence = tonumber(fence or 0)
 local function names(token)
   return start and tonumber(length) == #token and string.sub(last, start, start + #token - 1) == token
 end
-local votes = ARGV[7] == '1'
--- A free lock that was ours here was released, or taken away; unless the server was out of reach
--- for a whole lease. The record is kept for that much longer than the lease.
-local has_ended = record_left <= ARGV[4] - ARGV[2]
-local lacks_vote = votes and left == 0 and not holder and (has_ended or not names(ARGV[1]))
+local votes, is_owed = ARGV[7] ~= '0', ARGV[7] == '2'
+-- A free lock that was ours here may have been released by force, unless a majority says otherwise.
+local lacks_vote = votes and left == 0 and not holder and (is_owed or not names(ARGV[1]))
 
 if holder == ARGV[1] then
   if call('PTTL', lock) < tonumber(ARGV[2]) then call('PEXPIRE', lock, ARGV[2]) end
@@ -55,9 +52,8 @@ else
   -- The record of somebody earlier: the server had not heard of the grants since. A vote stays: who
   -- has it may get the others yet, and fences of several servers do not tell who came later.
   if holder and (votes or not (fence < tonumber(ARGV[5]) and (names(holder) or is_kept()))) then return 0 end
-  -- A later grant, or this one's release. That may have been by force: a vote that others had and
-  -- gave back since is not taken either.
-  if not holder and fence >= tonumber(ARGV[5]) and not names(ARGV[1]) then return 0 end
+  -- A later grant, or this one's release. That may have been by force.
+  if not holder and fence >= tonumber(ARGV[5]) and not (is_owed or names(ARGV[1])) then return 0 end
   call('SET', lock, ARGV[1], 'PX', ARGV[2])
   -- The record of this very grant may have a greater fence than the holder knows: this server voted
   -- last, or executed a repeated request.

@@ -147,11 +147,20 @@ pub struct Grant<'a> {
     pub fence: Fence,
 }
 
+/// The part that a server has in a holder's lock.
+#[derive(Clone, Copy, Debug)]
+pub enum Vote {
+    /// It decides alone.
+    Sole = 0,
+    /// It votes with others, and may lack the lock where they have it.
+    OneOfSeveral = 1,
+    /// It lacks the lock, and a majority has renewed the lease since: the lock was not released.
+    Owed = 2,
+}
+
 /// Shows the server a valid holder, which it may have forgotten. `era` and `history`: as in
 /// [`settle`], and as the server named it on the same connection before the holder was seen to be
 /// valid. The reply is that of a renewal.
-///
-/// `votes`: the server votes with others, and may lack the holder's lock where they have it.
 ///
 /// Every holder sends it after a failover, so it is named by its digest, unless the server does not
 /// know that.
@@ -160,7 +169,7 @@ pub fn restore(
     grant: Grant<'_>,
     expiry: Duration,
     history: &str,
-    votes: bool,
+    vote: Vote,
     in_full: bool,
 ) -> Words {
     let Grant { keys, token, label, fence } = grant;
@@ -172,7 +181,7 @@ pub fn restore(
         Arg::Millis(expiry + FENCE_RETENTION),
         Arg::Number(fence.0),
         Arg::Bytes(history.as_bytes()),
-        Arg::Number(votes.into()),
+        Arg::Number(vote as u64),
     ];
     let args = args.iter().map(Arg::to_bytes).collect();
     if in_full {

@@ -5,7 +5,7 @@ use crate::scripts::{
     settles, shows,
 };
 use redismutex_core::protocol::era_of;
-use redismutex_core::protocol::settling::{About, Confirmed, ERA, Settling, settle};
+use redismutex_core::protocol::settling::{About, Confirmed, ERA, Settling, Vote, settle};
 use redismutex_testkit::server::Profile;
 use redismutex_testkit::{Flavor, Reply, Server};
 use std::time::{Duration, Instant};
@@ -170,7 +170,10 @@ fn vote_that_was_given_is_not_taken_back() {
     settles(&server, LONGEST, "");
     let fence = granted(&acquire(&server, "next"));
     let (history, _) = settles(&server, LONGEST, "another history");
-    assert_eq!(shows(&server, "holder elsewhere", fence + 1, &history, true), Some(0));
+    assert_eq!(
+        shows(&server, "holder elsewhere", fence + 1, &history, Vote::OneOfSeveral),
+        Some(0)
+    );
     assert_eq!(server.admin().get("key").as_deref(), Some("next"));
 }
 
@@ -179,7 +182,7 @@ fn vote_that_was_given_is_not_taken_back() {
 fn voter_settles_though_a_holder_has_shown_itself() {
     let server = Server::start();
     let (history, _) = settles(&server, LONGEST, "another history");
-    assert_eq!(shows(&server, "holder", 5, &history, true), Some(1));
+    assert_eq!(shows(&server, "holder", 5, &history, Vote::OneOfSeveral), Some(1));
     assert_eq!(release(&server, "holder"), Some(1));
     assert!(left(&acquire(&server, "next")) > 500_000);
 }

@@ -1,7 +1,7 @@
 //! The scripts of servers that may have forgotten grants, asked of real servers word by word.
 
 use redismutex_core::Fence;
-use redismutex_core::protocol::settling::{About, Confirmed, ERA, Grant, restore, settle};
+use redismutex_core::protocol::settling::{About, Confirmed, ERA, Grant, Vote, restore, settle};
 use redismutex_core::protocol::{Command, LockKeys, Request, Script, waiter_entry};
 use redismutex_testkit::{Reply, Server};
 use std::sync::Arc;
@@ -88,20 +88,19 @@ pub(crate) fn settles(server: &Server, longest: Duration, known: &str) -> (Strin
 }
 
 pub(crate) fn restores(server: &Server, token: &str, fence: u64, history: &str) -> Option<i64> {
-    shows(server, token, fence, history, false)
+    shows(server, token, fence, history, Vote::Sole)
 }
 
-/// `votes`: the server votes with others.
 pub(crate) fn shows(
     server: &Server,
     token: &str,
     fence: u64,
     history: &str,
-    votes: bool,
+    vote: Vote,
 ) -> Option<i64> {
     let keys = LockKeys::of(b"key").unwrap();
     let grant = Grant { keys: &keys, token, label: "", fence: Fence(fence) };
-    server.admin().cmd(&restore(ERA, grant, LEASE, history, votes, true)).int()
+    server.admin().cmd(&restore(ERA, grant, LEASE, history, vote, true)).int()
 }
 
 pub(crate) fn is_to_settle_first(reply: &Reply) -> bool {

@@ -1,7 +1,7 @@
 //! The votes that several servers give, lose and get back.
 
 use crate::quorum::{start, urls};
-use crate::{LONG_LEASE, SOON, builder, eventually, ms};
+use crate::{LONG_LEASE, SOON, Waiter, builder, connect, eventually, hand_on, ms};
 use redismutex::Error;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
@@ -114,6 +114,20 @@ fn server_that_was_out_of_reach_for_a_whole_lease_votes_again() {
     assert!(!held.lost_within(ms(3000)), "a majority is left");
     held.release().unwrap();
     assert!(!back.exists("key"));
+}
+
+/// A rival had the vote for a moment, so the server knows of a later grant than the holder's.
+#[test]
+fn failed_try_of_a_rival_keeps_no_vote_from_the_holder() {
+    let servers = start(3);
+    let mutex = builder(&urls(&servers)).expiry(ms(3000)).connect().unwrap();
+    let (last, rival) = (servers[2].admin(), connect(&servers[2].url()));
+    let before = rival.acquire("key").unwrap();
+    let held = mutex.acquire("key").unwrap();
+    hand_on(before, Waiter::of(&rival, "key"));
+    eventually("all three have it", || last.get("key").as_deref() == Some(held.value()));
+    assert!(mutex.release_by_force("key").unwrap());
+    assert!(held.lost_within(ms(10_000)), "a lock that was released by force does not come back");
 }
 
 #[test]

@@ -188,19 +188,8 @@ impl World {
         }
         let lock = self.judge.keys[belief.key].lock.as_bytes();
         self.servers.iter().for_each(|server| server.look(self.now));
-        // By its clock, a vote that others had and gave back since may be later.
-        let fence = belief.lease.fence.map_or(0, |fence| fence.0);
-        let grant = self.judge.keys[belief.key].grant();
-        let has_later_grant = |server: &Server| {
-            let last = server.machine.peek(grant).and_then(|(last, _)| {
-                std::str::from_utf8(last.get(..16)?).ok()?.parse::<u64>().ok()
-            });
-            last.is_some_and(|last| last > fence)
-        };
         let lacks_it = |server: &&Server| {
-            in_time(server.cut_off_from.1)
-                && server.machine.peek(lock).is_none()
-                && !has_later_grant(server)
+            in_time(server.cut_off_from.1) && server.machine.peek(lock).is_none()
         };
         if let Some(server) = self.servers.iter().find(lacks_it) {
             let text = format!(

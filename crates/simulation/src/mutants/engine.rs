@@ -204,7 +204,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "renewal brings no vote that was missing",
         Quorum,
         "engine/exchange/history.rs",
-        "self.votes && self.is_missing",
+        "self.voter.is_some() && self.is_missing",
         "false",
     ),
     source(

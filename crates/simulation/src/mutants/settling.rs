@@ -110,13 +110,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "server that was out of reach for a whole lease gets no vote back",
         Quorum,
-        "(has_ended or not names(ARGV[1]))",
+        "(is_owed or not names(ARGV[1]))",
         "not names(ARGV[1])",
     ),
     script(
         "vote that was taken away by force comes back",
         Quorum,
-        "not holder and (has_ended or not names(ARGV[1]))",
+        "not holder and (is_owed or not names(ARGV[1]))",
         "not holder",
     ),
     script(
@@ -191,8 +191,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "renewal of a longer lease writes nothing",
         Failovers,
-        "local written = holder and redis.pcall(",
-        "if holder == ARGV[1] and redis.call('PTTL', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end\nlocal written = holder and redis.pcall(",
+        "local kept = redis.pcall(",
+        "if redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PTTL', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end\nlocal kept = redis.pcall(",
     ),
     script(
         "holder is restored without comparing fences",

@@ -6,7 +6,7 @@ use crate::engine::settling::{Era, Eras};
 use crate::engine::{Connection, Env, Event, What};
 use crate::lease::length_for;
 use crate::protocol::native::{Dialect, Words};
-use crate::protocol::settling::{self, About, Confirmed, Grant, Settling};
+use crate::protocol::settling::{self, About, Confirmed, Grant, Settling, Vote};
 use crate::protocol::{AcquireReply, Command, Fault, FaultKind, Script, Value, era_of};
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ impl<E: Env> Exchange<E> {
         if self.must_settle || is_first || eras.is_to_ask(era.as_ref(), &self.request, now) {
             return self.ask_for_history(connection);
         }
-        let lacks_vote = self.votes && self.is_missing;
+        let lacks_vote = self.voter.is_some() && self.is_missing;
         let era = era.filter(|era| now < era.settles_until || lacks_vote)?;
         let holder = self.holder.as_ref().filter(|holder| holder.is_valid(now))?;
         let lease = &holder.lease;
@@ -70,9 +70,9 @@ impl<E: Env> Exchange<E> {
         let (record, said) = (era_of(eras.slot(keys)), era.said?);
         // What the holder relies on. An earlier renewal may have been longer than this one.
         let left = length_for(now.until(lease.deadline()));
+        let vote = self.voter.map_or(Vote::Sole, |it| lease.missing_votes.of(it, lease.deadline()));
         let restore = |expiry| {
-            let words =
-                settling::restore(&record, grant, expiry, &said.history, self.votes, in_full);
+            let words = settling::restore(&record, grant, expiry, &said.history, vote, in_full);
             send(connection, words)
         };
         match self.request.command {

@@ -2,6 +2,7 @@
 
 use super::{Exchange, MAX_HISTORY_REQUESTS, MAX_REDIRECTS, Phase};
 use crate::Instant;
+use crate::engine::settling::Holder;
 use crate::engine::{Connection, Env};
 use crate::machine::Answered;
 use crate::protocol::native::Dialect;
@@ -32,6 +33,9 @@ impl<E: Env> Exchange<E> {
                     && !matches!(self.request.command, Command::Inspect { .. })
                 {
                     self.node.adopt(self.dialect, &self.request.keys.lock, &refused);
+                }
+                if let (Some(voter), Some(Holder { lease, .. })) = (self.voter, &self.holder) {
+                    lease.missing_votes.answered(voter, value != Value::Int(0), lease.deadline());
                 }
                 let id = connection.id();
                 self.was_granted(id, &value);
