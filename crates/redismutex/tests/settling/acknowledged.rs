@@ -3,7 +3,7 @@
 use crate::{SOON, eventually};
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::{Error, Once};
-use redismutex_testkit::Server;
+use redismutex_testkit::{Proxy, Server};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -101,4 +101,18 @@ fn user_who_may_touch_the_lock_only_needs_replicas_too() {
     let mutex = builder.longest_lease(LEASE).connect().unwrap();
     let error = mutex.try_acquire("key").unwrap_err();
     assert!(error.to_string().contains("0 of the 1 replicas"), "{error}");
+}
+
+/// WAIT took as long as the client waited for its reply, so the server was called silent.
+#[test]
+fn missing_replicas_are_named_however_long_the_lease() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    proxy.delay_all(Duration::from_millis(40));
+    let builder = RedisMutex::builder(proxy.url()).acknowledged_by(1);
+    let builder = builder.expiry(LEASE * 10).longest_lease(LEASE * 10);
+    let error = || builder.clone().connect().unwrap().try_acquire("key").unwrap_err().to_string();
+    // A busy machine may be too slow now and then.
+    let errors = [(); 5].map(|()| error());
+    assert!(errors.iter().any(|it| it.contains("0 of the 1 replicas")), "{errors:?}");
 }

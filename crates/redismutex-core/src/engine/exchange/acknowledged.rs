@@ -11,7 +11,10 @@ use std::time::Duration;
 
 /// Replicas have the length of the lease divided by this to acknowledge it.
 const ACKNOWLEDGE_TIMEOUT_DIVISOR: u32 = 10;
-const MAX_ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Shorter than an acquire waits for a reply, so that the error can name the missing replicas.
+const MAX_ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A request that asks for no lease counts as one for a lease of this length.
+const ASSUMED_LEASE: Duration = Duration::from_secs(1);
 
 /// What has to be known of a request when its reply is judged.
 pub(super) struct WrittenIn {
@@ -34,7 +37,7 @@ impl<E: Env> Exchange<E> {
             Command::Acquire { expiry, .. }
             | Command::Renew { expiry, .. }
             | Command::Extend { expiry, .. } => expiry,
-            _ => MAX_ACKNOWLEDGE_TIMEOUT,
+            _ => ASSUMED_LEASE,
         };
         (lease / ACKNOWLEDGE_TIMEOUT_DIVISOR).min(MAX_ACKNOWLEDGE_TIMEOUT)
     }
