@@ -5,7 +5,7 @@ use super::line::News;
 use super::mailboxes::{Mail, Registered};
 use super::releases::Waiter;
 use super::troubles::Trouble;
-use super::{Env, Event, Held, Lease, Servers, What, within};
+use super::{Env, Event, Held, Lease, Route, Servers, What, within};
 use crate::machine::{Acquisition, Failure, Jitter, LeaseState, Requester, Step};
 use crate::protocol::{Fault, LockKeys};
 use crate::{Instant, Settings};
@@ -159,6 +159,9 @@ async fn acquire_once<E: Env>(
     let mut acquisition = Acquisition::new(requester, settings, started, channel);
     if servers.needs_acknowledgement() {
         acquisition.ask_after_messages();
+    }
+    if let [Route::Cluster(_)] = servers.voters() {
+        acquisition.check_for_failovers();
     }
     let mut mailbox: Option<Registered> = None;
     let mut claim = Claim::new(servers.clone(), keys.clone(), token.clone());

@@ -18,6 +18,9 @@ use std::time::Duration;
 
 /// Every waiter asks at least this often. The server keeps the queue for twice as long.
 const LONGEST_SLEEP: Duration = Duration::from_secs(60);
+/// Where no message tells of a failover, the first waiters ask at least this often: as they do
+/// behind a lease of the default length.
+const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_secs(7);
 /// A waiter asks this much later than the holder's lease ends, so that the key has expired.
 const AFTER_EXPIRY: Duration = Duration::from_millis(2);
 /// How long the last reply may take after the block time.
@@ -78,6 +81,8 @@ pub struct Acquisition {
     random: Jitter,
     /// A message proves no grant: replicas have to acknowledge it.
     asks_after_messages: bool,
+    /// The first waiter sleeps no longer, however long the holder's lease is.
+    check_interval: Duration,
 }
 
 impl Acquisition {
@@ -108,6 +113,7 @@ impl Acquisition {
             end: None,
             random,
             asks_after_messages: false,
+            check_interval: LONGEST_SLEEP,
         };
         if let Some(channel) = channel.filter(|_| waits) {
             this.queued = Queued::Listens(this.entry(Ok(&channel)));
@@ -118,6 +124,11 @@ impl Acquisition {
     /// From now on a message that brings the lock is only a reason to ask for it.
     pub fn ask_after_messages(&mut self) {
         self.asks_after_messages = true;
+    }
+
+    /// The server may stand still and be replaced without a message: only a request finds that out.
+    pub fn check_for_failovers(&mut self) {
+        self.check_interval = FAILOVER_CHECK_INTERVAL;
     }
 
     /// What to do now.
@@ -251,7 +262,7 @@ impl Acquisition {
     /// known.
     fn watch_holder(&mut self, now: Instant, left: Duration) {
         let pause = if left.is_zero() { RECHECK_AS_FIRST } else { left + AFTER_EXPIRY };
-        self.ask_at = self.ask_at.min(now + pause);
+        self.ask_at = self.ask_at.min(now + pause.min(self.check_interval));
     }
 
     /// The connection was lost: requests and messages may be lost too, and another server may
@@ -337,7 +348,7 @@ impl Acquisition {
             let pause = if polls { self.delay } else { RECHECK_AFTER_ENQUEUE.min(self.delay) };
             return self.random.shorten(pause);
         };
-        let lapse = left.map(|left| left + AFTER_EXPIRY);
+        let lapse = left.map(|left| left.min(self.check_interval) + AFTER_EXPIRY);
         if polls || foreign {
             let times = if polls { 1 } else { ahead.saturating_mul(2).saturating_add(1) };
             let delay = self.random.shorten(self.delay.saturating_mul(times).min(LONGEST_SLEEP));

@@ -186,3 +186,31 @@ fn stopped_shard_disturbs_no_lock_on_another() {
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     mutex.acquire(&here).unwrap().release().unwrap();
 }
+
+/// A primary that stands still closes no connection, and sends no message.
+#[test]
+fn waiter_leaves_a_stopped_primary_long_before_the_lease_ends() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let builder = builder(&[cluster.url()]).expiry(ms(60_000)).longest_lease(ms(60_000));
+    let [holder, waiting] = [(); 2].map(|()| builder.clone().connect().unwrap());
+    let guard = holder.acquire("key").unwrap();
+    let waiter = Waiter::of(&waiting, "key");
+    // It asks once more, and then sleeps.
+    thread::sleep(ms(1000));
+    let old = cluster.owner_of_key("key");
+    let _paused = old.pause();
+    let new = cluster.replacement_of(old, "key").admin();
+    let has_asked = || new.info("commandstats", "cmdstat_zrank").is_some();
+    eventually("it waits at the new primary", has_asked);
+    eventually("the holder finds the new primary", || holder.inspect("key").is_ok());
+    hand_on(guard, waiter);
+}
+
+#[test]
+fn first_host_of_the_url_may_stand_still() {
+    let cluster = Cluster::start();
+    let (stopped, other) = (Server::start(), &cluster.servers()[0]);
+    let _paused = stopped.pause();
+    let mutex = connect(&format!("redis+cluster://{},{}", stopped.address(), other.address()));
+    assert_eq!(mutex.servers().unwrap().len(), 3);
+}

@@ -127,7 +127,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "waiter is deaf to hints",
         Deadly,
         "machine/acquire.rs",
-        "self.ask_at.min(now + pause)",
+        "self.ask_at.min(now + pause.min(self.check_interval))",
         "self.ask_at",
     ),
     source(

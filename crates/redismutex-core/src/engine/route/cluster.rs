@@ -10,15 +10,22 @@ use crate::protocol::native::Words;
 use crate::protocol::{Fault, Value};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+/// If a server of the URL has not answered after this time, the next one is tried beside it.
+const NEXT_SEED_DELAY: Duration = Duration::from_millis(250);
 
 impl<E: Env> Cluster<E> {
     /// Asks the servers that the user named, until one knows the others.
     pub(super) async fn connect(&self) -> Result<(), Fault> {
-        let mut refused = None;
-        for seed in &self.seeds {
+        let (mut seeds, mut refused) = (self.seeds.clone(), None);
+        while !seeds.is_empty() {
+            let (index, connection) = self.first_to_answer(&seeds).await;
+            let seed = &seeds.remove(index);
             let node = self.known(&mut lock(&self.state), seed.clone());
             let asked = async {
-                let connection = node.connection(Lane::Callers).await?;
+                let connection = connection?;
                 seed.waits_for(connection.id());
                 let closed = || Fault::not_sent("nothing was sent");
                 let reply = self.ask_for_slots(&connection).ok_or_else(closed)?;
@@ -42,6 +49,22 @@ impl<E: Env> Cluster<E> {
             }
         }
         refused.map_or(Ok(()), Err)
+    }
+
+    /// The first attempt to connect that ends, and the index of its server.
+    async fn first_to_answer(&self, seeds: &[E]) -> (usize, Result<Arc<E::Connection>, Fault>) {
+        let attempt = |index: usize| async move {
+            let seed = &seeds[index];
+            seed.sleep_until(seed.now() + NEXT_SEED_DELAY * index as u32).await;
+            let node = self.known(&mut lock(&self.state), seed.clone());
+            (index, node.connection(Lane::Callers).await)
+        };
+        let mut attempts: Vec<_> = (0..seeds.len()).map(attempt).map(Box::pin).collect();
+        poll_fn(|cx| {
+            let mut polled = attempts.iter_mut().map(|attempt| attempt.as_mut().poll(cx));
+            polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await
     }
 
     pub(super) fn ask_for_slots(&self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
