@@ -44,7 +44,10 @@ fn people(out: &mut dyn Write, key: &[u8], seen: &Inspection) -> io::Result<()> 
             lines.push(("lease", lease.unwrap_or_else(|| "none: it never ends".to_owned())));
             match holder.fence {
                 Some(fence) => lines.push(("fence", fence.to_string())),
-                None => lines.push(("fence", "none: a plain SET NX client".to_owned())),
+                None => lines.push((
+                    "fence",
+                    "none: a plain SET NX client, or a slot that is moving".to_owned(),
+                )),
             }
         }
     }

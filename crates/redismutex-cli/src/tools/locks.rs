@@ -99,8 +99,7 @@ fn look(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Look, Error> {
     let all = inspect(mutex, keys)?;
     let mut look = Look::default();
     if all.is_empty() {
-        // Any lock tells it. Not every user may look at this one.
-        look.settles = mutex.inspect(UNUSED).ok().and_then(|seen| seen.settles);
+        look.settles = settles(mutex);
     }
     for (key, seen) in all {
         let server_time = seen.server_time;
@@ -110,6 +109,12 @@ fn look(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Look, Error> {
         look.locks.extend(Row::of(key, seen));
     }
     Ok(look)
+}
+
+/// For how long the server grants no free lock.
+pub(super) fn settles(mutex: &RedisMutex) -> Option<Duration> {
+    // Any lock tells it. Not every user may look at this one.
+    mutex.inspect(UNUSED).ok()?.settles
 }
 
 fn held(server: &Server, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Error> {

@@ -1,7 +1,7 @@
 //! `doctor`, on servers and as users that have something wrong with them.
 
 use crate::common::{Came, call, url_of};
-use redismutex_testkit::{Cluster, Sentinels, Server, server};
+use redismutex_testkit::{Cluster, Middleman, Sentinels, Server, server};
 
 /// The level that was found, by check.
 fn level(came: &Came, check: &str) -> String {
@@ -176,4 +176,22 @@ fn doctor_looks_at_every_server_that_votes() {
     servers[1].kill9();
     let came = call(&urls, &["doctor"]);
     assert!(came.code == 0 && came.out.contains("does not answer"), "{came:?}");
+}
+
+#[test]
+fn cluster_that_stops_with_one_shard_gets_a_warning() {
+    let cluster = Cluster::start();
+    for server in cluster.servers() {
+        server.admin().config_set("cluster-require-full-coverage", "yes");
+    }
+    let came = call(&cluster.url(), &["doctor"]);
+    assert_eq!((came.code, &*level(&came, "slots")), (0, "warning"), "{came:?}");
+}
+
+#[test]
+fn proxy_that_closes_at_unknown_commands_needs_no_remedy() {
+    let server = Server::start();
+    let Some(proxy) = Middleman::twemproxy(&server) else { return };
+    let came = call(&proxy.url(), &["doctor"]);
+    assert_eq!((came.code, &*level(&came, "release")), (0, "ok"), "{came:?}");
 }

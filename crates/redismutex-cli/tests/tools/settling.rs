@@ -62,3 +62,21 @@ fn new_primary_is_shown_to_settle() {
         let _ = sentinels.replacement_of(old);
     });
 }
+
+/// An operator has to know when the next server may be restarted.
+#[test]
+fn doctor_names_the_server_of_a_quorum_that_settles() {
+    let servers = [(); 3].map(|()| Server::start());
+    let [first, second, third] = servers.each_ref().map(Server::url);
+    let mutex = RedisMutex::builder(&first).node(&second).node(&third).connect().unwrap();
+    let has_era = || {
+        let _ = mutex.try_acquire("key");
+        servers[1].admin().exists("redismutex:{0}:era")
+    };
+    until("the client knows the server", has_era);
+    servers[1].restart_empty();
+    until("it settles", has_era);
+    let came = call(&first, &["doctor", "--url", &first, "--url", &second, "--url", &third]);
+    let line = came.out.lines().find(|line| line.contains("has no vote"));
+    assert!(line.is_some_and(|it| it.contains(&servers[1].address().to_string())), "{came:?}");
+}

@@ -144,10 +144,11 @@ fn is_told(mutex: &RedisMutex, key: &[u8]) -> Option<bool> {
 }
 
 fn look(mutex: &RedisMutex, key: &[u8]) -> Finding {
-    let seen = mutex.inspect(key).map(drop);
-    let list = || command(mutex, &[b"SCAN", b"0", b"COUNT", b"1"]).map(drop);
-    match seen.and_then(|()| list()) {
-        Ok(()) => Finding::ok("look", "this user may inspect and list locks"),
-        Err(error) => Finding::warning("look", format!("ls, inspect and top do not work: {error}")),
+    if let Err(error) = mutex.inspect(key) {
+        return Finding::warning("look", format!("ls, inspect and top do not work: {error}"));
+    }
+    match command(mutex, &[b"SCAN", b"0", b"COUNT", b"1"]) {
+        Ok(_) => Finding::ok("look", "this user may inspect and list locks"),
+        Err(error) => Finding::warning("look", format!("ls and top do not work: {error}")),
     }
 }

@@ -102,7 +102,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         }
     }
     // Each further question would wait for an answer in vain.
-    match command(&mutex, &[b"TIME"]) {
+    match command(&mutex, &[b"PING"]) {
         Err(error @ Error::Unavailable { .. }) => {
             findings.push(Finding::remedy("server", format!("it stopped answering: {error}")));
         }

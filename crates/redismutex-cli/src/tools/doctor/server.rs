@@ -42,11 +42,20 @@ pub(super) fn name_in_cluster(server: &Server) -> Option<String> {
 /// Whether every lock of a cluster has a server; `None` where there is no cluster.
 fn slots(server: &Server) -> Option<Finding> {
     const CHECK: &str = "slots";
+    const COVERAGE: &str = "cluster-require-full-coverage";
     const ALL: &str = "16384";
     let Ok(Value::Bytes(text)) = server.command(&["CLUSTER", "INFO"]) else { return None };
     let info = Info(String::from_utf8_lossy(&text).into_owned());
     let served = info.field("cluster_slots_ok")?;
     Some(match (info.field("cluster_state"), served) {
+        (Some("ok"), ALL) if configured(server, COVERAGE).as_deref() == Some("yes") => {
+            Finding::warning(
+                CHECK,
+                format!(
+                    "while one shard is down, the others serve no locks: CONFIG SET {COVERAGE} no"
+                ),
+            )
+        }
         (Some("ok"), ALL) => Finding::ok(CHECK, "the cluster serves all of them"),
         _ => Finding::remedy(
             CHECK,
@@ -64,7 +73,8 @@ fn eviction(server: &Server) -> Finding {
         Ok(memory) => memory,
         Err(why) => return why.finding(CHECK),
     };
-    let policy = memory.field("maxmemory_policy").map(str::to_owned).or_else(|| configured(server));
+    let policy = memory.field("maxmemory_policy").map(str::to_owned);
+    let policy = policy.or_else(|| configured(server, "maxmemory-policy"));
     let limited = memory.field("maxmemory") != Some("0");
     match (policy.as_deref(), limited) {
         (None, _) => Finding::warning(CHECK, "the server does not say its maxmemory-policy"),
@@ -83,11 +93,11 @@ fn eviction(server: &Server) -> Finding {
     }
 }
 
-fn configured(server: &Server) -> Option<String> {
-    let reply = server.command(&["CONFIG", "GET", "maxmemory-policy"]).ok()?;
+fn configured(server: &Server, name: &str) -> Option<String> {
+    let reply = server.command(&["CONFIG", "GET", name]).ok()?;
     let Value::List(pair) = reply else { return None };
     match pair.get(1)? {
-        Value::Bytes(policy) => Some(String::from_utf8_lossy(policy).into_owned()),
+        Value::Bytes(value) => Some(String::from_utf8_lossy(value).into_owned()),
         _ => None,
     }
 }

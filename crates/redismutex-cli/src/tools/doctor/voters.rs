@@ -4,7 +4,9 @@ use super::Finding;
 use super::server::{examine as examine_each, name_in_cluster};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
+use crate::report::wait_line::settling;
 use crate::server::voters;
+use crate::tools::locks::settles;
 use redismutex::Error;
 use redismutex::blocking::{RedisMutex, Server};
 use std::collections::BTreeSet;
@@ -31,7 +33,12 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         let voter = voter.build()?;
         addresses.push(voter.address().to_owned());
         match named(&voter) {
-            Ok(found) => servers.extend(found),
+            Ok(found) => {
+                servers.extend(found);
+                let text = settles(&voter).map(|left| format!("has no vote, {}", settling(left)));
+                findings
+                    .extend(text.map(|text| Finding::warning(QUORUM, text).of(voter.address())));
+            }
             Err(Error::Unavailable { cause, .. }) => {
                 findings.push(Finding::warning(QUORUM, format!("one does not answer: {cause}")));
             }
