@@ -55,9 +55,9 @@ else
   -- A later grant, or this one's release. That may have been by force.
   if not holder and fence >= tonumber(ARGV[5]) and not (is_owed or names(ARGV[1])) then return 0 end
   call('SET', lock, ARGV[1], 'PX', ARGV[2])
-  -- The record of this very grant may have a greater fence than the holder knows: this server voted
-  -- last, or executed a repeated request.
-  if fence < tonumber(ARGV[5]) then call('SET', grant, ARGV[5] .. ARGV[3], 'PX', ARGV[4]) end
+  -- The last fence may be greater than the holder's: this server voted last, executed a repeated
+  -- request, or gave its vote to a rival for a moment.
+  call('SET', grant, string.format('%.0f', math.max(fence, ARGV[5])) .. ARGV[3], 'PX', ARGV[4])
   -- As far as the server knows, the holder may still wait.
   for _, waiter in ipairs(call('ZRANGE', queue, 0, 99)) do
     local size, from = string.match(waiter, '^%d+ %d+ (%d+) %S+ %d+ ()')

@@ -126,6 +126,7 @@ fn failed_try_of_a_rival_keeps_no_vote_from_the_holder() {
     let held = mutex.acquire("key").unwrap();
     hand_on(before, Waiter::of(&rival, "key"));
     eventually("all three have it", || last.get("key").as_deref() == Some(held.value()));
+    assert!(rival.holder("key").unwrap().unwrap().fence.is_some(), "its grant record is there");
     assert!(mutex.release_by_force("key").unwrap());
     assert!(held.lost_within(ms(10_000)), "a lock that was released by force does not come back");
 }
