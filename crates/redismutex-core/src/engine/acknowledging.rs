@@ -59,18 +59,10 @@ impl Acknowledgements {
 
 impl Question {
     pub(super) fn poll(&self, cx: &Context<'_>) -> Poll<Result<Acknowledged, Fault>> {
-        let mut values = Vec::with_capacity(self.replies.len());
-        for reply in &self.replies {
-            match &ready!(reply.poll(cx)).0 {
-                Ok(value) => values.push(value.clone()),
-                Err(fault) => return Poll::Ready(Err(fault.clone())),
-            }
-        }
-        let read = match &*values {
-            [replicas, info] => Acknowledged::parse(replicas, info),
-            _ => None,
+        let [wait, info] = &*self.replies else {
+            return Poll::Ready(Err(Fault::not_sent("the replicas were not asked")));
         };
-        let nonsense = || Fault::unknown("no sense in the replies to WAIT and INFO");
-        Poll::Ready(read.ok_or_else(nonsense))
+        let (wait, info) = (ready!(wait.poll(cx)), ready!(info.poll(cx)));
+        Poll::Ready(Acknowledged::parse(wait.0.clone(), info.0.clone()))
     }
 }

@@ -105,11 +105,21 @@ impl Acknowledged {
     }
 
     /// Reads the replies to [`ask`](Self::ask).
-    pub fn parse(replicas: &Value, info: &Value) -> Option<Self> {
-        let info = String::from_utf8_lossy(info.bytes()?);
+    ///
+    /// # Errors
+    /// A reply is missing or makes no sense, or a primary refuses one of the commands.
+    pub fn parse(wait: Result<Value, Fault>, info: Result<Value, Fault>) -> Result<Self, Fault> {
+        let nonsense = || Fault::unknown("no sense in the replies to WAIT and INFO");
+        let info = info?;
+        let info = String::from_utf8_lossy(info.bytes().ok_or_else(nonsense)?);
         let field = |name| info_field(&info, name);
-        let history = field("master_replid:").filter(|_| field("role:") == Some("master"));
-        Some(Self { replicas: replicas.count()?, history: history.unwrap_or_default().into() })
+        Ok(match field("master_replid:").filter(|_| field("role:") == Some("master")) {
+            Some(history) => {
+                Self { replicas: wait?.count().ok_or_else(nonsense)?, history: history.into() }
+            }
+            // A replica refuses WAIT with an error that has no code of its own.
+            None => Self { replicas: 0, history: String::new() },
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::{SOON, eventually};
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::{Error, Once};
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Proxy, Server};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -115,4 +116,21 @@ fn missing_replicas_are_named_however_long_the_lease() {
     // A busy machine may be too slow now and then.
     let errors = [(); 5].map(|()| error());
     assert!(errors.iter().any(|it| it.contains("0 of the 1 replicas")), "{errors:?}");
+}
+
+/// A replica refuses WAIT with a plain ERR, which ended the wait like a mistake in the settings.
+#[test]
+fn acquire_goes_on_when_the_primary_is_demoted_before_wait() {
+    let old = Server::start();
+    let (new, proxy) = (Server::replica_of(&old), Proxy::start(old.address()));
+    let builder = RedisMutex::builder(proxy.url()).acknowledged_by(1).longest_lease(LEASE);
+    let mutex = builder.expiry(LEASE).block_time(LEASE * 20).connect().unwrap();
+    mutex.acquire("before").unwrap().release().unwrap();
+    let wait = proxy.rule(Rule::when(Matcher::command("WAIT")).first(1).then(Action::HoldRequest));
+    let acquiring = thread::spawn(move || mutex.acquire("key").map(drop));
+    eventually("it asks for the replicas", || wait.fired() == 1);
+    old.failover_to(&new);
+    proxy.turn_to(new.address());
+    proxy.let_go();
+    acquiring.join().unwrap().unwrap();
 }
