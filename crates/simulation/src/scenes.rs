@@ -42,6 +42,7 @@ pub(crate) fn wrong_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static str
     let unknown = play(plan(Weather::Slots), survives_those_who_asked);
     let refused = play(plan(Weather::Slots), refuses_the_first_question);
     let outvoted = play(plan(Weather::Quorum), misses_a_vote);
+    let rivals = play(plan(Weather::Quorum), share_the_last_vote);
     let behind_address = Plan { is_behind_address: true, ..plan(Weather::Failovers) };
     // The order of packets matters, and how much faster the server's clock runs.
     let extended = [7, 34, 36].into_iter().map(|seed| Plan { seed, ..behind_address.clone() });
@@ -52,6 +53,7 @@ pub(crate) fn wrong_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static str
         ("nobody knows the history of a server but those that have died", unknown),
         ("a server that is not ready yet is not told of its restart", refused),
         ("a lock of a majority never gets the last vote", outvoted),
+        ("waiters that give back a vote wake each other", rivals),
         ("a lock is restored for less than its holder relies on", extended),
     ];
     let broken = |(what, it): (_, Outcome)| Some((what, promise(&it.verdict?).to_owned()));
@@ -244,6 +246,23 @@ async fn misses_a_vote([first, second, third]: [Worker; 3]) {
     pause(&first.env, LONGEST * 6).await;
     first.gives_back(held).await;
     second.gives_back(None).await;
+    third.gives_back(None).await;
+}
+
+/// A majority has the lock of another holder. Each try of the waiters gets the last vote, and gives
+/// it back.
+async fn share_the_last_vote([first, second, third]: [Worker; 3]) {
+    first.with(|world| {
+        let lock = world.judge.keys[0].lock.as_bytes();
+        for server in &world.servers[..2] {
+            server.look(world.now);
+            drop(server.machine.command(&[b"SET", lock, b"another holder", b"PX", b"3000"]));
+        }
+    });
+    let (one, other) =
+        both(first.takes("first", ms(2_000)), second.takes("second", ms(2_000))).await;
+    first.gives_back(one).await;
+    second.gives_back(other).await;
     third.gives_back(None).await;
 }
 
