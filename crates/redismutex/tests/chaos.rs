@@ -66,7 +66,7 @@ fn eight_processes_through_failovers() {
     let topology = std::env::var("CHAOS_TOPOLOGY").unwrap_or_else(|_| "sentinel".to_owned());
     let crowd = Crowd::through_failovers(Place::named(&topology), 8, &["a", "b", "c"]);
     let verdict = crowd.run(seconds(), &Disturbance::WITH_FAILOVERS);
-    verdict.assert_survived(topology == "cluster");
+    verdict.assert_survived();
 }
 
 #[test]

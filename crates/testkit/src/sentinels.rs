@@ -109,7 +109,7 @@ impl Builder {
         }
         let watching = self.watching(&servers[0]);
         let sentinels = (0..SENTINELS).map(|_| watching.clone().start()).collect();
-        let all = Sentinels { servers, sentinels };
+        let all = Sentinels { servers, sentinels, quick: self.quick };
         all.tune(&[&QUICK_PERIODS[..], &NO_TILT].concat());
         until("all sentinels know each other and the replicas", || {
             all.sentinels.iter().try_for_each(|sentinel| all.is_known_to(sentinel))
@@ -150,6 +150,7 @@ impl Builder {
 pub struct Sentinels {
     // Dropped first, so that nobody notices the servers' end.
     sentinels: Vec<Server>,
+    quick: bool,
     servers: Vec<Server>,
 }
 
@@ -224,9 +225,9 @@ impl Sentinels {
     /// Waits until all other servers follow the primary, whichever that is by then.
     pub fn wait_until_linked(&self) {
         until("all servers follow the primary", || {
-            let primary = self.agreed()?;
-            let mut others = self.servers.iter().filter(|server| server.port() != primary.port());
-            others.try_for_each(|server| server.is_linked(primary))
+            // A sentinel that has not ended its last failover misses the next one.
+            self.sentinels.iter().try_for_each(|sentinel| self.is_known_to(sentinel))?;
+            self.agreed()?.is_followed_by(self.servers.iter())
         });
     }
 
@@ -237,8 +238,10 @@ impl Sentinels {
     /// they are [`quick`](Builder::quick). [`Server::wait_until_linked`] waits for that.
     pub fn failover(&self) -> &Server {
         let old = self.primary();
+        // Quick sentinels demote the promoted replica before the one that was asked tells of it.
+        self.tune(&PERIODS);
         let mut again = Instant::now();
-        until(&format!("the sentinels replace {old:?}"), || {
+        let new = until(&format!("the sentinels replace {old:?}"), || {
             if let Ok(primary) = self.agreed()
                 && primary.port() != old.port()
             {
@@ -250,11 +253,15 @@ impl Sentinels {
                 let reply = self.awake()?.ask(&["SENTINEL", "FAILOVER", Self::SERVICE])?;
                 // "NOGOODSLAVE": it has not heard of the replicas for a while.
                 let begun = !reply.is_error() || format!("{reply:?}").contains("INPROG");
-                again += if begun { ATTEMPT_LASTS } else { Duration::ZERO };
+                again = Instant::now() + if begun { ATTEMPT_LASTS } else { Duration::ZERO };
                 answer = Some(reply);
             }
             Err(format!("{answer:?}"))
-        })
+        });
+        if self.quick {
+            self.tune(&QUICK_PERIODS);
+        }
+        new
     }
 
     fn awake(&self) -> Result<&Server, String> {

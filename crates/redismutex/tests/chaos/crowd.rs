@@ -29,7 +29,7 @@ pub(crate) enum Disturbance {
     CutAll,
     /// The server forgets its scripts.
     FlushScripts,
-    /// A server passes its role on, dies, or stands still until another has taken over.
+    /// A server passes its role on, dies, or stands still for some seconds.
     StrikeServer,
 }
 

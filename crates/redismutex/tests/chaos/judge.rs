@@ -61,11 +61,11 @@ impl Verdict {
     }
 
     /// Like [`assert_sound`](Self::assert_sound) where servers fail over, which takes as long as it
-    /// takes. `may_overlap`: this place does not promise that a failover forgets no grant.
-    pub(crate) fn assert_survived(&self, may_overlap: bool) {
+    /// takes.
+    pub(crate) fn assert_survived(&self) {
         println!("{self}");
         let Report { overlaps, stale_fences, nonsense, unanswered, .. } = &self.report;
-        assert!(may_overlap || overlaps.is_empty(), "{self}");
+        assert!(overlaps.is_empty(), "{self}");
         assert!(stale_fences.is_empty() && nonsense.is_empty(), "{self}");
         assert_eq!((*unanswered, self.failures), (0, 0), "{self}");
         assert!(self.report.acquisitions > self.disturbances && self.disturbances > 0, "{self}");

@@ -10,6 +10,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+/// A majority of three servers: then no failover may give a lock two holders.
+const ACKNOWLEDGED: &str = "?acknowledged_by=1";
+
 pub(crate) enum Place {
     One(Server),
     Sentinel(Sentinels),
@@ -25,9 +28,9 @@ enum Blow {
     Orderly,
     /// In a cluster: a replica takes over without asking it, or without asking anybody.
     Overthrown(Failover),
-    /// SIGKILL; it starts again after somebody has taken over.
+    /// SIGKILL; it starts again some seconds later.
     Killed,
-    /// SIGSTOP; it goes on after somebody has taken over, as if it still had the locks.
+    /// SIGSTOP; it goes on some seconds later, as if it still had the locks.
     Stopped,
 }
 
@@ -36,8 +39,10 @@ impl Place {
     pub(crate) fn named(name: &str) -> Self {
         let voter = || Server::builder().persist(true).start();
         match name {
-            "sentinel" => Self::Sentinel(Sentinels::start()),
-            "cluster" => Self::Cluster(Cluster::builder().replicas(1).start()),
+            "sentinel" => Self::Sentinel(
+                Sentinels::builder().replicas(2).parallel_syncs(2).quick(true).start(),
+            ),
+            "cluster" => Self::Cluster(Cluster::builder().replicas(2).start()),
             "quorum" => Self::Quorum(vec![voter(), voter(), voter()]),
             other => panic!("there is no topology {other:?}: sentinel, cluster or quorum"),
         }
@@ -46,8 +51,8 @@ impl Place {
     pub(crate) fn urls(&self) -> Vec<String> {
         match self {
             Self::One(server) => vec![server.url()],
-            Self::Sentinel(sentinels) => vec![sentinels.url()],
-            Self::Cluster(cluster) => vec![cluster.url()],
+            Self::Sentinel(sentinels) => vec![sentinels.url() + ACKNOWLEDGED],
+            Self::Cluster(cluster) => vec![cluster.url() + ACKNOWLEDGED],
             Self::Quorum(servers) => servers.iter().map(Server::url).collect(),
         }
     }
@@ -89,46 +94,39 @@ impl Place {
         match self {
             Self::One(_) => panic!("nobody takes over from a single server"),
             Self::Sentinel(sentinels) => {
-                let old = sentinels.primary();
-                let new = match blow {
-                    Blow::Killed | Blow::Stopped => {
-                        felled(old, blow, || sentinels.replacement_of(old))
-                    }
-                    _ => sentinels.failover(),
-                };
-                old.wait_until_linked(new);
+                match blow {
+                    Blow::Killed | Blow::Stopped => fell(sentinels.primary(), blow, dice),
+                    _ => _ = sentinels.failover(),
+                }
+                sentinels.wait_until_linked();
             }
             Self::Cluster(cluster) => {
                 let old = cluster.owner_of_key(key);
-                let new = match blow {
-                    Blow::Orderly => cluster.failover(old, Failover::Planned),
-                    Blow::Overthrown(how) => cluster.failover(old, how),
-                    _ => felled(old, blow, || cluster.replacement_of(old, key)),
-                };
-                old.wait_until_linked(new);
-            }
-            Self::Quorum(servers) => {
-                let pause = Duration::from_millis(dice.below(3000));
+                let shard = cluster.shard(old);
                 match blow {
-                    Blow::Killed | Blow::Stopped => {
-                        felled(dice.pick(servers), blow, || thread::sleep(pause));
-                    }
-                    _ => drop(dice.pick(servers).admin().kill_clients()),
+                    Blow::Orderly => _ = cluster.failover(old, Failover::Planned),
+                    Blow::Overthrown(how) => _ = cluster.failover(old, how),
+                    _ => fell(old, blow, dice),
                 }
+                cluster.wait_until_linked(&shard, key);
             }
+            Self::Quorum(servers) => match blow {
+                Blow::Killed | Blow::Stopped => fell(dice.pick(servers), blow, dice),
+                _ => drop(dice.pick(servers).admin().kill_clients()),
+            },
         }
         println!("{blow:?}, and up again after {:?}", begun.elapsed());
     }
 }
 
-/// Kills or stops a server until `replaced` returns.
-fn felled<T>(server: &Server, blow: Blow, replaced: impl FnOnce() -> T) -> T {
+/// Kills or stops a server for some seconds: it comes back before, during or after its failover.
+fn fell(server: &Server, blow: Blow, dice: &mut Dice) {
+    let downtime = Duration::from_millis(500 + dice.below(6000));
     if let Blow::Stopped = blow {
         let _paused = server.pause();
-        return replaced();
+        return thread::sleep(downtime);
     }
     server.kill9();
-    let new = replaced();
+    thread::sleep(downtime);
     server.restart();
-    new
 }

@@ -187,6 +187,8 @@ impl<'a> Note<'a> {
             .inspect_err(|error| {
                 self.recorder.failed(self.key, &self.owner);
                 child::say(&format!("failed: {error}"));
+                // The parent keeps nothing of a process that it kills.
+                eprintln!("failed: {error}");
             })
             .ok()
     }

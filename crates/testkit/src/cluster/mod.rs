@@ -154,6 +154,14 @@ impl Cluster {
         })
     }
 
+    /// Waits until these servers follow the owner of `key`, whichever of them that is by then.
+    pub fn wait_until_linked(&self, shard: &[&Server], key: &str) {
+        let slot = self.slot(key);
+        until("all servers of the shard follow its primary", || {
+            self.agreed_owner(slot)?.is_followed_by(shard.iter().copied())
+        });
+    }
+
     fn at_port(&self, port: u16) -> Option<&Server> {
         self.servers.iter().find(|server| server.port() == port)
     }

@@ -34,6 +34,14 @@ impl Server {
         until(&format!("{self:?} follows {primary:?}"), || self.is_linked(primary));
     }
 
+    /// Whether all of `servers` but this one are its replicas and have all the data.
+    pub(crate) fn is_followed_by<'a>(
+        &self,
+        servers: impl Iterator<Item = &'a Self>,
+    ) -> Result<(), String> {
+        servers.filter(|it| it.port() != self.port()).try_for_each(|it| it.is_linked(self))
+    }
+
     /// Whether the server is a replica of `primary` and has all the data; else what it says.
     pub(crate) fn is_linked(&self, primary: &Self) -> Result<(), String> {
         let (port, info) = (primary.port().to_string(), self.replication()?);
