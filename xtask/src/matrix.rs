@@ -17,7 +17,7 @@ const COLUMNS: &[Column] = &[
     ("Sentinel", "contract", &["sentinel::"]),
     ("cluster", "contract", &["cluster::"]),
     ("quorum", "contract", &["quorum_of_three::"]),
-    ("failovers", "topologies", &["sentinel::", "cluster::", "quorum::"]),
+    ("failovers", "topologies", &["sentinel::", "cluster::", "quorum::", "votes::"]),
     ("forgotten grants", "settling", &["sentinel::", "cluster::", "restart::", "acknowledged::"]),
 ];
 
