@@ -191,3 +191,31 @@ async def test_renewal_survives_what_the_client_raises(server: Server, conn: red
         assert Odd.failures == 0
         assert conn.exists(key)
     await client.aclose()
+
+
+@pytest.mark.parametrize("transport", ["native", "client"])
+def test_closed_coroutine_leaves_the_queue(server: Server, key: str, transport: Any) -> None:
+    """As a pending task is closed when it is collected: it may await nothing on its way out."""
+
+    async def work() -> None:
+        async with redis.asyncio.Redis.from_url(server.url) as client:
+            mutex = RedisMutex(client, transport=transport)
+            queue = f"redismutex:{{{key}}}:queue"
+
+            async def wait() -> None:
+                async with mutex.acquire_lock(key):
+                    pass
+
+            await client.set(key, "another", px=60_000)
+            waiting = wait()
+            is_asleep = False
+            while not is_asleep:
+                awaited = waiting.send(None)
+                while awaited is not None and not awaited.done() and not is_asleep:
+                    await asyncio.wait({awaited}, timeout=0.2)
+                    is_asleep = await client.exists(queue) and not awaited.done()
+            waiting.close()
+            while await client.exists(queue):
+                await asyncio.sleep(0.01)
+
+    asyncio.run(asyncio.wait_for(work(), 20))

@@ -37,6 +37,9 @@ async def drive(work: Generator[Todo, Any, T]) -> T:
         except StopIteration as end:
             value: T = end.value
             return value
+        if isinstance(failure, GeneratorExit):
+            # A coroutine that is being closed may await nothing.
+            continue
         result, failure = None, None
         try:
             if isinstance(todo, float):
@@ -45,6 +48,9 @@ async def drive(work: Generator[Todo, Any, T]) -> T:
                 result = todo()
                 if inspect.isawaitable(result):
                     result = await result
+        except GeneratorExit as error:
+            failure = error
+            continue
         except BaseException as error:
             failure = error
         if _cancelled() > cancelled and not isinstance(failure, asyncio.CancelledError):
@@ -107,9 +113,17 @@ class ClientTransport(Transport):
     async def _run(self, key: Name, value: str, wanted: _dialect.Wanted, settings: NativeSettings) -> Any:
         """Drives `wanted` to its end and returns the lock, or the other result that it may have."""
         place, result = TaskPlace(self._dialect.client, key), None
+        loop = asyncio.get_running_loop()
         try:
             pause = min(settings["delay"], settings["block_time"])
             result = await drive(_dialect.acquire(self._dialect, wanted, place, pause))
+        except GeneratorExit:
+            # Nothing may be awaited. Where the loop is closed, the lease runs out by itself.
+            cleanup = wanted.cleanup()
+            if cleanup is not None:
+                with contextlib.suppress(RuntimeError):
+                    loop.call_soon_threadsafe(lambda: _in_background(_clean_up(self._dialect, key, cleanup)))
+            raise
         except BaseException as error:
             await self._clean_up(wanted, error)
             raise
