@@ -80,9 +80,19 @@ pub(crate) fn allowed(args: &ServerArgs, expiry: Duration) -> Duration {
     urls(args).map_or(expiry, |(_, urls)| allowed_by(&urls, expiry))
 }
 
+/// How many replicas have to acknowledge a lease, by the URLs.
+pub(crate) fn acknowledged_by(args: &ServerArgs) -> Result<u32, Failure> {
+    let (_, urls) = urls(args)?;
+    Ok(parameters(&urls, "acknowledged_by=").filter_map(|it| it.parse().ok()).min().unwrap_or(0))
+}
+
+/// The values of one parameter in all URLs. `name` ends with its equals sign.
+fn parameters<'a>(urls: &'a [String], name: &'a str) -> impl Iterator<Item = &'a str> {
+    urls.iter().flat_map(|url| url.split(['?', '&'])).filter_map(move |it| it.strip_prefix(name))
+}
+
 fn allowed_by(urls: &[String], expiry: Duration) -> Duration {
-    let words = urls.iter().flat_map(|url| url.split(['?', '&']));
-    let longest = words.filter_map(|word| word.strip_prefix("longest_lease=")?.parse().ok());
+    let longest = parameters(urls, "longest_lease=").filter_map(|it| it.parse().ok());
     let longest = longest.filter_map(|seconds| Duration::try_from_secs_f64(seconds).ok());
     longest.fold(expiry, Duration::min).max(SHORTEST_EXPIRY)
 }

@@ -153,6 +153,14 @@ fn doctor_asks_for_replicas_that_a_primary_has_to_reach() {
 }
 
 #[test]
+fn doctor_compares_the_replicas_with_acknowledged_by() {
+    let server = Server::start();
+    let came = call(&format!("{}?acknowledged_by=1", server.url()), &["doctor"]);
+    assert_eq!(level(&came, "replication"), "remedy", "{came:?}");
+    assert!(came.out.contains("acknowledged_by=1 of 0 connected"), "{came:?}");
+}
+
+#[test]
 fn doctor_looks_at_every_server_of_a_cluster() {
     let cluster = Cluster::start();
     let came = call(&cluster.url(), &["doctor"]);

@@ -12,13 +12,12 @@ use std::time::{Duration, SystemTime};
 /// Two clocks that differ by less agree, for what the wall clock is used here.
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
-/// What is asked of each server.
-const CHECKS: [fn(&Server) -> Finding; 4] = [eviction, replication, persistence, clock];
-
 /// The findings about the servers, each with its name. What is the same on all is said once.
-pub(super) fn examine(servers: &[(String, Server)]) -> Vec<Finding> {
+pub(super) fn examine(servers: &[(String, Server)], acknowledged_by: u32) -> Vec<Finding> {
+    let replication = |server: &Server| replication(server, acknowledged_by);
+    let checks: [&dyn Fn(&Server) -> Finding; 4] = [&eviction, &replication, &persistence, &clock];
     let mut findings = Vec::new();
-    for check in CHECKS {
+    for check in checks {
         let mut found: Vec<Finding> = servers.iter().map(|(_, server)| check(server)).collect();
         found.dedup();
         if found.len() > 1 {
@@ -102,7 +101,7 @@ fn configured(server: &Server, name: &str) -> Option<String> {
     }
 }
 
-fn replication(server: &Server) -> Finding {
+fn replication(server: &Server, acknowledged_by: u32) -> Finding {
     const CHECK: &str = "replication";
     let info = match Info::section(server, "replication") {
         Ok(info) => info,
@@ -110,6 +109,9 @@ fn replication(server: &Server) -> Finding {
     };
     match (info.field("role"), info.field("connected_slaves")) {
         (Some("slave"), _) => Finding::remedy(CHECK, "this is a replica: connect to the primary"),
+        (_, Some(count)) if acknowledged_by > 0 => {
+            acknowledgement(CHECK, count.parse().unwrap_or(0), acknowledged_by)
+        }
         (_, Some("0")) => Finding::ok(CHECK, "no replicas: there is no failover"),
         // This field is there only where the server asks for replicas.
         (_, Some(_)) if info.field("min_slaves_good_slaves").is_some() => Finding::ok(
@@ -123,6 +125,22 @@ fn replication(server: &Server) -> Finding {
              min-replicas-max-lag 1",
         ),
         (_, None) => Finding::warning(CHECK, "the server does not say whether it has replicas"),
+    }
+}
+
+/// Whether `needed` replicas and their primary are a majority, and one server may fail.
+fn acknowledgement(check: &'static str, replicas: u32, needed: u32) -> Finding {
+    let said = |what: &str| format!("acknowledged_by={needed} of {replicas} connected: {what}");
+    let majority = replicas.div_ceil(2);
+    if replicas < needed {
+        Finding::remedy(check, said("no lock is granted; start more replicas"))
+    } else if needed < majority {
+        let what = format!("a failover may grant a lock twice; set acknowledged_by={majority}");
+        Finding::remedy(check, said(&what))
+    } else if replicas == needed {
+        Finding::warning(check, said("no lock is granted while any server is down; add a replica"))
+    } else {
+        Finding::ok(check, said("a majority of the servers has each lease"))
     }
 }
 
@@ -230,6 +248,13 @@ impl Info {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn acknowledgement_wants_a_majority_and_a_spare_replica() {
+        let of_one = [0, 1, 2, 3].map(|replicas| acknowledgement("", replicas, 1).word());
+        assert_eq!(of_one, ["remedy", "warning", "ok", "remedy"]);
+        assert_eq!(acknowledgement("", 4, 2).word(), "ok");
+    }
 
     #[test]
     fn a_field_is_found_by_its_whole_name() {

@@ -5,7 +5,7 @@ use super::server::{examine as examine_each, name_in_cluster};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::report::wait_line::settling;
-use crate::server::voters;
+use crate::server::{acknowledged_by, voters};
 use crate::tools::locks::settles;
 use redismutex::Error;
 use redismutex::blocking::{RedisMutex, Server};
@@ -26,7 +26,7 @@ pub(super) fn answering(args: &ServerArgs, mutex: &RedisMutex) -> Result<Finding
 pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Finding>, Failure> {
     let voters = voters(args)?;
     if voters.len() == 1 {
-        return Ok(examine_each(&named(mutex)?));
+        return Ok(examine_each(&named(mutex)?, acknowledged_by(args)?));
     }
     let (mut servers, mut findings, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
     for voter in voters {
@@ -48,7 +48,7 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         }
     }
     findings.push(quorum(&addresses));
-    findings.extend(examine_each(&servers));
+    findings.extend(examine_each(&servers, acknowledged_by(args)?));
     Ok(findings)
 }
 
