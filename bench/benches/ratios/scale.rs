@@ -25,6 +25,7 @@ pub(crate) fn many_guards(run: &Run) {
     for count in wanted(run, &[1_000, 10_000, 100_000]) {
         in_one_process(run, "guards", "guards in one process", *count);
     }
+    in_one_process(run, "sequence", "guards, taken one by one", 10_000);
 }
 
 pub(crate) fn many_waiters(run: &Run) {
@@ -95,7 +96,7 @@ fn resident() -> u64 {
 pub(crate) fn worker(words: &[String]) {
     let (role, url, number) = (&*words[0], &words[1], words[2].parse().expect("a number"));
     match role {
-        "guards" => guards(url, number),
+        "guards" | "sequence" => guards(url, role, number),
         "waiters" => waiters(url, number),
         _ => hold(url, number),
     }
@@ -110,14 +111,21 @@ fn hold(url: &str, number: usize) {
     told();
 }
 
-/// Takes that many locks, says the memory that they take, and then how long that took.
-fn guards(url: &str, count: usize) {
+/// Takes that many locks, says the memory that they take, and then how long that took. Locks that
+/// are taken at once leave the memory of their tasks in the process, too.
+fn guards(url: &str, role: &str, count: usize) {
     let runtime = crate::runtime();
     let mutex = RedisMutex::builder(url).expiry(PATIENCE);
     let mutex = runtime.block_on(mutex.connect()).expect("a mutex");
-    let keys: Vec<_> = (0..count).map(|number| format!("scale:{count}:{number}")).collect();
+    let keys: Vec<_> = (0..count).map(|number| format!("{role}:{count}:{number}")).collect();
     let (before, started) = (resident(), Instant::now());
-    let guards = runtime.block_on(crate::w4::taken(&mutex, &keys));
+    let guards = match role {
+        "guards" => runtime.block_on(crate::w4::taken(&mutex, &keys)),
+        _ => keys
+            .iter()
+            .map(|key| runtime.block_on(mutex.acquire(key)).expect("a free lock"))
+            .collect(),
+    };
     let took = started.elapsed();
     tell([resident().saturating_sub(before)]);
     told();

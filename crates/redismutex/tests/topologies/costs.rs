@@ -75,7 +75,22 @@ fn runtime() -> Runtime {
 #[test]
 #[ignore = "a measurement: --release"]
 fn uncontended_lock_costs_what_it_costs_on_one_server() {
+    compare_with_one_server(&Sentinels::start(), &Cluster::start());
+}
+
+/// The same without the check for forgotten grants, which one server does not make either: the
+/// user may not touch the era records.
+#[test]
+#[ignore = "a measurement: --release"]
+fn finding_the_server_of_a_lock_costs_next_to_nothing() {
     let (sentinels, cluster) = (Sentinels::start(), Cluster::start());
+    for server in [sentinels.primary(), cluster.owner_of_key("key")] {
+        server.admin().acl_setuser("default", &["resetkeys", "~*key*"]);
+    }
+    compare_with_one_server(&sentinels, &cluster);
+}
+
+fn compare_with_one_server(sentinels: &Sentinels, cluster: &Cluster) {
     let owner = cluster.owner_of_key("key");
     let places = [
         [("primary", sentinels.primary().url()), ("Sentinel", sentinels.url())],
