@@ -14,15 +14,15 @@ use std::time::Duration;
 /// A lock that is ours. Dropped, it is given back.
 pub(crate) struct Hold {
     /// `None` only while it is being dropped or released. What is counted ends after the lock: a
-    /// slow recorder must not delay the release.
-    held: Option<(Held<Os>, Holding)>,
+    /// slow recorder must not delay the release. In a box: guards are moved often.
+    held: Option<Box<(Held<Os>, Holding)>>,
     pub(crate) core: Arc<Core>,
 }
 
 impl Hold {
     pub(crate) fn new(held: Held<Os>, core: Arc<Core>) -> Self {
         let holding = Holding::new(&held.lease().label);
-        Self { held: Some((held, holding)), core }
+        Self { held: Some(Box::new((held, holding))), core }
     }
 
     fn shared(&self) -> &Arc<Shared> {
@@ -62,7 +62,7 @@ impl Hold {
     fn consume(mut self) -> Option<(Held<Os>, Holding)> {
         let held = self.held.take();
         if self.core.env().is_of_this_process() {
-            return held;
+            return held.map(|held| *held);
         }
         std::mem::forget(held);
         None
@@ -107,7 +107,7 @@ impl Hold {
         settings.check_values().map_err(Error::config)?;
         self.core.servers.check_expiry(expiry).map_err(Error::config)?;
         let lease = self.lease();
-        let held = self.held.as_mut().filter(|_| self.core.env().is_of_this_process());
+        let held = self.held.as_deref_mut().filter(|_| self.core.env().is_of_this_process());
         let Some((held, _)) = held else { return Err(Error::lost(self.key(), None)) };
         self.core.read_here();
         match extend(held, expiry).await {

@@ -32,13 +32,13 @@ pub enum NotAcquired {
 ///
 /// # Cancel safety
 /// Dropped at any point, it releases the lock and the place in the queue that it may have.
-pub async fn acquire<E: Env>(
+pub fn acquire<E: Env>(
     servers: Arc<Servers<E>>,
     settings: &Settings,
     keys: Arc<LockKeys>,
     token: Arc<str>,
-) -> Result<Held<E>, NotAcquired> {
-    acquire_from(None, servers, settings, keys, token).await
+) -> impl Future<Output = Result<Held<E>, NotAcquired>> {
+    acquire_from(None, servers, settings, keys, token)
 }
 
 /// Takes over the lock that stands under the owner token `giver`, which then is nobody's.
@@ -63,7 +63,7 @@ async fn acquire_from<E: Env>(
     keys: Arc<LockKeys>,
     token: Arc<str>,
 ) -> Result<Held<E>, NotAcquired> {
-    let env = servers.env().clone();
+    let env = servers.env();
     let started = env.now();
     let mut trouble = Trouble::new(&servers, keys.clone(), settings.label.clone());
     let outcome = match servers.is_quorum() {
@@ -76,8 +76,8 @@ async fn acquire_from<E: Env>(
         }
     };
     drop(trouble);
-    let waited = started.until(env.now());
     outcome.map_err(|failure| {
+        let waited = started.until(env.now());
         let (what, failure) = match failure {
             Failure::Busy => (What::Busy { waited }, NotAcquired::Busy { waited }),
             Failure::Unavailable(fault) | Failure::Hopeless(fault) => {
@@ -167,7 +167,8 @@ async fn acquire_once<E: Env>(
     let mut claim = Claim::new(servers.clone(), keys.clone(), token.clone());
     let mut has_told = false;
     loop {
-        match acquisition.step(env.now()) {
+        let now = env.now();
+        match acquisition.step(now) {
             Step::Ask(request, until) => {
                 let entry = acquisition.queue_entry();
                 if entry.is_some() {
@@ -176,10 +177,10 @@ async fn acquire_once<E: Env>(
                 }
                 claim.arm(entry, acquisition.longest_lease());
                 let answered = claim.ask(request, until).await;
-                let connection = answered.connection;
-                acquisition.answered(env.now(), answered);
+                let (connection, now) = (answered.connection, env.now());
+                acquisition.answered(now, answered);
                 trouble.note(acquisition.trouble());
-                if let Some(left) = acquisition.settles(env.now())
+                if let Some(left) = acquisition.settles(now)
                     && !std::mem::replace(&mut has_told, true)
                 {
                     let (key, label) = (keys.lock.clone(), settings.label.clone());
@@ -196,14 +197,13 @@ async fn acquire_once<E: Env>(
                 }
             }
             Step::Subscribe(until) => {
-                let begun = env.now();
                 if let Some(mailbox) = &mailbox {
                     // The connection may have ended. Who relies on none hears of a new primary.
                     mailbox.relies_on(0);
                 }
-                let outcome = within(env, until, servers.subscribe(keys)).await;
+                let outcome = within(env, until, Box::pin(servers.subscribe(keys))).await;
                 let silent = || Err(Fault::unknown("no reply to SUBSCRIBE in time"));
-                acquisition.subscribed(begun, env.now(), outcome.unwrap_or_else(silent));
+                acquisition.subscribed(now, env.now(), outcome.unwrap_or_else(silent));
                 trouble.note(acquisition.trouble());
             }
             Step::Wait(until) => match mail(env, mailbox.as_ref(), until).await {
@@ -212,7 +212,6 @@ async fn acquire_once<E: Env>(
                 None => {}
             },
             Step::Granted(granted) => {
-                let now = env.now();
                 let hold_until = settings.max_hold.map(|longest| now + longest);
                 let mut state = LeaseState::new(granted.deadline, settings.expiry, hold_until);
                 if !settings.renew {
@@ -223,7 +222,7 @@ async fn acquire_once<E: Env>(
                 }
                 let (label, fence) = (settings.label.clone(), granted.fence);
                 let lease = Lease::new(keys.clone(), token, label.clone(), fence, state);
-                let held = Held::new(claim, mailbox, lease);
+                let held = Held::new(claim, mailbox, lease, now);
                 let (waited, requests) = (started.until(now), acquisition.requests());
                 let what = What::Acquired { waited, requests, fence };
                 env.report(Event { key: keys.lock.clone(), label, what });

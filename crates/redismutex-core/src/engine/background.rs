@@ -4,7 +4,7 @@ use super::lease::Lease;
 use super::reply::lock;
 use crate::Instant;
 use crate::machine::PendingRelease;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
@@ -25,7 +25,7 @@ struct State {
     /// In the order in which they are due; renewals before releases.
     jobs: BTreeMap<(Instant, u64), Job>,
     /// When each renewal is due, by its id.
-    due: HashMap<u64, Instant>,
+    due: BTreeMap<u64, Instant>,
     last_id: u64,
     /// Releases that are listed or under way.
     owed: usize,

@@ -2,7 +2,7 @@
 
 use super::mailboxes::Registered;
 use super::{Background, Claim, Env, Lease};
-use crate::Fence;
+use crate::{Fence, Instant};
 use std::sync::Arc;
 
 /// A lock that is ours. Dropped, it is given back.
@@ -16,11 +16,16 @@ pub struct Held<E: Env> {
 }
 
 impl<E: Env> Held<E> {
-    pub(super) fn new(mut claim: Claim<E>, mailbox: Option<Registered>, lease: Lease) -> Self {
+    pub(super) fn new(
+        mut claim: Claim<E>,
+        mailbox: Option<Registered>,
+        lease: Lease,
+        now: Instant,
+    ) -> Self {
         claim.granted();
         let lease = Arc::new(lease);
         claim.belongs_to(lease.clone());
-        let keeper = Keeper::new(claim.servers().env().clone(), &claim, lease);
+        let keeper = Keeper::new(claim.servers().env().clone(), &claim, lease, now);
         Self { keeper, claim, _mailbox: mailbox }
     }
 
@@ -57,9 +62,9 @@ pub(super) struct Keeper<E: Env> {
 }
 
 impl<E: Env> Keeper<E> {
-    fn new(env: E, claim: &Claim<E>, lease: Arc<Lease>) -> Self {
+    fn new(env: E, claim: &Claim<E>, lease: Arc<Lease>, now: Instant) -> Self {
         let background = claim.servers().inbox().background.clone();
-        let renewal = background.renew(lease.clone(), lease.renewal_due(env.now()));
+        let renewal = background.renew(lease.clone(), lease.renewal_due(now));
         Self { _watch: env.watch(&lease), lease, env, background, renewal }
     }
 
