@@ -2,9 +2,9 @@
 
 use super::duplicate::{Voter, find_duplicate};
 use super::exchange::Exchange;
+use super::holder::Holder;
 use super::route::Route;
 use super::servers::{Detached, Handover};
-use super::settling::Holder;
 use super::{Env, Lane};
 use crate::Instant;
 use crate::machine::{ANY_CONNECTION, Answered, Doubt};
@@ -59,11 +59,12 @@ impl<E: Env> Ask<E> {
         now: Instant,
     ) -> Self {
         if let [route] = voters {
-            return Self::One(Exchange::new(route, lane, request, until));
+            return Self::One(Exchange::new(route, lane, request, now, until));
         }
         let ballot = Ballot::new(&request, voters.len(), now);
-        let vote =
-            |(number, route)| Exchange::new(route, lane, request.clone(), until).of_voter(number);
+        let vote = |(number, route)| {
+            Exchange::new(route, lane, request.clone(), now, until).of_voter(number)
+        };
         // A server that is reached under two names executes one release only.
         let voted = (!matches!(request.command, Command::Release { .. })).then(Vec::new);
         let votes = voters.iter().enumerate().map(vote).collect();

@@ -1,7 +1,7 @@
 //! A claim exists before the first request is sent. Dropping it releases the lock and the place in
 //! the queue that the acquisition may have.
 
-use super::settling::Holder;
+use super::holder::Holder;
 use super::{Ask, Env, Lane, Lease, Servers};
 use crate::Instant;
 use crate::machine::{AFTER_LEASE, Answered, Doubt, DroppedGuard, PendingRelease, Told};

@@ -3,25 +3,24 @@
 //! While this object lives, it knows whether the request was written, and to which connection.
 
 mod acknowledged;
+mod advance;
 mod history;
+mod moving;
 mod replied;
 
 use super::acknowledging::Question;
 use super::duplicate::Voter;
+use super::holder::Holder;
 use super::node::Connecting;
 use super::route::Route;
-use super::settling::Holder;
-use super::shared::SharedReply;
+use super::shared::{Read, SharedReply};
 use super::{Connection, Env, How, Lane, Node, Reply};
 use crate::Instant;
 use crate::machine::Answered;
 use crate::protocol::native::{Dialect, Words};
 use crate::protocol::{Command, Fault, Request, Value};
 use acknowledged::WrittenIn;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 /// A request follows at most this many redirects.
@@ -80,6 +79,8 @@ enum Phase<E: Env> {
     Confirming(Arc<E::Connection>, Arc<Question>, u16),
     /// Finding out whether enough replicas have what the server has just promised.
     Acknowledging(Arc<E::Connection>, Arc<Question>, Answered),
+    /// Asking for the history of the server, on which this reply from a moving slot depends.
+    Verifying(Arc<E::Connection>, Arc<SharedReply>, Option<u16>, Read),
     /// Showing the holder to the server before its release.
     Showing(Arc<E::Connection>, Reply),
     /// Finding out which servers have which slots, before going on at the one that was named, if
@@ -89,13 +90,19 @@ enum Phase<E: Env> {
 
 impl<E: Env> Exchange<E> {
     /// Sends `request` as soon as it is polled, and waits for the reply until `until`.
-    pub(super) fn new(route: &Route<E>, lane: Lane, request: Request, until: Instant) -> Self {
+    pub(super) fn new(
+        route: &Route<E>,
+        lane: Lane,
+        request: Request,
+        now: Instant,
+        until: Instant,
+    ) -> Self {
         let node = route.node(&request.keys);
         Self {
             route: route.clone(),
             phase: Phase::Connecting(node.connection(lane)),
             dialect: node.dialect(&request.keys.lock),
-            sent: node.env().now(),
+            sent: now,
             node,
             lane,
             request,
@@ -175,6 +182,7 @@ impl<E: Env> Exchange<E> {
             | Phase::Sent(connection, ..)
             | Phase::Probing(connection, _)
             | Phase::Settling(connection, ..)
+            | Phase::Verifying(connection, ..)
             | Phase::Confirming(connection, ..)
             | Phase::Acknowledging(connection, ..)
             | Phase::Showing(connection, _)
@@ -246,132 +254,5 @@ impl<E: Env> Exchange<E> {
                 Phase::Sent(connection, replies, Vec::new())
             }
         }
-    }
-
-    /// Advances until it has to wait for a reply.
-    fn advance(&mut self, cx: &mut Context<'_>) -> Poll<Answered> {
-        loop {
-            match &mut self.phase {
-                Phase::Connecting(connecting) => {
-                    match ready!(Pin::new(connecting).poll(cx)) {
-                        Ok(_) if !self.is_wanted => return Poll::Ready(self.unwanted()),
-                        Ok(connection) => {
-                            // A new connection may have got back what was refused before.
-                            if self.refused.is_none() && !self.asking {
-                                self.dialect = self.node.dialect(&self.request.keys.lock);
-                            }
-                            self.write(connection, false);
-                        }
-                        Err(fault) => return Poll::Ready(self.fault(fault)),
-                    }
-                }
-                Phase::Called(connection, reply) => {
-                    let (reply, read) = ready!(Pin::new(reply).poll(cx));
-                    let connection = connection.clone();
-                    if let Some(answered) = self.replied(&connection, reply, read) {
-                        return Poll::Ready(answered);
-                    }
-                }
-                Phase::Sent(connection, replies, done) => {
-                    let mut read = Instant(0);
-                    while done.len() < replies.len() {
-                        let next = ready!(Pin::new(&mut replies[done.len()]).poll(cx));
-                        done.push(next.0);
-                        read = next.1;
-                    }
-                    let (connection, mut done) = (connection.clone(), std::mem::take(done));
-                    if self.asking {
-                        done = done.into_iter().skip(1).step_by(2).collect();
-                    }
-                    let reply = self.dialect.reply(&self.request, done);
-                    if let Some(answered) = self.replied(&connection, reply, read) {
-                        return Poll::Ready(answered);
-                    }
-                }
-                Phase::Probing(connection, reply) => {
-                    let (reply, _) = ready!(Pin::new(reply).poll(cx));
-                    let connection = connection.clone();
-                    match reply {
-                        Ok(_) => self.write(connection, false),
-                        Err(fault) if fault.may_pass() => return Poll::Ready(self.fault(fault)),
-                        Err(fault) => {
-                            if let Some(answered) = self.try_next_dialect(&connection, fault) {
-                                return Poll::Ready(answered);
-                            }
-                        }
-                    }
-                }
-                Phase::Settling(connection, reply, slot) => {
-                    let (reply, read) = (*ready!(reply.poll(cx))).clone();
-                    let (connection, slot) = (connection.clone(), *slot);
-                    match self.learn_history(&connection, slot, reply) {
-                        Ok(()) => match self.confirm(&connection, slot) {
-                            Some(phase) => self.phase = phase,
-                            None => self.write(connection, false),
-                        },
-                        Err(fault) => {
-                            if let Some(answered) = self.replied(&connection, Err(fault), read) {
-                                return Poll::Ready(answered);
-                            }
-                        }
-                    }
-                }
-                Phase::Confirming(connection, question, slot) => {
-                    let outcome = ready!(question.poll(cx));
-                    let (connection, slot) = (connection.clone(), *slot);
-                    match self.confirmed(&connection, slot, outcome) {
-                        Ok(Some(phase)) => self.phase = phase,
-                        Ok(None) => self.write(connection, false),
-                        Err(fault) => return Poll::Ready(self.fault(fault)),
-                    }
-                }
-                Phase::Acknowledging(connection, question, answered) => {
-                    let outcome = ready!(question.poll(cx));
-                    let (connection, answered) = (connection.clone(), answered.clone());
-                    if let Some(answered) = self.acknowledged(&connection, outcome, answered) {
-                        return Poll::Ready(answered);
-                    }
-                }
-                Phase::Showing(connection, reply) => {
-                    let (reply, _) = ready!(Pin::new(reply).poll(cx));
-                    let connection = connection.clone();
-                    match self.shown(reply) {
-                        Ok(in_full) => self.write(connection, in_full),
-                        Err(fault) => return Poll::Ready(self.fault(fault)),
-                    }
-                }
-                Phase::Mapping(_, reply, address) => {
-                    let read = ready!(reply.poll(cx));
-                    let address = std::mem::take(address);
-                    if reply.is_first_use() {
-                        self.route.learn(&self.node, &read.0);
-                    }
-                    self.node = match address.is_empty() {
-                        true => self.route.node(&self.request.keys),
-                        false => self.route.owner(&self.request.keys, &self.node, &address),
-                    };
-                    self.phase = Phase::Connecting(self.node.connection(self.lane));
-                }
-            }
-        }
-    }
-}
-
-impl<E: Env> Future for Exchange<E> {
-    type Output = Answered;
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answered> {
-        let this = self.get_mut();
-        if let Poll::Ready(answered) = this.advance(cx) {
-            return Poll::Ready(answered);
-        }
-        this.node.env().waits_for(this.connection().map_or(0, |connection| connection.id()));
-        if this.until == Instant::NEVER {
-            return Poll::Pending;
-        }
-        let (env, until) = (this.node.env(), this.until);
-        let sleep = this.sleep.get_or_insert_with(|| env.sleep_until(until));
-        ready!(Pin::new(sleep).poll(cx));
-        Poll::Ready(this.timed_out())
     }
 }

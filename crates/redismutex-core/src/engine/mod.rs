@@ -14,6 +14,7 @@ mod env;
 mod event;
 mod exchange;
 mod held;
+mod holder;
 mod lease;
 mod line;
 mod mailboxes;

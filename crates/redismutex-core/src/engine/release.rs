@@ -1,7 +1,7 @@
 //! Giving back and extending: the loops around [`Release`] and the lease.
 
 use super::claim::after_first_poll;
-use super::settling::Holder;
+use super::holder::Holder;
 use super::{Ask, Env, Event, Held, Lane, Lease, What};
 use crate::machine::{
     Answered, Extended, Extension, LossReason, Next, Outcome, REPLY_TIMEOUT, Release,

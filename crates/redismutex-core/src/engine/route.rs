@@ -54,6 +54,8 @@ struct State<E: Env> {
     slots: BTreeMap<u16, (u16, String)>,
     /// The owners of some slots were learned one by one, or are guesses: a server may have more.
     is_partial: bool,
+    /// Servers to which a slot is moving, until they own one.
+    targets: BTreeSet<String>,
     next_seed: usize,
     /// When somebody last asked for them.
     asked_for_slots: Option<Instant>,
@@ -91,6 +93,7 @@ impl<E: Env> Route<E> {
             nodes,
             slots,
             is_partial: true,
+            targets: BTreeSet::new(),
             next_seed: 0,
             asked_for_slots: None,
             question: None,
@@ -201,7 +204,17 @@ impl<E: Env> Route<E> {
         }
     }
 
-    pub(super) fn at(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
+    /// The server to which a slot is moving. It is kept, with its connections and what is known of
+    /// its restarts, though the slot map may not name it yet.
+    pub(super) fn target(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
+        let node = self.at(near, address);
+        if let Self::Cluster(cluster) = self {
+            lock(&cluster.state).targets.insert(node.env().address());
+        }
+        node
+    }
+
+    fn at(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
         match self {
             Self::Server(node) => node.clone(),
             Self::Cluster(cluster) => cluster.at(near, address),

@@ -4,14 +4,14 @@
 use super::acknowledging::Acknowledgements;
 use super::reply::lock;
 use super::shared::SharedReply;
-use super::{Connection, Lane, Lease};
+use super::{Connection, Lane};
 use crate::deployment::{self, DEFAULT_LONGEST_LEASE};
 use crate::protocol::native::Words;
-use crate::protocol::settling::{About, Settling};
+use crate::protocol::settling::{self, About, Confirmed, Settling};
 use crate::protocol::{Command, LockKeys, Request, slot_of};
 use crate::{Deployment, Instant};
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ pub(super) struct Eras {
     pub(super) acknowledgements: Acknowledgements,
     kind: Kind,
     histories: Histories,
-    /// After a restart: until when the server may settle.
-    suspect_until: AtomicU64,
+    /// After a restart: the server has not said yet that it has settled.
+    may_settle: AtomicBool,
     known: Mutex<Known>,
 }
 
@@ -140,7 +140,7 @@ impl Eras {
             acknowledgements: Acknowledgements::default(),
             kind,
             histories,
-            suspect_until: AtomicU64::new(0),
+            may_settle: AtomicBool::new(false),
             known: Mutex::default(),
         }
     }
@@ -176,8 +176,8 @@ impl Eras {
     }
 
     /// Whether the server may have forgotten grants now.
-    pub(super) fn is_suspect(&self, now: Instant) -> bool {
-        self.kind != Kind::Restarted || now.0 < self.suspect_until.load(Ordering::Relaxed)
+    pub(super) fn is_suspect(&self) -> bool {
+        self.kind != Kind::Restarted || self.may_settle.load(Ordering::Relaxed)
     }
 
     /// A connection was opened to this run of the server. `settles`: so it said.
@@ -186,10 +186,10 @@ impl Eras {
         let before = known.run.replace(run.into());
         if before.is_none() && settles {
             // Others were here before the restart.
-            self.suspect_until.store(u64::MAX, Ordering::Relaxed);
+            self.may_settle.store(true, Ordering::Relaxed);
         }
         if let Some(before) = before.filter(|before| **before != *run) {
-            self.suspect_until.store(u64::MAX, Ordering::Relaxed);
+            self.may_settle.store(true, Ordering::Relaxed);
             known.run_before = Some(before);
         }
     }
@@ -294,6 +294,13 @@ impl Eras {
         Some(reply)
     }
 
+    /// The question for the history of a server that has no slot for an era record.
+    pub(super) fn settle_without_record(&self, request: &Request) -> Words {
+        let known = lock(&self.known).run_before.clone().unwrap_or_default();
+        let confirmed = if self.replicas > 0 { Confirmed::NotYet } else { Confirmed::NotNeeded };
+        settling::settle(b"", self.longest(request), &known, confirmed, About::Server)
+    }
+
     /// The last history that was met; empty: none.
     pub(super) fn last(&self, slot: u16) -> Arc<str> {
         let run_before = lock(&self.known).run_before.clone();
@@ -338,8 +345,7 @@ impl Eras {
         let of_server = said.clone().filter(|said| is_of_server && !said.history.is_empty());
         let era = Era { said, is_refused, was_open, settles_until, asked, answered: now };
         // Somebody with a longer lease may have it settle for longer than it has said.
-        let suspect_until = if was_open { now } else { Instant::NEVER };
-        self.suspect_until.store(suspect_until.0, Ordering::Relaxed);
+        self.may_settle.store(!was_open, Ordering::Relaxed);
         let mut known = lock(&self.known);
         if is_of_server {
             known.run_before = None;
@@ -364,24 +370,6 @@ impl Eras {
         on.has_asked = true;
         on.questions.remove(&slot);
         on.eras.insert(slot, Era::unknown(now));
-    }
-}
-
-/// The holder for whom a request is made. It may show itself to a server that has forgotten it, as
-/// long as its lease is valid.
-#[derive(Clone)]
-pub(super) struct Holder {
-    pub(super) lease: Arc<Lease>,
-    /// It was valid when its release began, and is no longer renewed.
-    pub(super) releases: bool,
-}
-
-impl Holder {
-    pub(super) fn is_valid(&self, now: Instant) -> bool {
-        match self.releases {
-            true => now < self.lease.deadline() && self.lease.loss().is_none(),
-            false => self.lease.is_valid(now),
-        }
     }
 }
 

@@ -4,8 +4,8 @@
 //! for a release.
 
 use super::background::Job;
+use super::holder::Holder;
 use super::servers::Detached;
-use super::settling::Holder;
 use super::{Ask, Env, Event, Lane, Lease, Servers, What};
 use crate::Instant;
 use crate::machine::{Answered, Extended, Extension, PendingRelease, RoundTrip};

@@ -1,7 +1,7 @@
 -- settle.lua: which history this server is in, and for how long it settles. Begins to settle where
 -- that is a new one: after a failover, after a restart, or where the data is another server's.
 --
--- KEYS[1] era      the era record (see era.lua)
+-- KEYS[1] era      the era record (see era.lua); absent: the server has no slot to keep one in
 -- ARGV[1] longest  ms: no lease is longer
 -- ARGV[2] known    the history that the client knew before; empty: none
 -- ARGV[3] replicas '-': replicas need not confirm; otherwise the history that enough of them have
@@ -25,7 +25,7 @@ local history = string.match(info, 'master_replid:(%x+)')
 local time = redis.call('TIME')
 local now = time[1] .. string.sub('00000' .. time[2], -6)
 
-local record = redis.pcall('GET', KEYS[1])
+local record = KEYS[1] and redis.pcall('GET', KEYS[1])
 if type(record) ~= 'string' then record = '' end
 local known, since, longest, state = string.match(record, '^(%x+) %d+ (%d+) (%d+) ([012])$')
 longest = math.max(longest or 0, ARGV[1])
@@ -94,5 +94,6 @@ elseif state == '1' then
 end
 -- Always a write, once a day by every client.
 local kept = is_slot and ARGV[7] ~= '1' and math.max(SLOT_KEPT_MS, 2 * longest) or KEPT_MS
-redis.call('SET', KEYS[1], string.format('%s %s %s %d %s', history, over, since, longest, state), 'PX', kept)
+record = string.format('%s %s %s %d %s', history, over, since, longest, state)
+if KEYS[1] then redis.call('SET', KEYS[1], record, 'PX', kept) end
 return { history, state == '2' and 0 or state == '0' and longest or left(), longest, since, state }

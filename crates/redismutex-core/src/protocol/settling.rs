@@ -42,7 +42,7 @@ pub enum About<'a> {
 }
 
 /// Asks the server which history it is in, and has it begin to settle where that is new. `known`:
-/// the one that we knew before; empty: none.
+/// the one that we knew before; empty: none. With an empty `era` nothing is recorded.
 pub fn settle(
     era: &[u8],
     longest: Duration,
@@ -67,7 +67,7 @@ pub fn settle(
     if let About::Speaker(_) = about {
         args.push(b"1".to_vec());
     }
-    script(SETTLE, &[era], args)
+    script(SETTLE, (!era.is_empty()).then_some(era).as_slice(), args)
 }
 
 /// What a server said of its history.

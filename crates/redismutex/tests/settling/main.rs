@@ -6,6 +6,7 @@
 
 mod acknowledged;
 mod cluster;
+mod moving;
 mod restart;
 mod rules;
 mod scripts;

@@ -218,7 +218,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "nobody heeds the restart of a single server",
         Restarts,
         "engine/settling.rs",
-        "now.0 < self.suspect_until.load(Ordering::Relaxed)",
+        "self.may_settle.load(Ordering::Relaxed)",
         "{ let _ = now; false }",
     ),
     source(

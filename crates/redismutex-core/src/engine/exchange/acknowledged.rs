@@ -106,7 +106,7 @@ impl<E: Env> Exchange<E> {
 
     /// Where the server is not to settle before enough replicas follow it: asks them.
     pub(super) fn confirm(&self, connection: &Arc<E::Connection>, slot: u16) -> Option<Phase<E>> {
-        let eras = self.eras().filter(|eras| eras.replicas > 0)?;
+        let eras = self.node.eras().filter(|eras| eras.replicas > 0)?;
         let said = eras.on(self.lane, connection.id(), slot)?.said?;
         if !said.is_unconfirmed() {
             return None;

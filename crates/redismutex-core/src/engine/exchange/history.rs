@@ -2,9 +2,12 @@
 //! first.
 
 use super::{Exchange, MAX_HISTORY_REQUESTS, MAX_REDIRECTS, Phase};
+use crate::Instant;
 use crate::engine::settling::{Era, Eras};
+use crate::engine::shared::SharedReply;
 use crate::engine::{Connection, Env, Event, What};
 use crate::lease::length_for;
+use crate::machine::Answered;
 use crate::protocol::native::{Dialect, Words};
 use crate::protocol::settling::{self, About, Confirmed, Grant, Settling, Vote};
 use crate::protocol::{AcquireReply, Command, Fault, FaultKind, Script, Value, era_of};
@@ -14,7 +17,7 @@ impl<E: Env> Exchange<E> {
     /// What is known of the server's history, where it decides about this request.
     pub(super) fn eras(&self) -> Option<&Eras> {
         let can_look = self.dialect == Dialect::Scripts && !self.asking;
-        self.node.eras().filter(|eras| can_look && eras.is_suspect(self.node.env().now()))
+        self.node.eras().filter(|eras| can_look && eras.is_suspect())
     }
 
     /// What the server said on this connection.
@@ -53,6 +56,9 @@ impl<E: Env> Exchange<E> {
             && let Some(phase) = self.ask_for_home(connection)
         {
             return Some(phase);
+        }
+        if self.acquires_in_moving_slot() {
+            return self.reload_slots(connection);
         }
         let (eras, now) = (self.eras()?, self.sent);
         let era = self.era(connection.id());
@@ -137,6 +143,11 @@ impl<E: Env> Exchange<E> {
         if self.route.is_mapped() || self.redirects >= MAX_REDIRECTS {
             return None;
         }
+        self.map_slots(connection)
+    }
+
+    /// Loads the slot map, and begins again at the owner of the lock's slot.
+    pub(super) fn map_slots(&mut self, connection: &Arc<E::Connection>) -> Option<Phase<E>> {
         self.redirects += 1;
         let reply = self.route.ask_for_slots(&**connection)?;
         Some(Phase::Mapping(connection.clone(), reply, String::new()))
@@ -168,7 +179,17 @@ impl<E: Env> Exchange<E> {
         asked: u16,
         confirmed: Option<&str>,
     ) -> Option<Phase<E>> {
-        let eras = self.eras()?;
+        let reply = self.send_settle(connection, asked, confirmed)?;
+        Some(Phase::Settling(connection.clone(), reply, asked))
+    }
+
+    pub(super) fn send_settle(
+        &self,
+        connection: &E::Connection,
+        asked: u16,
+        confirmed: Option<&str>,
+    ) -> Option<Arc<SharedReply>> {
+        let eras = self.node.eras()?;
         let home = self.route.home(&self.node).filter(|home| *home != asked);
         let server = home.and_then(|home| eras.on(self.lane, connection.id(), home));
         let said = server.and_then(|era| era.said).filter(|said| !said.history.is_empty());
@@ -187,8 +208,7 @@ impl<E: Env> Exchange<E> {
         };
         let longest = eras.longest(&self.request);
         let words = settling::settle(&era_of(asked), longest, &known, confirmed, about);
-        let reply = eras.ask(self.lane, &**connection, asked, words, self.sent)?;
-        Some(Phase::Settling(connection.clone(), reply, asked))
+        eras.ask(self.lane, connection, asked, words, self.sent)
     }
 
     /// The server says that the lock is not ours: whether it may have forgotten that, and is to be
@@ -271,19 +291,23 @@ impl<E: Env> Exchange<E> {
         is_unknown && fault.is_about_the_way() && self.settlings < MAX_HISTORY_REQUESTS
     }
 
-    /// The server was shown the holder, or not: whether the request can go on, and has to name its
-    /// script in full.
-    ///
-    /// # Errors
-    /// The server gave no answer, or does not grant locks.
-    pub(super) fn shown(&mut self, reply: Result<Value, Fault>) -> Result<bool, Fault> {
+    /// Goes on with a release after the reply to its restore. `None`: the exchange goes on.
+    pub(super) fn shown(
+        &mut self,
+        connection: Arc<E::Connection>,
+        reply: Result<Value, Fault>,
+        read: Instant,
+    ) -> Option<Answered> {
         match reply {
-            Ok(_) => Ok(false),
-            Err(fault) if fault.kind == FaultKind::NoScript => {
-                self.is_missing = false;
-                Ok(true)
+            Ok(_) => {
+                self.write(connection, false);
+                None
             }
-            Err(fault) => Err(self.left(fault)),
+            Err(fault) if fault.kind == FaultKind::NoScript || fault.is_redirect() => {
+                self.is_missing = false;
+                self.replied(&connection, Err(fault), read)
+            }
+            Err(fault) => Some(self.fault(self.left(fault))),
         }
     }
 

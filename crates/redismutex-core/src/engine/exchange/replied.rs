@@ -2,11 +2,11 @@
 
 use super::{Exchange, MAX_HISTORY_REQUESTS, MAX_REDIRECTS, Phase};
 use crate::Instant;
-use crate::engine::settling::Holder;
+use crate::engine::holder::Holder;
 use crate::engine::{Connection, Env};
 use crate::machine::Answered;
 use crate::protocol::native::Dialect;
-use crate::protocol::{Command, Fault, FaultKind, Push, Value};
+use crate::protocol::{Command, Fault, FaultKind, Value};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,25 +100,11 @@ impl<E: Env> Exchange<E> {
         Some(self.fault(fault))
     }
 
-    /// While a slot moves key by key, a release touches the lock alone and hands it to nobody.
-    /// Those that queued before sleep until the lease would have ended.
-    fn wake_waiters_of_moving_slot(&self) {
-        // They listen at the owner of the slot, wherever the lock is by now.
-        let owner = self.route.node(&self.request.keys);
-        let is_moving = self.dialect == Dialect::LockOnly && self.refused.is_none();
-        if is_moving
-            && owner.dialect(&self.request.keys.lock) == Dialect::Scripts
-            && let Some(connection) = owner.current(self.lane)
-        {
-            drop(connection.send(&[Push::hint_all(&self.request.keys)]));
-        }
-    }
-
     fn redirected(&mut self, connection: &Arc<E::Connection>, fault: &Fault) -> Option<Phase<E>> {
         let address = self.route.redirect(fault)?;
         self.asking = &*fault.code == "ASK";
         if self.asking {
-            self.node = self.route.at(&self.node, &address);
+            self.node = self.route.target(&self.node, &address);
         } else if self.route.is_to_learn(self.node.env().now()) {
             let reply = self.route.ask_for_slots(&**connection)?;
             return Some(Phase::Mapping(connection.clone(), reply, address));

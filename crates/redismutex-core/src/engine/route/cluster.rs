@@ -147,9 +147,11 @@ impl<E: Env> Cluster<E> {
             state.slots.insert(first, (last, address));
         }
         // A server that no longer owns slots is removed once it is unused.
-        let State { nodes, slots, .. } = &mut *state;
+        let State { nodes, slots, targets, .. } = &mut *state;
+        let owns_slots = |address: &String| slots.values().any(|(_, owner)| owner == address);
+        targets.retain(|address| !owns_slots(address));
         nodes.retain(|address, node| {
-            Arc::strong_count(node) > 1 || slots.values().any(|(_, owner)| owner == address)
+            Arc::strong_count(node) > 1 || owns_slots(address) || targets.contains(address)
         });
     }
 

@@ -1,0 +1,135 @@
+//! A server fails while a slot moves key by key.
+
+use crate::eventually;
+use redismutex::blocking::RedisMutex;
+use redismutex_testkit::Cluster;
+use redismutex_testkit::cluster::Failover;
+use std::time::{Duration, Instant};
+
+const LEASE: Duration = Duration::from_secs(10);
+
+fn connect(cluster: &Cluster) -> RedisMutex {
+    let builder = RedisMutex::builder(cluster.url()).expiry(LEASE).longest_lease(LEASE);
+    builder.block_time(LEASE * 5).connect().unwrap()
+}
+
+/// Takes a lock whose holder is cut off from then on. Returns the end of its lease.
+fn hold(mutex: &RedisMutex, key: &str) -> Instant {
+    let guard = mutex.acquire(key).unwrap();
+    let end = Instant::now() + guard.remaining();
+    guard.leak();
+    end
+}
+
+fn is_granted_after(mutex: &RedisMutex, key: &str, end: Instant) {
+    eventually("the server settles", || {
+        mutex.try_acquire(key).expect_err("two holders").to_string().contains("forgotten grants")
+    });
+    let guard = mutex.acquire(key).unwrap();
+    assert!(Instant::now() > end, "two holders");
+    guard.release().unwrap();
+}
+
+#[test]
+fn restarted_target_of_a_move_grants_no_forgotten_lock() {
+    let cluster = Cluster::start();
+    let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
+    let (mutex, key) = (connect(&cluster), cluster.key_at(source));
+    let _moving = cluster.begin_move(cluster.slot(&key), target);
+    target.admin().cmd(&["CLUSTER", "SAVECONFIG"]);
+    let end = hold(&mutex, &key);
+    target.restart_empty();
+    is_granted_after(&mutex, &key, end);
+}
+
+#[test]
+fn replaced_target_of_a_move_grants_no_forgotten_lock() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
+    let key = cluster.key_at(source);
+    let _broken_off = cluster.begin_move(cluster.slot(&key), target);
+    cluster.fall_behind(target);
+    let end = hold(&connect(&cluster), &key);
+    target.kill9();
+    let _moving =
+        cluster.begin_move(cluster.slot(&key), cluster.failover(target, Failover::Takeover));
+    is_granted_after(&connect(&cluster), &key, end);
+}
+
+#[test]
+fn lock_that_the_source_of_a_move_forgot_is_not_granted() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
+    let key = cluster.key_at(source);
+    cluster.fall_behind(source);
+    let end = hold(&connect(&cluster), &key);
+    source.kill9();
+    cluster.failover(source, Failover::Takeover);
+    let _moving = cluster.begin_move(cluster.slot(&key), target);
+    is_granted_after(&connect(&cluster), &key, end);
+}
+
+/// The record that tells whether the source settles has left it.
+#[test]
+fn slot_that_speaks_for_its_server_waits_for_its_move() {
+    let cluster = Cluster::start();
+    let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
+    let mutex = connect(&cluster);
+    hold(&mutex, &cluster.key_at(source));
+    let records = source.admin().keys_matching("redismutex:*:era");
+    let home = records.into_iter().max_by_key(|record| source.admin().pttl(record)).unwrap();
+    let (moving, key) = (cluster.begin_move(cluster.slot(&home), target), home + ":job");
+    mutex.acquire(&key).unwrap().release().unwrap();
+    moving.move_keys();
+    let error = mutex.try_acquire(&key).unwrap_err();
+    assert!(error.to_string().contains("until the move has ended"), "{error}");
+    moving.end();
+    mutex.acquire(&key).unwrap().release().unwrap();
+}
+
+#[test]
+fn replicas_confirm_both_servers_of_a_move() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
+    let (key, lease) = (cluster.key_at(source), Duration::from_secs(3));
+    let _moving = cluster.begin_move(cluster.slot(&key), target);
+    let builder = RedisMutex::builder(cluster.url()).expiry(lease).longest_lease(lease);
+    let mutex = builder.acknowledged_by(1).block_time(LEASE * 3).connect().unwrap();
+    drop(mutex.acquire(&key).unwrap());
+}
+
+#[test]
+fn lock_is_released_while_its_slot_settles_and_moves() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
+    let (mutex, key) = (RedisMutex::connect(cluster.url()).unwrap(), cluster.key_at(source));
+    let mut guard = mutex.with_expiry(LEASE * 5).acquire(&key).unwrap();
+    let source = cluster.failover(source, Failover::Takeover);
+    guard.extend(LEASE * 5).unwrap();
+    let _moving = cluster.begin_move(cluster.slot(&key), target);
+    guard.release().unwrap();
+    assert_eq!(source.admin().keys_matching(&key), [""; 0]);
+}
+
+#[test]
+fn target_without_slots_grants_locks_until_it_restarts() {
+    let cluster = Cluster::builder().arg("cluster-allow-replica-migration", "no").start();
+    let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
+    let key = cluster.key_at(source);
+    source.admin().cmd(&["CLUSTER", "BUMPEPOCH"]);
+    let all: Vec<_> = (0..16_384).map(|slot| slot.to_string()).collect();
+    let admin = source.admin();
+    admin.cmd(&["MULTI"]);
+    for verb in ["DELSLOTS", "ADDSLOTS"] {
+        admin.cmd(&[&["CLUSTER".to_owned(), verb.to_owned()], &all[..]].concat());
+    }
+    admin.cmd(&["EXEC"]);
+    let ranges = || target.admin().cmd(&["CLUSTER", "SLOTS"]).parts().len();
+    eventually("the source has all slots", || ranges() == 1);
+    let _moving = cluster.begin_move(cluster.slot(&key), target);
+    target.admin().cmd(&["CLUSTER", "SAVECONFIG"]);
+    let mutex = connect(&cluster);
+    let end = hold(&mutex, &key);
+    target.restart_empty();
+    is_granted_after(&mutex, &key, end);
+}
