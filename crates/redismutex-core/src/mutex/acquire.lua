@@ -38,6 +38,7 @@ if is_grant and not settles then
   if not (holder or has_queue or has_queued) then
     local taken = pcall('SET', lock, token, 'PX', expiry)
     if taken.err then return taken end
+    local record = now_us .. owner
     --#include fence.lua
     return fence
   end

@@ -14,7 +14,7 @@
 
 --#include keys.lua
 --#include clock.lua
-local owner, kept = ARGV[3], ARGV[4]
+local record, kept = now_us .. ARGV[3], ARGV[4]
 
 -- First a write: a replica, whose data may be old, refuses it instead of answering.
 local written = pcall('PEXPIRE', grant, kept)

@@ -12,14 +12,14 @@ local me = ARGV[2]
 
 local holder = pcall('GET', lock)
 local is_ours = holder == ARGV[1]
+local waiting = is_ours and not me and pcall('ZCARD', queue)
 -- Without a waiter nothing is granted, so forgotten grants do not matter.
-if is_ours and not me and call('EXISTS', queue) == 0 then return call('DEL', lock) end
+if waiting == 0 then return call('DEL', lock) end
 local not_ours = not is_ours and type(holder) == 'table' and holder or 0
 
 local settles, rank = nil, false
 --#include clock.lua
 --#include gate.lua
---#include waiters.lua
 if me and me ~= '' then
   rank = call('ZRANK', queue, me)
   call('ZREM', queue, me)
@@ -27,28 +27,34 @@ if me and me ~= '' then
 end
 
 if is_ours and not settles then
-  --#include hand_to.lua
   -- A waiter that has waited for longer has read its place, and sleeps by it.
   local SLOW_US = 250000
-  -- A value of another type under the queue's name counts as an empty queue.
-  local head, was_first = pcall('ZPOPMIN', queue), true
+  -- The ticket of a single waiter is not needed, and formatting it is slow. A value of another type
+  -- under the queue's name counts as an empty queue.
+  local head = waiting == 1 and call('ZRANGE', queue, '0', '0') or pcall('ZPOPMIN', queue)
+  if waiting == 1 then call('DEL', queue) end
+  local was_first, deserted = true, nil
   while head[1] do
+    local waiter, ticket = head[1], head[2]
     -- If the new holder has waited for long, the waiters behind it sleep by the old holder's lease.
-    local known = now_us - head[2] > SLOW_US and call('PTTL', lock)
-    if hand_to(head[1]) then
+    local known = ticket and now_us - ticket > SLOW_US and call('PTTL', lock)
+    --#include hand_to.lua
+    if handed then
       if not known then return 1 end
+      --#include waiters.lua
       --#include hint_first.lua
       local lasts = call('PTTL', lock)
-      hint_first(lasts, was_first and lasts >= known and channel_of(head[1]))
+      hint_first(lasts, was_first and lasts >= known and channel)
       return 1
     end
     -- That process is dead. The next holder may be of the other process that watched, so hint_first
     -- has to find a new one.
-    head, was_first = call('ZPOPMIN', queue), false
+    head, was_first = pcall('ZPOPMIN', queue), false
   end
   return call('DEL', lock)
 end
 
+--#include waiters.lua
 --#include hint_first.lua
 if settles then
   -- Nothing is handed on: the server may have forgotten who is next.

@@ -21,6 +21,7 @@ local kept = pcall('PEXPIRE', grant, ARGV[4])
 if type(kept) == 'table' then return kept end
 local holder = pcall('GET', lock)
 if type(holder) == 'table' then return holder end
+local era_key = KEYS[5]
 --#include era.lua
 local settles = left and left > 0 and history == ARGV[6]
 local has_shown = pause and pcall('GET', KEYS[6]) == pause

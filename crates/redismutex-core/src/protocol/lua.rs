@@ -3,7 +3,7 @@
 //! A server runs a script from its first line at every call, and allocates each function whose
 //! definition it passes. So shared code is included as text, in the branch that needs it.
 
-/// Begins a line that is replaced by a file of `mutex/parts`.
+/// Begins a line that is replaced by the file that it names.
 const INCLUDE: &str = "--#include ";
 
 /// Whether a script checks, before it grants, that the server has forgotten no grants.
@@ -28,6 +28,7 @@ pub(super) fn assemble(file: &str, gate: Gate) -> String {
 
 fn part(name: &str) -> &'static str {
     match name {
+        "channel.lua" => include_str!("../mutex/parts/channel.lua"),
         "clock.lua" => include_str!("../mutex/parts/clock.lua"),
         "era.lua" => include_str!("../mutex/parts/era.lua"),
         "fence.lua" => include_str!("../mutex/parts/fence.lua"),
@@ -36,6 +37,7 @@ fn part(name: &str) -> &'static str {
         "hint_all.lua" => include_str!("../mutex/parts/hint_all.lua"),
         "hint_first.lua" => include_str!("../mutex/parts/hint_first.lua"),
         "keys.lua" => include_str!("../mutex/parts/keys.lua"),
+        "listener.lua" => include_str!("../mutex/parts/listener.lua"),
         "place.lua" => include_str!("../mutex/parts/place.lua"),
         "take_over.lua" => include_str!("../mutex/parts/take_over.lua"),
         "waiters.lua" => include_str!("../mutex/parts/waiters.lua"),

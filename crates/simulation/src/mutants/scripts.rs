@@ -5,7 +5,7 @@ use crate::plan::Weather::{Calm, Deadly, Rough, SetBack};
 
 pub(super) const MUTANTS: &[Mutant] = &[
     script("release compares no token", Rough, "is_ours = holder == ARGV[1]", "is_ours = holder"),
-    script("release hands the lock to nobody", Calm, "pcall('ZPOPMIN', queue)", "{}"),
+    script("release hands the lock to nobody", Calm, "while head[1] do", "while false do"),
     script(
         "acquire overtakes the queue",
         Rough,
@@ -21,15 +21,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "grant is published before it is known whether anybody listens (S1)",
         Rough,
-        "  if is_deserted(channel) then return nil end\n",
-        "  if is_deserted(channel) then\n    publish(channel, id .. ' ' .. now_us .. ' ' .. now_us .. ' ' .. expiry .. ' ' .. length .. ' ' .. token .. lock)\n    return nil\n  end\n",
+        "  if not is_deserted then\n",
+        "  if is_deserted then\n    pcall(PUBLISH, channel, id .. ' ' .. now_us .. ' ' .. now_us .. ' ' .. lease .. ' ' .. length .. ' ' .. string.sub(named, 1, length) .. lock)\n  else\n",
     ),
-    script(
-        "lock is handed to the dead",
-        Rough,
-        "  if is_deserted(channel) then return nil end\n",
-        "",
-    ),
+    script("lock is handed to the dead", Rough, "if not is_deserted then", "if true then"),
     script(
         "shorter lease is told to nobody (L2)",
         Deadly,
@@ -75,8 +70,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "hand-off lasts for less than was asked",
         Rough,
-        " call('SET', lock, token, 'PX', expiry)",
-        " call('SET', lock, token, 'PX', math.ceil(expiry * 0.9))",
+        "handed, 'PX', lease)",
+        "handed, 'PX', math.ceil(lease * 0.9))",
     ),
     script(
         "release without waiters deletes nothing",
@@ -87,8 +82,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "fence is kept forever",
         Calm,
-        "pcall('SET', grant, fence .. owner, 'PX', kept, 'GET')",
-        "pcall('SET', grant, fence .. owner, 'GET')",
+        "pcall('SET', grant, record, 'PX', kept, 'GET')",
+        "pcall('SET', grant, record, 'GET')",
     ),
     script(
         "acquire takes a lock that is held",
@@ -96,12 +91,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "call('EXISTS', lock, queue)",
         "2 * call('EXISTS', queue)",
     ),
-    script(
-        "hand-off is told and not written",
-        Rough,
-        "  call('SET', lock, token, 'PX', expiry)\n",
-        "",
-    ),
+    script("hand-off is told and not written", Rough, "call('SET', lock, handed, 'PX', lease)", ""),
     script(
         "extension changes nothing",
         Rough,

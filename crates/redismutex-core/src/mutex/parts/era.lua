@@ -9,12 +9,12 @@
 -- KEYS[6] shown  "<history> <since>" of the pause in which a valid holder of this lock has shown
 --                itself: then no other client can hold it
 --
--- Defines `history`, `left` (the ms for which the server settles) and `pause` (the name of the
--- pause). `left` is nil if the era record belongs to another history. The script compares them,
--- because the client's knowledge may be older than the last failover. A replica refuses the write
--- that follows.
+-- Reads `era_key`. Defines `history`, `left` (the ms for which the server settles) and `pause` (the
+-- name of the pause). `left` is nil if the era record belongs to another history. The script
+-- compares them, because the client's knowledge may be older than the last failover. A replica
+-- refuses the write that follows.
 
-local era, info = pcall('GET', KEYS[5]), pcall('INFO', 'replication')
+local era, info = pcall('GET', era_key), pcall('INFO', 'replication')
 if type(era) ~= 'string' then era = '' end
 local history, left, pause = string.sub(era, 1, 40), nil, nil
 -- A user who may not run INFO relies on the record that other clients have written.

@@ -6,13 +6,15 @@ local WATCHERS_AMONG = 10
 -- Takes the first waiters out of the queue whose process is dead: while the lock is held, nobody
 -- else does, and the others would think that they wait behind them. Returns our rank.
 local function bury_dead()
-  deserted[channel_of(me) or ''] = false
+  local alive, deserted = { [channel_of(me) or ''] = true }, nil
   for _ = 1, 10 do
     local found = false
     for _, waiter in ipairs(call('ZRANGE', queue, 0, WATCHERS_AMONG - 1)) do
       local channel = channel_of(waiter)
-      local is_dead = channel and string.sub(channel, 1, 1) ~= '-' and is_deserted(channel)
-      if is_dead then found = call('ZREM', queue, waiter) end
+      if channel and not alive[channel] and string.sub(channel, 1, 1) ~= '-' then
+        --#include listener.lua
+        if is_deserted then found = call('ZREM', queue, waiter) else alive[channel] = true end
+      end
     end
     if not found then break end
   end

@@ -2,7 +2,6 @@
 -- sets `holder` to the waiter that gets the lock.
 
 --#include waiters.lua
---#include hand_to.lua
 --#include hint_first.lua
 
 local function granted()
@@ -10,6 +9,7 @@ local function granted()
     call('ZREM', queue, me)
     call('ZREM', seen, me)
   end
+  local record = now_us .. owner
   --#include fence.lua
   return fence
 end
@@ -26,12 +26,13 @@ if holder then
 end
 
 -- The holder died: the first to ask runs the hand-off for everybody.
+local deserted
 while not holder do
-  local head = call('ZRANGE', queue, 0, 0)[1]
-  if not head or head == me then
+  local waiter = call('ZRANGE', queue, 0, 0)[1]
+  if not waiter or waiter == me then
     local set = pcall('SET', lock, token, 'PX', expiry)
     if set.err then return set end
-    if not head and has_queued then
+    if not waiter and has_queued then
       --#include hint_all.lua
     end
     -- Leave the queue first: the caller must not be one of the two that get a hint.
@@ -39,8 +40,9 @@ while not holder do
     hint_first(expiry)
     return fence
   end
-  call('ZREM', queue, head)
-  holder = hand_to(head)
+  call('ZREM', queue, waiter)
+  --#include hand_to.lua
+  holder = handed
 end
 -- The new holder may have been the last waiter.
 has_queue = false
