@@ -88,8 +88,10 @@ impl Connection for Link {
     }
 
     fn call(&self, script: Script, request: &Request, how: How) -> Reply {
-        let in_full = how != How::ByDigest;
-        self.ask(Call::Script { script, in_full, request: request.clone() })
+        // Every third connection sends as a batch whatever can be one.
+        let is_alone = how == How::MayBatch && !self.wire.is_multiple_of(3);
+        let how = if is_alone { How::ByDigest } else { how };
+        self.ask(Call::Script { script, how, request: request.clone() })
     }
 
     fn send(&self, commands: &[Words]) -> Vec<Reply> {

@@ -1,8 +1,8 @@
 //! What a mistake made on purpose is, and how it is made.
 
 use crate::plan::Weather;
-use redismutex_core::protocol::Script;
 use redismutex_core::protocol::settling::{self, About, Confirmed, ERA};
+use redismutex_core::protocol::{Batch, Script};
 use std::path::Path;
 use std::time::Duration;
 
@@ -91,6 +91,7 @@ impl Mutant {
                 let [settle, restore] = words.map(|words| words.into_iter().max_by_key(Vec::len));
                 let mut sent = settle.into_iter().chain(restore);
                 Script::ALL.iter().any(|script| script.source().contains(from))
+                    || Batch::source().contains(from)
                     || sent.any(|source| String::from_utf8_lossy(&source).contains(from))
             }
             Place::World(_) => true,

@@ -5,6 +5,7 @@ use crate::plan::Weather;
 use crate::replicas::Waits;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::{Event, World};
+use redismutex_core::engine::How;
 use redismutex_core::protocol::native::Words;
 use redismutex_core::protocol::{Request, Script};
 use redismutex_testkit::Reply;
@@ -25,7 +26,7 @@ pub(crate) enum Up {
 pub(crate) enum Call {
     Script {
         script: Script,
-        in_full: bool,
+        how: How,
         request: Request,
     },
     Command(Words),

@@ -6,8 +6,9 @@ use crate::network::Call;
 use crate::plan::Plan;
 use crate::time::{Clock, Nanos, SECOND};
 use redismutex_core::Instant;
-use redismutex_core::protocol::Script;
+use redismutex_core::engine::How;
 use redismutex_core::protocol::settling::{self, ERA};
+use redismutex_core::protocol::{Batch, Script};
 use redismutex_testkit::{Loaded, Published, Replication, Reply, Rng, Simulated};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,6 +54,7 @@ pub(crate) struct Server {
     /// Those that they sent by plain commands: their digest, and whether it is known.
     by_source: Vec<(String, Loaded, bool)>,
     mutant: Option<&'static Mutant>,
+    batch: Loaded,
     compare_and_delete: Loaded,
     clock: Clock,
     /// Its clock at the last request.
@@ -110,10 +112,11 @@ impl Server {
 
     fn with_clock(number: usize, clock: Clock, mutant: Option<&'static Mutant>) -> Self {
         let mut machine = Simulated::new();
-        let source = |script: Script| {
-            mutant.map_or_else(|| script.source().to_owned(), |it| it.script(script.source()))
+        let mut load = |source: &str| {
+            machine.load(&mutant.map_or_else(|| source.to_owned(), |it| it.script(source)))
         };
-        let scripts = Script::ALL.map(|script| (script, machine.load(&source(script))));
+        let scripts = Script::ALL.map(|script| (script, load(script.source())));
+        let batch = load(Batch::source());
         let compare_and_delete = machine.load(COMPARE_AND_DELETE);
         let started_us = clock.shows(0).0 / 1000;
         machine.set_started(started_us);
@@ -122,6 +125,7 @@ impl Server {
             machine,
             scripts: scripts.into(),
             known: Vec::new(),
+            batch,
             compare_and_delete,
             clock,
             last_us: 0,
@@ -184,8 +188,8 @@ impl Server {
     /// Whether a new client has to ask it for its history.
     pub(crate) fn settles(&self, now: Nanos) -> bool {
         let (record, now_us) = (self.machine.peek(ERA), self.us(now));
-        // Rounded, as INFO says it.
-        let uptime = now_us / 1_000_000 - self.started_us / 1_000_000;
+        // Rounded, as INFO says it. The clock may have been set back.
+        let uptime = (now_us / 1_000_000).saturating_sub(self.started_us / 1_000_000);
         let history = self.machine.replication().history;
         record.is_some_and(|(record, _)| {
             settling::may_have_forgotten(&record, now_us, uptime, &history)
@@ -254,6 +258,14 @@ impl Server {
         Some(self.machine.run(loaded, keys, args))
     }
 
+    /// The reply to the only request of a batch.
+    fn run_batch(&mut self, batch: &Batch) -> Reply {
+        let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();
+        let reply = crate::client::value(self.machine.run(self.batch, &keys, &batch.args()));
+        let number = Batch::replies(&reply).next().and_then(|reply| reply.ok()?.int());
+        number.map_or(Reply::Nil, Reply::Int)
+    }
+
     pub(crate) fn is_primary(&self) -> bool {
         self.machine.replication().is_primary
     }
@@ -263,9 +275,13 @@ impl Server {
             return Reply::Error(error.to_owned());
         }
         match call {
-            Call::Script { script, in_full, request } => {
+            Call::Script { script, how, request } => {
+                let mut batch = Batch::default();
+                if *how == How::MayBatch && batch.add(*script, request) {
+                    return self.run_batch(&batch);
+                }
                 if !self.known.contains(script) {
-                    if !in_full {
+                    if matches!(how, How::ByDigest | How::MayBatch) {
                         return Reply::Error("NOSCRIPT No matching script.".to_owned());
                     }
                     self.known.push(*script);

@@ -1,8 +1,9 @@
-//! What random runs seldom meet: a server that may have forgotten grants is asked in one certain
-//! order. Each mistake in the scripts that only such an order shows has a case here.
+//! What random runs seldom meet: a server is asked in one certain order. Each mistake in the
+//! scripts that only such an order shows has a case here.
 
 mod eras;
 mod holders;
+mod queue;
 
 use crate::client::value;
 use crate::matrix::STEPS;
@@ -13,6 +14,7 @@ use crate::scenes::wrong_scenes;
 use crate::server::Server;
 use crate::time::{MILLISECOND, Nanos, SECOND, ms};
 use redismutex_core::Fence;
+use redismutex_core::engine::How;
 use redismutex_core::protocol::native::Words;
 use redismutex_core::protocol::settling::{About, Confirmed, ERA, Grant, Settling, Vote};
 use redismutex_core::protocol::settling::{restore, settle};
@@ -52,7 +54,7 @@ const CASES: [(&str, Case); 16] = [
 /// What goes wrong with this mistake in one certain order of events, if any of it does, and which
 /// promise that breaks; `steps` where only scripts were run.
 pub fn wrong_steps(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String)> {
-    let cases = CASES.iter().chain(eras::CASES).chain(holders::CASES);
+    let cases = CASES.iter().chain(eras::CASES).chain(holders::CASES).chain(queue::CASES);
     let wrong = cases.filter(|(_, case)| !case(&mut Steps::new(mutant)));
     wrong.map(|(what, _)| (*what, STEPS.to_owned())).chain(wrong_scenes(mutant)).collect()
 }
@@ -86,7 +88,7 @@ impl Steps {
 
     fn run(&mut self, script: Script, command: Command) -> Option<Value> {
         let request = Request { keys: self.keys.clone(), command };
-        self.ask(&Call::Script { script, in_full: true, request })
+        self.ask(&Call::Script { script, how: How::InFull, request })
     }
 
     /// Whether the lock is granted. A client that does not get it waits.

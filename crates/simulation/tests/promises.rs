@@ -18,7 +18,7 @@ fn sound(plan: &Plan) -> Tally {
 fn simulated_processes_keep_every_promise() {
     let mut all = Tally::default();
     // In the last two, an extension is executed after its caller has stopped waiting.
-    let seeds = (0..12).chain([31_922, 70_000_615]);
+    let seeds = (0..18).chain([31_922, 70_000_615]);
     seeds.for_each(|seed| all.add(&sound(&Plan::of(seed))));
     assert!(all.acquisitions > 500 && all.by_message > 200 && all.crashes > 10, "{all:?}");
 }

@@ -75,16 +75,12 @@ pub trait Env: Clone + 'static {
 pub enum How {
     /// By its digest.
     ByDigest,
+    /// By its digest, or as part of a [`Batch`](crate::protocol::Batch): the connection chooses.
+    MayBatch,
     /// With its source.
     InFull,
     /// With its source, after ASKING: the server is about to get the slot.
     Asking,
-}
-
-impl How {
-    pub(super) fn of(in_full: bool) -> Self {
-        if in_full { Self::InFull } else { Self::ByDigest }
-    }
 }
 
 /// An ordered stream of requests to one server, with replies in the same order and messages in

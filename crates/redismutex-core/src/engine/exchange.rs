@@ -43,6 +43,8 @@ pub struct Exchange<E: Env> {
     sent: Instant,
     /// The connection that it was written to; 0: to none.
     written_on: u64,
+    /// A batch may carry the request, and leave it undecided.
+    may_be_batched: bool,
     redirects: u32,
     /// The next server is to be asked for a slot that it is about to get.
     asking: bool,
@@ -109,6 +111,7 @@ impl<E: Env> Exchange<E> {
             until,
             refused: None,
             written_on: 0,
+            may_be_batched: false,
             redirects: 0,
             asking: false,
             is_wanted: true,
@@ -235,11 +238,17 @@ impl<E: Env> Exchange<E> {
     }
 
     fn write_request(&mut self, connection: Arc<E::Connection>, in_full: bool) -> Phase<E> {
-        self.written_on = connection.id();
+        let is_first = std::mem::replace(&mut self.written_on, connection.id()) == 0;
         match self.script(connection.id()) {
             Some(script) => {
                 self.tell_of_showing(script, connection.id());
-                let how = if self.asking { How::Asking } else { How::of(in_full) };
+                let how = match self.request.command {
+                    _ if self.asking => How::Asking,
+                    _ if in_full => How::InFull,
+                    Command::Acquire { .. } if is_first => How::MayBatch,
+                    _ => How::ByDigest,
+                };
+                self.may_be_batched = how == How::MayBatch;
                 let reply = connection.call(script, &self.request, how);
                 Phase::Called(connection, reply)
             }

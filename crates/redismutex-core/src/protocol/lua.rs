@@ -28,6 +28,7 @@ pub(super) fn assemble(file: &str, gate: Gate) -> String {
 
 fn part(name: &str) -> &'static str {
     match name {
+        "acquire.lua" => include_str!("../mutex/acquire.lua"),
         "channel.lua" => include_str!("../mutex/parts/channel.lua"),
         "clock.lua" => include_str!("../mutex/parts/clock.lua"),
         "era.lua" => include_str!("../mutex/parts/era.lua"),

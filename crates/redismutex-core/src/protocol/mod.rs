@@ -1,6 +1,7 @@
 //! The protocol: requests to a server, and the meaning of its replies. Written out in
 //! `docs/protocol.md`.
 
+mod batch;
 mod fault;
 mod keys;
 mod lua;
@@ -13,6 +14,7 @@ pub mod settling;
 mod value;
 mod waiter;
 
+pub use batch::Batch;
 pub use fault::{Fault, FaultKind};
 pub use keys::{Key, LockKeys, era_of, slot_of};
 pub use once::{BeginReply, Due, LastRun, Turn};

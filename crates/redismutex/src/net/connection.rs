@@ -5,13 +5,14 @@
 //! to read: an executor's reactor, an event loop.
 
 use super::encode;
+use super::outgoing::{Expected, Outgoing};
 use super::read_turn::ReadTurn;
 use super::reading::Incoming;
 use super::stream::Stream;
 use crate::sys::clock;
 use crate::sys::reactor::Source;
 use redismutex_core::Instant;
-use redismutex_core::engine::{self, How, Inbox, Reply, ReplySlot, lock};
+use redismutex_core::engine::{self, How, Inbox, Reply, lock};
 use redismutex_core::protocol::native::Words;
 use redismutex_core::protocol::{Fault, Request, Script};
 use rustix::event::PollFlags;
@@ -19,7 +20,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Waker};
 
 /// Who reads a connection.
@@ -33,25 +34,8 @@ pub(crate) enum ReadBy {
     Others,
 }
 
-/// What a reply is for.
-pub(super) struct Expected {
-    /// `None`: nobody wants to know.
-    pub(super) slot: Option<ReplySlot>,
-    /// Answered by a message instead of a reply, unless it is refused.
-    pub(super) subscription: Option<Arc<str>>,
-}
-
-#[derive(Default)]
-struct Outgoing {
-    pending: Vec<u8>,
-    /// Wakes whatever writes once the socket takes more.
-    flusher: Option<Waker>,
-    /// More is about to come: nothing is written yet.
-    is_corked: bool,
-}
-
 /// More than this is written at once, also where more is about to come.
-const WRITTEN_AT_ONCE_BYTES: usize = 16 * 1024;
+const WRITTEN_AT_ONCE_BYTES: usize = 4 * 1024;
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOSED_BY_PEER: PollFlags = PollFlags::RDHUP;
@@ -64,7 +48,7 @@ type OnNotice = Box<dyn Fn(&str) + Send + Sync>;
 pub(crate) struct Connection {
     id: u64,
     pub(super) stream: Stream,
-    outgoing: Mutex<Outgoing>,
+    pub(super) outgoing: Mutex<Outgoing>,
     pub(super) expected: Mutex<VecDeque<Expected>>,
     pub(super) incoming: Mutex<Incoming>,
     pub(super) turn: ReadTurn,
@@ -148,46 +132,50 @@ impl Connection {
 
     /// Sends one command whose reply nobody wants.
     pub(super) fn send_unread<W: AsRef<[u8]>>(&self, words: &[W]) {
-        self.write(&encode::pack(words), [Expected { slot: None, subscription: None }]);
+        self.write(&encode::pack(words), [Expected::Ignored]);
     }
 
     /// Sends one command.
     pub(crate) fn command<W: AsRef<[u8]>>(&self, words: &[W]) -> Reply {
         let (slot, reply) = Reply::new();
-        self.write(&encode::pack(words), [Expected { slot: Some(slot), subscription: None }]);
+        self.write(&encode::pack(words), [Expected::One(slot)]);
         reply
     }
 
     fn write(&self, bytes: &[u8], expected: impl IntoIterator<Item = Expected>) {
         let mut outgoing = lock(&self.outgoing);
-        let is_first = {
-            // Looked at under the lock under which a closing connection empties the line.
-            let mut line = lock(&self.expected);
-            if self.is_closed.load(Ordering::Acquire) {
-                drop((line, outgoing));
-                let closed = || Err(Fault::not_sent("the connection is closed"));
-                let slots = expected.into_iter().filter_map(|it| it.slot);
-                return slots.for_each(|slot| slot.fill(closed(), clock::now()));
-            }
-            let is_first = line.is_empty();
-            line.extend(expected);
-            is_first
-        };
+        if self.is_closed.load(Ordering::Acquire) {
+            drop(outgoing);
+            return expected.into_iter().for_each(|it| it.fill(Err(closed()), clock::now()));
+        }
+        let mut line = lock(&self.expected);
+        let is_first = line.is_empty();
+        outgoing.close_batch(&mut line);
+        line.extend(expected);
+        drop(line);
         outgoing.pending.extend_from_slice(bytes);
+        self.send_pending(outgoing, self.is_urgent(is_first));
+    }
+
+    /// Whether a request is written at once, rather than with the next ones. `is_first`: no other
+    /// one waits for its reply.
+    fn is_urgent(&self, is_first: bool) -> bool {
+        is_first || self.read_by() == ReadBy::Waiters
+    }
+
+    fn send_pending(&self, mut outgoing: MutexGuard<'_, Outgoing>, is_urgent: bool) {
         if outgoing.is_corked {
             return;
         }
-        let at_once = is_first
-            || self.read_by() == ReadBy::Waiters
-            || outgoing.pending.len() >= WRITTEN_AT_ONCE_BYTES;
-        if !at_once {
+        if !is_urgent && outgoing.pending.len() < WRITTEN_AT_ONCE_BYTES {
             // Whatever writes sends what has come together by then in one go.
             let flusher = outgoing.flusher.take();
             drop(outgoing);
             return flusher.into_iter().for_each(Waker::wake);
         }
         let written = self.stream.write(&mut outgoing.pending);
-        let flusher = if outgoing.pending.is_empty() { None } else { outgoing.flusher.take() };
+        let is_left = !outgoing.pending.is_empty() || outgoing.has_open_batch();
+        let flusher = if is_left { outgoing.flusher.take() } else { None };
         drop(outgoing);
         flusher.into_iter().for_each(Waker::wake);
         self.check(written);
@@ -217,6 +205,9 @@ impl Connection {
     /// Writes what could not be written before. Returns whether something is left.
     pub(super) fn flush_now(&self) -> bool {
         let mut outgoing = lock(&self.outgoing);
+        if outgoing.has_open_batch() {
+            outgoing.close_batch(&mut lock(&self.expected));
+        }
         if outgoing.pending.is_empty() && !self.stream.has_backlog() {
             return false;
         }
@@ -254,19 +245,34 @@ impl engine::Connection for Connection {
 
     fn call(&self, script: Script, request: &Request, how: How) -> Reply {
         // A process that is subscribed has waited for a lock: its locks are contended.
-        let is_contended = !lock(&self.channels).is_empty();
-        let (ahead, bytes) = encode::call(script, request, how, is_contended);
+        let may_hand_off = request.may_wake_another() && !lock(&self.channels).is_empty();
+        let mut outgoing = lock(&self.outgoing);
+        if self.is_closed() {
+            return Reply::known(Err(closed()), clock::now());
+        }
         let (slot, reply) = Reply::new();
-        let ahead = (0..ahead).map(|_| Expected { slot: None, subscription: None });
-        self.write(&bytes, ahead.chain([Expected { slot: Some(slot), subscription: None }]));
+        let mut line = lock(&self.expected);
+        let is_urgent = self.is_urgent(line.is_empty());
+        let alone = match how == How::MayBatch && outgoing.takes_batches && !is_urgent {
+            true => outgoing.add_to_batch((script, request), slot, &mut line),
+            false => Some(slot),
+        };
+        if let Some(slot) = alone {
+            outgoing.close_batch(&mut line);
+            if encode::call(&mut outgoing.pending, script, request, how, may_hand_off) {
+                line.push_back(Expected::Ignored);
+            }
+            line.push_back(Expected::One(slot));
+        }
+        drop(line);
+        self.send_pending(outgoing, is_urgent);
         reply
     }
 
     fn send(&self, commands: &[Words]) -> Vec<Reply> {
         let bytes: Vec<u8> = commands.iter().flat_map(|words| encode::pack(words)).collect();
         let (slots, replies): (Vec<_>, Vec<_>) = commands.iter().map(|_| Reply::new()).unzip();
-        let expected = |slot| Expected { slot: Some(slot), subscription: None };
-        self.write(&bytes, slots.into_iter().map(expected));
+        self.write(&bytes, slots.into_iter().map(Expected::One));
         replies
     }
 
@@ -274,7 +280,7 @@ impl engine::Connection for Connection {
         let (slot, reply) = Reply::new();
         let verb: &[u8] = if channel.contains('{') { b"SSUBSCRIBE" } else { b"SUBSCRIBE" };
         let bytes = encode::pack(&[verb, channel.as_bytes()]);
-        self.write(&bytes, [Expected { slot: Some(slot), subscription: Some(channel.into()) }]);
+        self.write(&bytes, [Expected::Subscription(slot, channel.into())]);
         reply
     }
 
@@ -291,22 +297,23 @@ impl engine::Connection for Connection {
     }
 
     fn close(&self, why: &str) {
+        let mut outgoing = lock(&self.outgoing);
         let expected = {
             let mut expected = lock(&self.expected);
             if self.is_closed.swap(true, Ordering::AcqRel) {
                 return;
             }
+            outgoing.close_batch(&mut expected);
             std::mem::take(&mut *expected)
         };
         // What can still be written goes out: a release may be the last thing that was asked.
-        let mut outgoing = lock(&self.outgoing);
         let _ = self.stream.write(&mut outgoing.pending);
         let flusher = outgoing.flusher.take();
         drop(outgoing);
         self.stream.shut_down();
-        for slot in expected.into_iter().filter_map(|it| it.slot) {
+        for expected in expected {
             let broke = Fault::unknown(format!("the connection broke: {why}"));
-            slot.fill(Err(broke), clock::now());
+            expected.fill(Err(broke), clock::now());
         }
         if self.is_open.load(Ordering::Acquire) {
             self.inbox.closed(self.id);
@@ -374,6 +381,10 @@ impl Source for Connection {
             ReadBy::Others => {}
         }
     }
+}
+
+fn closed() -> Fault {
+    Fault::not_sent("the connection is closed")
 }
 
 pub(super) fn is_passing(error: &io::Error) -> bool {

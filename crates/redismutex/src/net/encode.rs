@@ -2,7 +2,7 @@
 
 use super::resp::Value as Resp;
 use redismutex_core::engine::How;
-use redismutex_core::protocol::{Fault, FaultKind, Push, Request, Script, Value};
+use redismutex_core::protocol::{Batch, Fault, FaultKind, Push, Request, Script, Value};
 
 /// One command, packed for the wire.
 pub(super) fn pack<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
@@ -19,32 +19,52 @@ pub(super) fn pack<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
 
-/// A script call, and how many commands go before it.
+/// Appends a script call. Returns whether another command goes before it.
 pub(super) fn call(
+    out: &mut Vec<u8>,
     script: Script,
     request: &Request,
     how: How,
-    is_contended: bool,
-) -> (usize, Vec<u8>) {
+    may_hand_off: bool,
+) -> bool {
     let (verb, name): (&[u8], _) = match how {
-        How::ByDigest => (b"EVALSHA", script.digest()),
+        How::ByDigest | How::MayBatch => (b"EVALSHA", script.digest()),
         How::InFull | How::Asking => (b"EVAL", script.source()),
     };
-    let mut out = Vec::with_capacity(name.len() + 640);
     let ahead: &[u8] = match how {
         How::Asking => ASKING,
-        How::ByDigest if is_contended && request.may_wake_another() => PING,
+        How::ByDigest if may_hand_off => PING,
         _ => b"",
     };
     out.extend_from_slice(ahead);
     let (keys, args) = (request.keys_of(script), request.args_of(script));
-    head(&mut out, b'*', 3 + keys.len() + args.len());
-    bulk(&mut out, &[verb]);
-    bulk(&mut out, &[name.as_bytes()]);
-    bulk(&mut out, &[itoa::Buffer::new().format(keys.len()).as_bytes()]);
-    keys.for_each(|key| bulk(&mut out, &[key]));
-    args.for_each(|arg| arg.pieces(|pieces| bulk(&mut out, pieces)));
-    ((!ahead.is_empty()).into(), out)
+    eval(out, verb, name, keys, args.len());
+    args.for_each(|arg| arg.pieces(|pieces| bulk(out, pieces)));
+    !ahead.is_empty()
+}
+
+/// Appends the script call of a batch.
+pub(super) fn batch(out: &mut Vec<u8>, batch: &Batch, in_full: bool) {
+    let (verb, name): (&[u8], _) =
+        if in_full { (b"EVAL", Batch::source()) } else { (b"EVALSHA", Batch::digest()) };
+    let args = batch.args();
+    eval(out, verb, name, batch.keys().into_iter(), args.len());
+    args.iter().for_each(|arg| bulk(out, &[arg]));
+}
+
+/// A script call up to its arguments.
+fn eval<'a>(
+    out: &mut Vec<u8>,
+    verb: &[u8],
+    name: &str,
+    keys: impl ExactSizeIterator<Item = &'a [u8]>,
+    arg_count: usize,
+) {
+    head(out, b'*', 3 + keys.len() + arg_count);
+    bulk(out, &[verb]);
+    bulk(out, &[name.as_bytes()]);
+    bulk(out, &[itoa::Buffer::new().format(keys.len()).as_bytes()]);
+    keys.for_each(|key| bulk(out, &[key]));
 }
 
 /// A word in pieces.

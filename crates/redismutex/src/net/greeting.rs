@@ -1,10 +1,11 @@
 //! The handshake: log in, and find out which server this is and what it supports.
 
-use super::address::{Address, Login};
+use super::address::{Address, Login, Place};
 use super::connection::Connection;
-use redismutex_core::engine::{Connection as _, Lane, Opening, Reply};
+use redismutex_core::engine::{Connection as _, Lane, Opening, Reply, lock};
 use redismutex_core::protocol::settling::{self, ERA, info_field};
 use redismutex_core::protocol::{Fault, FaultKind, Script, Value};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -52,7 +53,8 @@ pub(super) async fn greet(
     manner: HandshakeLevel,
 ) -> Result<(), Refused> {
     let is_plain = manner != HandshakeLevel::Full;
-    let Introduced { role, refused } = introduce(connection, login, is_plain).await?;
+    let Introduced { role, is_standalone, refused } =
+        introduce(connection, login, is_plain).await?;
     let database = address.access.database.to_string();
     let select = (address.access.database != 0).then(|| connection.command(&["SELECT", &database]));
     if manner == HandshakeLevel::Bare {
@@ -75,6 +77,8 @@ pub(super) async fn greet(
     });
     let asks_role = role.is_none() && !may_be_replica;
     let asked_role = asks_role.then(|| connection.command(&["ROLE"]));
+    let may_batch = is_standalone && opening.lane == Lane::Callers;
+    let client = may_batch.then(|| connection.command(&["CLIENT", "INFO"]));
     if opening.lane == Lane::Callers {
         // Loaded beforehand, a script costs no second request at its first use. Not being allowed
         // to is fine.
@@ -123,6 +127,10 @@ pub(super) async fn greet(
         Some(_) if may_be_replica => {}
         Some(_) => return Err(Fault::of_server("READONLY it says that it is a replica").into()),
     }
+    if let Some(client) = client {
+        let client = sent(client).await.ok().and_then(|it| text(&it)).unwrap_or_default();
+        lock(&connection.outgoing).takes_batches = is_direct(connection, &address.place, &client);
+    }
     for subscription in subscriptions {
         // Refused by now: then its waiters poll.
         drop(sent(subscription).await);
@@ -133,11 +141,27 @@ pub(super) async fn greet(
     }
 }
 
+/// Whether the server's reply to CLIENT INFO describes our own socket, so that no proxy is in
+/// between. A proxy that shards sends a script to the server of its first key: the other locks of a
+/// batch would be taken on the wrong one.
+fn is_direct(connection: &Connection, place: &Place, client: &str) -> bool {
+    let seen = client.split(' ').find_map(|field| field.strip_prefix("addr=")?.rsplit_once(':'));
+    seen.is_some_and(|(host, port)| match place {
+        Place::Unix(path) => path.as_os_str() == host,
+        // Not the host: address translation changes it, and usually keeps the port.
+        Place::Tcp(_) => rustix::net::getsockname(connection.socket())
+            .and_then(SocketAddr::try_from)
+            .is_ok_and(|own| port.parse() == Ok(own.port())),
+    })
+}
+
 /// What an introduction brought to light.
 #[derive(Default)]
 pub(super) struct Introduced {
     /// What the server is, where it says so.
     pub(super) role: Option<String>,
+    /// It says that it is Redis or Valkey, and not part of a cluster.
+    is_standalone: bool,
     /// What it said against our first word.
     refused: Option<Fault>,
 }
@@ -165,7 +189,10 @@ pub(super) async fn introduce(
         match connection.command(&hello).await.0 {
             Ok(reply) => {
                 connection.takes_messages.store(true, Ordering::Release);
-                return Ok(Introduced { role: role_in(&reply), refused: None });
+                let [role, server, mode] = ["role", "server", "mode"].map(|it| field(&reply, it));
+                let is_standalone = matches!(server.as_deref(), Some("redis" | "valkey"))
+                    && mode.as_deref() == Some("standalone");
+                return Ok(Introduced { role, is_standalone, refused: None });
             }
             Err(fault) if matches!(fault.kind, FaultKind::Unknown | FaultKind::NotSent) => {
                 return Err(Refused::Closed(Fault::not_sent(fault.message)));
@@ -182,22 +209,22 @@ pub(super) async fn introduce(
         Some((Some(user), password)) => vec!["AUTH", user, password],
     };
     match sent(connection.command(&words)).await {
-        Ok(_) => Ok(Introduced { role: None, refused }),
+        Ok(_) => Ok(Introduced { refused, ..Introduced::default() }),
         Err(fault) if fault.kind == FaultKind::NotSent => {
             Err(Refused::Closed(closed(refused.or(Some(fault)))))
         }
         // Not allowed to PING, or not known: that was only to see a reply.
         Err(fault) if auth.is_none() && &*fault.code != "NOAUTH" => {
-            Ok(Introduced { role: None, refused: Some(fault) })
+            Ok(Introduced { refused: Some(fault), ..Introduced::default() })
         }
         Err(fault) => Err(fault.into()),
     }
 }
 
 /// The reply to HELLO is a map.
-fn role_in(reply: &Value) -> Option<String> {
+fn field(reply: &Value, name: &str) -> Option<String> {
     let pairs = reply.list()?.chunks_exact(2);
-    pairs.filter(|pair| pair[0].bytes() == Some(b"role")).find_map(|pair| text(&pair[1]))
+    pairs.filter(|pair| pair[0].bytes() == Some(name.as_bytes())).find_map(|pair| text(&pair[1]))
 }
 
 fn text(value: &Value) -> Option<String> {

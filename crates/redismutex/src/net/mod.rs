@@ -15,6 +15,7 @@ pub(crate) mod connection;
 pub(crate) mod dial;
 mod encode;
 mod greeting;
+mod outgoing;
 mod query;
 pub(crate) mod read_turn;
 mod reading;

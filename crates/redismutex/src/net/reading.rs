@@ -1,12 +1,13 @@
 //! The reading half of a connection.
 
-use super::connection::{Connection, Expected, is_passing};
+use super::connection::{Connection, is_passing};
 use super::encode::{self, PushMessage};
+use super::outgoing::Expected;
 use super::resp::{Buffer, Value as Resp};
 use crate::sys::clock;
 use crate::sys::thread_waker::ThreadWaker;
 use redismutex_core::Instant;
-use redismutex_core::engine::{Connection as _, ReplySlot, lock};
+use redismutex_core::engine::{Connection as _, lock};
 use redismutex_core::protocol::{Fault, Push, Value};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io::{self, ErrorKind};
@@ -29,8 +30,7 @@ pub(super) struct Incoming {
 
 /// What was read, and for which request.
 enum Received {
-    /// `None`: nobody wants to know the reply.
-    Reply(Option<ReplySlot>, Result<Value, Fault>),
+    Reply(Expected, Result<Value, Fault>),
     Message(Push),
     Notice(String),
     /// This channel of ours brings nothing any longer.
@@ -140,11 +140,11 @@ impl Connection {
         let received = match value {
             Resp::Push(values) => self.parse_push(encode::parse_push(&values)),
             reply => {
-                let Some(Expected { slot, .. }) = lock(&self.expected).pop_front() else {
+                let Some(expected) = lock(&self.expected).pop_front() else {
                     let what = "a reply that nobody asked for";
                     return Err(io::Error::new(ErrorKind::InvalidData, what));
                 };
-                Received::Reply(slot, encode::reply(reply))
+                Received::Reply(expected, encode::reply(reply))
             }
         };
         if let Received::Reply(..) = received {
@@ -168,21 +168,23 @@ impl Connection {
 
     fn subscribed(&self) -> Received {
         let mut expected = lock(&self.expected);
-        if expected.front().is_none_or(|front| front.subscription.is_none()) {
-            return Received::Nothing;
-        }
-        let Some(Expected { slot, subscription }) = expected.pop_front() else {
+        let Some(Expected::Subscription(_, channel)) = expected.front() else {
             return Received::Nothing;
         };
-        lock(&self.channels).extend(subscription);
-        Received::Reply(slot, Ok(Value::Nil))
+        lock(&self.channels).insert(channel.clone());
+        expected.pop_front().map_or(Received::Nothing, |it| Received::Reply(it, Ok(Value::Nil)))
     }
 
     /// Holds no lock: this wakes, and calls, code of others.
     fn hand_out(&self, received: Received, now: Instant) {
         match received {
-            Received::Reply(Some(slot), reply) => slot.fill(reply, now),
-            Received::Reply(None, _) | Received::Nothing => {}
+            Received::Reply(expected, reply) => {
+                if let (Expected::Batch(_), Err(fault)) = (&expected, &reply) {
+                    lock(&self.outgoing).batch_failed(fault);
+                }
+                expected.fill(reply, now);
+            }
+            Received::Nothing => {}
             Received::Message(push) => self.inbox.message(now, self.id(), push),
             Received::Notice(text) => {
                 if let Some(on_notice) = self.on_notice.get() {

@@ -7,6 +7,7 @@
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+mod bursts;
 mod credentials;
 mod edges;
 mod failover;

@@ -85,7 +85,7 @@ impl World {
             }
             Some(Command::Acquire { token, .. }) => {
                 self.note_late(token);
-                let is_busy = !reply.is_error() && reply.int().is_none_or(|reply| reply < 0);
+                let is_busy = reply.int().map_or(!reply.parts().is_empty(), |reply| reply < 0);
                 // While the server settles, its record begins no belief.
                 if is_busy
                     && self.judge.remembers
@@ -194,7 +194,7 @@ impl World {
     ) -> String {
         let process = self.wires[wire].process;
         let asked = match call {
-            Call::Script { script, in_full, request } => {
+            Call::Script { script, how, request } => {
                 let lock = &request.keys.lock;
                 let command = match &request.command {
                     Command::Acquire { token, expiry, entry, ticket, .. } => {
@@ -218,7 +218,7 @@ impl World {
                     }
                     Command::OnceEnd { token, .. } => format!("end the run of {lock} as {token}"),
                 };
-                format!("{command} ({script:?}{})", if *in_full { " in full" } else { "" })
+                format!("{command} ({script:?}, {how:?})")
             }
             Call::Command(words) => words
                 .iter()

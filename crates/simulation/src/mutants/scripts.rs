@@ -1,7 +1,7 @@
 //! Mistakes in the scripts.
 
 use crate::mutant::{Mutant, script};
-use crate::plan::Weather::{Calm, Deadly, Rough, SetBack};
+use crate::plan::Weather::{Calm, Deadly, Failovers, Rough, SetBack};
 
 pub(super) const MUTANTS: &[Mutant] = &[
     script("release compares no token", Rough, "is_ours = holder == ARGV[1]", "is_ours = holder"),
@@ -115,5 +115,19 @@ pub(super) const MUTANTS: &[Mutant] = &[
         Rough,
         "local is_given = holder == ARGV[5] or holder == ARGV[1]",
         "local is_given = true",
+    ),
+    script("batch takes a lock that is held", Rough, "token, 'NX', 'PX'", "token, 'PX'"),
+    script("batch overtakes the queue", Deadly, "not (has_queues and", "not (false and"),
+    script(
+        "batch answers with a fence that is too low",
+        SetBack,
+        "reply = fence",
+        "reply = now_us",
+    ),
+    script(
+        "batch is granted while the server settles",
+        Failovers,
+        "if left ~= 0 then",
+        "if false then",
     ),
 ];

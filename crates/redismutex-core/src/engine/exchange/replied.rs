@@ -18,7 +18,12 @@ impl<E: Env> Exchange<E> {
         reply: Result<Value, Fault>,
         read: Instant,
     ) -> Option<Answered> {
+        let may_be_batched = std::mem::take(&mut self.may_be_batched);
         let fault = match reply {
+            Ok(Value::Nil) if may_be_batched => {
+                self.write(connection.clone(), false);
+                return None;
+            }
             Ok(value) => {
                 self.node.works();
                 if value == Value::Int(0) && self.may_be_forgotten() {

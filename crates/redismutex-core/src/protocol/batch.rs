@@ -1,0 +1,124 @@
+//! Several acquires in one script call, which costs the server about half as much for each.
+
+use super::lua::{Gate, assemble};
+use super::request::FENCE_RETENTION;
+use super::settling::ERA;
+use super::{Arg, Command, Fault, FaultKind, LockKeys, Request, Script, Value};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+/// The server serves no other client during a call: this many locks take about 0.3 ms.
+const MAX_LOCKS: usize = 64;
+
+/// It checks the history once for all locks, so the `acquire.lua` in it has no gate.
+static SOURCE: LazyLock<String> =
+    LazyLock::new(|| assemble(include_str!("../mutex/acquire_batch.lua"), Gate::Off));
+static DIGEST: LazyLock<String> =
+    LazyLock::new(|| sha1_smol::Sha1::from(&*SOURCE).digest().to_string());
+
+/// First tries with the same settings.
+///
+/// Only for a server that has all keys: a proxy may route the whole call by its first key.
+#[derive(Debug, Default)]
+pub struct Batch(Vec<(Script, Request)>);
+
+/// What all requests of a batch have in common.
+#[derive(PartialEq, Eq)]
+struct Terms<'a> {
+    has_gate: bool,
+    queues: bool,
+    token_length: usize,
+    expiry: Duration,
+    label: &'a str,
+}
+
+/// The terms and the owner token of a request that a batch can carry.
+fn first_try(script: Script, request: &Request) -> Option<(Terms<'_>, &str)> {
+    let has_gate = match script {
+        Script::Acquire => false,
+        Script::AcquireSettling => true,
+        _ => return None,
+    };
+    let Command::Acquire { token, expiry, label, entry, window: Duration::ZERO, ticket: 0, .. } =
+        &request.command
+    else {
+        return None;
+    };
+    let (queues, token_length) = (entry.is_some(), token.len());
+    Some((Terms { has_gate, queues, token_length, expiry: *expiry, label }, token))
+}
+
+impl Batch {
+    /// The script in full.
+    pub fn source() -> &'static str {
+        &SOURCE
+    }
+
+    /// The digest by which a server knows the script.
+    pub fn digest() -> &'static str {
+        &DIGEST
+    }
+
+    /// Adds a request, if it fits with the others. Returns whether it did.
+    pub fn add(&mut self, script: Script, request: &Request) -> bool {
+        let Some((terms, _)) = first_try(script, request) else { return false };
+        let fits = self.first_tries().next().is_none_or(|(common, _)| common == terms);
+        let is_added = fits && self.0.len() < MAX_LOCKS;
+        if is_added {
+            self.0.push((script, request.clone()));
+        }
+        is_added
+    }
+
+    /// The requests in their order, each with the script that serves it alone.
+    pub fn requests(&self) -> &[(Script, Request)] {
+        &self.0
+    }
+
+    fn first_tries(&self) -> impl Iterator<Item = (Terms<'_>, &str)> {
+        self.0.iter().filter_map(|(script, request)| first_try(*script, request))
+    }
+
+    /// KEYS of the script.
+    pub fn keys(&self) -> Vec<&[u8]> {
+        let all = || self.0.iter().map(|(_, request)| &*request.keys);
+        let era = self.first_tries().next().and_then(|(terms, _)| terms.has_gate.then_some(ERA));
+        let companions = [LockKeys::queue, LockKeys::seen, LockKeys::grant].map(|of| all().map(of));
+        let locks = all().map(|keys| keys.lock.as_bytes());
+        locks.chain(companions.into_iter().flatten()).chain(era).collect()
+    }
+
+    /// ARGV of the script.
+    pub fn args(&self) -> Vec<Vec<u8>> {
+        let Some((terms, _)) = self.first_tries().next() else { return Vec::new() };
+        let common = [
+            self.first_tries().map(|(_, token)| token).collect::<String>().into(),
+            Arg::Number(terms.token_length as u64).to_bytes(),
+            Arg::Millis(terms.expiry).to_bytes(),
+            Arg::Millis(terms.expiry + FENCE_RETENTION).to_bytes(),
+            terms.label.into(),
+        ];
+        let entries = self.0.iter().filter_map(|(_, request)| match &request.command {
+            Command::Acquire { entry: Some(entry), .. } => Some(entry.to_vec()),
+            _ => None,
+        });
+        common.into_iter().chain(entries).collect()
+    }
+
+    /// The reply to each request, in order and without end. [`Value::Nil`]: the request has to be
+    /// sent by itself, because of a server's error that may concern another lock.
+    pub fn replies(reply: &Result<Value, Fault>) -> impl Iterator<Item = Result<Value, Fault>> {
+        let parts = reply.as_ref().ok().and_then(Value::list).unwrap_or_default();
+        let common = parts.first().and_then(Value::int).map_or(Value::Nil, Value::Int);
+        let mut own = parts.get(1..).unwrap_or_default().chunks_exact(2).peekable();
+        (1..).map(move |position| match reply {
+            Err(fault) if matches!(fault.kind, FaultKind::NotSent | FaultKind::Unknown) => {
+                Err(fault.clone())
+            }
+            _ => {
+                let own = own.next_if(|pair| pair[0].int() == Some(position));
+                Ok(own.map_or(&common, |pair| &pair[1]).clone())
+            }
+        })
+    }
+}

@@ -1,0 +1,98 @@
+//! The requests of a connection that are not written yet, and the replies that it expects.
+
+use super::encode;
+use redismutex_core::Instant;
+use redismutex_core::engine::{How, ReplySlot};
+use redismutex_core::protocol::{Batch, Fault, FaultKind, Request, Script, Value};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::Waker;
+
+/// Fewer acquires are sent one by one: a batch would save little.
+const MIN_LOCKS_IN_BATCH: usize = 4;
+
+/// What a reply is for.
+pub(super) enum Expected {
+    /// It is discarded.
+    Ignored,
+    One(ReplySlot),
+    /// To this channel. Answered by a message instead of a reply, unless it is refused.
+    Subscription(ReplySlot, Arc<str>),
+    Batch(Vec<ReplySlot>),
+}
+
+impl Expected {
+    /// Hands the reply to the callers that wait for it, and wakes them.
+    pub(super) fn fill(self, reply: Result<Value, Fault>, read: Instant) {
+        match self {
+            Self::Ignored => {}
+            Self::One(slot) | Self::Subscription(slot, _) => slot.fill(reply, read),
+            Self::Batch(slots) => {
+                for (slot, reply) in slots.into_iter().zip(Batch::replies(&reply)) {
+                    slot.fill(reply, read);
+                }
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Outgoing {
+    pub(super) pending: Vec<u8>,
+    /// Wakes the task that writes when the socket takes more.
+    pub(super) flusher: Option<Waker>,
+    /// More is about to come: nothing is written yet.
+    pub(super) is_corked: bool,
+    pub(super) takes_batches: bool,
+    has_sent_batch_script: bool,
+    /// The acquires that follow `pending`, and the places for their replies.
+    batch: Batch,
+    slots: Vec<ReplySlot>,
+}
+
+impl Outgoing {
+    /// Adds a request to the open batch, or to a new one. Returns the slot if no batch takes it.
+    pub(super) fn add_to_batch(
+        &mut self,
+        (script, request): (Script, &Request),
+        slot: ReplySlot,
+        expected: &mut VecDeque<Expected>,
+    ) -> Option<ReplySlot> {
+        if !self.batch.add(script, request) {
+            self.close_batch(expected);
+            if !self.batch.add(script, request) {
+                return Some(slot);
+            }
+        }
+        self.slots.push(slot);
+        None
+    }
+
+    pub(super) fn has_open_batch(&self) -> bool {
+        !self.slots.is_empty()
+    }
+
+    /// Encodes the open batch. Must precede any other request: a release that overtook its acquire
+    /// would leave the lock taken.
+    pub(super) fn close_batch(&mut self, expected: &mut VecDeque<Expected>) {
+        if !self.has_open_batch() {
+            return;
+        }
+        let (batch, slots) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.slots));
+        if slots.len() < MIN_LOCKS_IN_BATCH {
+            for (script, request) in batch.requests() {
+                encode::call(&mut self.pending, *script, request, How::ByDigest, false);
+            }
+            return expected.extend(slots.into_iter().map(Expected::One));
+        }
+        let in_full = !std::mem::replace(&mut self.has_sent_batch_script, true);
+        encode::batch(&mut self.pending, &batch, in_full);
+        expected.push_back(Expected::Batch(slots));
+    }
+
+    /// The server has refused a batch.
+    pub(super) fn batch_failed(&mut self, fault: &Fault) {
+        self.has_sent_batch_script = false;
+        self.takes_batches &= fault.may_pass() || fault.kind == FaultKind::NoScript;
+    }
+}

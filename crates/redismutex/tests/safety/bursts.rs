@@ -1,0 +1,174 @@
+//! Acquires that begin at the same moment share a script call, and end as they would alone.
+
+use crate::support::ms;
+use redismutex::{Error, Guard, RedisMutex};
+use redismutex_testkit::{Admin, Proxy, Sentinels, Server};
+use std::task::{Context, Waker};
+
+const LOCKS: usize = 200;
+
+type Tried = Result<Option<Guard>, Error>;
+
+/// Tries the keys `0`, `1`, … at once, each with the mutex for its number.
+async fn burst(mutex: impl Fn(usize) -> RedisMutex) -> Vec<Tried> {
+    let spawn = |number: usize| {
+        let mutex = mutex(number);
+        tokio::spawn(async move { mutex.try_acquire(number.to_string()).await })
+    };
+    let mut tried = Vec::new();
+    for task in (0..LOCKS).map(spawn).collect::<Vec<_>>() {
+        tried.push(task.await.unwrap());
+    }
+    tried
+}
+
+/// The numbers of the locks that were not granted.
+fn missing(tried: &[Tried]) -> Vec<usize> {
+    (0..LOCKS).filter(|number| !matches!(tried[*number], Ok(Some(_)))).collect()
+}
+
+fn guard(tried: &Tried) -> &Guard {
+    tried.as_ref().unwrap().as_ref().unwrap()
+}
+
+async fn connect(url: String) -> RedisMutex {
+    let mutex = RedisMutex::builder(url).expiry(ms(50_000)).connect().await.unwrap();
+    mutex.acquire("first").await.unwrap().release().await.unwrap();
+    mutex
+}
+
+/// How many scripts the server runs for a burst of free locks.
+async fn scripts_for_burst(mutex: &RedisMutex, admin: &Admin) -> usize {
+    admin.cmd(&["CONFIG", "RESETSTAT"]);
+    let tried = burst(|_| mutex.clone()).await;
+    // Each script reads the clock once.
+    let stats = admin.info("commandstats", "cmdstat_time").unwrap();
+    for guard in tried {
+        guard.unwrap().unwrap().release().await.unwrap();
+    }
+    stats.split(['=', ',']).nth(1).unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+async fn burst_takes_few_script_calls() {
+    let (server, sentinels) = (Server::start(), Sentinels::start());
+    let primary = sentinels.primary();
+    for (url, server) in
+        [(server.url(), &server), (server.unix_url(), &server), (sentinels.url(), primary)]
+    {
+        let (mutex, admin) = (connect(url).await, server.admin());
+        assert!(scripts_for_burst(&mutex, &admin).await < LOCKS / 4);
+        admin.script_flush();
+        scripts_for_burst(&mutex, &admin).await;
+        assert!(scripts_for_burst(&mutex, &admin).await < LOCKS / 4, "after SCRIPT FLUSH");
+    }
+}
+
+/// It may shard, and send a script to the server of its first key.
+#[tokio::test]
+async fn proxy_gets_one_script_call_for_each_lock() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    assert_eq!(scripts_for_burst(&connect(proxy.url()).await, &server.admin()).await, LOCKS);
+}
+
+#[tokio::test]
+async fn each_lock_of_a_burst_keeps_its_own_settings() {
+    let server = Server::start();
+    let mutex = connect(server.url()).await;
+    let expiry = |number: usize| ms(60_000 * (1 + number as u64 / 50));
+    let label = |number: usize| "é ".repeat(number / 30);
+    let tried = burst(|number| {
+        let mutex = mutex.clone().with_expiry(expiry(number)).with_label(label(number));
+        mutex.with_value(format!("ü {number}"))
+    });
+    for (number, guard) in tried.await.iter().map(guard).enumerate() {
+        let holder = mutex.holder(guard.key()).await.unwrap().unwrap();
+        assert_eq!(server.admin().get(&number.to_string()).unwrap(), guard.value());
+        assert_eq!(
+            (holder.label.unwrap_or_default(), holder.fence),
+            (label(number), guard.fence())
+        );
+        let left = ms(server.admin().pttl(&number.to_string()) as u64);
+        assert!(guard.remaining() < left && left <= expiry(number), "{number}: {left:?}");
+    }
+}
+
+#[tokio::test]
+async fn burst_respects_holders_waiters_and_last_fences() {
+    let server = Server::start();
+    let (mutex, admin) = (connect(server.url()).await, server.admin());
+    admin.cmd(&["SET", "20", "another"]);
+    admin.cmd(&["RPUSH", "21", "no lock"]);
+    let polls = "7000 607000 6 -60000 1 waiter";
+    admin.cmd(&["ZADD", "redismutex:{22}:queue", "1", polls]);
+    admin.cmd(&["ZADD", "redismutex:{22}:seen", "9000000000000", polls]);
+    admin.cmd(&["SET", "redismutex:{23}:grant", "8000000000000000 1 x"]);
+    admin.cmd(&["RPUSH", "redismutex:{24}:grant", "no record"]);
+    let tried = burst(|_| mutex.clone()).await;
+    assert_eq!(missing(&tried), [20, 21, 22]);
+    assert!(matches!(tried[20..23], [Ok(None), Err(_), Ok(None)]));
+    assert_eq!(admin.get("22").unwrap(), "waiter");
+    assert!(u64::from(guard(&tried[23]).fence().unwrap()) > 8_000_000_000_000_000);
+}
+
+#[tokio::test]
+async fn denied_key_fails_no_other_lock_of_its_burst() {
+    let server = Server::start();
+    let mutex = connect(server.url()).await;
+    let all_but_seven = ["resetkeys", "~[^7]", "~??*"];
+    server.admin().acl_setuser("default", &all_but_seven);
+    assert_eq!(missing(&burst(|_| mutex.clone()).await), [7]);
+}
+
+#[tokio::test]
+async fn burst_gets_nothing_from_a_server_with_a_new_history() {
+    let sentinels = Sentinels::start();
+    let mutex = connect(sentinels.url()).await;
+    let of_another = format!("{0:040} {0:016} {0:016} 60000 1", 1);
+    sentinels.primary().admin().cmd(&["SET", "redismutex:{0}:era", &of_another]);
+    for _ in 0..2 {
+        assert_eq!(missing(&burst(|_| mutex.clone()).await).len(), LOCKS);
+    }
+}
+
+#[tokio::test]
+async fn cancelled_burst_leaves_no_lock_behind() {
+    let server = Server::start();
+    let mutex = connect(server.url()).await;
+    let mut tries: Vec<_> =
+        (0..30).map(|number| Box::pin(mutex.acquire(format!("job:{number}")))).collect();
+    for acquire in &mut tries {
+        assert!(acquire.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+    // The last one first: its request is not encoded yet.
+    tries.into_iter().rev().for_each(drop);
+    mutex.holder("first").await.unwrap();
+    assert_eq!(server.admin().keys_matching("redismutex:{job:*:grant").len(), 30);
+    assert_eq!(server.admin().keys_matching("job:*"), [""; 0]);
+}
+
+#[tokio::test]
+async fn burst_at_a_dead_server_ends_as_unavailable() {
+    let server = Server::start();
+    let mutex = connect(server.url()).await;
+    server.kill9();
+    let tried = burst(|_| mutex.clone()).await;
+    assert!(tried.iter().all(|it| matches!(it, Err(Error::Unavailable { .. }))));
+}
+
+/// The second waiter for each lock is sent by itself, right behind the batch with the first ones.
+#[tokio::test]
+async fn waiter_in_a_batch_is_not_overtaken() {
+    let server = Server::start();
+    let mutex = connect(server.url()).await.with_block_time(ms(30_000));
+    let _held = burst(|_| mutex.clone()).await;
+    // From its first wait on, a process queues with its first request.
+    mutex.clone().with_block_time(ms(500)).acquire("0").await.unwrap_err();
+    for (label, number) in (0..20).map(|number| ("first", number)).chain([("second", 10)]) {
+        let mutex = mutex.clone().with_label(label);
+        tokio::spawn(async move { mutex.acquire(number.to_string()).await });
+    }
+    while mutex.inspect("10").await.unwrap().waiting < 2 {}
+    assert_eq!(mutex.inspect("10").await.unwrap().waiters[0].label.as_deref(), Some("first"));
+}

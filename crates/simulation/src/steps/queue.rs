@@ -1,0 +1,48 @@
+//! Cases about the queue.
+
+use super::{Case, LONGEST, Steps};
+use crate::network::Call;
+use redismutex_core::engine::How;
+use redismutex_core::protocol::{AcquireReply, Busy, Command, Request, Script, waiter_entry};
+use std::time::Duration;
+
+pub(super) const CASES: &[(&str, Case)] = &[
+    ("a waiter relies on a crowd that may die with one process", watches_behind_one_process),
+    ("a batch takes the lock of a dead holder before its waiter", batch_leaves_lock_to_waiter),
+];
+
+/// The reply to waiter `id` of a process that listens.
+fn waits(steps: &mut Steps, process: &str, id: u64, ticket: u64, how: How) -> Option<AcquireReply> {
+    steps.server.machine.subscribe(process.as_bytes());
+    let token = format!("{process} {id}");
+    let command = Command::Acquire {
+        entry: Some(waiter_entry(LONGEST, Ok(process), id, &token, "").into()),
+        token: token.into(),
+        expiry: LONGEST,
+        label: "".into(),
+        window: Duration::ZERO,
+        ticket,
+        giver: None,
+    };
+    let request = Request { keys: steps.keys.clone(), command };
+    AcquireReply::parse(&steps.ask(&Call::Script { script: Script::Acquire, how, request })?).ok()
+}
+
+fn watches_behind_one_process(steps: &mut Steps) -> bool {
+    for id in 1..30 {
+        waits(steps, "crowd", id, 0, How::InFull);
+    }
+    let Some(AcquireReply::Busy(first)) = waits(steps, "other", 1, 0, How::InFull) else {
+        return false;
+    };
+    let again = waits(steps, "other", 1, first.server_us, How::InFull);
+    matches!(again, Some(AcquireReply::Busy(Busy { place: Some(place), .. })) if place.ahead == 1)
+}
+
+fn batch_leaves_lock_to_waiter(steps: &mut Steps) -> bool {
+    for process in ["holder", "waiter"] {
+        waits(steps, process, 1, 0, How::InFull);
+    }
+    steps.now += 2 * crate::time::nanos(LONGEST);
+    matches!(waits(steps, "arrival", 1, 0, How::MayBatch), Some(AcquireReply::Busy(_)))
+}
