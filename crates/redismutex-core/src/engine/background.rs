@@ -13,7 +13,8 @@ use std::time::Duration;
 #[derive(Clone)]
 pub(super) enum Job {
     Renew(Arc<Lease>),
-    Release(PendingRelease),
+    /// In a box: the job of every guard has room for it.
+    Release(Box<PendingRelease>),
 }
 
 /// The list of things to do of one mutex. [`Watchdog`](super::Watchdog) does them.
@@ -90,7 +91,7 @@ impl Background {
         let mut state = lock(&self.0);
         state.owed += 1;
         let id = state.new_id();
-        let waker = state.insert(when, id, Job::Release(pending));
+        let waker = state.insert(when, id, Job::Release(pending.into()));
         drop(state);
         wake(waker);
     }

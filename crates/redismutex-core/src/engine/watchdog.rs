@@ -127,7 +127,7 @@ impl<E: Env> Watchdog<E> {
                 (request, Work::Renew(id, lease, extension), timeout)
             }
             Job::Release(pending) => {
-                (pending.request(), Work::Release(id, pending), RELEASE_TIMEOUT)
+                (pending.request(), Work::Release(id, *pending), RELEASE_TIMEOUT)
             }
         };
         let ask = self.servers.ask(Lane::Background, request, Instant::NEVER).made_for(holder);
@@ -242,7 +242,7 @@ impl<E: Env> Watchdog<E> {
             self.servers.tell_waiters_of(&mut pending);
         }
         if let Some(when) = pending.answered(now, answered) {
-            return background.again(id, Job::Release(pending), when);
+            return background.again(id, Job::Release(pending.into()), when);
         }
         background.released(answered.reply.is_err());
         if answered.reply.is_ok() && pending.tries > 0 {
