@@ -21,7 +21,9 @@ const APART: Duration = Duration::from_micros(50);
 const FIRST: &str = "1";
 
 pub(crate) fn run(run: &Run) {
-    for (how, pause, turns) in [("warm", WARM, 500), ("cold", COLD, 60)] {
+    // Many short ones: the time that waking a core takes changes within a second.
+    let rounds = run.rounds * 5;
+    for (how, pause, turns) in [("warm", WARM, 100), ("cold", COLD, 12)] {
         for (what, role, floor, limit) in [
             ("blocking", "w2", "w2floor", f64::INFINITY),
             ("async", "w2async", "w2floor", f64::INFINITY),
@@ -30,7 +32,7 @@ pub(crate) fn run(run: &Run) {
         ] {
             let mut ours = pair(run, role, pause, turns);
             let mut floor = pair(run, floor, pause, turns);
-            let compared = alternate(run.rounds, || handed(&mut ours), || handed(&mut floor));
+            let compared = alternate(rounds, || handed(&mut ours), || handed(&mut floor));
             line(&format!("W2 hand-off p50, {how}, {what}"), &compared, limit);
         }
     }

@@ -1,6 +1,7 @@
 //! W4: many guards taken and held at once by one process, over one connection and the watchdog's.
 
 use crate::Run;
+use redis::ConnectionLike as _;
 use redismutex::RedisMutex;
 use redismutex_bench::rounds::{alternate, line};
 use std::time::{Duration, Instant};
@@ -38,7 +39,7 @@ pub(crate) fn run(run: &Run) {
             gone.expect("an answer");
             took
         };
-        let compared = alternate(run.rounds.min(7), ours, floor);
+        let compared = alternate(run.rounds, ours, floor);
         line(&format!("W4 {count} guards at once, each"), &compared, 1.0 / 0.7);
         let of_peer = || {
             let started = Instant::now();
@@ -51,10 +52,40 @@ pub(crate) fn run(run: &Run) {
             });
             took
         };
-        let compared = alternate(run.rounds.min(7), ours, of_peer);
+        let compared = alternate(run.rounds, ours, of_peer);
         line(&format!("W4 {count} guards at once, beside rslock"), &compared, 1.0);
+        let compared = alternate(run.rounds, || least_batches(&client, &keys), of_peer);
+        line(
+            &format!("W4 {count} (the least batch there is) beside rslock"),
+            &compared,
+            f64::INFINITY,
+        );
     }
     renewal(run, &runtime);
+}
+
+/// What a grant with a fence cannot do without: look for a queue, write the lock, replace the last
+/// fence.
+const LEAST: &str = "local call, keys, tokens = redis.call, KEYS, ARGV local count = #tokens \
+    local now = call('TIME')[1] call('EXISTS', unpack(keys, count + 1, 2 * count)) \
+    for at = 1, count do call('SET', keys[at], tokens[at], 'NX', 'PX', '20000') \
+    call('SET', keys[2 * count + at], now, 'PX', '620000', 'GET') end";
+
+/// The time for each lock by that script. The client does nothing: all is encoded beforehand.
+fn least_batches(client: &redis::Client, keys: &[String]) -> Duration {
+    let mut connection = client.get_connection().expect("a connection");
+    let digest = redis::Script::new(LEAST).load(&mut connection).expect("a script that loads");
+    let mut pipe = redis::pipe();
+    for keys in keys.chunks(100) {
+        let named = |name| keys.iter().map(|key| format!("{key}:{name}")).collect::<Vec<_>>();
+        pipe.cmd("EVALSHA").arg(&digest).arg(3 * keys.len()).arg(keys);
+        pipe.arg(named("queue")).arg(named("fence")).arg(named("token"));
+    }
+    let (packed, started) = (pipe.get_packed_pipeline(), Instant::now());
+    connection.req_packed_commands(&packed, 0, pipe.len()).expect("answers");
+    let took = started.elapsed() / keys.len() as u32;
+    assert_eq!(redis::cmd("DEL").arg(keys).query(&mut connection).ok(), Some(keys.len()));
+    took
 }
 
 pub(crate) async fn taken(mutex: &RedisMutex, keys: &[String]) -> Vec<redismutex::Guard> {
