@@ -219,7 +219,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         Restarts,
         "engine/settling.rs",
         "self.may_settle.load(Ordering::Relaxed)",
-        "{ let _ = now; false }",
+        "false",
     ),
     source(
         "new client does not heed the pause of a single server",
