@@ -16,7 +16,8 @@ pub enum AfterRestart {
     /// every lease that the server may have forgotten has ended.
     #[default]
     Settle,
-    /// A free lock is granted at once, though somebody may still hold it.
+    /// A free lock is granted at once, though somebody may still hold it. Refused with Sentinel, a
+    /// cluster or `acknowledged_by`.
     GrantAtOnce,
 }
 
@@ -50,6 +51,20 @@ impl Deployment {
     /// How many replicas must have a lease before it counts.
     pub(crate) fn replicas(&self) -> u32 {
         self.acknowledged_by.unwrap_or_default()
+    }
+
+    /// Checks that `after_restart` can take effect. `fails_over`: Sentinel or a cluster.
+    ///
+    /// # Errors
+    /// A sentence that names the value and the remedy.
+    pub fn check_after_restart(&self, fails_over: bool) -> Result<(), &'static str> {
+        match self.after_restart {
+            Some(AfterRestart::GrantAtOnce) if fails_over || self.replicas() > 0 => {
+                Err("after_restart=grant_at_once does not work with Sentinel, a cluster or \
+                 acknowledged_by: remove it, and lower longest_lease to shorten the pause")
+            }
+            _ => Ok(()),
+        }
     }
 
     /// For how long a server that may have forgotten grants grants no free lock, for a client whose

@@ -58,10 +58,11 @@ impl Plan {
         settings.check().map_err(Error::config)?;
         let is_quorum = self.urls.len() > 1;
         let topology = |mut topology: Topology| {
-            let is_alone = matches!(topology, Topology::Standalone(_)) && !is_quorum;
+            let fails_over = !matches!(topology, Topology::Standalone(_));
             let access = topology.access_mut();
             let mut deployment = self.deployment.or(access.deployment);
-            let longest = deployment.longest_lease(expiry, is_alone)?;
+            deployment.check_after_restart(fails_over)?;
+            let longest = deployment.longest_lease(expiry, !fails_over && !is_quorum)?;
             deployment.longest_lease = Some(longest);
             access.deployment = deployment;
             access.set_tls(self.roots.clone(), self.client.clone())?;
@@ -264,6 +265,16 @@ mod tests {
         assert!(RedisMutex::builder(url).expiry(DEFAULT_EXPIRY).build().is_err());
         let mutex = RedisMutex::builder(url).expiry(Duration::from_secs(1)).build().unwrap();
         assert_eq!(mutex.with_expiry(None).0.settings.expiry, Duration::from_secs(5));
+    }
+
+    #[test]
+    fn grant_at_once_is_refused_where_it_has_no_effect() {
+        let build = |url| RedisMutex::builder(format!("{url}after_restart=grant_at_once")).build();
+        for url in ["redis+cluster://a?", "redis+sentinel://a/b?", "redis://a?acknowledged_by=1&"] {
+            let error = build(url).unwrap_err().to_string();
+            assert!(error.contains("grant_at_once") && error.contains("longest_lease"), "{error}");
+        }
+        assert!(build("redis://a?").is_ok());
     }
 
     #[test]
