@@ -12,7 +12,7 @@ use super::acknowledging::Question;
 use super::duplicate::Voter;
 use super::holder::Holder;
 use super::node::Connecting;
-use super::route::Route;
+use super::route::{Route, Seeds};
 use super::shared::{Read, SharedReply};
 use super::{Connection, Env, How, Lane, Node, Reply};
 use crate::Instant;
@@ -68,6 +68,8 @@ pub struct Exchange<E: Env> {
 }
 
 enum Phase<E: Env> {
+    /// Looking for any server of a cluster that answers.
+    Seeking(Box<Seeds<E>>),
     Connecting(Connecting<E>),
     /// By a script.
     Called(Arc<E::Connection>, Reply),
@@ -102,7 +104,10 @@ impl<E: Env> Exchange<E> {
         let node = route.node(&request.keys);
         Self {
             route: route.clone(),
-            phase: Phase::Connecting(node.connection(lane)),
+            phase: match route.seeds(lane) {
+                Some(seeds) => Phase::Seeking(Box::new(seeds)),
+                None => Phase::Connecting(node.connection(lane)),
+            },
             dialect: node.dialect(&request.keys.lock),
             sent: now,
             node,
@@ -180,7 +185,7 @@ impl<E: Env> Exchange<E> {
     /// The connection that is to bring a reply.
     fn connection(&self) -> Option<&Arc<E::Connection>> {
         match &self.phase {
-            Phase::Connecting(_) => None,
+            Phase::Seeking(_) | Phase::Connecting(_) => None,
             Phase::Called(connection, _)
             | Phase::Sent(connection, ..)
             | Phase::Probing(connection, _)

@@ -1,6 +1,7 @@
 //! Which server a lock lives on: always the same, or the owner of its slot in a cluster.
 
 mod cluster;
+mod seeds;
 
 use super::node::channel_of;
 use super::reply::lock;
@@ -10,6 +11,7 @@ use super::{Connection, Env, Inbox, Lane, Node};
 use crate::deployment::check_expiry;
 use crate::protocol::{Fault, LockKeys, Value};
 use crate::{Deployment, Instant};
+pub(super) use seeds::Seeds;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -116,6 +118,13 @@ impl<E: Env> Route<E> {
             Self::Server(node) => node.clone(),
             Self::Cluster(cluster) => cluster.node(keys.slot()),
         }
+    }
+
+    /// The servers to choose from, if no owner of a slot is known yet.
+    pub(super) fn seeds(&self, lane: Lane) -> Option<Seeds<E>> {
+        let Self::Cluster(cluster) = self else { return None };
+        let has_choice = cluster.seeds.len() > 1 && lock(&cluster.state).slots.is_empty();
+        has_choice.then(|| Seeds::new(cluster, lane))
     }
 
     /// The slot whose era record speaks for a server of a cluster. All clients choose the same, and

@@ -214,3 +214,17 @@ fn first_host_of_the_url_may_stand_still() {
     let mutex = connect(&format!("redis+cluster://{},{}", stopped.address(), other.address()));
     assert_eq!(mutex.servers().unwrap().len(), 3);
 }
+
+#[test]
+fn first_try_of_a_mutex_that_is_not_connected_finds_a_host_that_answers() {
+    let cluster = Cluster::start();
+    let [stopped, dead, also_dead] = [(); 3].map(|()| Server::start());
+    let _paused = stopped.pause();
+    [&dead, &also_dead].into_iter().for_each(Server::kill9);
+    let alive = &cluster.servers()[0];
+    for hosts in [[&stopped, &dead, alive], [&dead, &also_dead, alive]] {
+        let hosts = hosts.map(|server| server.address().to_string()).join(",");
+        let mutex = builder(&[format!("redis+cluster://{hosts}")]).build().unwrap();
+        mutex.try_acquire("key").unwrap().unwrap().release().unwrap();
+    }
+}

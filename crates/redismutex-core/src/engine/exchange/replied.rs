@@ -157,7 +157,7 @@ impl<E: Env> Exchange<E> {
     pub(in crate::engine) fn timed_out(&self) -> Answered {
         let address = self.node.env().address();
         self.fault(match self.phase {
-            Phase::Connecting(_) if self.written_on == 0 => {
+            Phase::Seeking(_) | Phase::Connecting(_) if self.written_on == 0 => {
                 let step = self.node.connecting_step(self.lane);
                 let step = if step.is_empty() { step } else { format!(": {step} took too long") };
                 Fault::not_sent(format!("no connection to {address} in time{step}"))

@@ -1,6 +1,6 @@
 //! The slot map of a cluster: how it is loaded, and corrected by redirects and failures.
 
-use super::{Cluster, State};
+use super::{Cluster, Seeds, State};
 use crate::engine::reply::lock;
 use crate::engine::settling::Eras;
 use crate::engine::shared::SharedReply;
@@ -10,61 +10,38 @@ use crate::protocol::native::Words;
 use crate::protocol::{Fault, Value};
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
-
-/// If a server of the URL has not answered after this time, the next one is tried beside it.
-const NEXT_SEED_DELAY: Duration = Duration::from_millis(250);
 
 impl<E: Env> Cluster<E> {
     /// Asks the servers that the user named, until one knows the others.
-    pub(super) async fn connect(&self) -> Result<(), Fault> {
-        let (mut seeds, mut refused) = (self.seeds.clone(), None);
-        while !seeds.is_empty() {
-            let (index, connection) = self.first_to_answer(&seeds).await;
-            let seed = &seeds.remove(index);
-            let node = self.known(&mut lock(&self.state), seed.clone());
-            let asked = async {
-                let connection = connection?;
-                seed.waits_for(connection.id());
-                let closed = || Fault::not_sent("nothing was sent");
-                let reply = self.ask_for_slots(&connection).ok_or_else(closed)?;
-                let until = seed.now() + REPLY_TIMEOUT;
-                let slots = within(seed, until, poll_fn(|cx| reply.poll(cx))).await;
-                let silent =
-                    || Fault::not_sent(format!("no reply from {} in time", seed.address()));
-                slots.ok_or_else(silent)?.0.clone()
-            };
-            match asked.await {
-                Ok(slots) => {
-                    self.learn(&node, &slots);
-                    return Ok(());
-                }
-                // This user may not read the slot map, and follows redirects instead.
-                Err(fault) if &*fault.code == "NOPERM" => {
-                    lock(&self.state).is_partial = false;
-                    return Ok(());
-                }
-                Err(fault) => refused = refused.or(Some(fault)),
+    pub(super) async fn connect(self: &Arc<Self>) -> Result<(), Fault> {
+        let mut seeds = Seeds::new(self, Lane::Callers);
+        loop {
+            let (node, connection) = poll_fn(|cx| seeds.poll_next(cx)).await?;
+            match self.load_slots(&node, &connection).await {
+                Ok(()) => return Ok(()),
+                Err(fault) => seeds.failed(fault),
             }
         }
-        refused.map_or(Ok(()), Err)
     }
 
-    /// The first attempt to connect that ends, and the index of its server.
-    async fn first_to_answer(&self, seeds: &[E]) -> (usize, Result<Arc<E::Connection>, Fault>) {
-        let attempt = |index: usize| async move {
-            let seed = &seeds[index];
-            seed.sleep_until(seed.now() + NEXT_SEED_DELAY * index as u32).await;
-            let node = self.known(&mut lock(&self.state), seed.clone());
-            (index, node.connection(Lane::Callers).await)
-        };
-        let mut attempts: Vec<_> = (0..seeds.len()).map(attempt).map(Box::pin).collect();
-        poll_fn(|cx| {
-            let mut polled = attempts.iter_mut().map(|attempt| attempt.as_mut().poll(cx));
-            polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
-        })
-        .await
+    async fn load_slots(
+        &self,
+        node: &Arc<Node<E>>,
+        connection: &E::Connection,
+    ) -> Result<(), Fault> {
+        let env = node.env();
+        env.waits_for(connection.id());
+        let closed = || Fault::not_sent("nothing was sent");
+        let reply = self.ask_for_slots(connection).ok_or_else(closed)?;
+        let read = within(env, env.now() + REPLY_TIMEOUT, poll_fn(|cx| reply.poll(cx))).await;
+        let silent = || Fault::not_sent(format!("no reply from {} in time", env.address()));
+        match &read.ok_or_else(silent)?.0 {
+            Ok(slots) => self.learn(node, slots),
+            // This user may not read the slot map, and follows redirects instead.
+            Err(fault) if &*fault.code == "NOPERM" => lock(&self.state).is_partial = false,
+            Err(fault) => return Err(fault.clone()),
+        }
+        Ok(())
     }
 
     pub(super) fn ask_for_slots(&self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
