@@ -223,8 +223,7 @@ impl RedisMutex {
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.
-    /// The answers have the order of
-    /// `keys`; ask for some hundreds at a time.
+    /// The answers have the order of `keys`; ask for some hundreds at a time.
     ///
     /// # Errors
     /// As [`crate::RedisMutex::inspect_all`].

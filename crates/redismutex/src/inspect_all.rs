@@ -20,14 +20,14 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
 ) -> Result<Vec<Result<Inspection, Error>>, Error> {
     let servers = &face.core.servers;
     face.core.ready().map_err(Error::of_unusable)?;
-    let mut connections = Vec::new();
-    for owner in servers.owners() {
-        let connection = owner.connection(Lane::Callers).await;
-        let connection = connection.map_err(|fault| Error::of_fault(None, fault))?;
+    let open = || servers.nodes().into_iter().filter_map(|node| node.current(Lane::Callers));
+    if open().next().is_none() {
+        servers.connect().await.map_err(|fault| Error::of_fault(None, fault))?;
+    }
+    for connection in open() {
         // Sent once, the script need not go along with every question. Not being allowed to is
         // fine.
         drop(connection.command(&["SCRIPT", "LOAD", Script::Inspect.source()]));
-        connections.push(connection);
     }
     let until = servers.env().now() + REPLY_TIMEOUT;
     let question = |key: &K| {
@@ -35,20 +35,20 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
         let request = Request { keys, command: Command::Inspect { most: LISTED_WAITERS } };
         Ok((request.keys.lock.clone(), servers.ask(Lane::Callers, request, until)))
     };
-    Ok(side_by_side(keys.iter().map(question).collect(), &connections[0]).await)
+    Ok(side_by_side(keys.iter().map(question).collect(), open().next().as_deref()).await)
 }
 
 /// All answers, in order. Everything is written before the first answer is waited for.
 async fn side_by_side<F>(
     questions: Vec<Result<(Key, F), Error>>,
-    connection: &Connection,
+    connection: Option<&Connection>,
 ) -> Vec<Result<Inspection, Error>>
 where
     F: Future<Output = Answered> + Unpin,
 {
     let mut places: Vec<_> = questions.into_iter().map(Place::of).collect();
     poll_fn(|cx| {
-        connection.together(|| {
+        let mut poll = || {
             let mut is_open = false;
             for place in &mut places {
                 let Place::Open(key, question) = place else { continue };
@@ -62,7 +62,11 @@ where
                 }
             }
             if is_open { Poll::Pending } else { Poll::Ready(()) }
-        })
+        };
+        match connection {
+            Some(connection) => connection.together(poll),
+            None => poll(),
+        }
     })
     .await;
     places.into_iter().filter_map(Place::answer).collect()

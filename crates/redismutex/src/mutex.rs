@@ -302,12 +302,11 @@ impl RedisMutex {
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.
-    /// The answers have the order of
-    /// `keys`; ask for some hundreds at a time.
+    /// The answers have the order of `keys`; ask for some hundreds at a time.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if there is no connection to the server. The error of a single lock
-    /// is in its place.
+    /// [`Error::Unavailable`] if no server can be reached. The error of a single lock, as on a
+    /// shard that is down, is in its place.
     ///
     /// # Cancel safety
     /// As for [`holder`](Self::holder).

@@ -87,12 +87,28 @@ pub(crate) fn locks(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Look, 
 
 /// The same, and the last runs of `once`.
 pub(super) fn locks_and_runs(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Look, Error> {
-    let mut keys = BTreeSet::new();
+    let (look, failure) = reachable_locks_and_runs(mutex, pattern)?;
+    failure.map_or(Ok(look), Err)
+}
+
+/// The same of the shards that answer, with the error of one that does not.
+pub(super) fn reachable_locks_and_runs(
+    mutex: &RedisMutex,
+    pattern: Option<&[u8]>,
+) -> Result<(Look, Option<Error>), Error> {
+    let keys_of = |server| Ok([held(&server, pattern)?, server.ran(pattern)?].concat());
+    let (mut keys, mut failure) = (BTreeSet::new(), None);
     for server in servers(mutex)? {
-        keys.extend(held(&server, pattern)?);
-        keys.extend(server.ran(pattern)?);
+        match keys_of(server) {
+            Ok(found) => keys.extend(found),
+            Err(error) => failure = Some(error),
+        }
     }
-    look(mutex, keys)
+    match failure {
+        // An empty list would say that no lock is held.
+        Some(error) if keys.is_empty() => Err(error),
+        failure => Ok((look(mutex, keys)?, failure)),
+    }
 }
 
 fn look(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Look, Error> {

@@ -2,7 +2,7 @@
 //! runs of `once`.
 
 use super::json::Object;
-use super::locks::{Look, Row, Run, locks_and_runs};
+use super::locks::{Look, Row, Run, locks_and_runs, reachable_locks_and_runs};
 use super::looks::Looks;
 use super::output::{Output, print_error};
 use super::words::{ago, key_text, left, table, table_width};
@@ -41,10 +41,14 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     let mutex = connect(&args.server)?;
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
     // What is wrong from the start ends the command; what comes later may pass.
-    let look = locks_and_runs(&mutex, pattern.as_deref())?;
+    let (look, failure) = reachable_locks_and_runs(&mutex, pattern.as_deref())?;
     let in_place = args.watch.is_some() && !args.json && text::is_interactive(&io::stdout());
     let mut list = List { out: Output::new(), json: args.json, in_place, told: None };
     list.show(&look)?;
+    if let Some(error) = failure {
+        print_error("the list is incomplete");
+        return Err(error.into());
+    }
     match args.watch {
         Some(pause) => watch(mutex, pattern, pause, list, look),
         None => Ok(0),

@@ -228,3 +228,17 @@ fn first_try_of_a_mutex_that_is_not_connected_finds_a_host_that_answers() {
         mutex.try_acquire("key").unwrap().unwrap().release().unwrap();
     }
 }
+
+#[test]
+fn dead_shard_hides_no_lock_on_another() {
+    let cluster = Cluster::start();
+    let mutex = connect(&cluster.url());
+    let keys = [0, 1].map(|shard| cluster.key_at(&cluster.servers()[shard]));
+    let _guard = mutex.acquire(&keys[1]).unwrap();
+    cluster.servers()[0].kill9();
+    for _ in 0..2 {
+        let seen = mutex.inspect_all(&keys).unwrap();
+        assert!(matches!(seen[0], Err(Error::Unavailable { .. })), "{seen:?}");
+        assert!(seen[1].as_ref().unwrap().holder.is_some());
+    }
+}
