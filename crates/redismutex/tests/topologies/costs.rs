@@ -7,7 +7,7 @@ use redismutex_testkit::{Cluster, Proxy, Sentinels, Server};
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
-const ROUNDS: usize = 400;
+const ROUNDS: usize = 4000;
 /// Short enough for no place to be luckier than the others.
 const LOCKS_IN_A_ROUND: usize = 5;
 
@@ -42,12 +42,24 @@ impl Tried {
         });
     }
 
-    fn medians(&mut self) -> [Duration; 2] {
-        self.times.each_mut().map(|times| {
-            times.sort_unstable();
-            times[times.len() / 2]
+    /// The median of the ratios between this place and `other`, lock by lock. Times drift with the
+    /// scheduler, so only neighbours are compared.
+    fn ratios_to(&self, other: &Self) -> [f64; 2] {
+        [0, 1].map(|face| {
+            let pairs = self.times[face].iter().zip(&other.times[face]);
+            median(pairs.map(|(own, other)| own.div_duration_f64(*other)))
         })
     }
+
+    fn medians_us(&self) -> [f64; 2] {
+        self.times.each_ref().map(|times| median(times.iter().map(|it| it.as_secs_f64() * 1e6)))
+    }
+}
+
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<_> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }
 
 /// Lets all places take turns. Returns those that take more than `most` times as long as the first.
@@ -55,13 +67,10 @@ fn slower(mut places: Vec<Tried>, runtime: &Runtime, most: f64) -> Vec<&'static 
     for _ in 0..ROUNDS {
         places.iter_mut().for_each(|place| place.take_turn(runtime));
     }
-    let first = places[0].medians();
     let mut too_slow = Vec::new();
-    for place in &mut places {
-        let medians = place.medians();
-        let ratios = [0, 1].map(|face| medians[face].as_secs_f64() / first[face].as_secs_f64());
-        let name = place.name;
-        println!("{name}: {medians:?} blocking and async, {ratios:.3?} times the first");
+    for place in &places {
+        let (name, medians, ratios) = (place.name, place.medians_us(), place.ratios_to(&places[0]));
+        println!("{name}: {medians:.1?} µs blocking and async, {ratios:.3?} times the first");
         too_slow.extend(ratios.iter().any(|ratio| *ratio > most).then_some(name));
     }
     too_slow
