@@ -22,6 +22,8 @@ pub struct Claim<E: Env> {
     is_armed: bool,
     /// Whether any request was written: else there is nothing to give back.
     was_written: bool,
+    /// Whether the last request could reach the queue.
+    has_queue: bool,
     /// The request under way. In a box: it is large, and every guard has room for it.
     ask: Option<Box<Ask<E>>>,
     /// Who asks, once the lock is ours.
@@ -38,6 +40,7 @@ impl<E: Env> Claim<E> {
             longest: Duration::ZERO,
             is_armed: false,
             was_written: false,
+            has_queue: false,
             ask: None,
             holder: None,
             guard: None,
@@ -108,6 +111,7 @@ impl<E: Env> Claim<E> {
         let ask = self.ask.insert(Box::new(ask));
         let answered = poll_fn(|cx| Pin::new(&mut **ask).poll(cx)).await;
         self.was_written |= ask.was_written();
+        self.has_queue = matches!(&**ask, Ask::One(exchange) if exchange.has_queue());
         let doubt = ask.doubt();
         match &answered.reply {
             Err(fault) if fault.may_have_run() => {
@@ -123,9 +127,10 @@ impl<E: Env> Claim<E> {
         answered
     }
 
-    /// The lock is ours: the grant took the entry out of the queue.
+    /// The lock is ours. An entry that may still be in the queue is kept for the release, which
+    /// would otherwise hand the lock to it.
     pub(super) fn granted(&mut self) {
-        if self.pending.doubt == Doubt::None {
+        if self.has_queue && self.pending.doubt == Doubt::None {
             self.pending.entry = None;
         }
     }

@@ -177,6 +177,11 @@ impl<E: Env> Exchange<E> {
         }
     }
 
+    /// Whether its script can reach the lock's queue. In a moving slot it cannot.
+    pub(super) fn has_queue(&self) -> bool {
+        self.dialect.has_queue()
+    }
+
     /// When it was written.
     pub fn sent(&self) -> Instant {
         self.sent

@@ -264,3 +264,24 @@ fn slot_that_moves_at_once_holds_up_free_locks_no_longer_than_other_keys() {
         assert!(of_lock < of_key + ms(1000), "{of_lock:?} and {of_key:?}");
     }
 }
+
+/// A grant in a moving slot cannot take the waiter out of the queue.
+#[test]
+fn waiter_that_was_served_during_a_move_does_not_hand_the_lock_to_itself() {
+    let cluster = Cluster::start();
+    let builder = builder(&[cluster.url()]).expiry(ms(8000)).longest_lease(ms(8000));
+    let mutex = builder.connect().unwrap();
+    let first = mutex.acquire("key").unwrap();
+    let waiter = Waiter::of(&mutex, "key");
+    let target = other_than(&cluster, cluster.owner_of_key("key"));
+    let moving = cluster.begin_move(cluster.slot("key"), target);
+    first.release().unwrap();
+    let second = waiter.guard_soon_after(Instant::now());
+    moving.move_keys();
+    moving.end();
+    // The process subscribes at the new owner, so its entry in the queue counts as alive.
+    mutex.clone().with_block_time(ms(500)).acquire("key").unwrap_err();
+    eventually("the slot has settled", || mutex.try_acquire("{key}:free").is_ok());
+    second.release().unwrap();
+    assert_eq!(target.admin().get("key"), None);
+}
