@@ -19,6 +19,8 @@ const COLUMNS: &[Column] = &[
     ("quorum", "contract", &["quorum_of_three::"]),
     ("failovers", "topologies", &["sentinel::", "cluster::", "quorum::", "votes::"]),
     ("forgotten grants", "settling", &["sentinel::", "cluster::", "restart::", "acknowledged::"]),
+    ("moving slots", "settling", &["moving::"]),
+    ("batches", "safety", &["bursts::"]),
 ];
 
 /// The server that every test takes which does not ask for a particular one.

@@ -59,6 +59,7 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
         "uptime counts for a replica that restarted as a primary",
         "uptime counts where a replica masks the promotion",
         "slot leaves its pause behind when it moves",
+        "server forgets its pause when it gets a slot",
         "longer lease does not lengthen the pause",
         "new primary relies on the longest lease in its record",
         "renewal of a longer lease writes nothing",

@@ -47,8 +47,9 @@ pub struct Cluster<E: Env> {
 /// follow the redirect.
 const SLOT_MAP_RELOAD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Any odd number, so that no two slots have the same product.
-const HOME_SLOT_MULTIPLIER: u16 = 40_503;
+/// The slot of rank `n` is `!(n × this)`, if there is one. Being odd, it gives each slot one rank,
+/// and it spreads neighbouring ranks evenly.
+const SLOT_RANK_MULTIPLIER: u16 = 30_599;
 
 struct State<E: Env> {
     nodes: BTreeMap<String, Arc<Node<E>>>,
@@ -130,11 +131,23 @@ impl<E: Env> Route<E> {
     /// The slot whose era record speaks for a server of a cluster. All clients choose the same, and
     /// few moves of slots change it: it is none of the first or the last.
     pub(super) fn home(&self, node: &Arc<Node<E>>) -> Option<u16> {
-        let Self::Cluster(cluster) = self else { return None };
-        let (address, state) = (node.env().address(), lock(&cluster.state));
-        let owned = state.slots.iter().filter(|(_, (_, owner))| *owner == address);
-        let slots = owned.flat_map(|(first, (last, _))| *first..=*last);
-        slots.min_by_key(|slot| (!slot).wrapping_mul(HOME_SLOT_MULTIPLIER))
+        self.ranked_slots(node).next()
+    }
+
+    /// The slots of a server, in the order in which they are chosen to speak for it.
+    pub(super) fn ranked_slots(&self, node: &Arc<Node<E>>) -> impl Iterator<Item = u16> {
+        let owned = match self {
+            Self::Server(_) => BTreeMap::new(),
+            Self::Cluster(cluster) => cluster.ranges_of(&node.env().address()),
+        };
+        let count = owned.iter().map(|(first, last)| (*first..=*last).len()).sum();
+        let is_owned = move |slot: &u16| {
+            owned.range(..=slot).next_back().is_some_and(|(_, last)| slot <= last)
+        };
+        (0..=u16::MAX)
+            .map(|rank| !rank.wrapping_mul(SLOT_RANK_MULTIPLIER))
+            .filter(is_owned)
+            .take(count)
     }
 
     /// Whether all slots of each server are known, as far as this user may ask for them.

@@ -294,11 +294,19 @@ impl Eras {
         Some(reply)
     }
 
+    /// What to tell the server of its replicas. `followed`: the history that enough of them have.
+    pub(super) fn confirmed<'a>(&self, followed: Option<&'a str>) -> Confirmed<'a> {
+        match followed {
+            _ if self.replicas == 0 => Confirmed::NotNeeded,
+            None => Confirmed::NotYet,
+            Some(history) => Confirmed::By(history),
+        }
+    }
+
     /// The question for the history of a server that has no slot for an era record.
     pub(super) fn settle_without_record(&self, request: &Request) -> Words {
         let known = lock(&self.known).run_before.clone().unwrap_or_default();
-        let confirmed = if self.replicas > 0 { Confirmed::NotYet } else { Confirmed::NotNeeded };
-        settling::settle(b"", self.longest(request), &known, confirmed, About::Server)
+        settling::settle(b"", self.longest(request), &known, self.confirmed(None), About::Server)
     }
 
     /// The last history that was met; empty: none.

@@ -46,6 +46,11 @@ impl AcquireReply {
         Self::read(value).ok_or_else(|| nonsense("acquire", value))
     }
 
+    /// Whether this reply to an acquire grants the lock.
+    pub(crate) fn is_grant(value: &Value) -> bool {
+        matches!(Self::read(value), Some(Self::Granted(_)))
+    }
+
     fn read(value: &Value) -> Option<Self> {
         if let Some([server_us, left, ahead, foreign, settles @ ..]) = value.list() {
             let settles = match settles {

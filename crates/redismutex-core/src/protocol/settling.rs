@@ -4,16 +4,17 @@
 use super::lua::{Gate, assemble};
 use super::native::Words;
 use super::request::{Arg, FENCE_RETENTION};
-use super::{Fault, FaultKind, LockKeys, Value};
+use super::{Fault, FaultKind, LockKeys, Value, era_of};
 use crate::Fence;
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 /// Where a server's era record stands: which history it is in, and since when. In a cluster each
-/// slot has one of its own ([`era_of`](super::era_of)).
+/// slot has one of its own ([`era_of`]).
 pub const ERA: &[u8] = b"redismutex:{0}:era";
 
-const SETTLE: &str = include_str!("../mutex/settle.lua");
+static SETTLE: LazyLock<String> =
+    LazyLock::new(|| assemble(include_str!("../mutex/settle.lua"), Gate::Off));
 static RESTORE: LazyLock<String> =
     LazyLock::new(|| assemble(include_str!("../mutex/restore.lua"), Gate::On));
 
@@ -35,6 +36,8 @@ pub enum About<'a> {
     Server,
     /// The primary of a service. Another server may have granted its locks since it started.
     Service,
+    /// A server of a cluster, with those of its other slots that may have spoken for it before.
+    Shard(&'a [u16]),
     /// A slot of a server that said this of itself.
     Slot(&'a Settling),
     /// The same of the slot that speaks for the server from now on.
@@ -59,6 +62,10 @@ pub fn settle(
     match about {
         About::Server => {}
         About::Service => args.push(b"service".to_vec()),
+        About::Shard(slots) => {
+            let records: Vec<_> = slots.iter().copied().map(era_of).collect();
+            args.extend([b"shard".to_vec(), records.join(&b' ')]);
+        }
         About::Slot(Settling { history, since, state, .. })
         | About::Speaker(Settling { history, since, state, .. }) => {
             args.extend([history, since, state].map(|it| it.as_bytes().to_vec()));
@@ -67,7 +74,7 @@ pub fn settle(
     if let About::Speaker(_) = about {
         args.push(b"1".to_vec());
     }
-    script(SETTLE, (!era.is_empty()).then_some(era).as_slice(), args)
+    script(&SETTLE, (!era.is_empty()).then_some(era).as_slice(), args)
 }
 
 /// What a server said of its history.

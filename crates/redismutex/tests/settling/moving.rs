@@ -2,8 +2,8 @@
 
 use crate::eventually;
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::Cluster;
 use redismutex_testkit::cluster::Failover;
+use redismutex_testkit::{Cluster, Server};
 use std::time::{Duration, Instant};
 
 const LEASE: Duration = Duration::from_secs(10);
@@ -28,6 +28,18 @@ fn is_granted_after(mutex: &RedisMutex, key: &str, end: Instant) {
     let guard = mutex.acquire(key).unwrap();
     assert!(Instant::now() > end, "two holders");
     guard.release().unwrap();
+}
+
+/// The era record that speaks for a server: it is kept for longer than those of its other slots.
+fn home_record(server: &Server) -> String {
+    let records = server.admin().keys_matching("redismutex:*:era");
+    records.into_iter().max_by_key(|record| server.admin().pttl(record)).unwrap()
+}
+
+fn move_slot_of(cluster: &Cluster, key: &str, target: &Server) {
+    let moving = cluster.begin_move(cluster.slot(key), target);
+    moving.move_keys();
+    moving.end();
 }
 
 #[test]
@@ -76,8 +88,7 @@ fn slot_that_speaks_for_its_server_waits_for_its_move() {
     let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
     let mutex = connect(&cluster);
     hold(&mutex, &cluster.key_at(source));
-    let records = source.admin().keys_matching("redismutex:*:era");
-    let home = records.into_iter().max_by_key(|record| source.admin().pttl(record)).unwrap();
+    let home = home_record(source);
     let (moving, key) = (cluster.begin_move(cluster.slot(&home), target), home + ":job");
     mutex.acquire(&key).unwrap().release().unwrap();
     moving.move_keys();
@@ -132,4 +143,42 @@ fn target_without_slots_grants_locks_until_it_restarts() {
     let end = hold(&mutex, &key);
     target.restart_empty();
     is_granted_after(&mutex, &key, end);
+}
+
+#[test]
+fn settling_server_that_gets_a_new_home_slot_goes_on_settling() {
+    let cluster = Cluster::start();
+    let [server, other, ..] = cluster.servers() else { panic!("three primaries") };
+    hold(&connect(&cluster), &cluster.key_at(server));
+    let home = home_record(server);
+    server.admin().flush_all();
+    move_slot_of(&cluster, &home, other);
+    server.admin().cmd(&["CLUSTER", "SAVECONFIG"]);
+    let (mutex, [key, free]) = (connect(&cluster), [(); 2].map(|()| cluster.key_at(server)));
+    let end = hold(&mutex, &key);
+    server.restart_empty();
+    eventually("it settles", || {
+        mutex.try_acquire(&free).unwrap_err().to_string().contains("settling")
+    });
+    move_slot_of(&cluster, &home, server);
+    is_granted_after(&connect(&cluster), &key, end);
+}
+
+/// Its replica hides from the target that it has never failed over, but not when it was started.
+#[test]
+fn slots_move_without_a_pause_in_a_cluster_that_never_failed() {
+    let (cluster, lease) = (Cluster::builder().replicas(1).start(), Duration::from_secs(2));
+    let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
+    let uptime = |server: &Server| server.admin().info("server", "uptime_in_seconds").unwrap();
+    eventually("it has run for long", || uptime(target).parse::<u64>().unwrap() > 6);
+    let try_as_new_client = |key: &str| {
+        let mutex = RedisMutex::builder(cluster.url()).longest_lease(lease).connect().unwrap();
+        mutex.try_acquire(key).unwrap().unwrap().release().unwrap();
+    };
+    let key = cluster.key_at(source);
+    try_as_new_client(&key);
+    for server in [target, source] {
+        move_slot_of(&cluster, &key, server);
+        try_as_new_client(&key);
+    }
 }

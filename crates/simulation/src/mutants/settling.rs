@@ -38,7 +38,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "new history goes on with the old settling",
         Failovers,
         "since, state = start, may_forget",
-        "since, state = since or now, may_forget",
+        "since, state = since or now_us, may_forget",
     ),
     script(
         "client that knew the server before is not heeded",
@@ -85,8 +85,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "pause begins before replicas confirm the history",
         Failovers,
-        "since, state = now, '0'",
-        "since, state = now, '1'",
+        "since, state = now_us, '0'",
+        "since, state = now_us, '1'",
     ),
     script(
         "holder is not restored",
@@ -135,8 +135,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "slot without a record has forgotten nothing",
         Slots,
-        "since, state = ARGV[5], ARGV[6]",
-        "since, state = ARGV[5], '2'",
+        "since, state = server_since, server_state",
+        "since, state = server_since, '2'",
     ),
     script(
         "server heeds only those who come first",
@@ -147,9 +147,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "slot does not settle with its server",
         Slots,
-        "if is_open and is_slot and ARGV[6] == '1' and since <= ARGV[5] then",
+        "if is_open and is_slot and server_state == '1' and since <= server_since then",
         "if false then",
     ),
+    script("server forgets its pause when it gets a slot", Slots, "ARGV[4] == 'shard'", "false"),
     // The length of the pause, and the records of holders.
     script(
         "server settles in the history that its client names",
@@ -161,7 +162,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "uptime counts for a replica that restarted as a primary",
         Failovers,
-        "if ARGV[4] == 'service' then return 0 end",
+        "if ARGV[4] == 'service' then return false end",
         "",
     ),
     script(
@@ -173,7 +174,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "slot leaves its pause behind when it moves",
         Slots,
-        " and (state == '2' or now - since > 2000 * longest)",
+        " and (state == '2' or now_us - since > 2000 * longest)",
         "",
     ),
     script(

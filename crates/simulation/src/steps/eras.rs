@@ -2,8 +2,8 @@
 
 use super::{Case, LONGEST, Steps};
 use crate::time::{MILLISECOND, SECOND, ms, nanos};
-use redismutex_core::protocol::Script;
 use redismutex_core::protocol::settling::{About, Confirmed, ERA, settle};
+use redismutex_core::protocol::{Script, era_of, slot_of};
 use redismutex_testkit::Replication;
 
 pub(super) const CASES: &[(&str, Case)] = &[
@@ -12,6 +12,7 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("the uptime of a service's primary shortens the pause", ignores_uptime_in_a_service),
     ("the uptime of a server with replicas shortens the pause", ignores_uptime_with_replicas),
     ("a slot leaves its pause behind when it moves", settles_in_slot_that_moved),
+    ("a server forgets its pause when it gets a slot", settles_in_new_home_slot),
     ("a longer lease does not lengthen the pause", lengthens_its_pause),
     ("old data with a shorter lease shortens the pause", heeds_the_declared_lease),
 ];
@@ -61,6 +62,20 @@ fn settles_in_slot_that_moved(steps: &mut Steps) -> bool {
     drop(steps.server.machine.command(&[b"DEL", ERA]));
     steps.settles_slot("");
     steps.acquires_by(Script::AcquireInSlot, None, "next").is_none()
+}
+
+/// A server has restarted without data, and then gets the slot that speaks for it from now on.
+fn settles_in_new_home_slot(steps: &mut Steps) -> bool {
+    let before = slot_of(ERA) + 1;
+    steps.send(settle(
+        &era_of(before),
+        LONGEST,
+        "its last run",
+        Confirmed::NotNeeded,
+        About::Server,
+    ));
+    steps.send(settle(ERA, LONGEST, "", Confirmed::NotNeeded, About::Shard(&[before])));
+    steps.acquires("next").is_none()
 }
 
 /// The era record was lost, and the first client has short leases only.

@@ -51,9 +51,7 @@ impl<E: Env> Exchange<E> {
         let (eras, written) = (self.node.eras()?, self.written_in.as_ref()?);
         let value = answered.reply.as_ref().ok()?;
         let is_promise = match self.request.command {
-            Command::Acquire { .. } => {
-                matches!(AcquireReply::parse(value), Ok(AcquireReply::Granted(_)))
-            }
+            Command::Acquire { .. } => AcquireReply::is_grant(value),
             Command::OnceBegin { .. } => {
                 BeginReply::parse(value).is_ok_and(|reply| reply.turn == Turn::Run)
             }

@@ -9,9 +9,13 @@ use crate::engine::{Connection, Env, Event, What};
 use crate::lease::length_for;
 use crate::machine::Answered;
 use crate::protocol::native::{Dialect, Words};
-use crate::protocol::settling::{self, About, Confirmed, Grant, Settling, Vote};
+use crate::protocol::settling::{self, About, Grant, Settling, Vote};
 use crate::protocol::{AcquireReply, Command, Fault, FaultKind, Script, Value, era_of};
 use std::sync::Arc;
+
+/// How many slots are searched for the server's record if its home slot has none. The former home
+/// slot is among them unless the server has about 30 times as many slots as before.
+const FORMER_HOME_SLOTS: usize = 64;
 
 impl<E: Env> Exchange<E> {
     /// What is known of the server's history, where it decides about this request.
@@ -196,16 +200,17 @@ impl<E: Env> Exchange<E> {
         // Slots have moved, and another one speaks for the server now. It stands as the server
         // does.
         let before = eras.of_server(self.lane, connection.id(), asked);
+        let others: Vec<_>;
         let (about, known) = match (&said, &before) {
             (Some(server), _) => (About::Slot(server), "".into()),
             (None, Some(server)) => (About::Speaker(server), "".into()),
+            (None, None) if eras.is_by_slot() => {
+                others = self.route.ranked_slots(&self.node).take(FORMER_HOME_SLOTS).collect();
+                (About::Shard(&others), eras.last(asked))
+            }
             (None, None) => (eras.about(), eras.last(asked)),
         };
-        let confirmed = match confirmed {
-            _ if eras.replicas == 0 => Confirmed::NotNeeded,
-            None => Confirmed::NotYet,
-            Some(history) => Confirmed::By(history),
-        };
+        let confirmed = eras.confirmed(confirmed);
         let longest = eras.longest(&self.request);
         let words = settling::settle(&era_of(asked), longest, &known, confirmed, about);
         eras.ask(self.lane, connection, asked, words, self.sent)
@@ -277,7 +282,7 @@ impl<E: Env> Exchange<E> {
     pub(super) fn was_granted(&self, connection: u64, reply: &Value) {
         if let Some(eras) = self.eras().filter(|eras| eras.is_by_slot())
             && matches!(self.request.command, Command::Acquire { .. })
-            && matches!(AcquireReply::parse(reply), Ok(AcquireReply::Granted(_)))
+            && AcquireReply::is_grant(reply)
         {
             let slot = eras.slot(&self.request.keys);
             eras.grants(self.lane, connection, slot, self.node.env().now());

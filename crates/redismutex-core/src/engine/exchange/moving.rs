@@ -49,7 +49,7 @@ impl<E: Env> Exchange<E> {
     pub(super) fn needs_verifying(&self, reply: &Result<Value, Fault>) -> bool {
         self.acquires_in_moving_slot()
             && match reply {
-                Ok(value) => matches!(AcquireReply::parse(value), Ok(AcquireReply::Granted(_))),
+                Ok(value) => AcquireReply::is_grant(value),
                 Err(fault) => &*fault.code == "ASK",
             }
     }

@@ -8,6 +8,7 @@ use crate::engine::{Connection, Env, Lane, Node, within};
 use crate::machine::REPLY_TIMEOUT;
 use crate::protocol::native::Words;
 use crate::protocol::{Fault, Value};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 
@@ -66,6 +67,13 @@ impl<E: Env> Cluster<E> {
         }
         let seed = self.seeds[state.next_seed % self.seeds.len()].clone();
         self.known(&mut state, seed)
+    }
+
+    /// The first and the last slot of each range that a server owns.
+    pub(super) fn ranges_of(&self, address: &str) -> BTreeMap<u16, u16> {
+        let state = lock(&self.state);
+        let owned = state.slots.iter().filter(|(_, (_, owner))| owner == address);
+        owned.map(|(first, (last, _))| (*first, *last)).collect()
     }
 
     pub(super) fn known(&self, state: &mut State<E>, env: E) -> Arc<Node<E>> {
