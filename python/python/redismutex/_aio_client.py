@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import inspect
 import sys
-from collections.abc import Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Optional, TypeVar
 
 from . import _core, _dialect
@@ -118,11 +118,8 @@ class ClientTransport(Transport):
             pause = min(settings["delay"], settings["block_time"])
             result = await drive(_dialect.acquire(self._dialect, wanted, place, pause))
         except GeneratorExit:
-            # Nothing may be awaited. Where the loop is closed, the lease runs out by itself.
-            cleanup = wanted.cleanup()
-            if cleanup is not None:
-                with contextlib.suppress(RuntimeError):
-                    loop.call_soon_threadsafe(lambda: _in_background(_clean_up(self._dialect, key, cleanup)))
+            # Nothing may be awaited.
+            _clean_up_later(loop, self._dialect, key, wanted.cleanup)
             raise
         except BaseException as error:
             await self._clean_up(wanted, error)
@@ -160,8 +157,18 @@ async def _clean_up(dialect: Dialect, key: Name, cleanup: _core.Cleanup) -> None
     ring(dialect.client, key)
 
 
-def _clean_up_later(dialect: Dialect, key: Name, release: _core.Release) -> None:
-    _in_background(_clean_up(dialect, key, release.cleanup()))
+def _clean_up_later(
+    loop: asyncio.AbstractEventLoop, dialect: Dialect, key: Name, owed: Callable[[], Optional[_core.Cleanup]]
+) -> None:
+    """May be called from any thread. If the loop is closed, the lease runs out by itself."""
+
+    def begin() -> None:
+        cleanup = owed()
+        if cleanup is not None:
+            _in_background(_clean_up(dialect, key, cleanup))
+
+    with contextlib.suppress(RuntimeError):
+        loop.call_soon_threadsafe(begin)
 
 
 class _Renewing:
@@ -197,9 +204,7 @@ class ClientGrant(Grant):
         renewing = _Renewing(dialect, grant) if renew else None
 
         def owe(release: _core.Release) -> None:
-            # Where the loop is closed, the lease runs out by itself.
-            with contextlib.suppress(RuntimeError):
-                loop.call_soon_threadsafe(_clean_up_later, dialect, key, release)
+            _clean_up_later(loop, dialect, key, release.cleanup)
 
         super().__init__(dialect, grant, key, value, renewing, owe)
 
