@@ -1,6 +1,8 @@
 //! Mistakes made on purpose, a few of them. All: `cargo xtask mutants`.
 
-use redismutex_simulation::{hunt, mutant, mutants, wrong_steps};
+use redismutex_simulation::{hunt, mutant, mutants, write_copy, wrong_steps};
+use std::path::Path;
+use std::process::Command;
 
 /// No mutant that is tried here needs more runs.
 const MOST_RUNS: u64 = 40;
@@ -15,6 +17,16 @@ fn every_mutant_stands_in_the_source_of_today() {
         );
     }
     assert!(mutants().count() >= 40);
+}
+
+#[test]
+fn every_mutant_of_the_source_compiles() {
+    let copy = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mutants");
+    write_copy(&copy).unwrap();
+    let mut check = Command::new(env!("CARGO"));
+    check.args(["check", "--offline", "-p", "redismutex-core", "--target-dir", "target"]);
+    let output = check.env("RUSTFLAGS", "-Awarnings").current_dir(copy).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]

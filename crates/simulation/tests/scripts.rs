@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 use redismutex_core::protocol::{
-    AcquireReply, Command, LockKeys, Push, Request, Script, Value, waiter_entry,
+    AcquireReply, Batch, Command, LockKeys, Push, Request, Script, Value, waiter_entry,
 };
 use redismutex_testkit::{Replication, Reply, Simulated};
 use std::sync::Arc;
@@ -231,4 +231,52 @@ fn equal_owner_tokens_make_two_owners() {
     let mut bench = Bench::new();
     assert!(matches!(bench.asks("same", By::Channel("p1"), 0), AcquireReply::Granted(_)));
     assert!(matches!(bench.asks("same", By::Channel("p2"), 0), AcquireReply::Granted(_)));
+}
+
+/// Locks that are free, held, held with a waiter, expired with a live or a dead waiter, and free
+/// with a fence that is ahead of the clock.
+fn locks_in_every_state() -> (Bench, [Arc<LockKeys>; 6]) {
+    let mut bench = Bench::new();
+    bench.machine.subscribe(b"alive");
+    let locks = [0, 1, 2, 3, 4, 5].map(|name| Arc::new(LockKeys::of(&[b'a' + name]).unwrap()));
+    let states = [(2, None), (2, Some("alive")), (0, Some("alive")), (0, Some("dead")), (3, None)];
+    for (keys, (second, waiter)) in locks[1..].iter().zip(states) {
+        bench.keys = keys.clone();
+        bench.machine.set_time(START + second * SECOND);
+        bench.asks("holder", By::Channel("alive"), 0);
+        if let Some(channel) = waiter {
+            bench.asks("waiter", By::Channel(channel), 0);
+        }
+    }
+    bench.releases("holder");
+    bench.machine.set_time(START + 2 * SECOND + US);
+    (bench, locks)
+}
+
+#[test]
+fn batch_does_what_its_requests_do_one_by_one() {
+    for (case, waits) in (0..6 * 6 * 6).flat_map(|case| [(case, false), (case, true)]) {
+        let [(mut alone, locks), (mut together, _)] = [(); 2].map(|()| locks_in_every_state());
+        let (mut batch, mut expected) = (Batch::default(), Vec::new());
+        for (token, lock) in [("one", case % 6), ("two", case / 6 % 6), ("six", case / 36)] {
+            let (expiry, window) = (Duration::from_secs(5), Duration::ZERO);
+            let entry = waits.then(|| waiter_entry(expiry, Ok("alive"), 1, token, "me").into());
+            let (token, label) = (token.into(), "me".into());
+            let command =
+                Command::Acquire { token, expiry, label, entry, window, ticket: 0, giver: None };
+            alone.keys = locks[lock].clone();
+            expected.push(AcquireReply::parse(&alone.run(command.clone())));
+            assert!(batch.add(Script::Acquire, &Request { keys: alone.keys.clone(), command }));
+        }
+        let script = together.machine.load(Batch::source());
+        let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();
+        let reply = Ok(value(together.machine.run(script, &keys, &batch.args())));
+        let replies = Batch::replies(&reply).take(3).map(|reply| AcquireReply::parse(&reply?));
+        assert_eq!(replies.collect::<Vec<_>>(), expected, "case {case}");
+        let data = |it: &Bench| -> Vec<_> {
+            keys.iter().map(|key| (it.machine.peek(key), it.machine.members(key))).collect()
+        };
+        assert_eq!(data(&together), data(&alone), "case {case}");
+        assert_eq!(together.told(), alone.told(), "case {case}");
+    }
 }
