@@ -71,9 +71,8 @@ impl Hold {
     /// Gives the lock back; `None` in a forked child.
     async fn give_back(self) -> Option<Outcome> {
         // This may be the last handle, and the watchdog has to retry a release that fails.
-        let core = self.core.clone();
+        let _core = self.core.clone();
         let (held, _holding) = self.consume()?;
-        core.read_here();
         Some(release(held).await)
     }
 
@@ -109,7 +108,6 @@ impl Hold {
         let lease = self.lease();
         let held = self.held.as_deref_mut().filter(|_| self.core.env().is_of_this_process());
         let Some((held, _)) = held else { return Err(Error::lost(self.key(), None)) };
-        self.core.read_here();
         match extend(held, expiry).await {
             ExtendOutcome::Extended => Ok(()),
             ExtendOutcome::Lost => Err(lease.error()),

@@ -58,6 +58,8 @@ pub trait Env: Clone + 'static {
     /// The future that is being polled waits for something that this connection brings; 0: for
     /// something else. For threads that read while they wait.
     fn waits_for(&self, _connection: u64) {}
+    /// The future that is being polled is about to use this connection. For runtimes that read it.
+    fn uses(&self, _connection: &Arc<Self::Connection>) {}
     /// Watches the deadline of a lease.
     fn watch(&self, lease: &Arc<Lease>) -> Self::Watch;
     /// Reports an event to logs and metrics. Must not run user code on the timer's or the

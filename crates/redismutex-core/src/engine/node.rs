@@ -140,9 +140,9 @@ impl<E: Env> Node<E> {
         lock(&self.state).live(lane)
     }
 
-    /// Whether replies and messages still come over this connection.
-    pub(super) fn is_live(&self, connection: u64) -> bool {
-        self.current(Lane::Callers).is_some_and(|it| it.id() == connection)
+    /// The connection of callers, if it is open and has this id.
+    pub(super) fn open_connection(&self, id: u64) -> Option<Arc<E::Connection>> {
+        self.current(Lane::Callers).filter(|it| it.id() == id)
     }
 
     /// The connection of a lane; opened where there is none.

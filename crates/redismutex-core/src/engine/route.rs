@@ -7,13 +7,13 @@ use super::node::channel_of;
 use super::reply::lock;
 use super::settling::{Eras, Histories};
 use super::shared::SharedReply;
-use super::{Connection, Env, Inbox, Lane, Node};
+use super::{Env, Inbox, Lane, Node};
 use crate::deployment::check_expiry;
 use crate::protocol::{Fault, LockKeys, Value};
 use crate::{Deployment, Instant};
 pub(super) use seeds::Seeds;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 /// The way to the server of a lock.
@@ -53,6 +53,8 @@ const SLOT_RANK_MULTIPLIER: u16 = 30_599;
 
 struct State<E: Env> {
     nodes: BTreeMap<String, Arc<Node<E>>>,
+    /// The same by the id of their callers' connection, when they were last searched for one.
+    by_connection: BTreeMap<u64, Weak<Node<E>>>,
     /// The first slot of each range, the last one, and the owner's address.
     slots: BTreeMap<u16, (u16, String)>,
     /// The owners of some slots were learned one by one, or are guesses: a server may have more.
@@ -94,6 +96,7 @@ impl<E: Env> Route<E> {
         let (nodes, slots) = (BTreeMap::new(), BTreeMap::new());
         let state = Mutex::new(State {
             nodes,
+            by_connection: BTreeMap::new(),
             slots,
             is_partial: true,
             targets: BTreeSet::new(),
@@ -168,10 +171,9 @@ impl<E: Env> Route<E> {
 
     /// The open connection of callers that has this id, to any of the servers.
     pub(super) fn connection(&self, id: u64) -> Option<Arc<E::Connection>> {
-        let of = |node: &Arc<Node<E>>| node.current(Lane::Callers).filter(|it| it.id() == id);
         match self {
-            Self::Server(node) => of(node),
-            Self::Cluster(_) => self.nodes().iter().find_map(of),
+            Self::Server(node) => node.open_connection(id),
+            Self::Cluster(cluster) => cluster.connection(id),
         }
     }
 

@@ -185,7 +185,7 @@ impl<E: Env> Servers<E> {
     /// of a slot, a replica now, takes subscriptions all the same.
     pub(super) fn reaches(&self, keys: &LockKeys, connection: u64, listens: bool) -> bool {
         let [route] = &*self.voters else { return true };
-        match listens && route.node(keys).is_live(connection) {
+        match listens && route.node(keys).open_connection(connection).is_some() {
             true => self.standing_channel(keys).is_some(),
             // A server that is about to get the slot has answered: no messages come from there yet.
             false => route.connection(connection).is_some(),

@@ -107,7 +107,10 @@ impl Core {
         if !self.env().is_of_this_process() {
             return Err(Unusable::Forked);
         }
-        self.read_here();
+        #[cfg(feature = "tokio")]
+        if tokio::runtime::Handle::try_current().is_ok() {
+            self.was_in_runtime.store(true, Ordering::Relaxed);
+        }
         let mut background = lock(&self.background);
         if background.is_none() {
             let threads = self.env().threads();
@@ -125,19 +128,6 @@ impl Core {
             *background = Some(self.sentinels.iter().map(follow).collect());
         }
         Ok(())
-    }
-
-    /// Has the caller's runtime read the connections, too: the one that opened them may stand
-    /// still. A forked child must not call this.
-    pub(crate) fn read_here(&self) {
-        #[cfg(feature = "tokio")]
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            self.was_in_runtime.store(true, Ordering::Relaxed);
-            match self.servers.only_node() {
-                Some(node) => read_in(&runtime, node),
-                None => self.servers.nodes().iter().for_each(|node| read_in(&runtime, node)),
-            }
-        }
     }
 
     /// Whether the last handle may wait in its drop. It must not in async code, and only tokio can
@@ -179,13 +169,6 @@ impl Drop for Core {
         background.into_iter().flatten().for_each(|task| task.cancel());
         // The watchdog goes on until nothing is owed, and drops the servers with their connections.
         self.servers.inbox().background.close();
-    }
-}
-
-#[cfg(feature = "tokio")]
-fn read_in(runtime: &tokio::runtime::Handle, node: &Arc<Node<Os>>) {
-    if let Some(connection) = node.current(Lane::Callers) {
-        super::tokio_reader::read_too(runtime, &connection, &node.env().threads().reactor);
     }
 }
 

@@ -126,6 +126,15 @@ impl Env for Os {
         WAITED_FOR.set(connection);
     }
 
+    #[cfg(feature = "tokio")]
+    fn uses(&self, connection: &Arc<Connection>) {
+        if let (Reader::Executor, Ok(runtime)) =
+            (self.reader(), tokio::runtime::Handle::try_current())
+        {
+            super::tokio_reader::read_too(&runtime, connection, &self.0.threads.reactor);
+        }
+    }
+
     fn watch(&self, lease: &Arc<Lease>) -> Watch {
         let alarm = Arc::new(Deadline { lease: lease.clone(), place: Mutex::default() });
         let timer = self.0.threads.timer.clone();

@@ -183,6 +183,7 @@ impl<E: Env> Future for Connecting<E> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let (node, lane) = (self.node.clone(), self.lane);
         if let Some(connection) = node.current(lane) {
+            node.env.uses(&connection);
             return Poll::Ready(Ok(connection));
         }
         let joined = *self.joined.get_or_insert_with(|| {
@@ -193,6 +194,7 @@ impl<E: Env> Future for Connecting<E> {
         });
         node.env.waits_for(0);
         node.poll_connection(lane, joined, cx)
+            .map(|outcome| outcome.inspect(|it| node.env.uses(it)))
     }
 }
 

@@ -69,6 +69,22 @@ impl<E: Env> Cluster<E> {
         self.known(&mut state, seed)
     }
 
+    /// A blocking caller asks this for every reply, so it must not cost more with more shards.
+    pub(super) fn connection(&self, id: u64) -> Option<Arc<E::Connection>> {
+        let known = lock(&self.state).by_connection.get(&id).cloned();
+        let node = known.or_else(|| {
+            let nodes: Vec<_> = lock(&self.state).nodes.values().cloned().collect();
+            let entry = |node: &Arc<Node<E>>| {
+                Some((node.current(Lane::Callers)?.id(), Arc::downgrade(node)))
+            };
+            let by_connection = nodes.iter().filter_map(entry).collect();
+            let mut state = lock(&self.state);
+            state.by_connection = by_connection;
+            state.by_connection.get(&id).cloned()
+        });
+        node?.upgrade()?.open_connection(id)
+    }
+
     /// The first and the last slot of each range that a server owns.
     pub(super) fn ranges_of(&self, address: &str) -> BTreeMap<u16, u16> {
         let state = lock(&self.state);
