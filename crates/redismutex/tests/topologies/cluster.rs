@@ -242,3 +242,13 @@ fn dead_shard_hides_no_lock_on_another() {
         assert!(seen[1].as_ref().unwrap().holder.is_some());
     }
 }
+
+#[test]
+fn host_that_has_left_the_cluster_is_passed_over() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let [member, .., left] = cluster.servers() else { panic!("six servers") };
+    left.admin().cmd(&["CLUSTER", "RESET", "HARD"]);
+    let url = format!("redis+cluster://{},{}", left.address(), member.address());
+    assert_eq!(connect(&url).servers().unwrap().len(), 3);
+    assert!(builder(&[url]).build().unwrap().try_acquire("key").unwrap().is_some());
+}

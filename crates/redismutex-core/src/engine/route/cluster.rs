@@ -37,6 +37,10 @@ impl<E: Env> Cluster<E> {
         let read = within(env, env.now() + REPLY_TIMEOUT, poll_fn(|cx| reply.poll(cx))).await;
         let silent = || Fault::not_sent(format!("no reply from {} in time", env.address()));
         match &read.ok_or_else(silent)?.0 {
+            Ok(Value::List(ranges)) if ranges.is_empty() => {
+                let why = format!("{} knows no slots: it has not joined a cluster", env.address());
+                return Err(Fault::not_sent(why));
+            }
             Ok(slots) => self.learn(node, slots),
             // This user may not read the slot map, and follows redirects instead.
             Err(fault) if &*fault.code == "NOPERM" => lock(&self.state).is_partial = false,
@@ -136,10 +140,12 @@ impl<E: Env> Cluster<E> {
             Some((first.count()?.try_into().ok()?, last.count()?.try_into().ok()?, env))
         };
         let ranges: Vec<(u16, u16, E)> = ranges.iter().filter_map(range).collect();
+        let mut state = lock(&self.state);
         if ranges.is_empty() {
+            // That server has left the cluster, or has not joined it yet.
+            state.next_seed = state.next_seed.wrapping_add(1);
             return;
         }
-        let mut state = lock(&self.state);
         state.is_partial = false;
         state.slots.clear();
         for (first, last, env) in ranges {
