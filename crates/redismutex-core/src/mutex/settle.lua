@@ -56,6 +56,8 @@ local function began_with_restart()
 end
 
 local needs_replicas, server_since, server_state = ARGV[3] ~= '-', nil, nil
+-- If another slot has a record of an earlier history: when the last pause in such a record began.
+local earlier_since = nil
 if ARGV[4] == history then
   server_since, server_state = ARGV[5], ARGV[6]
 elseif ARGV[4] == 'shard' and known ~= history and ARGV[2] ~= history then
@@ -67,6 +69,9 @@ elseif ARGV[4] == 'shard' and known ~= history and ARGV[2] ~= history then
     if other == history and counts and other_since <= now_us then
       server_since, server_state = other_since, other_state
       if other_state == '1' then break end
+    elseif other and other ~= history then
+      local began = other_state == '2' and '' or other_state == '1' and other_since or now_us
+      if began >= (earlier_since or '') then earlier_since = began end
     end
   end
 end
@@ -101,12 +106,13 @@ else
   -- Without any record there is nothing to forget, but for somebody who was here before, or where
   -- the server has taken over from another one, of whose last writes it may not have heard.
   local before = string.match(info, 'master_replid2:(%x+)') or ''
-  local may_forget = known or ARGV[2] ~= '' or string.find(before, '[^0]')
+  local may_forget = earlier_since or known or ARGV[2] ~= '' or string.find(before, '[^0]')
   local start = began_with_restart() and started() or now_us
   -- The slot has come from a server that had not settled, or the data was lost while this one ran.
   if is_slot or ARGV[2] == history or state == '0' then start = now_us end
   -- A pause that goes on here under another name.
   if state == '1' and since > start then start = since end
+  if earlier_since and earlier_since > start then start = earlier_since end
   since, state = start, may_forget and '1' or '2'
 end
 

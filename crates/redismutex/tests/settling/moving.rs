@@ -145,15 +145,35 @@ fn target_without_slots_grants_locks_until_it_restarts() {
     is_granted_after(&mutex, &key, end);
 }
 
+/// Moves the home slot of `server` to `other`, without any record. Returns a key in it.
+fn lend_home_slot(cluster: &Cluster, server: &Server, other: &Server) -> String {
+    hold(&connect(cluster), &cluster.key_at(server));
+    let home = home_record(server);
+    server.admin().flush_all();
+    move_slot_of(cluster, &home, other);
+    server.admin().cmd(&["CLUSTER", "SAVECONFIG"]);
+    home
+}
+
+#[test]
+fn server_with_old_data_settles_though_it_gets_a_new_home_slot() {
+    let cluster = Cluster::start();
+    let [server, other, ..] = cluster.servers() else { panic!("three primaries") };
+    let (home, key) = (lend_home_slot(&cluster, server, other), cluster.key_at(server));
+    hold(&connect(&cluster), &cluster.key_at(server));
+    server.admin().cmd(&["SAVE"]);
+    let end = hold(&connect(&cluster), &key);
+    server.kill9();
+    server.restart();
+    move_slot_of(&cluster, &home, server);
+    is_granted_after(&connect(&cluster), &key, end);
+}
+
 #[test]
 fn settling_server_that_gets_a_new_home_slot_goes_on_settling() {
     let cluster = Cluster::start();
     let [server, other, ..] = cluster.servers() else { panic!("three primaries") };
-    hold(&connect(&cluster), &cluster.key_at(server));
-    let home = home_record(server);
-    server.admin().flush_all();
-    move_slot_of(&cluster, &home, other);
-    server.admin().cmd(&["CLUSTER", "SAVECONFIG"]);
+    let home = lend_home_slot(&cluster, server, other);
     let (mutex, [key, free]) = (connect(&cluster), [(); 2].map(|()| cluster.key_at(server)));
     let end = hold(&mutex, &key);
     server.restart_empty();
@@ -175,10 +195,11 @@ fn slots_move_without_a_pause_in_a_cluster_that_never_failed() {
         let mutex = RedisMutex::builder(cluster.url()).longest_lease(lease).connect().unwrap();
         mutex.try_acquire(key).unwrap().unwrap().release().unwrap();
     };
-    let key = cluster.key_at(source);
-    try_as_new_client(&key);
+    // In slot 3300 of the source, which ranks too low to speak for a server.
+    let key = "b";
+    try_as_new_client(key);
     for server in [target, source] {
-        move_slot_of(&cluster, &key, server);
-        try_as_new_client(&key);
+        move_slot_of(&cluster, key, server);
+        try_as_new_client(key);
     }
 }
