@@ -9,6 +9,8 @@ use redismutex_testkit::Reply;
 
 /// How many slots a cluster has.
 const SLOTS: u16 = 16_384;
+/// The slots that rank highest to speak for a server (see `docs/protocol.md`).
+const HOME_SLOTS: [u16; 4] = [4337, 8675, 13013, 4104];
 const FIRST_PORT: usize = 7_000;
 
 pub(crate) fn address_of(server: usize) -> String {
@@ -76,10 +78,13 @@ impl World {
         Reply::Array(ranges.into_iter().map(range).collect())
     }
 
-    /// The slot of a lock moves to the other server, with all of its keys.
+    /// The slot of a lock, or a home slot, moves to the other server, with all of its keys.
     pub(crate) fn move_slot(&mut self) {
-        let key = self.rng.below(self.judge.keys.len());
-        let slot = self.judge.keys[key].slot();
+        let key = self.rng.below(self.judge.keys.len() + 1);
+        let (slot, name) = match self.judge.keys.get(key) {
+            Some(keys) => (keys.slot(), format!("key{key}")),
+            None => (HOME_SLOTS[self.rng.below(HOME_SLOTS.len())], "no lock".into()),
+        };
         let (old, now) = (self.owner_of(slot), self.now);
         let new = 1 - old;
         let is_busy = |it: &Server| now < it.away_until.max(it.paused_until);
@@ -87,7 +92,7 @@ impl World {
             return;
         }
         self.tally.moves += 1;
-        self.note(|_| format!("** the slot of key{key} moves to server {}", new + 1));
+        self.note(|_| format!("** slot {slot} of {name} moves to server {}", new + 1));
         self.servers.iter().for_each(|server| server.look(now));
         let (from, to) = (&self.servers[old].machine, &self.servers[new].machine);
         from.give(to, |name| slot_of(name) == slot);
