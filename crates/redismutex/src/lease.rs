@@ -114,7 +114,9 @@ impl Lease {
 
     /// The error of an operation on a lock that is no longer ours.
     pub(crate) fn error(&self) -> Error {
-        Error::lost(&self.lease.keys.lock, self.lease.loss())
+        // The timer may not have recorded the loss yet.
+        let reason = self.origin.is_here().then(|| self.lease.loss_at(self.lease.deadline()));
+        Error::lost(&self.lease.keys.lock, reason.flatten())
     }
 }
 
@@ -135,17 +137,22 @@ mod tests {
     use std::task::{Context, Waker};
 
     /// The lease of a guard that was acquired in `origin`.
-    fn lease(origin: Origin) -> Lease {
+    fn lease(origin: Origin, expiry: Duration) -> Lease {
         let keys = LockKeys::of(b"key").unwrap().into();
-        let expiry = Duration::from_secs(60);
         let state = LeaseState::new(clock::now() + expiry, expiry, None);
         Lease::new(Arc::new(Shared::new(keys, "token".into(), "".into(), None, state)), origin)
     }
 
     #[test]
+    fn lease_that_expired_before_its_timer_ran_was_not_taken_away() {
+        let error = lease(Origin::here(), Duration::ZERO).error();
+        assert!(matches!(error, Error::Lost { loss: Loss::Expired { .. }, .. }), "{error:?}");
+    }
+
+    #[test]
     fn forked_child_learns_at_once_that_the_lock_is_not_its_own() {
         for (origin, is_lost) in [(Origin::here(), false), (Origin::parent(), true)] {
-            let lease = lease(origin);
+            let lease = lease(origin, Duration::from_secs(60));
             let lost = pin!(lease.lost()).poll(&mut Context::from_waker(Waker::noop()));
             assert_eq!((lost.is_ready(), lease.is_valid()), (is_lost, !is_lost));
             assert_eq!((lease.loss().is_some(), lease.remaining().is_zero()), (is_lost, is_lost));
