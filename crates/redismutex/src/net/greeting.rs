@@ -147,7 +147,10 @@ pub(super) async fn greet(
 fn is_direct(connection: &Connection, place: &Place, client: &str) -> bool {
     let seen = client.split(' ').find_map(|field| field.strip_prefix("addr=")?.rsplit_once(':'));
     seen.is_some_and(|(host, port)| match place {
-        Place::Unix(path) => path.as_os_str() == host,
+        // Valkey 9 writes `[/path:0]:0`.
+        Place::Unix(path) => {
+            path.as_os_str() == host.trim_start_matches('[').trim_end_matches(":0]")
+        }
         // Not the host: address translation changes it, and usually keeps the port.
         Place::Tcp(_) => rustix::net::getsockname(connection.socket())
             .and_then(SocketAddr::try_from)
