@@ -2,12 +2,14 @@
 
 use crate::face::{MutexInner, keys_of};
 use crate::net::connection::Connection;
+use crate::runtime::os::Os;
 use crate::{Error, Inspection};
-use redismutex_core::engine::{Env as _, Lane};
+use redismutex_core::engine::{Connection as _, Env as _, Lane, Servers};
 use redismutex_core::machine::{Answered, REPLY_TIMEOUT};
 use redismutex_core::protocol::{Command, Inspection as Inspected, Key, Request, Script};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 
 /// The first waiter is listed for each lock.
@@ -20,11 +22,10 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
 ) -> Result<Vec<Result<Inspection, Error>>, Error> {
     let servers = &face.core.servers;
     face.core.ready().map_err(Error::of_unusable)?;
-    let open = || servers.nodes().into_iter().filter_map(|node| node.current(Lane::Callers));
-    if open().next().is_none() {
+    if connections(servers).is_empty() {
         servers.connect().await.map_err(|fault| Error::of_fault(None, fault))?;
     }
-    for connection in open() {
+    for connection in connections(servers) {
         // Sent once, the script need not go along with every question. Not being allowed to is
         // fine.
         drop(connection.command(&["SCRIPT", "LOAD", Script::Inspect.source()]));
@@ -35,19 +36,26 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
         let request = Request { keys, command: Command::Inspect { most: LISTED_WAITERS } };
         Ok((request.keys.lock.clone(), servers.ask(Lane::Callers, request, until)))
     };
-    Ok(side_by_side(keys.iter().map(question).collect(), open().next().as_deref()).await)
+    Ok(side_by_side(keys.iter().map(question).collect(), servers).await)
+}
+
+fn connections(servers: &Servers<Os>) -> Vec<Arc<Connection>> {
+    servers.nodes().iter().filter_map(|node| node.current(Lane::Callers)).collect()
 }
 
 /// All answers, in order. Everything is written before the first answer is waited for.
 async fn side_by_side<F>(
     questions: Vec<Result<(Key, F), Error>>,
-    connection: Option<&Connection>,
+    servers: &Servers<Os>,
 ) -> Vec<Result<Inspection, Error>>
 where
     F: Future<Output = Answered> + Unpin,
 {
     let mut places: Vec<_> = questions.into_iter().map(Place::of).collect();
     poll_fn(|cx| {
+        let connections = connections(servers);
+        // A blocking caller reads one connection while it waits, and that shard may be silent.
+        connections.iter().for_each(|connection| connection.read_if_idle());
         let mut poll = || {
             let mut is_open = false;
             for place in &mut places {
@@ -63,7 +71,7 @@ where
             }
             if is_open { Poll::Pending } else { Poll::Ready(()) }
         };
-        match connection {
+        match connections.first() {
             Some(connection) => connection.together(poll),
             None => poll(),
         }

@@ -252,3 +252,14 @@ fn host_that_has_left_the_cluster_is_passed_over() {
     assert_eq!(connect(&url).servers().unwrap().len(), 3);
     assert!(builder(&[url]).build().unwrap().try_acquire("key").unwrap().is_some());
 }
+
+#[test]
+fn stopped_shard_hides_no_lock_on_another() {
+    let cluster = Cluster::start();
+    let mutex = connect(&cluster.url());
+    let keys = [0, 1, 2].map(|shard| cluster.key_at(&cluster.servers()[shard]));
+    let _guards = keys.each_ref().map(|key| mutex.acquire(key).unwrap());
+    let _paused = cluster.servers()[1].pause();
+    let seen = mutex.inspect_all(&keys).unwrap();
+    assert!(matches!(seen[..], [Ok(_), Err(Error::Unavailable { .. }), Ok(_)]), "{seen:?}");
+}
