@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 const ROUNDS: usize = 4000;
+/// The proxies make each lock far slower.
+const PROXIED_ROUNDS: usize = 400;
 /// Short enough for no place to be luckier than the others.
 const LOCKS_IN_A_ROUND: usize = 5;
 
@@ -63,8 +65,13 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 }
 
 /// Lets all places take turns. Returns those that take more than `most` times as long as the first.
-fn slower(mut places: Vec<Tried>, runtime: &Runtime, most: f64) -> Vec<&'static str> {
-    for _ in 0..ROUNDS {
+fn slower(
+    mut places: Vec<Tried>,
+    runtime: &Runtime,
+    rounds: usize,
+    most: f64,
+) -> Vec<&'static str> {
+    for _ in 0..rounds {
         places.iter_mut().for_each(|place| place.take_turn(runtime));
     }
     let mut too_slow = Vec::new();
@@ -107,7 +114,7 @@ fn compare_with_one_server(sentinels: &Sentinels, cluster: &Cluster) {
     ];
     let runtime = runtime();
     let connected = |(name, url)| Tried::connected(name, &[url], &runtime);
-    let slower = places.map(|pair| slower(pair.map(connected).into(), &runtime, 1.05));
+    let slower = places.map(|pair| slower(pair.map(connected).into(), &runtime, ROUNDS, 1.05));
     assert_eq!(slower.concat(), [""; 0], "more than 1.05 times");
 }
 
@@ -122,5 +129,5 @@ fn silent_voter_costs_half_as_much_again_at_most() {
     };
     let places = vec![connected("all healthy", &healthy), connected("one silent", &silenced)];
     silenced[0].blackhole(Direction::Both);
-    assert_eq!(slower(places, &runtime, 1.5), [""; 0], "more than 1.5 times");
+    assert_eq!(slower(places, &runtime, PROXIED_ROUNDS, 1.5), [""; 0], "more than 1.5 times");
 }
