@@ -92,6 +92,11 @@ impl Access {
         Ok(Login { user: user.or_else(|| self.login.user.clone()), password })
     }
 
+    /// How to connect to the Sentinels that monitor servers with this access.
+    pub(crate) fn for_sentinels(&self, login: Login) -> Self {
+        Self { login, database: 0, credentials: None, ..self.clone() }
+    }
+
     /// Adds what the builder was told about encryption: it replaces what the URL says.
     #[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
     pub(crate) fn set_tls(

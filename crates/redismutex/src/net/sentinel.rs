@@ -197,8 +197,7 @@ impl Sentinels {
         connector: &Connector,
         host: &HostPort,
     ) -> Result<(Arc<Connection>, Unfinished), Fault> {
-        let (login, database) = (self.login.clone(), 0);
-        let access = Access { login, database, credentials: None, ..self.access.clone() };
+        let access = self.access.for_sentinels(self.login.clone());
         let address = Address { place: Place::Tcp(host.clone()), access };
         let opening = async {
             let mut why =
