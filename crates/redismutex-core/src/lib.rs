@@ -24,6 +24,7 @@ pub mod private_server;
 pub mod protocol;
 pub mod quorum;
 mod settings;
+pub mod text;
 
 pub use deployment::{AfterRestart, Deployment, LONGEST};
 pub use fence::Fence;

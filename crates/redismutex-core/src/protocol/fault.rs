@@ -1,6 +1,12 @@
 //! Faults: a server gave no vote. Classified by the code that begins an error, never by its text.
 
+use crate::text::printable;
 use std::fmt;
+
+// A server's text ends up in terminals and logs, so the constructors of `Fault` escape and cut it.
+const MAX_CODE_BYTES: usize = 32;
+const MAX_SERVER_ERROR_BYTES: usize = 512;
+const MAX_MESSAGE_BYTES: usize = 2048;
 
 /// What a fault tells about the request that met it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +43,7 @@ pub struct Fault {
 impl Fault {
     /// A fault that no server told.
     pub fn new(kind: FaultKind, message: impl Into<String>) -> Self {
-        Self { kind, code: "".into(), message: message.into() }
+        Self { kind, code: "".into(), message: printable(&message.into(), MAX_MESSAGE_BYTES) }
     }
 
     /// The request was never written.
@@ -68,11 +74,14 @@ impl Fault {
         // A server repeats the arguments of a command that it does not know, and one of them is an
         // owner token.
         let detail = detail.split(", with args beginning with").next().unwrap_or_default();
-        Self { kind, code: code.into(), message: format!("{code} {detail}{remedy}") }
+        let code = printable(code, MAX_CODE_BYTES);
+        let detail = printable(detail, MAX_SERVER_ERROR_BYTES);
+        Self { kind, code: code.as_str().into(), message: format!("{code} {detail}{remedy}") }
     }
 
     /// The same fault with words in front that say where it was met.
     pub fn at(self, place: impl fmt::Display) -> Self {
+        let place = printable(&place.to_string(), MAX_SERVER_ERROR_BYTES);
         Self { message: format!("{place}: {}", self.message), ..self }
     }
 
@@ -170,6 +179,19 @@ mod tests {
         for (error, code) in [(met, "MISCONF"), (call, "OOM")] {
             let fault = Fault::of_server(error);
             assert_eq!((fault.kind, &*fault.code), (FaultKind::Refusing, code));
+        }
+    }
+
+    #[test]
+    fn text_of_a_server_is_escaped_and_cut() {
+        let text = "\x1b[2J\u{9b}\r\n\u{202e}".repeat(10_000);
+        let full = Fault::of_server(&format!("OOM {text}"));
+        assert!(full.message.contains(r"\u{1b}[2J") && full.message.contains("maxmemory"));
+        let faults =
+            [full, Fault::of_server(&text), Fault::unknown(&text), Fault::unknown("").at(&text)];
+        for Fault { code, message, .. } in faults {
+            assert!(code.len() < 40 && message.len() < 2100, "{} bytes", message.len());
+            assert!(!format!("{code}{message}").contains(crate::text::steers_a_terminal));
         }
     }
 

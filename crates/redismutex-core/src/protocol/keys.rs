@@ -8,6 +8,8 @@ use std::sync::{Arc, OnceLock};
 
 /// A key travels with every request and every message: a larger one is a mistake.
 const LONGEST_KEY_BYTES: usize = 512 * 1024;
+/// Errors and log lines show this much of a key.
+const LONGEST_SHOWN_KEY_BYTES: usize = 512;
 
 /// The name of one lock: the bytes of the user's key, verbatim.
 ///
@@ -48,7 +50,9 @@ impl fmt::Display for Key {
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&String::from_utf8_lossy(&self.0), f)
+        let shown = &self.0[..self.0.len().min(LONGEST_SHOWN_KEY_BYTES)];
+        fmt::Debug::fmt(&String::from_utf8_lossy(shown), f)?;
+        if shown.len() < self.0.len() { write!(f, "… ({} bytes)", self.0.len()) } else { Ok(()) }
     }
 }
 
