@@ -2,6 +2,8 @@
 //!
 //! Knows how things are written. Must not know what they are about.
 
+use redismutex_core::text::printable;
+pub(crate) use redismutex_core::text::steers_a_terminal;
 use std::io::IsTerminal;
 use std::time::Duration;
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
@@ -15,44 +17,39 @@ pub(crate) fn clean(text: &str) -> String {
     fit(&escaped(text), LONGEST_SHOWN_COLUMNS)
 }
 
-/// The same for a key, which need not be text: two keys that differ look different.
+/// The same for a key, which need not be text. A key that could be mistaken for another is quoted,
+/// with escapes: `"deploy\r"`, `"deploy "`.
 pub(crate) fn clean_key(key: &[u8]) -> String {
+    let is_plain = |text: &&str| {
+        !text.starts_with([' ', '"']) && !text.ends_with(' ') && !text.contains(is_invisible)
+    };
+    if let Some(text) = str::from_utf8(key).ok().filter(is_plain) {
+        return fit(text, LONGEST_SHOWN_COLUMNS);
+    }
     let mut text = String::new();
     for chunk in key.utf8_chunks() {
-        text.push_str(&escaped(chunk.valid()));
-        text.extend(
-            chunk
-                .invalid()
-                .iter()
-                .flat_map(|byte| std::ascii::escape_default(*byte))
-                .map(char::from),
-        );
+        for character in chunk.valid().chars() {
+            if is_invisible(character) || matches!(character, '"' | '\\') {
+                text.extend(character.escape_default());
+            } else {
+                text.push(character);
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
     }
-    fit(&text, LONGEST_SHOWN_COLUMNS)
+    fit(&format!("\"{text}\""), LONGEST_SHOWN_COLUMNS)
+}
+
+/// Whether a terminal shows `character` as nothing, or as if it were a space.
+fn is_invisible(character: char) -> bool {
+    steers_a_terminal(character)
+        || (character.is_whitespace() && character != ' ')
+        || matches!(character, '\u{180e}' | '\u{200c}' | '\u{200d}' | '\u{2800}' | '\u{3164}')
 }
 
 /// In full length, but without anything that steers a terminal.
 pub(crate) fn escaped(text: &str) -> String {
-    let mut harmless = String::with_capacity(text.len());
-    for character in text.chars() {
-        if steers_a_terminal(character) {
-            harmless.extend(character.escape_default());
-        } else {
-            harmless.push(character);
-        }
-    }
-    harmless
-}
-
-/// Whether it starts an escape sequence, breaks a line, reorders text or hides in it.
-pub(crate) fn steers_a_terminal(character: char) -> bool {
-    character.is_control()
-        || matches!(
-            character,
-            '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}'
-                | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}'
-                | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}'
-        )
+    printable(text, usize::MAX)
 }
 
 /// How many columns `text` takes on a terminal.
@@ -239,7 +236,7 @@ mod tests {
 
     #[test]
     fn keys_that_are_no_text_stay_apart() {
-        assert_eq!(clean_key(b"a\xff\xc3\xbc\n"), r"a\xffü\n");
+        assert_eq!(clean_key(b"a\xff\xc3\xbc\n"), r#""a\xffü\n""#);
         assert_ne!(clean_key(b"\xfe"), clean_key(b"\xff"));
     }
 }
