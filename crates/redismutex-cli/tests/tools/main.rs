@@ -10,6 +10,7 @@ mod exporter;
 mod json;
 mod look;
 mod pages;
+mod released;
 mod settling;
 mod strangers;
 #[cfg(all(feature = "top", target_os = "linux"))]

@@ -1,0 +1,50 @@
+-- acquire_batch.lua: acquire.lua for several first tries, in their order. After an error the client
+-- sends each of them by itself.
+--
+-- KEYS    n locks, then their n queues, n seens and n grants (see keys.lua); then, if the server
+--         may have forgotten grants, era (see era.lua)
+-- ARGV[1] tokens  the n owner tokens, one after the other
+-- ARGV[2] length  of each token
+-- ARGV[3] expiry  ms that each lease lasts
+-- ARGV[4] kept    ms that the last fence is kept
+-- ARGV[5] label   of all holders
+-- ARGV[6] and on: the n entries in the queues; absent: do not queue
+-- returns {fence, position, reply, position, reply, ...}  granted with that fence, but for the
+--         locks at these positions (from 1), which have a reply of acquire.lua
+
+local keys, call, pcall, sub = KEYS, redis.call, redis.pcall, string.sub
+local tokens, length, expiry, kept, label = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[4], ARGV[5]
+local count = #tokens / length
+--#include clock.lua
+
+local era_key = keys[4 * count + 1]
+if era_key then
+  --#include era.lua
+  if left ~= 0 then return redis.error_reply('SETTLING ask for each lock by itself') end
+end
+
+local function acquire(KEYS, ARGV)
+  --#include acquire.lua
+end
+
+local has_queues = call('EXISTS', unpack(keys, count + 1, 2 * count)) > 0
+local replies, head = { now_us }, now_us .. ' ' .. ARGV[2] .. ' '
+for at = 1, count do
+  local token, grant = sub(tokens, (at - 1) * length + 1, at * length), keys[3 * count + at]
+  local reply
+  if not (has_queues and call('EXISTS', keys[count + at]) == 1)
+    and call('SET', keys[at], token, 'NX', 'PX', expiry) then
+    local record = head .. token .. label
+    --#include fence.lua
+    reply = fence
+  else
+    local owner = ' ' .. ARGV[2] .. ' ' .. token .. label
+    reply = acquire({ keys[at], keys[count + at], keys[2 * count + at], grant },
+      { token, expiry, owner, kept, ARGV[5 + at] })
+  end
+  if reply ~= now_us then
+    replies[#replies + 1] = at
+    replies[#replies + 1] = reply
+  end
+end
+return replies

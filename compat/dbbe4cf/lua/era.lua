@@ -1,0 +1,35 @@
+-- era.lua: whether this server may have forgotten grants. After a failover it grants no free lock
+-- until every lease that it may have forgotten has ended; valid holders restore their locks
+-- meanwhile (settle.lua, restore.lua).
+--
+-- KEYS[5] era    "<history> <over> <since> <longest lease in ms> <state>": the server settles from
+--                <since> until <over>, in us by its own clock. The state is 0 until enough replicas
+--                confirm the history, 1, or 2 if no client knew an earlier history: then no grant
+--                is known to be forgotten
+-- KEYS[6] shown  "<history> <since>" of the pause in which a valid holder of this lock has shown
+--                itself: then no other client can hold it
+--
+-- Reads `era_key`. Defines `history`, `left` (the ms for which the server settles) and `pause` (the
+-- name of the pause). `left` is nil if the era record belongs to another history. The script
+-- compares them, because the client's knowledge may be older than the last failover. A replica
+-- refuses the write that follows.
+
+local era, info = pcall('GET', era_key), pcall('INFO', 'replication')
+if type(era) ~= 'string' then era = '' end
+local history, left, pause = string.sub(era, 1, 40), nil, nil
+-- A user who may not run INFO relies on the record that other clients have written.
+local is_current = type(info) ~= 'string'
+  or (era ~= '' and string.find(info, 'master_replid:' .. history, 1, true))
+-- Compared as text: all instants have sixteen digits.
+if is_current and now_us >= string.sub(era, 42, 57) then
+  left = 0
+elseif is_current then
+  local over, since, longest, state = string.match(era, '^%x+ (%d+) (%d+) (%d+) ([012])$')
+  -- Unless the clock was set back.
+  if over and now_us >= since then
+    left, pause = math.ceil((over - now_us) / 1000), history .. ' ' .. since
+    -- Until replicas confirm the history, the previous primary may grant a lock that its holder
+    -- releases here, so the pause has not begun.
+    if state == '0' then left, pause = tonumber(longest), nil end
+  end
+end

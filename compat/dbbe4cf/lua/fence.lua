@@ -1,0 +1,12 @@
+-- fence.lua: writes `record`, which begins with the server's time, to `grant` for `kept` ms.
+-- Defines `fence`: that time, or the last fence plus one if that is greater.
+
+local fence = now_us
+local last = pcall('SET', grant, record, 'PX', kept, 'GET')
+-- Compared as text: both begin with sixteen digits, and the record goes on after them.
+if last and (type(last) == 'table' or last >= fence) then
+  -- A value of another type, or one without a fence, is replaced.
+  last = type(last) == 'string' and string.match(last, '^%d+ ')
+  if last and #last == 17 then fence = string.format('%.0f', last + 1) end
+  call('SET', grant, fence .. string.sub(record, 17), 'PX', kept)
+end

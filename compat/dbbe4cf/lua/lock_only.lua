@@ -1,0 +1,38 @@
+-- lock_only.lua: the whole protocol with the lock record alone, for a user who may not touch the
+-- companion keys, and for a cluster's slot while it moves. No queue: waiters poll. The fence is the
+-- server's time.
+--
+-- KEYS[1] lock    the lock record
+-- ARGV[1] verb    acquire, adopt, renew, extend, release or inspect
+-- ARGV[2] token   owner token
+-- ARGV[3] expiry  ms
+-- ARGV[4] giver   adopt: the owner token under which the lock stands
+-- returns what the script of that verb returns
+
+-- Redis 6 needs this to write after it has read the clock; newer servers do it anyway.
+if redis.replicate_commands then redis.replicate_commands() end
+local lock, verb, token, expiry, giver = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local call, pcall = redis.call, redis.pcall
+
+local holder = pcall('GET', lock)
+if type(holder) == 'table' then return holder end
+if verb == 'inspect' then
+  local time = call('TIME')
+  return { time[1] * 1000000 + time[2], holder, call('PTTL', lock), false, 0, {} }
+end
+-- The holder hears yes only after a write: a replica, whose data may be old, refuses it instead of
+-- answering.
+if holder == token and verb ~= 'extend' then
+  -- A lease that lasts for longer is left as it is.
+  expiry = math.max(tonumber(expiry), call('PTTL', lock))
+end
+if verb == 'acquire' or verb == 'adopt' then
+  --#include clock.lua
+  local is_free = not holder and verb == 'acquire' or verb == 'adopt' and holder == giver
+  if not is_free and holder ~= token then return { now_us, call('PTTL', lock), 0, 1 } end
+  local set = pcall('SET', lock, token, 'PX', expiry)
+  return set.err and set or now_us
+end
+if holder ~= token then return 0 end
+if verb == 'release' then return pcall('DEL', lock) end
+return pcall('PEXPIRE', lock, expiry)

@@ -1,0 +1,26 @@
+-- once_end.lua: note when and how a run ended, if it is still the last one. One that did not begin
+-- after all gives its try back.
+--
+-- KEYS[1] lock, KEYS[2] last (see once_begin.lua)
+-- ARGV[1] token   owner token under which the run began
+-- ARGV[2] code    its exit code; 0: it did what it should; empty: it did not begin
+-- returns 1 noted, 0 the last run is another one
+
+if redis.replicate_commands then redis.replicate_commands() end
+local record = redis.call('GET', KEYS[2])
+local due, started, finished, tries, length, start =
+  string.match(record or '', '^(%d+) (%d+) (%d+) (%d+) %d+ (%d+) ()')
+if not due or string.sub(record, start, start + length - 1) ~= ARGV[1] then return 0 end
+-- The reply was lost, and it is asked again.
+if finished ~= '0' then return 1 end
+local code, rest = ARGV[2], string.sub(record, start)
+if code == '' then
+  -- Nobody's run from now on, so that a second request takes no other try back.
+  tries, code, length, rest = string.format('%.0f', tries - 1), '0', '0', string.sub(rest, length + 1)
+else
+  local time = redis.call('TIME')
+  finished = string.format('%.0f', time[1] * 1000 + math.floor(time[2] / 1000))
+end
+local head = table.concat({ due, started, finished, tries, code, length }, ' ')
+redis.call('SET', KEYS[2], head .. ' ' .. rest, 'KEEPTTL')
+return 1

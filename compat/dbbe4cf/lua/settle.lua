@@ -1,0 +1,129 @@
+-- settle.lua: which history this server is in, and for how long it settles. Begins to settle where
+-- that is a new one: after a failover, after a restart, or where the data is another server's.
+--
+-- KEYS[1] era      the era record (see era.lua); absent: the server has no slot to keep one in
+-- ARGV[1] longest  ms: no lease is longer
+-- ARGV[2] known    the history that the client knew before; empty: none
+-- ARGV[3] replicas '-': replicas need not confirm; otherwise the history that enough of them have
+--                  confirmed, or '' if there is none yet
+-- ARGV[4] history, ARGV[5] since, ARGV[6] state
+--                  the record of the server itself, if KEYS[1] belongs to one slot of a cluster.
+--                  ARGV[4] 'service' instead: another server may have been the primary before.
+--                  Or 'shard': KEYS[1] speaks for a server of a cluster, and ARGV[5] names the era
+--                  records that may have done so before, with spaces between them
+-- ARGV[7] speaks   '1': that slot speaks for the server from now on
+-- returns {history, ms for which the server settles, longest lease in ms, since, state}; the
+--         history is empty if this user may not run INFO
+
+-- The record of a slot: a slot that moves to another server brings it along, and settles there. One
+-- that was not used for so long has nothing to wait for.
+local SLOT_KEPT_MS = 3600000
+local KEPT_MS = 2592000000
+
+local call, pcall = redis.call, redis.pcall
+local info = pcall('INFO', 'replication')
+if type(info) ~= 'string' then return { '', 0, ARGV[1], '0', '2' } end
+if not string.find(info, 'role:master', 1, true) then return redis.error_reply('READONLY this server is a replica') end
+local history = string.match(info, 'master_replid:(%x+)')
+--#include clock.lua
+
+local function read(key)
+  local record = key and pcall('GET', key)
+  return string.match(type(record) == 'string' and record or '', '^(%x+) %d+ (%d+) (%d+) ([012])$')
+end
+local known, since, longest, state = read(KEYS[1])
+longest = math.max(longest or 0, ARGV[1])
+-- The clock may have been set back.
+if known == history and since > now_us then since = now_us end
+local function left() return math.max(0, math.floor((since - now_us) / 1000) + longest + 1) end
+
+-- The latest instant at which the server can have started: its uptime is rounded, and perhaps up.
+local function started()
+  local seconds = string.match(call('INFO', 'server'), 'uptime_in_seconds:(%d+)')
+  return string.format('%.0f', now_us - math.max(0, (seconds or 0) - 1) * 1000000)
+end
+
+-- Whether this history began with a restart, because no replica can have taken over. The first
+-- replica makes a promoted server forget that it was promoted.
+local function began_with_restart()
+  -- A replica that restarts as a primary shows no sign of having taken over.
+  if ARGV[4] == 'service' then return false end
+  local no_replicas = { 'connected_slaves:0\r', 'repl_backlog_active:0\r', 'master_replid2:' .. string.rep('0', 40) }
+  for _, word in ipairs(no_replicas) do
+    if not string.find(info, word, 1, true) then return false end
+  end
+  return true
+end
+
+local needs_replicas, server_since, server_state = ARGV[3] ~= '-', nil, nil
+-- If another slot has a record of an earlier history: when the last pause in such a record began.
+local earlier_since = nil
+if ARGV[4] == history then
+  server_since, server_state = ARGV[5], ARGV[6]
+elseif ARGV[4] == 'shard' and known ~= history and ARGV[2] ~= history then
+  -- The slot may have just arrived: the server's pause is then recorded in another one. Keys of
+  -- other slots cannot be declared; a server that refuses them counts as one without such records.
+  for key in string.gmatch(ARGV[5], '%S+') do
+    local other, other_since, _, other_state = read(key)
+    local counts = other_state == '1' or (other_state == '2' and ARGV[2] == '' and not needs_replicas)
+    if other == history and counts and other_since <= now_us then
+      server_since, server_state = other_since, other_state
+      if other_state == '1' then break end
+    elseif other and other ~= history then
+      local began = other_state == '2' and '' or other_state == '1' and other_since or now_us
+      if began >= (earlier_since or '') then earlier_since = began end
+    end
+  end
+end
+
+local is_slot = server_state ~= nil
+if known == history then
+  local is_open = state == '0' or (state == '2' and left() > 0)
+  -- A pause of the server that began before the slot came says nothing of the slot.
+  if is_open and is_slot and server_state == '1' and since <= server_since then
+    since, state = server_since, '1'
+  elseif state == '0' then
+    -- Until enough replicas follow this server, the one before it may still have leases
+    -- acknowledged.
+    if not needs_replicas or ARGV[3] == history then since, state = now_us, '1' end
+  elseif is_open and needs_replicas then
+    state = '0'
+  elseif is_open and ARGV[2] ~= '' and ARGV[2] ~= history then
+    since, state = now_us, '1'
+  end
+elseif is_slot and (not known or string.find(info, 'master_replid2:' .. known, 1, true)) then
+  -- It was here before the server's last failover, or was not used for long: it stands as the
+  -- server does.
+  since, state = server_since, server_state
+elseif is_slot and state ~= '0' and (state == '2' or now_us - since > 2000 * longest) then
+  -- It came with all its locks from a server that had settled. That one has another clock, so twice
+  -- the time has to be over. Or this server has restarted with old data: it stands as the server
+  -- does, and waits for all that was granted before the start.
+  since, state = server_state == '2' and started() or server_since, server_state == '0' and '0' or '1'
+elseif needs_replicas then
+  since, state = now_us, '0'
+else
+  -- Without any record there is nothing to forget, but for somebody who was here before, or where
+  -- the server has taken over from another one, of whose last writes it may not have heard.
+  local before = string.match(info, 'master_replid2:(%x+)') or ''
+  local may_forget = earlier_since or known or ARGV[2] ~= '' or string.find(before, '[^0]')
+  local start = began_with_restart() and started() or now_us
+  -- The slot has come from a server that had not settled, or the data was lost while this one ran.
+  if is_slot or ARGV[2] == history or state == '0' then start = now_us end
+  -- A pause that goes on here under another name.
+  if state == '1' and since > start then start = since end
+  if earlier_since and earlier_since > start then start = earlier_since end
+  since, state = start, may_forget and '1' or '2'
+end
+
+local over = since
+if state == '0' then
+  over = string.rep('9', 16)
+elseif state == '1' then
+  over = string.format('%.0f', since + (longest + 1) * 1000)
+end
+-- Always a write, once a day by every client.
+local kept = ARGV[4] == history and ARGV[7] ~= '1' and math.max(SLOT_KEPT_MS, 2 * longest) or KEPT_MS
+local record = string.format('%s %s %s %d %s', history, over, since, longest, state)
+if KEYS[1] then call('SET', KEYS[1], record, 'PX', kept) end
+return { history, state == '2' and 0 or state == '0' and longest or left(), longest, since, state }

@@ -1,0 +1,228 @@
+//! The Rust API and the Lua scripts of the release dbbe4cf, beside today's library.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+#[path = "../dbbe4cf/rust_api.rs"]
+#[allow(dead_code, deprecated, reason = "compiling it is the test")]
+mod rust_api;
+
+use redismutex::blocking::RedisMutex;
+use redismutex::{Error, Once};
+use redismutex_testkit::{Admin, Reply, Server};
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(20);
+const KEY: &str = "job";
+const LEASE_MS: &str = "30000";
+const FENCE_KEPT_MS: &str = "630000";
+const ERA: &str = "redismutex:{0}:era";
+
+/// A recorded script with its `--#include` lines resolved.
+fn script(name: &str) -> String {
+    let path = format!("{}/dbbe4cf/lua/{name}", env!("CARGO_MANIFEST_DIR"));
+    let resolve = |line: &str| match line.trim().strip_prefix("--#include ") {
+        Some(part) => script(part),
+        None => line.to_owned(),
+    };
+    std::fs::read_to_string(path).unwrap().split_inclusive('\n').map(resolve).collect()
+}
+
+/// A client that sends the scripts, keys and arguments that dbbe4cf sent.
+struct ReleasedClient {
+    connection: Admin,
+    token: &'static str,
+}
+
+impl ReleasedClient {
+    fn connect(server: &Server, token: &'static str) -> Self {
+        let client = Self { connection: server.admin(), token };
+        client.settle("");
+        client
+    }
+
+    fn eval(&self, name: &str, keys: &[String], args: &[&str]) -> Reply {
+        let head = ["EVAL".to_owned(), script(name), keys.len().to_string()];
+        let words = head.iter().chain(keys).map(String::as_str).chain(args.iter().copied());
+        let reply = self.connection.cmd(&words.collect::<Vec<_>>());
+        assert!(!reply.is_error(), "{name}: {reply:?}");
+        reply
+    }
+
+    /// Returns the server's replication id, and for how many ms it grants no free lock.
+    fn settle(&self, known_id: &str) -> (String, i64) {
+        let reply = self.eval("settle.lua", &[ERA.to_owned()], &[LEASE_MS, known_id, "-"]);
+        (reply.parts()[0].text().unwrap(), reply.parts()[1].int().unwrap())
+    }
+
+    fn owner(&self) -> String {
+        format!(" {} {}released", self.token.len(), self.token)
+    }
+
+    /// Returns the fence of a grant. With an `entry`, a refused client queues.
+    fn acquire(&self, entry: Option<&str>) -> Option<u64> {
+        let owner = self.owner();
+        let args: Vec<_> =
+            [self.token, LEASE_MS, &owner, FENCE_KEPT_MS].into_iter().chain(entry).collect();
+        self.eval("acquire.lua", &lock_keys(), &args).text()?.parse().ok()
+    }
+
+    /// Subscribes and queues. Returns the connection that gets the grant.
+    fn enqueue(&self, server: &Server) -> Admin {
+        let (subscriber, token) = (server.admin(), self.token);
+        subscriber.cmd(&["SUBSCRIBE", &format!("redismutex:{token}")]);
+        let entry = format!(
+            "{LEASE_MS} {FENCE_KEPT_MS} {} redismutex:{token} 1 {token}released",
+            token.len()
+        );
+        assert_eq!(self.acquire(Some(&entry)), None);
+        subscriber
+    }
+
+    fn renew(&self) -> bool {
+        let keys = [KEY.to_owned(), companion("grant")];
+        self.eval("renew.lua", &keys, &[self.token, LEASE_MS, FENCE_KEPT_MS]) == Reply::Int(1)
+    }
+
+    fn release(&self) -> bool {
+        self.eval("release.lua", &lock_keys(), &[self.token]) == Reply::Int(1)
+    }
+
+    /// Returns `run`, `done` or `wait` for the present period.
+    fn begin_once(&self, period: Duration) -> String {
+        let (kept, owner) = (period.as_millis().to_string(), self.owner());
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+        let due = now - now % period.as_millis();
+        let (due, next) = (due.to_string(), (due + period.as_millis()).to_string());
+        let args = [self.token, &due, &next, "1", &kept, &owner];
+        let reply = self.eval("once_begin.lua", &[KEY.to_owned(), companion("last")], &args);
+        reply.parts()[0].text().unwrap()
+    }
+}
+
+fn companion(name: &str) -> String {
+    format!("redismutex:{{{KEY}}}:{name}")
+}
+
+fn lock_keys() -> [String; 6] {
+    let [queue, seen, grant, shown] = ["queue", "seen", "grant", "shown"].map(companion);
+    [KEY.to_owned(), queue, seen, grant, ERA.to_owned(), shown]
+}
+
+fn current_client(server: &Server) -> RedisMutex {
+    RedisMutex::builder(server.url()).block_time(PATIENCE).label("current").connect().unwrap()
+}
+
+/// The fence in the next grant message, `<id> <time> <fence> ...`. Hints have a fence of 0.
+fn pushed_fence(subscriber: &Admin) -> u64 {
+    loop {
+        let message = subscriber.read(PATIENCE).unwrap().parts()[2].text().unwrap();
+        match message.split(' ').nth(2).unwrap().parse().unwrap() {
+            0 => {}
+            fence => return fence,
+        }
+    }
+}
+
+fn wait_for_waiters(mutex: &RedisMutex, count: u64) {
+    let deadline = Instant::now() + PATIENCE;
+    while mutex.inspect(KEY).unwrap().waiting != count {
+        assert!(Instant::now() < deadline, "the queue never had {count} waiters");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+#[test]
+fn released_and_current_clients_exclude_each_other() {
+    let server = Server::start();
+    let (released, current) = (ReleasedClient::connect(&server, "old"), current_client(&server));
+
+    let first = released.acquire(None).unwrap();
+    assert!(current.try_acquire(KEY).unwrap().is_none());
+    let holder = current.holder(KEY).unwrap().unwrap();
+    assert_eq!(
+        (holder.label.as_deref(), holder.fence.map(u64::from)),
+        (Some("released"), Some(first))
+    );
+    assert!(released.renew() && released.release());
+
+    let guard = current.acquire(KEY).unwrap();
+    assert!(guard.fence().unwrap().0 > first);
+    assert_eq!(released.acquire(None), None);
+    assert!(!released.renew() && !released.release());
+    guard.release().unwrap();
+}
+
+#[test]
+fn released_and_current_waiters_share_one_queue() {
+    let server = Server::start();
+    let current = current_client(&server);
+    let [first, third] = ["first", "third"].map(|token| ReleasedClient::connect(&server, token));
+
+    let guard = current.acquire(KEY).unwrap();
+    let mut fences = vec![guard.fence().unwrap().0];
+    let first_subscriber = first.enqueue(&server);
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| current_client(&server).acquire(KEY).unwrap());
+        wait_for_waiters(&current, 2);
+        let third_subscriber = third.enqueue(&server);
+
+        guard.release().unwrap();
+        fences.push(pushed_fence(&first_subscriber));
+        assert!(first.release());
+        let second = second.join().unwrap();
+        fences.push(second.fence().unwrap().0);
+        second.release().unwrap();
+        fences.push(pushed_fence(&third_subscriber));
+        assert!(third.release());
+    });
+    assert!(fences.is_sorted_by(|a, b| a < b), "{fences:?}");
+}
+
+#[test]
+fn a_period_of_once_has_one_run_across_versions() {
+    // Long enough that no test sees two periods.
+    let period = Duration::from_secs(9 * 365 * 24 * 3600);
+    let server = Server::start();
+    let (released, current) = (ReleasedClient::connect(&server, "old"), current_client(&server));
+
+    released.acquire(None).unwrap();
+    assert_eq!(released.begin_once(period), "run");
+    assert!(released.release());
+    let Once::Done { last, .. } = current.once(KEY, period).unwrap() else {
+        panic!("it ran twice")
+    };
+    assert_eq!(last.label.as_deref(), Some("released"));
+
+    server.admin().del(&companion("last"));
+    let Once::Run(turn) = current.once(KEY, period).unwrap() else { panic!("it did not run") };
+    turn.finish(0).unwrap();
+    released.acquire(None).unwrap();
+    assert_eq!(released.begin_once(period), "done");
+}
+
+#[test]
+fn a_current_client_obeys_the_pause_that_a_released_one_began() {
+    let server = Server::start();
+    let (earlier_id, _) = ReleasedClient::connect(&server, "old").settle("");
+    server.restart_empty();
+    let released = ReleasedClient { connection: server.admin(), token: "old" };
+    assert!(released.settle(&earlier_id).1 > 0);
+
+    let current = current_client(&server);
+    assert!(matches!(current.try_acquire(KEY), Err(Error::Unavailable { .. })));
+    assert!(current.inspect(KEY).unwrap().settles.is_some());
+}
+
+#[test]
+fn a_released_client_obeys_the_pause_that_a_current_one_began() {
+    let server = Server::start();
+    let current = current_client(&server).with_expiry(Duration::from_secs(30));
+    current.acquire(KEY).unwrap().release().unwrap();
+    server.restart_empty();
+    let deadline = Instant::now() + PATIENCE;
+    while !server.admin().exists(ERA) {
+        assert!(current.try_acquire(KEY).is_err() && Instant::now() < deadline);
+    }
+
+    assert_eq!(ReleasedClient::connect(&server, "old").acquire(None), None);
+}
