@@ -40,7 +40,7 @@ cargo xtask <command>
     --picture FILE          write the timeline as SVG, too
 
   test                    everything that must hold before a change goes in
-    --only STEP             one step: servers, check, unit, doc, demo, chaos, python
+    --only STEP             one step: servers, check, unit, doc, demo, chaos, wheel, python
     --matrix                instead: locks on every version of the servers, in a table
   check                   format, clippy, docs, import direction
   msrv                    the published crates with the oldest Rust that they promise

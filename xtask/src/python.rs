@@ -5,36 +5,23 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use crate::run::{self, Result, cargo, on_path, program, root};
 
-/// What runs once the wheel is installed, at the workspace's root; programs are the environment's
-/// own. Most tests wait for most of their time: so more run at once than there are cores.
-const COMMANDS: &[&str] = &[
+/// Linters and type checks, run at the workspace's root with the environment's programs.
+const CHECKS: &[&str] = &[
     "ruff check python",
     "ruff format --check python",
     "mypy --strict --config-file python/pyproject.toml python/python/redismutex",
     "python -m mypy.stubtest redismutex._core",
-    "pytest -q -n 6 --dist worksteal python/tests",
 ];
+
+/// Most tests wait for most of their time, so more run at once than there are cores.
+const TESTS: &str = "pytest -q -rs -n 6 --dist worksteal python/tests";
 
 /// In the profile of the other tests: most of it is built by then, and it checks for overflows.
 const BUILD: &str = "maturin build -m python/Cargo.toml --out target/wheels";
-
-/// Installed when the package does not say itself what its tests need
-/// (`python/requirements-test.txt`).
-const REQUIREMENTS: &[&str] = &[
-    "maturin",
-    "pytest",
-    "pytest-asyncio",
-    "pytest-xdist",
-    "mypy",
-    "ruff",
-    "redis",
-    "hiredis",
-    "valkey",
-    "fakeredis[lua]",
-];
 
 /// Older versions of the client that users have, and what has to pass with each.
 const OLDER_CLIENTS: &[&str] = &["redis==3.5.3", "redis==5.3.1"];
@@ -42,30 +29,22 @@ const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/
                           python/tests/test_keys_and_functions.py \
                           python/tests/test_mixed_fleet.py python/tests/test_threads.py";
 
-/// Builds, installs, checks and tests the package.
-pub(crate) fn command() -> Result {
-    if !root().join("python/pyproject.toml").exists() {
-        println!("  left out: there is no python/pyproject.toml yet");
-        return Ok(());
-    }
-    let venv = Venv::ready()?;
-    venv.install_wheel(&venv.build_wheel()?)?;
-    COMMANDS.iter().try_for_each(|line| venv.run(line))?;
+/// Runs the package's tests.
+pub(crate) fn test() -> Result {
+    let venv = Venv::with_package()?;
+    venv.run(TESTS)?;
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(client))
 }
 
-/// Builds what [`command`] needs, as far as that is possible by now. What fails here fails there,
-/// too, and is told there.
-pub(crate) fn prepare() {
-    if let Ok(venv) = Venv::ready() {
-        drop(run::quietly(&mut venv.command(BUILD)));
-    }
+/// Runs the linters and the type checker.
+pub(crate) fn check() -> Result {
+    let venv = Venv::with_package()?;
+    CHECKS.iter().try_for_each(|line| venv.run(line))
 }
 
 /// Writes docs/scoreboard.md, for which other lock libraries are fetched.
 pub(crate) fn scoreboard() -> Result {
-    let venv = Venv::ready()?;
-    venv.install_wheel(&venv.build_wheel()?)?;
+    let venv = Venv::with_package()?;
     run::run(cargo().args([
         "build",
         "--quiet",
@@ -83,6 +62,17 @@ pub(crate) fn scoreboard() -> Result {
 struct Venv(PathBuf);
 
 impl Venv {
+    /// The environment with a fresh wheel in it. Built once, however many steps ask.
+    fn with_package() -> Result<&'static Self> {
+        static VENV: OnceLock<Result<Venv>> = OnceLock::new();
+        let install = || {
+            let venv = Self::ready()?;
+            venv.install_wheel(&venv.build_wheel()?)?;
+            Ok(venv)
+        };
+        VENV.get_or_init(install).as_ref().map_err(String::clone)
+    }
+
     /// Made if it is not there, and given what the tests need if that has changed.
     fn ready() -> Result<Self> {
         let venv = Self(root().join("target/venv"));
@@ -97,7 +87,7 @@ impl Venv {
 
     fn install_requirements(&self) -> Result {
         let file = root().join("python/requirements-test.txt");
-        let wanted = fs::read_to_string(&file).unwrap_or_else(|_| REQUIREMENTS.join("\n"));
+        let wanted = fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
         let stamp = self.0.join("installed.txt");
         if fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
             return Ok(());
@@ -105,12 +95,7 @@ impl Venv {
         println!("  installing what the tests need");
         let mut pip = self.program("pip");
         pip.args(["install", "--quiet", "--disable-pip-version-check"]);
-        if file.exists() {
-            pip.arg("-r").arg(&file);
-        } else {
-            pip.args(REQUIREMENTS);
-        }
-        run::run(&mut pip)?;
+        run::run(pip.arg("-r").arg(&file))?;
         fs::write(&stamp, wanted).map_err(|e| format!("cannot write {}: {e}", stamp.display()))
     }
 

@@ -16,10 +16,9 @@ pub(crate) fn chaos(seconds: u64) -> Result {
     run::run(hosts.args(["--", "--ignored", "--nocapture"]))
 }
 
-/// The same for a few seconds. `tests` selects packages and features as for the other tests:
-/// otherwise most of them would be built anew.
-pub(crate) fn short_chaos(tests: &mut Command) -> Result {
-    run::run(for_seconds(tests.args(["--test", "chaos"]), FOR_LONG, 10))
+/// The same for a few seconds, with the test binary that the gate has built.
+pub(crate) fn short_chaos(binary: &mut Command) -> Result {
+    run::run(for_seconds(binary, FOR_LONG, 10))
 }
 
 /// Servers fail over, die and stop as well.
@@ -38,7 +37,7 @@ const THROUGH_FAILOVERS: &str = "eight_processes_through_failovers";
 fn long_test(file: &str, profile: &[&str], name: &str, seconds: u64) -> Command {
     let mut test = cargo();
     for_seconds(
-        test.args(["test", "-p", "redismutex", "--test", file]).args(profile),
+        test.args(["test", "-p", "redismutex", "--test", file]).args(profile).arg("--"),
         name,
         seconds,
     );
@@ -46,7 +45,7 @@ fn long_test(file: &str, profile: &[&str], name: &str, seconds: u64) -> Command 
 }
 
 fn for_seconds<'a>(test: &'a mut Command, name: &str, seconds: u64) -> &'a mut Command {
-    test.args(["--", "--ignored", "--nocapture", name]).env("CHAOS_SECONDS", seconds.to_string())
+    test.args(["--ignored", "--nocapture", name]).env("CHAOS_SECONDS", seconds.to_string())
 }
 
 /// Runs seeds of the simulation, in virtual time, or one again with all that happened in it.

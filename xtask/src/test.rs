@@ -1,12 +1,15 @@
-//! `cargo xtask test`: the gate. Everything that has to hold before a change goes in, in one go.
-//!
-//! Knows the steps and their order. Must not know how a step does its work.
+//! `cargo xtask test`: the gate. Everything that has to hold before a change goes in.
 
+mod binaries;
+
+use std::process::Command;
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use crate::args::Args;
-use crate::run::{self, Result, cargo, root};
+use crate::run::{self, Result, cargo};
 use crate::{check, demo, matrix, python, servers, site, slow};
+use binaries::Binary;
 
 /// One step of the gate.
 struct Step {
@@ -16,20 +19,25 @@ struct Step {
     run: fn() -> Result,
 }
 
-/// The steps that find mistakes soonest come first.
-const STEPS: &[Step] = &[
-    Step { name: "servers", about: "fetch the servers to test against", run: all_servers },
-    Step { name: "check", about: "format, clippy, docs, import direction", run: check::command },
+const SERVERS: Step =
+    Step { name: "servers", about: "fetch the servers to test against", run: all_servers };
+
+/// Steps that mostly wait for leases and servers.
+const WAITING: &[Step] = &[
     Step { name: "unit", about: "unit and integration tests", run: tests },
-    Step { name: "doc", about: "examples in the documentation, and its site", run: documents },
-    Step { name: "demo", about: "eight processes, one key, for a second", run: short_demo },
     Step { name: "chaos", about: "holders killed at random, short", run: short_chaos },
-    Step {
-        name: "python",
-        about: "the Python package: build, lint, types, tests",
-        run: python::command,
-    },
+    Step { name: "python", about: "tests of the Python package", run: python::test },
 ];
+
+/// Steps that mostly compile. They run beside [`WAITING`], on the CPU time that it leaves.
+const COMPILING: &[Step] = &[
+    Step { name: "wheel", about: "build the Python package, ruff, mypy", run: python::check },
+    Step { name: "check", about: "format, clippy, docs, import direction", run: check::command },
+    Step { name: "doc", about: "examples in the documentation, and its site", run: documents },
+];
+
+const DEMO: Step =
+    Step { name: "demo", about: "eight processes, one key, for a second", run: short_demo };
 
 /// Runs all the steps, or the one that `--only` names, or the matrix.
 pub(crate) fn command(mut args: Args) -> Result {
@@ -40,28 +48,38 @@ pub(crate) fn command(mut args: Args) -> Result {
         return matrix::command();
     }
     match only {
-        Some(name) => {
-            let step = STEPS.iter().find(|step| step.name == name);
-            step.ok_or_else(no_such_step)?.run("[1/1]")
-        }
+        Some(name) => steps().find(|step| step.name == name).ok_or_else(no_such_step)?.run(),
         None => all(),
     }
 }
 
-/// Stops at the first step that fails.
+fn steps() -> impl Iterator<Item = &'static Step> {
+    [&SERVERS].into_iter().chain(WAITING).chain(COMPILING).chain([&DEMO])
+}
+
+/// Runs every step, also after a failure, so that one run shows all that is wrong.
 fn all() -> Result {
-    let begin = Instant::now();
-    std::thread::scope(|scope| {
-        STEPS.iter().zip(1..).try_for_each(|(step, at)| {
-            if step.name == "unit" {
-                // Most of its tests wait for most of their time.
-                scope.spawn(python::prepare);
-            }
-            step.run(&format!("[{at}/{}]", STEPS.len()))
-        })
-    })?;
-    let (count, seconds) = (STEPS.len(), begin.elapsed().as_secs());
-    println!("all {count} steps passed in {seconds} s");
+    let start = Instant::now();
+    SERVERS.run()?;
+    println!("building the tests");
+    // Before the other steps, which would hold Cargo's lock.
+    test_binaries()?;
+    let failures = |steps: &[Step]| steps.iter().filter_map(|step| step.run().err()).collect();
+    let mut failed: Vec<String> = std::thread::scope(|scope| {
+        let compiling = scope.spawn(|| {
+            // On Linux the priority is this thread's own, and its children inherit it.
+            #[cfg(target_os = "linux")]
+            let _ = rustix::process::nice(19);
+            failures(COMPILING)
+        });
+        let waiting: Vec<_> = failures(WAITING);
+        [waiting, compiling.join().expect("no step panics")].concat()
+    });
+    failed.extend(DEMO.run().err());
+    if !failed.is_empty() {
+        return Err(failed.join("\n"));
+    }
+    println!("all {} steps passed in {} s", steps().count(), start.elapsed().as_secs());
     Ok(())
 }
 
@@ -79,22 +97,20 @@ fn signals_are_heard() -> Result {
 }
 
 fn no_such_step() -> String {
-    let names: Vec<_> = STEPS.iter().map(|step| step.name).collect();
+    let names: Vec<_> = steps().map(|step| step.name).collect();
     format!("--only takes one of: {}", names.join(", "))
 }
 
 impl Step {
-    fn run(&self, place: &str) -> Result {
+    fn run(&self) -> Result {
         let name = self.name;
-        println!("{place} {name}: {}", self.about);
-        let begin = Instant::now();
+        println!("{name}: {}", self.about);
+        let start = Instant::now();
         let outcome = (self.run)();
-        let seconds = begin.elapsed().as_secs();
-        outcome.map_err(|why| {
-            format!("{why}\n{place} {name} FAILED after {seconds} s. Again: cargo xtask test --only {name}")
-        })?;
-        println!("{place} {name}: ok, {seconds} s");
-        Ok(())
+        let seconds = start.elapsed().as_secs();
+        println!("{name}: {}, {seconds} s", if outcome.is_ok() { "ok" } else { "FAILED" });
+        outcome
+            .map_err(|why| format!("{why}\n{name} FAILED. Again: cargo xtask test --only {name}"))
     }
 }
 
@@ -103,33 +119,35 @@ fn all_servers() -> Result {
     servers::command()
 }
 
-/// Most tests wait for leases and servers: with one for each core, the cores would have little to
-/// do.
-const TESTS_AT_ONCE: &str = "8";
+/// Built once, however many steps ask.
+fn test_binaries() -> Result<&'static [Binary]> {
+    static BUILT: OnceLock<Result<Vec<Binary>>> = OnceLock::new();
+    let targets = ["--lib", "--bins", "--tests", "--examples"];
+    let built = BUILT.get_or_init(|| binaries::build(cargo_test().args(targets)));
+    built.as_deref().map_err(String::clone)
+}
 
-/// The Python crate is left out: it links against an interpreter, and its tests are Python's.
 fn tests() -> Result {
-    let targets = ["--lib", "--bins", "--tests", "--examples", "--no-fail-fast"];
-    run::run(workspace(&mut cargo()).args(targets).env("RUST_TEST_THREADS", TESTS_AT_ONCE))
+    binaries::run_all(test_binaries()?)
 }
 
 fn documents() -> Result {
-    run::run(workspace(&mut cargo()).arg("--doc"))?;
+    run::run(cargo_test().arg("--doc"))?;
     site::command()
 }
 
-/// With the features that no other crate of the workspace switches on: their tests would be empty.
-fn workspace(cargo: &mut std::process::Command) -> &mut std::process::Command {
-    cargo.args(["test", "--quiet", "--workspace"]);
+/// With the features that no crate of the workspace switches on: their tests would be empty. The
+/// Python crate links against an interpreter, and its tests are Python's.
+fn cargo_test() -> Command {
+    let mut cargo = cargo();
+    cargo.args(["test", "--quiet", "--workspace", "--exclude", "redismutex-python"]);
     cargo.args(["--features", "redismutex/metrics,redismutex/tokio-util,redismutex/tracing"]);
-    if root().join("python/Cargo.toml").exists() {
-        cargo.args(["--exclude", "redismutex-python"]);
-    }
     cargo
 }
 
 fn short_chaos() -> Result {
-    slow::short_chaos(workspace(&mut cargo()))
+    let chaos = test_binaries()?.iter().find(|binary| binary.name == "chaos");
+    slow::short_chaos(&mut chaos.ok_or("there is no test binary `chaos`")?.command())
 }
 
 fn short_demo() -> Result {

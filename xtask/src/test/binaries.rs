@@ -1,0 +1,121 @@
+//! Runs the workspace's test binaries side by side.
+//!
+//! `cargo test` runs one binary at a time, and each ends with a few tests that only wait for a lease
+//! or a failover. Overlapping the binaries hides those waits.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Mutex;
+use std::time::Instant;
+
+use crate::run::{self, Result, program};
+
+/// Binaries that run at once, and the threads of each.
+const JOBS: usize = 3;
+const THREADS: &str = "5";
+
+/// These take longest, so they start first.
+const SLOWEST: &[&str] = &["table", "topologies", "settling", "safety", "contract", "tools"];
+
+/// One test binary.
+pub(super) struct Binary {
+    /// Its Cargo target: `contract` for `tests/contract/main.rs`.
+    pub(super) name: String,
+    executable: PathBuf,
+    package: PathBuf,
+}
+
+/// Builds what `cargo_test` selects.
+pub(super) fn build(cargo_test: &mut Command) -> Result<Vec<Binary>> {
+    cargo_test.args(["--no-run", "--message-format=json-render-diagnostics"]);
+    let output = cargo_test.stderr(Stdio::inherit()).output();
+    let output = output.ok().filter(|it| it.status.success()).ok_or("the tests do not build")?;
+    let messages = String::from_utf8_lossy(&output.stdout);
+    let mut binaries: Vec<_> = messages.lines().filter_map(Binary::parse).collect();
+    binaries
+        .sort_by_key(|it| SLOWEST.iter().position(|name| *name == it.name).unwrap_or(usize::MAX));
+    if binaries.is_empty() { Err("cargo named no test binary".to_owned()) } else { Ok(binaries) }
+}
+
+/// Runs all of them, also after a failure.
+pub(super) fn run_all(binaries: &[Binary]) -> Result {
+    let (queue, failed) = (Mutex::new(binaries.iter()), Mutex::new(Vec::new()));
+    let next = || queue.lock().expect("no worker panics").next();
+    std::thread::scope(|scope| {
+        for _ in 0..JOBS {
+            scope.spawn(|| {
+                while let Some(binary) = next() {
+                    if let Err(why) = binary.run() {
+                        failed.lock().expect("no worker panics").push(why);
+                    }
+                }
+            });
+        }
+    });
+    let failed = failed.into_inner().expect("no worker panics");
+    if failed.is_empty() { Ok(()) } else { Err(failed.join("\n")) }
+}
+
+impl Binary {
+    /// Reads a `compiler-artifact` message of Cargo. `None`: it is about something else.
+    fn parse(message: &str) -> Option<Self> {
+        let field = |name: &str| message.split_once(&format!("\"{name}\":\""))?.1.split('"').next();
+        let profile = message.split_once("\"profile\":{")?.1.split('}').next()?;
+        profile.contains("\"test\":true").then_some(())?;
+        Some(Self {
+            name: field("name")?.to_owned(),
+            executable: field("executable")?.into(),
+            package: Path::new(field("manifest_path")?).parent()?.to_owned(),
+        })
+    }
+
+    /// The binary in the directory and environment that `cargo test` would give it.
+    pub(super) fn command(&self) -> Command {
+        let mut command = program(&self.executable);
+        command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
+        command
+    }
+
+    fn run(&self) -> Result {
+        let (mut command, start) = (self.command(), Instant::now());
+        let output = command
+            .args(["--quiet", "--show-output"])
+            .env("RUST_TEST_THREADS", THREADS)
+            .stdin(Stdio::null())
+            .output();
+        let output =
+            output.map_err(|error| format!("cannot run {}: {error}", run::shown(&command)))?;
+        let text = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it)).concat();
+        let name =
+            format!("{} {}", self.package.file_name().unwrap_or_default().display(), self.name);
+        if !output.status.success() {
+            println!("{}", &text[text.find("\nfailures:").unwrap_or(0)..]);
+            return Err(format!("tests of {name} failed"));
+        }
+        let result =
+            text.lines().rfind(|line| line.starts_with("test result:")).unwrap_or_default();
+        let counts = result.split("; 0 measured").next().unwrap_or_default();
+        println!("  {name}: {counts}; {} s", start.elapsed().as_secs());
+        // A test that lacks a server or a tool says so; that must not be swallowed.
+        let skipped =
+            text.lines().filter(|it| it.contains(": not run") || it.contains(" left out"));
+        for line in skipped.collect::<BTreeSet<_>>() {
+            println!("    {line}");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Binary;
+
+    #[test]
+    fn only_test_executables_are_taken_from_cargo_messages() {
+        let message = r#"{"reason":"compiler-artifact","manifest_path":"/p/Cargo.toml","target":{"name":"contract","test":true},"profile":{"test":true},"executable":"/t/contract-1"}"#;
+        let binary = Binary::parse(message).expect("it is a test");
+        assert_eq!((&*binary.name, binary.package.to_str()), ("contract", Some("/p")));
+        assert!(Binary::parse(&message.replace(r#"{"test":true}"#, r#"{"test":false}"#)).is_none());
+    }
+}
