@@ -2,9 +2,10 @@
 //!
 //! `event` says what an object is, as in the reports of `run`. Spans of time end in `_ms`;
 //! `server_time_ms` is Unix time by the server's clock. No owner token is in them: that proves
-//! ownership.
+//! ownership. `age`, `remaining`, `since` and `time` are in seconds, and deprecated.
 
 use super::locks::{Row, Run};
+use super::words::unix_seconds;
 use crate::report::json::{Key, harmless};
 use crate::report::last_run::{self, unix_ms};
 use redismutex::Inspection;
@@ -25,6 +26,8 @@ pub(super) enum Object {
         waiting: u64,
         longest_wait_ms: Option<u64>,
         server_time_ms: u64,
+        age: Option<f64>,
+        time: f64,
     },
     /// `ls`: the last run of a key of `once`.
     Ran {
@@ -39,12 +42,13 @@ pub(super) enum Object {
     Inspected {
         #[serde(flatten)]
         key: Key,
-        holder: Option<Holder>,
+        holder: Option<InspectedHolder>,
         waiting: u64,
         waiters: Vec<Waiter>,
         last_run: Option<last_run::Told>,
         settles_ms: Option<u64>,
         server_time_ms: u64,
+        time: f64,
     },
     /// `doctor`: what one check found.
     Checked { check: &'static str, level: &'static str, text: String },
@@ -56,6 +60,14 @@ pub(super) struct Holder {
     held_ms: Option<u64>,
     left_ms: Option<u64>,
     fence: Option<u64>,
+    remaining: Option<f64>,
+}
+
+#[derive(Serialize)]
+pub(super) struct InspectedHolder {
+    #[serde(flatten)]
+    holder: Holder,
+    since: Option<f64>,
 }
 
 #[derive(Serialize)]
@@ -63,6 +75,7 @@ pub(super) struct Waiter {
     label: Option<String>,
     waited_ms: u64,
     polls: bool,
+    since: f64,
 }
 
 impl Object {
@@ -72,6 +85,7 @@ impl Object {
             held_ms: row.age.map(millis),
             left_ms: row.remaining.map(millis),
             fence: row.fence,
+            remaining: row.remaining.map(|left| left.as_secs_f64()),
         };
         Self::Listed {
             key: Key::of(&row.key),
@@ -79,6 +93,8 @@ impl Object {
             waiting: row.waiting,
             longest_wait_ms: row.longest_wait.map(millis),
             server_time_ms: unix_ms(row.server_time),
+            age: row.age.map(|age| age.as_secs_f64()),
+            time: unix_seconds(row.server_time),
         }
     }
 
@@ -96,16 +112,21 @@ impl Object {
 
     pub(super) fn inspected(key: &[u8], seen: &Inspection) -> Self {
         let since = |since| millis(seen.server_time.duration_since(since).unwrap_or_default());
-        let holder = seen.holder.as_ref().map(|holder| Holder {
-            label: holder.label.clone(),
-            held_ms: holder.since.map(since),
-            left_ms: holder.remaining.map(millis),
-            fence: holder.fence.map(u64::from),
+        let holder = seen.holder.as_ref().map(|holder| InspectedHolder {
+            holder: Holder {
+                label: holder.label.clone(),
+                held_ms: holder.since.map(since),
+                left_ms: holder.remaining.map(millis),
+                fence: holder.fence.map(u64::from),
+                remaining: holder.remaining.map(|left| left.as_secs_f64()),
+            },
+            since: holder.since.map(unix_seconds),
         });
         let waiters = seen.waiters.iter().map(|waiter| Waiter {
             label: waiter.label.clone(),
             waited_ms: since(waiter.since),
             polls: waiter.polls,
+            since: unix_seconds(waiter.since),
         });
         Self::Inspected {
             key: Key::of(key),
@@ -115,6 +136,7 @@ impl Object {
             last_run: seen.last_run.as_ref().map(last_run::Told::of),
             settles_ms: seen.settles.map(millis),
             server_time_ms: unix_ms(seen.server_time),
+            time: unix_seconds(seen.server_time),
         }
     }
 

@@ -11,9 +11,19 @@ use std::time::{Duration, SystemTime};
 /// Between two columns of a table.
 const GAP: usize = 2;
 
-/// A key as text.
+/// A key as text. One that is cut gets a checksum (FNV-1a), since keys may differ in the cut part.
 pub(super) fn key_text(key: &[u8]) -> String {
-    clean_key(key)
+    let shown = clean_key(key);
+    if shown.as_bytes() == key || !shown.contains('…') {
+        return shown;
+    }
+    let mix = |sum: u32, byte: &u8| (sum ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    format!("{shown}#{:08x}", key.iter().fold(0x811c_9dc5, mix))
+}
+
+/// Unix time, to the microsecond.
+pub(super) fn unix_seconds(time: SystemTime) -> f64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as f64 / 1e6
 }
 
 /// What is left of a lease.

@@ -3,6 +3,7 @@
 use crate::common::{call, held};
 use redismutex_testkit::Server;
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// More than a width in a format string may be.
 const LONG: usize = 70_000;
@@ -65,4 +66,23 @@ fn json_steers_no_terminal_and_stays_exact() {
         assert_eq!(object["key"], key);
         assert!(object["label"] == label || object["holder"]["label"] == label, "{object}");
     }
+}
+
+#[test]
+fn keys_that_differ_in_white_space_get_different_rows() {
+    let server = Server::start();
+    let long = |middle| format!("{0}{middle}{0}", "k".repeat(100));
+    let (one_space, two_spaces) = (long(" "), long("  "));
+    let keys =
+        ["a", "a ", " a", "a\r", r"a\r", "a\u{a0}", "a\u{200d}", "\"a \"", "a b", "a\u{a0}b"];
+    let keys = [&keys[..], &[&one_space, &two_spaces]].concat();
+    for key in &keys {
+        server.admin().cmd(&["SET", key, "token"]);
+    }
+    let listed = call(&server.url(), &["ls", "*"]).out;
+    let cells = listed.lines().skip(1).map(|row| row.split("another program").next().unwrap());
+    let visible = cells.map(|cell| cell.replace('\u{a0}', " ").replace('\u{200d}', ""));
+    let distinct: BTreeSet<String> = visible.map(|cell| cell.trim().to_owned()).collect();
+    assert_eq!(distinct.len(), keys.len(), "{listed}");
+    assert!(distinct.contains("a b") && distinct.contains(r#""a\r""#), "{listed}");
 }
