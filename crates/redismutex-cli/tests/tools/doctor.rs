@@ -203,3 +203,26 @@ fn proxy_that_closes_at_unknown_commands_needs_no_remedy() {
     let came = call(&proxy.url(), &["doctor"]);
     assert_eq!((came.code, &*level(&came, "release")), (0, "ok"), "{came:?}");
 }
+
+#[test]
+fn writable_replica_gets_a_warning() {
+    let server = Server::start();
+    assert_eq!(level(&call(&server.url(), &["doctor"]), "read-only"), "ok");
+    server.admin().config_set("replica-read-only", "no");
+    let came = call(&server.url(), &["doctor"]);
+    assert_eq!(level(&came, "read-only"), "warning");
+    assert!(came.out.contains("CONFIG SET replica-read-only yes"), "{came:?}");
+}
+
+#[test]
+fn commands_that_scripts_may_not_use_are_named() {
+    let server = Server::start();
+    assert_eq!(level(&call(&server.url(), &["doctor"]), "commands"), "ok");
+    for command in ["INFO", "TIME", "PUBSUB", "EVALSHA"] {
+        let server = Server::builder().without(command).start();
+        let came = call(&server.url(), &["doctor"]);
+        let found: Vec<_> = came.out.lines().filter(|it| it.contains(" is refused: ")).collect();
+        assert!(found.len() == 1 && found[0].contains(command), "{command}: {came:?}");
+        assert_eq!(level(&came, "commands"), "warning");
+    }
+}

@@ -2,6 +2,7 @@
 //!
 //! Knows the order of the checks and how findings are shown. Must not know what is looked at.
 
+mod commands;
 mod lock;
 mod permissions;
 mod server;
@@ -15,14 +16,18 @@ use crate::args::DoctorArgs;
 use crate::exit::{BUSY, Failure};
 use crate::report::wait_line::settling;
 use crate::server::{allowed, command, connect};
-use crate::text::{clean_key, escaped};
+use crate::text::clean_key;
 use permissions::prefix_of;
 use redismutex::Error;
+use redismutex_core::text::printable;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
 /// A pause that is no longer than this is best waited for.
 const LONG_PAUSE: Duration = Duration::from_secs(60);
+
+/// A finding may quote INFO or CONFIG, whose values have any length.
+const MAX_FINDING_BYTES: usize = 1024;
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +114,8 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
         _ => findings.extend(voters::examine(&args.server, &mutex)?),
     }
 
+    findings.iter_mut().for_each(|it| it.text = printable(&it.text, MAX_FINDING_BYTES));
+
     // Only now that no lock is held any more: the output may end the process.
     let mut out = Output::new();
     if args.json {
@@ -117,7 +124,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
             Object::Checked { check, level, text }.write(&mut out)?;
         }
     } else {
-        let row = |it: &Finding| vec![it.word().into(), it.check.into(), escaped(&it.text)];
+        let row = |it: &Finding| vec![it.word().into(), it.check.into(), it.text.clone()];
         table(&mut out, &findings.iter().map(row).collect::<Vec<_>>())?;
     }
     let ill = findings.iter().any(|finding| finding.level == Level::Remedy);

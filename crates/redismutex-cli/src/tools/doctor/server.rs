@@ -3,7 +3,7 @@
 //! Knows INFO and CONFIG. A user who may not ask gets a warning: most are not allowed to, and
 //! rightly.
 
-use super::Finding;
+use super::{Finding, commands};
 use crate::text::span;
 use redismutex::blocking::Server;
 use redismutex::{Error, Value};
@@ -14,16 +14,25 @@ const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// The findings about the servers, each with its name. What is the same on all is said once.
 pub(super) fn examine(servers: &[(String, Server)], acknowledged_by: u32) -> Vec<Finding> {
-    let replication = |server: &Server| replication(server, acknowledged_by);
-    let checks: [&dyn Fn(&Server) -> Finding; 4] = [&eviction, &replication, &persistence, &clock];
+    type Check<'a> = &'a dyn Fn(&Server) -> Vec<Finding>;
+    let checks: [Check<'_>; 6] = [
+        &commands::examine,
+        &|server| vec![eviction(server)],
+        &|server| vec![replication(server, acknowledged_by)],
+        &|server| vec![read_only(server)],
+        &|server| vec![persistence(server)],
+        &|server| vec![clock(server)],
+    ];
     let mut findings = Vec::new();
     for check in checks {
-        let mut found: Vec<Finding> = servers.iter().map(|(_, server)| check(server)).collect();
-        found.dedup();
-        if found.len() > 1 {
-            found = servers.iter().map(|(name, server)| check(server).of(name)).collect();
+        let mut found: Vec<_> = servers.iter().map(|(_, server)| check(server)).collect();
+        if found.windows(2).all(|pair| pair[0] == pair[1]) {
+            findings.extend(found.pop().unwrap_or_default());
+        } else {
+            for ((name, _), found) in servers.iter().zip(found) {
+                findings.extend(found.into_iter().map(|finding| finding.of(name)));
+            }
         }
-        findings.extend(found);
     }
     findings.extend(servers.first().and_then(|(_, server)| slots(server)));
     findings
@@ -128,6 +137,24 @@ fn replication(server: &Server, acknowledged_by: u32) -> Finding {
     }
 }
 
+/// Whether this server will refuse writes once a failover has made it a replica.
+fn read_only(server: &Server) -> Finding {
+    const CHECK: &str = "read-only";
+    match configured(server, "replica-read-only").as_deref() {
+        Some("yes") => Finding::ok(CHECK, "as a replica, this server refuses writes"),
+        Some(_) => Finding::warning(
+            CHECK,
+            "replica-read-only is no: after a failover this server still accepts writes, so a \
+             client that does not check its role keeps a lock here while the new primary grants \
+             it again; CONFIG SET replica-read-only yes, also on the replicas",
+        ),
+        None => Finding::warning(
+            CHECK,
+            "could not be looked at: CONFIG GET does not show replica-read-only, which should be yes",
+        ),
+    }
+}
+
 /// Whether `needed` replicas and their primary are a majority, and one server may fail.
 fn acknowledgement(check: &'static str, replicas: u32, needed: u32) -> Finding {
     let said = |what: &str| format!("acknowledged_by={needed} of {replicas} connected: {what}");
@@ -202,7 +229,8 @@ fn moment(reply: &Value) -> Option<SystemTime> {
         _ => None,
     };
     let (seconds, micros) = (number(parts.first())?, number(parts.get(1))?);
-    Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds) + Duration::from_micros(micros))
+    let since = Duration::from_secs(seconds).checked_add(Duration::from_micros(micros))?;
+    SystemTime::UNIX_EPOCH.checked_add(since)
 }
 
 /// The server would not tell.

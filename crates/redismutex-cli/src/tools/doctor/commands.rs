@@ -1,0 +1,64 @@
+//! Tries the commands that the lock's scripts use. Some servers allow a command to clients and
+//! refuse it inside a script.
+
+use super::Finding;
+use redismutex::Error;
+use redismutex::blocking::Server;
+
+const CHECK: &str = "commands";
+
+/// A name, a request that changes nothing, and the consequence of a refusal.
+const PROBES: [(&str, &[&str], &str); 4] = [
+    (
+        "EVALSHA",
+        &["EVALSHA", "0000000000000000000000000000000000000000", "0"],
+        "every request carries its whole script",
+    ),
+    (
+        "TIME inside scripts",
+        &["EVAL", "return redis.call('TIME')", "0"],
+        "locks have no queue and no fence, and `once` does not work",
+    ),
+    (
+        "INFO inside scripts",
+        &["EVAL", "return redis.call('INFO', 'replication')", "0"],
+        "a restart or a failover goes unnoticed, so a lock that the server forgot may be granted \
+         twice, and acknowledged_by does not work",
+    ),
+    (
+        "PUBSUB inside scripts",
+        &["EVAL", "return redis.call('PUBSUB', 'NUMSUB', 'redismutex:doctor')", "0"],
+        "a waiter that died delays those behind it",
+    ),
+];
+
+/// A warning for each command that is refused, or one finding that none is.
+pub(super) fn examine(server: &Server) -> Vec<Finding> {
+    if let Err(error) = server.command(&["EVAL", "return 1", "0"]) {
+        let text = format!("could not be tried, because EVAL fails: {}", reason(&error));
+        return vec![Finding::warning(CHECK, text)];
+    }
+    let mut findings = Vec::new();
+    for (name, request, consequence) in PROBES {
+        let text = match server.command(request) {
+            Ok(_) => continue,
+            Err(Error::Denied { cause, .. }) if cause.code() == Some("NOSCRIPT") => continue,
+            Err(error @ Error::Denied { .. }) => {
+                format!("{name} is refused: {consequence} ({})", reason(&error))
+            }
+            Err(error) => format!("{name} could not be tried: {error}"),
+        };
+        findings.push(Finding::warning(CHECK, text));
+    }
+    if findings.is_empty() {
+        findings.push(Finding::ok(CHECK, "EVALSHA works, and TIME, INFO and PUBSUB in scripts"));
+    }
+    findings
+}
+
+/// The server's error without the script's digest, and without the library's remedy for locks.
+fn reason(error: &Error) -> String {
+    let text = error.to_string();
+    let end = [" script: ", " (allow this user"].iter().filter_map(|tail| text.find(tail)).min();
+    text[..end.unwrap_or(text.len())].to_owned()
+}
