@@ -5,36 +5,49 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 import redis
+from celery import Celery
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 from conftest import Server, eventually
-from redismutex import LockLost, RedisMutex, aio, telemetry
+from redismutex import BlockTimeExceedError, LockLost, RedisMutex, aio, telemetry
+from redismutex.celery import MutexTask
 
 Read = Callable[[str], Any]
 
 
 @pytest.fixture
-def read(monkeypatch: pytest.MonkeyPatch) -> Read:
-    """Reads a metric of the label `import`: a number, or how many there are in a histogram."""
+def points(monkeypatch: pytest.MonkeyPatch) -> Read:
+    """Reads the data points of a metric."""
     for kind in (RedisMutex, aio.RedisMutex):
-        for name in ("_guard", "_acquire", "once"):
+        for name in ("_guard", "_acquire", "try_acquire", "once"):
             # So that it is put back at the end.
             monkeypatch.setattr(kind, name, getattr(kind, name))
     reader = InMemoryMetricReader()
     telemetry.measure(MeterProvider([reader]))
 
-    def read(name: str) -> Any:
+    def points(name: str) -> Any:
         data = reader.get_metrics_data()
         scopes = [scope for resource in data.resource_metrics for scope in resource.scope_metrics] if data else []
-        for metric in (metric for scope in scopes for metric in scope.metrics if metric.name == name):
-            for point in metric.data.data_points:
-                if point.attributes == {"label": "import"}:
-                    return getattr(point, "value", None) if hasattr(point, "value") else point.count
+        metrics = [metric for scope in scopes for metric in scope.metrics if metric.name == name]
+        return [point for metric in metrics for point in metric.data.data_points]
+
+    return points
+
+
+@pytest.fixture
+def read(points: Read) -> Read:
+    """Reads a metric of the label `import`: a number, or how many there are in a histogram."""
+
+    def read(name: str) -> Any:
+        for point in points(name):
+            if point.attributes == {"label": "import"}:
+                return point.value if hasattr(point, "value") else point.count
         return 0
 
     return read
@@ -84,3 +97,48 @@ def test_locks_of_tasks_are_measured(server: Server, key: str, read: Read) -> No
 
     asyncio.run(run())
     assert [read(f"redismutex.{name}") for name in ("held", "hold", "lost")] == [0, 2, 1]
+
+
+def test_waits_that_end_without_the_lock_are_counted(server: Server, key: str, read: Read) -> None:
+    url = f"redis://localhost:{server.port}"
+    mutex = RedisMutex(url, label="import")
+
+    async def wait() -> None:
+        with pytest.raises(BlockTimeExceedError):
+            await aio.RedisMutex(url, label="import").acquire(key, block_time=0.05)
+
+    with mutex.acquire(key), ThreadPoolExecutor() as pool:
+        other = RedisMutex(url, label="import")
+        assert isinstance(pool.submit(other.acquire, key, block_time=0.05).exception(), BlockTimeExceedError)
+        assert pool.submit(other.try_acquire, key).result() is None
+        pool.submit(asyncio.run, wait()).result()
+    assert [read(f"redismutex.{name}") for name in ("wait", "busy", "acquired", "waiting")] == [4, 3, 1, 0]
+
+
+def test_buckets_begin_at_100_microseconds(conn: redis.StrictRedis, key: str, points: Read) -> None:
+    RedisMutex(conn).acquire(key).release()
+    for name in ("redismutex.wait", "redismutex.hold"):
+        (point,) = points(name)
+        assert point.explicit_bounds[0] == 0.0001
+        assert point.explicit_bounds[-1] >= 3600
+
+
+def test_series_are_bounded(conn: redis.StrictRedis, key: str, points: Read) -> None:
+    mutex = RedisMutex(conn)
+    for number in range(300):
+        mutex.label = f"order {number}"
+        mutex.acquire(key).release()
+    counts = {point.attributes["label"]: point.count for point in points("redismutex.hold")}
+    assert (len(counts), counts["others"]) == (257, 44)
+
+
+def test_celery_task_has_one_series(conn: redis.StrictRedis, points: Read) -> None:
+    app = Celery(set_as_current=False)
+
+    @app.task(base=MutexTask, mutex_conn=conn, name="feed", shared=False)
+    def feed() -> None: ...
+
+    for task_id in (None, None, "order-17"):
+        feed.apply(task_id=task_id).get()
+    feed()
+    assert [(point.attributes, point.count) for point in points("redismutex.hold")] == [({"label": "feed"}, 4)]

@@ -354,6 +354,15 @@ fn cancelled_wait_is_no_longer_counted() {
 }
 
 #[test]
+fn wait_that_times_out_is_in_the_histogram() {
+    let _turn = my_turn();
+    let server = Server::start();
+    server.admin().cmd(&["SET", "taken", "other"]);
+    assert!(labelled(Kind::Blocking, &server, "times out").block(ms(50)).acquire("taken").is_err());
+    assert!(was_told(&["redismutex_wait_seconds", "times out"]));
+}
+
+#[test]
 fn span_of_a_long_wait_tells_who_has_the_lock() {
     let _turn = my_turn();
     let server = Server::start();

@@ -12,19 +12,44 @@ Knows which methods all locks go through. Must not change what they do.
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Coroutine, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import wraps
 from typing import Any, Callable, Optional
 
-from opentelemetry.metrics import MeterProvider, get_meter
+from opentelemetry.metrics import Histogram, Meter, MeterProvider, get_meter
 
 from . import __version__, _log, aio, mutex
-from .errors import LockLost
+from .errors import BlockTimeExceedError, LockLost, MutexLockError, MutexUnavailableError
 
 __all__ = ["measure"]
 
 Attributes = dict[str, str]
+
+# The SDK keeps every series for good. Further labels are counted as "others".
+_MAX_LABELS = 256
+# In seconds, from a round trip to a long job. The SDK's default is made for milliseconds.
+_BUCKETS = (
+    *(0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5),
+    *(1, 2.5, 5, 10, 30, 60, 300, 900, 3600, 21600),
+)
+
+
+def _histogram(meter: Meter, name: str, description: str) -> Histogram:
+    try:
+        return meter.create_histogram(name, "s", description, explicit_bucket_boundaries_advisory=_BUCKETS)
+    except TypeError:
+        _log.logger.warning("%s has coarse buckets: upgrade opentelemetry-api and opentelemetry-sdk", name)
+        return meter.create_histogram(name, "s", description)
+
+
+def _without_task_id(label: str) -> str:
+    """`MutexTask` labels its lock `name[id]`. The id is `None` where a task is called directly."""
+    task = getattr(sys.modules.get("celery"), "current_task", None)
+    if task:
+        label = label.removesuffix(f"[{task.request.id}]")
+    return label.removesuffix("[None]")
 
 
 class _Instruments:
@@ -34,9 +59,37 @@ class _Instruments:
         meter = get_meter("redismutex", __version__, provider)
         self.waiting = meter.create_up_down_counter("redismutex.waiting", description="acquisitions under way")
         self.held = meter.create_up_down_counter("redismutex.held", description="locks held")
-        self.wait = meter.create_histogram("redismutex.wait", "s", "how long it took to acquire a lock")
-        self.hold = meter.create_histogram("redismutex.hold", "s", "how long a lock was held")
+        self.wait = _histogram(meter, "redismutex.wait", "how long an acquisition took, whatever its outcome")
+        self.hold = _histogram(meter, "redismutex.hold", "how long a lock was held")
         self.lost = meter.create_counter("redismutex.lost", description="locks that were lost while they were held")
+        self.acquired = meter.create_counter("redismutex.acquired", description="locks acquired")
+        self.busy = meter.create_counter("redismutex.busy", description="acquisitions that found the lock held")
+        self.unavailable = meter.create_counter(
+            "redismutex.unavailable", description="acquisitions without an answer"
+        )
+        self._labels: set[str] = set()
+
+    def attributes(self, of: Any) -> Attributes:
+        label = _without_task_id(of.label)
+        if len(self._labels) < _MAX_LABELS:
+            self._labels.add(label)
+        return {"label": label if label in self._labels else "others"}
+
+    @contextmanager
+    def acquisition(self, of: Any) -> Iterator[Attributes]:
+        attributes, since = self.attributes(of), _log.now()
+        self.waiting.add(1, attributes)
+        try:
+            yield attributes
+        except (BlockTimeExceedError, MutexLockError):
+            self.busy.add(1, attributes)
+            raise
+        except MutexUnavailableError:
+            self.unavailable.add(1, attributes)
+            raise
+        finally:
+            self.waiting.add(-1, attributes)
+            self.wait.record(_log.now() - since, attributes)
 
 
 class _Measured:
@@ -45,6 +98,7 @@ class _Measured:
     def __init__(self, grant: Any, to: _Instruments, attributes: Attributes) -> None:
         self._grant, self._to, self._attributes = grant, to, attributes
         self._since: Optional[float] = _log.now()
+        to.acquired.add(1, attributes)
         to.held.add(1, attributes)
 
     def __getattr__(self, name: str) -> Any:
@@ -94,64 +148,44 @@ def measure(meter_provider: Optional[MeterProvider] = None) -> None:
     acquires them. Call it once, where your program starts.
 
     Each metric has the attribute `label`: the `label` of the mutex, if you have set one. Choose few
-    different ones, because each makes a series of its own."""
+    different ones, because each makes a series of its own; after 256 the rest is "others"."""
     to = _Instruments(meter_provider)
-
-    def attributes(of: Any) -> Attributes:
-        return {"label": of.label}
 
     def guard(method: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(method)
-        def measured(self: Any, key: Any, grant: Any, since: float) -> Any:
-            to.wait.record(_log.now() - since, attributes(self))
-            return method(self, key, _Measured(grant, to, attributes(self)), since)
+        def measured(self: Any, key: Any, grant: Any, *args: Any, **options: Any) -> Any:
+            return method(self, key, _Measured(grant, to, to.attributes(self)), *args, **options)
 
         return measured
 
-    @contextmanager
-    def waiting(of: Any) -> Iterator[None]:
-        to.waiting.add(1, attributes(of))
-        try:
-            yield
-        finally:
-            to.waiting.add(-1, attributes(of))
+    def outcome(result: Any, attributes: Attributes) -> Any:
+        if result is None:
+            to.busy.add(1, attributes)
+        return result
 
-    def acquire(method: Callable[..., Any]) -> Callable[..., Any]:
-        @wraps(method)
-        def measured(self: Any, *args: Any) -> Any:
-            with waiting(self):
-                return method(self, *args)
+    def turn(result: Any, attributes: Attributes) -> Any:
+        if result:
+            result._grant = _Measured(result._grant, to, attributes)
+        return result
 
-        return measured
-
-    def acquire_async(method: Callable[..., Any]) -> Callable[..., Any]:
-        @wraps(method)
-        async def measured(self: Any, *args: Any) -> Any:
-            with waiting(self):
-                return await method(self, *args)
-
-        return measured
-
-    def turn(of: Any, begun: Any) -> Any:
-        if begun:
-            begun._grant = _Measured(begun._grant, to, attributes(of))
-        return begun
-
-    def once(method: Callable[..., Any]) -> Callable[..., Any]:
+    def blocking(method: Callable[..., Any], then: Callable[[Any, Attributes], Any]) -> Callable[..., Any]:
         @wraps(method)
         def measured(self: Any, *args: Any, **options: Any) -> Any:
-            return turn(self, method(self, *args, **options))
+            with to.acquisition(self) as attributes:
+                return then(method(self, *args, **options), attributes)
 
         return measured
 
-    def once_async(method: Callable[..., Any]) -> Callable[..., Any]:
+    def awaited(method: Callable[..., Any], then: Callable[[Any, Attributes], Any]) -> Callable[..., Any]:
         @wraps(method)
         async def measured(self: Any, *args: Any, **options: Any) -> Any:
-            return turn(self, await method(self, *args, **options))
+            with to.acquisition(self) as attributes:
+                return then(await method(self, *args, **options), attributes)
 
         return measured
 
-    both = ((mutex.RedisMutex, acquire, once), (aio.RedisMutex, acquire_async, once_async))
-    for kind, waits, runs in both:
-        for name, wrap in (("_guard", guard), ("_acquire", waits), ("once", runs)):
-            setattr(kind, name, wrap(getattr(kind, name)))
+    kind: Any
+    for kind, wrap in ((mutex.RedisMutex, blocking), (aio.RedisMutex, awaited)):
+        kind._guard = guard(kind._guard)
+        for name, then in (("_acquire", outcome), ("try_acquire", outcome), ("once", turn)):
+            setattr(kind, name, wrap(getattr(kind, name), then))

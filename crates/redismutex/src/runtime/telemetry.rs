@@ -152,12 +152,7 @@ mod outside {
     #[cfg(feature = "metrics")]
     fn count(Event { what, label, .. }: &Event) {
         let name = match what {
-            What::Acquired { waited, .. } => {
-                let waits =
-                    metrics::histogram!("redismutex_wait_seconds", "label" => label.clone());
-                waits.record(*waited);
-                "redismutex_acquired_total"
-            }
+            What::Acquired { .. } => "redismutex_acquired_total",
             What::Busy { .. } => "redismutex_busy_total",
             What::Settling { .. } => "redismutex_settling_total",
             What::WaitTroubled(_) => "redismutex_wait_troubled_total",
@@ -170,6 +165,25 @@ mod outside {
             What::Lost { .. } => "redismutex_lost_total",
             _ => return,
         };
-        metrics::counter!(name, "label" => label.clone()).increment(1);
+        metrics::counter!(name, "label" => series_label(label)).increment(1);
+    }
+
+    /// `label` if it is among the first of the process, else `others`: a recorder keeps every
+    /// series for good.
+    #[cfg(feature = "metrics")]
+    pub(super) fn series_label(label: &std::sync::Arc<str>) -> std::sync::Arc<str> {
+        use std::sync::{Arc, OnceLock};
+        const MAX_LABELS: usize = 256;
+        static LABELS: [OnceLock<Arc<str>>; MAX_LABELS] = [const { OnceLock::new() }; MAX_LABELS];
+        let mut known = LABELS.iter().map(|slot| slot.get_or_init(|| label.clone()));
+        known.find(|known| *known == label).map_or_else(|| "others".into(), Arc::clone)
+    }
+
+    #[cfg(all(test, feature = "metrics"))]
+    #[test]
+    fn labels_are_bounded() {
+        let of = |number: u32| series_label(&number.to_string().into());
+        let labels: std::collections::BTreeSet<_> = (0..1000).map(of).collect();
+        assert!(labels.len() <= 257 && labels.contains("others") && &*of(0) == "0");
     }
 }

@@ -9,10 +9,11 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// An acquisition: until it is dropped, a gauge counts it and a span lasts.
+/// An acquisition: until it is dropped, a gauge counts it and a span lasts. Then its time is
+/// recorded, also if it failed or was cancelled.
 pub(crate) struct Waiting {
     #[cfg(feature = "metrics")]
-    _counted: numbers::Counted,
+    _timed: numbers::Timed,
     #[cfg(feature = "tracing")]
     span: span::Span,
 }
@@ -22,7 +23,7 @@ impl Waiting {
     pub(crate) fn new(key: &Key, label: &Arc<str>) -> Self {
         Self {
             #[cfg(feature = "metrics")]
-            _counted: numbers::Counted::new("redismutex_waiting", label),
+            _timed: numbers::Timed::new("redismutex_waiting", "redismutex_wait_seconds", label),
             #[cfg(feature = "tracing")]
             span: span::Span::new(key, label),
         }
@@ -56,59 +57,43 @@ impl Holding {
     pub(crate) fn new(label: &Arc<str>) -> Self {
         Self {
             #[cfg(feature = "metrics")]
-            _timed: numbers::Timed::new(label),
+            _timed: numbers::Timed::new("redismutex_held", "redismutex_hold_seconds", label),
         }
     }
 }
 
 #[cfg(feature = "metrics")]
 mod numbers {
-    use super::super::outside::unharmed;
+    use super::super::outside::{series_label, unharmed};
     use crate::sys::clock;
     use redismutex_core::Instant;
     use std::sync::Arc;
 
-    /// One more on a gauge.
-    pub(super) struct Counted(metrics::Gauge);
-
-    impl Counted {
-        pub(super) fn new(name: &'static str, label: &Arc<str>) -> Self {
-            let counted = unharmed(|| {
-                let gauge = metrics::gauge!(name, "label" => label.clone());
-                gauge.increment(1);
-                gauge
-            });
-            Self(counted.unwrap_or_else(metrics::Gauge::noop))
-        }
-    }
-
-    impl Drop for Counted {
-        fn drop(&mut self) {
-            unharmed(|| self.0.decrement(1));
-        }
-    }
-
+    /// Counts on a gauge while it lives, and then records its lifetime in a histogram.
     pub(super) struct Timed {
-        _counted: Counted,
+        gauge: metrics::Gauge,
+        histogram: &'static str,
         label: Arc<str>,
         since: Instant,
     }
 
     impl Timed {
-        pub(super) fn new(label: &Arc<str>) -> Self {
-            let since = clock::now();
-            Self { _counted: Counted::new("redismutex_held", label), label: label.clone(), since }
+        pub(super) fn new(gauge: &'static str, histogram: &'static str, label: &Arc<str>) -> Self {
+            let (since, label) = (clock::now(), series_label(label));
+            let gauge = unharmed(|| {
+                let gauge = metrics::gauge!(gauge, "label" => label.clone());
+                gauge.increment(1);
+                gauge
+            });
+            Self { gauge: gauge.unwrap_or_else(metrics::Gauge::noop), histogram, label, since }
         }
     }
 
     impl Drop for Timed {
         fn drop(&mut self) {
-            let held = self.since.until(clock::now());
-            unharmed(|| {
-                let times =
-                    metrics::histogram!("redismutex_hold_seconds", "label" => self.label.clone());
-                times.record(held);
-            });
+            let (name, time) = (self.histogram, self.since.until(clock::now()));
+            unharmed(|| metrics::histogram!(name, "label" => self.label.clone()).record(time));
+            unharmed(|| self.gauge.decrement(1));
         }
     }
 }
