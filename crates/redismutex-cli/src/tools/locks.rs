@@ -2,6 +2,7 @@
 
 use super::scan::{QUESTIONS_PER_BATCH, Server, servers};
 use super::words::name;
+use crate::exit::Failure;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Inspection, LastRun};
 use std::collections::BTreeSet;
@@ -77,16 +78,16 @@ pub(crate) struct Look {
 
 /// The locks that are held: all that redismutex granted, or, with a pattern, all strings whose key
 /// matches it, so that the locks of plain `SET NX` clients are among them.
-pub(crate) fn locks(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Look, Error> {
+pub(crate) fn locks(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Look, Failure> {
     let mut keys = BTreeSet::new();
     for server in servers(mutex)? {
         keys.extend(held(&server, pattern)?);
     }
-    look(mutex, keys)
+    Ok(look(mutex, keys)?)
 }
 
 /// The same, and the last runs of `once`.
-pub(super) fn locks_and_runs(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Look, Error> {
+pub(super) fn locks_and_runs(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Look, Failure> {
     let (look, failure) = reachable_locks_and_runs(mutex, pattern)?;
     failure.map_or(Ok(look), Err)
 }
@@ -95,11 +96,10 @@ pub(super) fn locks_and_runs(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Resu
 pub(super) fn reachable_locks_and_runs(
     mutex: &RedisMutex,
     pattern: Option<&[u8]>,
-) -> Result<(Look, Option<Error>), Error> {
-    let keys_of = |server| Ok([held(&server, pattern)?, server.ran(pattern)?].concat());
+) -> Result<(Look, Option<Failure>), Failure> {
     let (mut keys, mut failure) = (BTreeSet::new(), None);
     for server in servers(mutex)? {
-        match keys_of(server) {
+        match server.held_or_ran(pattern) {
             Ok(found) => keys.extend(found),
             Err(error) => failure = Some(error),
         }
@@ -133,9 +133,9 @@ pub(super) fn settles(mutex: &RedisMutex) -> Option<Duration> {
     mutex.inspect(UNUSED).ok()?.settles
 }
 
-fn held(server: &Server, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Error> {
+fn held(server: &Server, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Failure> {
     match pattern {
-        None => server.held(server.granted()?),
+        None => Ok(server.held(server.granted()?)?),
         Some(pattern) => server.matching(pattern),
     }
 }

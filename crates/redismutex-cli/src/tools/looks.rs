@@ -11,6 +11,11 @@ use std::time::{Duration, Instant};
 const PAUSE_PER_LOOK: u32 = 3;
 const LONGEST_EXTRA_PAUSE: Duration = Duration::from_secs(2);
 
+/// The pause after a look that took `took`: at least `shortest`.
+pub(super) fn pause_after(took: Duration, shortest: Duration) -> Duration {
+    (took * PAUSE_PER_LOOK).min(LONGEST_EXTRA_PAUSE).max(shortest)
+}
+
 /// The looks, as they come. The thread ends with the first that nobody wants.
 pub(super) struct Looks<T>(Receiver<T>);
 
@@ -25,11 +30,11 @@ impl<T: Send + 'static> Looks<T> {
         let look = move || loop {
             let began = Instant::now();
             let seen = look();
-            let extra = (began.elapsed() * PAUSE_PER_LOOK).min(LONGEST_EXTRA_PAUSE);
+            let pause = pause_after(began.elapsed(), pause);
             if sender.send(seen).is_err() {
                 return;
             }
-            thread::sleep(pause.max(extra));
+            thread::sleep(pause);
         };
         thread::Builder::new().name("looks".into()).spawn(look)?;
         Ok(Self(receiver))

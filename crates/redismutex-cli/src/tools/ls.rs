@@ -47,7 +47,7 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     list.show(&look)?;
     if let Some(error) = failure {
         print_error("the list is incomplete");
-        return Err(error.into());
+        return Err(error);
     }
     match args.watch {
         Some(pause) => watch(mutex, pattern, pause, list, look),
@@ -86,7 +86,7 @@ fn watch(
                 list.again(&look)?;
                 continue;
             }
-            Some(Err(error)) => trouble = Some(error.to_string()),
+            Some(Err(error)) => trouble = Some(error.message),
             None if trouble.is_none() && seen.elapsed() < pause + STALE_AFTER => continue,
             None => {}
         }

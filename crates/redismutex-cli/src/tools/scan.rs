@@ -3,20 +3,28 @@
 //! Knows how the companions of a lock are named. Never says KEYS: that stops the server for all
 //! while it looks. Questions leave in batches, and nothing is asked about a lock that nobody holds.
 
+use crate::exit::{Failure, OTHER};
 use redismutex::blocking::{self, RedisMutex};
 use redismutex::{Error, Value};
 use redismutex_core::protocol::LockKeys;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::hash::BuildHasher as _;
 
 /// Every record of a last grant, whatever hash tag its key has.
 const GRANTS: &[u8] = b"redismutex:{*:grant";
-/// Every record of a last run of `once`.
-const RUNS: &[u8] = b"redismutex:{*:last";
+/// Those, and every record of a last run of `once`: `:grant` and `:last`.
+const GRANTS_AND_RUNS: &[u8] = b"redismutex:{*[ns]t";
 /// What our companions begin with: they are no locks.
 const COMPANION: &[u8] = b"redismutex:{";
 /// How many keys the server looks at in one step of SCAN: enough to be quick, and less than a
 /// millisecond, which nobody else feels.
 const KEYS_PER_SCAN: &[u8] = b"2000";
+/// Enough for 20 million keys. A larger database gets more steps, by its DBSIZE.
+const MAX_SCAN_STEPS: usize = 10_000;
+const KEYS_PER_EXTRA_STEP: usize = 100;
+/// The memory for the keys that one scan finds, and what each costs beside its bytes.
+const MAX_SCAN_MIB: usize = 256;
+const BYTES_PER_KEY: usize = 64;
 /// How many questions leave together.
 pub(super) const QUESTIONS_PER_BATCH: usize = 500;
 /// How many keys the first EXISTS covers, and into how many groups one is split where some are
@@ -35,35 +43,40 @@ pub(super) fn servers(mutex: &RedisMutex) -> Result<Vec<Server>, Error> {
 }
 
 impl Server {
-    /// The keys of all locks that were granted within the last ten minutes, in order.
-    pub(super) fn granted(&self) -> Result<Vec<Vec<u8>>, Error> {
-        let grants = self.scan(&[b"MATCH", GRANTS])?;
-        let keys = grants.iter().filter_map(|grant| LockKeys::key_of_grant_record(grant));
-        // A key with braces sorts elsewhere than the record of its grant.
-        let keys: BTreeSet<Vec<u8>> = keys.map(|key| key.as_bytes().to_vec()).collect();
-        Ok(keys.into_iter().collect())
+    /// Whether the server answers SCAN.
+    pub(super) fn probe(&self) -> Result<(), Failure> {
+        parts(self.0.command(&["SCAN", "0", "COUNT", "1"])?).map(drop)
     }
 
-    /// The keys of `once` whose last run is noted, as far as this user may look at them.
-    pub(super) fn ran(&self, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Error> {
-        let records = match pattern {
-            None => self.scan(&[b"MATCH", RUNS])?,
+    /// The keys of all locks that were granted within the last ten minutes, in order.
+    pub(super) fn granted(&self) -> Result<Vec<Vec<u8>>, Failure> {
+        Ok(keys_of_grants(&self.scan(&[b"MATCH", GRANTS])?))
+    }
+
+    /// The keys of the locks that are held, and those of `once` whose last run is noted, as far as
+    /// this user may look at them.
+    pub(super) fn held_or_ran(&self, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Failure> {
+        let (mut keys, records) = match pattern {
+            None => {
+                let records = self.scan(&[b"MATCH", GRANTS_AND_RUNS])?;
+                (self.held(keys_of_grants(&records))?, records)
+            }
             Some(pattern) => {
                 // A key with a hash tag stands behind that tag.
                 let plain = [b"redismutex:{", pattern, b"}:last"].concat();
                 let tagged = [b"redismutex:{*}:", pattern, b":last"].concat();
                 let mut records = self.scan(&[b"MATCH", &plain])?;
                 records.extend(self.scan(&[b"MATCH", &tagged])?);
-                records
+                (self.matching(pattern)?, records)
             }
         };
-        let key = |record: &Vec<u8>| {
+        let runs = self.held(records.into_iter().filter(|it| it.ends_with(b":last")).collect())?;
+        keys.extend(runs.iter().filter_map(|record| {
             let stem = record.strip_suffix(b"last")?;
             let key = LockKeys::key_of_grant_record(&[stem, b"grant"].concat())?;
             Some(key.as_bytes().to_vec())
-        };
-        let records = self.held(records.into_iter().collect())?;
-        Ok(records.iter().filter_map(key).collect())
+        }));
+        Ok(keys)
     }
 
     /// Those of `keys` that exist and that this user may use: most locks were released long before
@@ -99,7 +112,7 @@ impl Server {
     }
 
     /// The keys of strings that are short enough for an owner token.
-    pub(super) fn matching(&self, pattern: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+    pub(super) fn matching(&self, pattern: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
         let mut keys = self.scan(&[b"MATCH", pattern, b"TYPE", b"string"])?;
         keys.retain(|key| !key.starts_with(COMPANION));
         let keys: Vec<Vec<u8>> = keys.into_iter().collect();
@@ -132,32 +145,64 @@ impl Server {
     }
 
     /// The keys of this database that `filter` lets through; SCAN may tell one twice.
-    fn scan(&self, filter: &[&[u8]]) -> Result<BTreeSet<Vec<u8>>, Error> {
-        let mut keys = BTreeSet::new();
-        let mut cursor = b"0".to_vec();
+    fn scan(&self, filter: &[&[u8]]) -> Result<BTreeSet<Vec<u8>>, Failure> {
+        let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+        let (mut cursor, mut cursors) = (b"0".to_vec(), HashSet::new());
+        let mut max_steps = MAX_SCAN_STEPS;
         loop {
             let mut words: Vec<&[u8]> = vec![b"SCAN", &cursor, b"COUNT", KEYS_PER_SCAN];
             words.extend(filter);
-            let reply = self.0.command(&words)?;
-            let Some((next, found)) = parts(reply) else { break };
-            keys.extend(found);
+            let (next, found) = parts(self.0.command(&words)?)?;
+            for key in found {
+                let size = key.len() + BYTES_PER_KEY;
+                bytes += if keys.insert(key) { size } else { 0 };
+            }
+            if bytes > MAX_SCAN_MIB << 20 {
+                let text =
+                    format!("SCAN found over {MAX_SCAN_MIB} MiB of keys: narrow the pattern");
+                return Err(Failure::new(OTHER, text));
+            }
             if next == b"0" {
-                break;
+                return Ok(keys);
+            }
+            if !cursors.insert(cursors.hasher().hash_one(&next)) {
+                return Err(endless("the server repeats a cursor"));
+            }
+            if cursors.len() == MAX_SCAN_STEPS
+                && let Ok(Value::Int(size)) = self.0.command(&["DBSIZE"])
+            {
+                max_steps += usize::try_from(size).unwrap_or(0) / KEYS_PER_EXTRA_STEP;
+            }
+            if cursors.len() >= max_steps {
+                return Err(endless(&format!("{max_steps} steps are more than DBSIZE explains")));
             }
             cursor = next;
         }
-        Ok(keys)
     }
 }
 
-fn parts(reply: Value) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
-    let Value::List(parts) = reply else { return None };
-    let [Value::Bytes(next), Value::List(found)] = <[Value; 2]>::try_from(parts).ok()? else {
-        return None;
-    };
-    let found = found.into_iter().filter_map(|item| match item {
-        Value::Bytes(key) => Some(key),
-        _ => None,
-    });
-    Some((next, found.collect()))
+fn endless(why: &str) -> Failure {
+    let remedy = "if a proxy is in front of the server, connect to the server itself";
+    Failure::new(OTHER, format!("SCAN does not end: {why}; {remedy}"))
+}
+
+/// The locks' keys, in order: a key with braces sorts elsewhere than its grant record.
+fn keys_of_grants(records: &BTreeSet<Vec<u8>>) -> Vec<Vec<u8>> {
+    let keys = records.iter().filter_map(|record| LockKeys::key_of_grant_record(record));
+    let keys: BTreeSet<Vec<u8>> = keys.map(|key| key.as_bytes().to_vec()).collect();
+    keys.into_iter().collect()
+}
+
+/// The cursor and the keys of a reply to SCAN.
+fn parts(reply: Value) -> Result<(Vec<u8>, Vec<Vec<u8>>), Failure> {
+    if let Value::List(parts) = reply
+        && let Ok([Value::Bytes(next), Value::List(found)]) = <[Value; 2]>::try_from(parts)
+    {
+        let found = found.into_iter().filter_map(|item| match item {
+            Value::Bytes(key) => Some(key),
+            _ => None,
+        });
+        return Ok((next, found.collect()));
+    }
+    Err(Failure::new(OTHER, "unexpected reply to SCAN (is there a proxy in front of the server?)"))
 }

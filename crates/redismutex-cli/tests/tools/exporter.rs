@@ -1,11 +1,14 @@
 //! `exporter`, asked as Prometheus does.
 
-use crate::common::{client, held, program, until};
-use redismutex_testkit::Server;
+use crate::common::{PATIENCE, client, held, program, ran_once, until};
+use redismutex::Once;
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use redismutex_testkit::{Proxy, Server};
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Child, Stdio};
+use std::time::Duration;
 
 struct Exporter {
     child: Child,
@@ -22,8 +25,20 @@ impl Exporter {
         Self { child, address: address.unwrap_or_else(|| panic!("{line}")).to_owned() }
     }
 
-    fn get(&self, path: &str) -> String {
+    fn send(&self, bytes: &str) -> TcpStream {
         let mut connection = TcpStream::connect(&self.address).unwrap();
+        connection.set_read_timeout(Some(PATIENCE)).unwrap();
+        // The exporter may close the connection before it has read everything.
+        let _ = connection.write_all(bytes.as_bytes());
+        connection
+    }
+
+    fn value(&self, series: &str) -> Option<f64> {
+        self.get("/metrics").lines().find_map(|it| it.strip_prefix(series)?.trim().parse().ok())
+    }
+
+    fn get(&self, path: &str) -> String {
+        let mut connection = self.send("");
         let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
         connection.write_all(request.as_bytes()).unwrap();
         let mut answer = String::new();
@@ -74,10 +89,85 @@ fn exporter_tells_that_the_server_is_gone_and_back() {
 }
 
 #[test]
+fn no_client_stops_the_exporter() {
+    let server = Server::start();
+    let exporter = Exporter::start(&server.url());
+    until("it is up", || exporter.tells("redismutex_up 1"));
+    let head = "POST /metrics HTTP/1.1\r\nHost: x\r\n";
+    for rest in [
+        "Content-Length: 99999999999999\r\n\r\n",
+        "Content-Length: 5000\r\n\r\n",
+        "Transfer-Encoding: chunked\r\n\r\n",
+        &format!("Cookie: {}", "x".repeat(100_000)),
+    ] {
+        let mut connection = exporter.send(&format!("{head}{rest}"));
+        assert!(exporter.tells("redismutex_up 1"), "after {rest:.40}");
+        let closed = connection.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+        assert_ne!(closed, Err(std::io::ErrorKind::WouldBlock), "{rest:.40}");
+    }
+    let mut idle: Vec<_> = (0..300).map(|_| exporter.send("")).collect();
+    assert!(exporter.tells("redismutex_up 1"));
+    idle[0].set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest connection is closed");
+}
+
+#[test]
+fn exporter_is_up_during_a_long_scan() {
+    let server = Server::start();
+    let fill = "for i = 1, 100000 do redis.call('SET', i, '') end";
+    server.admin().cmd(&["EVAL", fill, "0"]);
+    let proxy = Proxy::start(server.address());
+    // About 50 steps, so the first scan outlasts the test's patience.
+    let delay = Action::DelayReply(Duration::from_millis(600));
+    proxy.rule(Rule::when(Matcher::command("SCAN")).then(delay));
+    let exporter = Exporter::start(&proxy.url());
+    until("it is up", || exporter.tells("redismutex_up 1"));
+    assert!(!exporter.get("/metrics").contains("locks_held"), "nothing is known of locks yet");
+    server.kill9();
+    until("it is down", || exporter.tells("redismutex_up 0"));
+}
+
+#[test]
+fn prefix_without_locks_makes_room_for_a_new_one() {
+    let server = Server::start();
+    let (exporter, mutex) = (Exporter::start(&server.url()), client(&server, "me"));
+    let guards: Vec<_> = (0..101).map(|it| mutex.acquire(format!("p{it}:k")).unwrap()).collect();
+    until("all are seen", || exporter.tells("redismutex_locks_held{prefix=\"others\"} 1.0"));
+    guards.into_iter().for_each(|guard| guard.release().unwrap());
+    let _lock = mutex.acquire("new:k").unwrap();
+    until("it has a series", || exporter.tells("redismutex_locks_held{prefix=\"new\"} 1.0"));
+}
+
+#[test]
+fn last_success_of_once_outlasts_a_failed_run() {
+    let server = Server::start();
+    let (exporter, mutex) = (Exporter::start(&server.url()), client(&server, "me"));
+    let metric = |name| exporter.value(&format!("redismutex_once_last_{name}{{key=\"db:dump\"}}"));
+    let begin = || loop {
+        if let Once::Run(turn) = mutex.once("db:dump", Duration::from_millis(50)).unwrap() {
+            break turn;
+        }
+    };
+    begin().finish(0).unwrap();
+    until("the success is seen", || metric("exit_code") == Some(0.0));
+    let success = metric("success_timestamp_seconds");
+    assert!(success >= metric("start_timestamp_seconds") && success > Some(1e9), "{success:?}");
+    begin().finish(3).unwrap();
+    until("the failure is seen", || metric("exit_code") == Some(3.0));
+    assert_eq!(metric("success_timestamp_seconds"), success);
+    let _turn = begin();
+    server.admin().cmd(&["DEL", "db:dump"]);
+    until("a run without its lock counts as dead", || metric("exit_code") == Some(-1.0));
+}
+
+#[test]
 fn alerts_and_dashboard_ask_for_what_the_exporter_tells() {
     let server = Server::start();
     let exporter = Exporter::start(&server.url());
+    ran_once(&server, "backup", "me", 0);
     let _lock = held(&server, "job:1", "me");
+    let success = "redismutex_once_last_success_timestamp_seconds{key=\"backup\"}";
+    until("the run is seen", || exporter.value(success).is_some());
     until("it is seen", || exporter.tells("redismutex_locks_held{prefix=\"job\"} 1.0"));
     let told = exporter.get("/metrics");
     let names_told = told.lines().filter_map(|line| line.split(['{', ' ']).next());

@@ -8,6 +8,7 @@ mod doctor;
 mod documents;
 mod exporter;
 mod json;
+mod limits;
 mod look;
 mod pages;
 mod released;

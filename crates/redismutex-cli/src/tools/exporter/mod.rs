@@ -1,82 +1,88 @@
-//! `redismutex exporter`: the locks as numbers, for Prometheus.
+//! `redismutex exporter`: metrics of the locks, for Prometheus.
 //!
-//! Knows when to look and how to answer. One thread looks all the time, so that hand-offs are
-//! counted, and a server that hangs keeps no scrape waiting.
+//! One thread scans the server all the time, so that hand-offs are counted and a server that hangs
+//! delays no scrape.
 
+mod http;
+mod runs;
 mod totals;
 
-use super::locks::locks;
-use super::looks::Looks;
+use super::locks::locks_and_runs;
+use super::looks::pause_after;
 use super::output::print_error;
+use super::scan::{Server, servers};
 use crate::args::ExporterArgs;
 use crate::exit::{Failure, OTHER};
 use crate::server::looker;
-use crate::text::escaped;
+use redismutex::blocking::RedisMutex;
+use redismutex_core::engine::lock;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::register_conditional_shutdown;
+use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
-use tiny_http::{Header, Request, Response, Server};
-use totals::Totals;
+use totals::{Status, Totals};
 
-/// A look that takes longer than this beyond the pause means that the server is down.
-const STALE_AFTER: Duration = Duration::from_secs(5);
-
-/// Answers until a signal comes.
+/// Serves until a signal ends the process.
 pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
-    let http = Server::http(args.listen)
-        .map_err(|error| Failure::new(OTHER, format!("--listen {}: {error}", args.listen)))?;
-    // It need not be there yet: that it is not is worth telling, too.
+    let cannot_listen = |error| Failure::new(OTHER, format!("--listen {}: {error}", args.listen));
+    let listener = TcpListener::bind(args.listen).map_err(cannot_listen)?;
+    // Does not connect: a server that is down is reported as `up 0`.
     let mutex = looker(&args.server)?.build()?;
     // The first process of a container is ended by no signal that it does not catch.
     for signal in [SIGINT, SIGTERM] {
         register_conditional_shutdown(signal, 0, Arc::new(AtomicBool::new(true)))?;
     }
-    print_error(&format!("metrics are at http://{}/metrics", http.server_addr()));
+    print_error(&format!("metrics are at http://{}/metrics", listener.local_addr()?));
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
-    let looks = Looks::start(args.delay, move || locks(&mutex, pattern.as_deref()))?;
     let totals = Arc::new(Mutex::new(Totals::default()));
-    let shared = totals.clone();
-    thread::Builder::new().name("http".into()).spawn(move || {
-        http.incoming_requests().for_each(|request| answer(request, &shared));
-    })?;
-    let (mut seen, mut told, late) = (Instant::now(), false, args.delay + STALE_AFTER);
+    let (shared, delay) = (totals.clone(), args.delay);
+    let scans = move || scan_forever(&mutex, pattern.as_deref(), delay, &shared);
+    thread::Builder::new().name("scan".into()).spawn(scans)?;
+    let Err(error) = http::serve(listener, move || lock(&totals).text());
+    Err(cannot_listen(error))
+}
+
+/// Every request has a time limit, so the server counts as up for as long as a scan goes on.
+fn scan_forever(
+    mutex: &RedisMutex,
+    pattern: Option<&[u8]>,
+    delay: Duration,
+    totals: &Mutex<Totals>,
+) {
+    let (mut failed_scans, mut is_reported) = (0_u32, false);
     loop {
-        let look = looks.next_within(late);
-        let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
-        match look {
-            Some(Ok(look)) => {
-                totals.take(&look.locks);
-                (seen, told) = (Instant::now(), false);
+        let began = Instant::now();
+        let scanned = probe(mutex).inspect_err(|_| failed_scans = 0).and_then(|()| {
+            // Scans that keep failing must not make `up` flap: that would reset an alert's `for`.
+            if let mut totals = lock(totals)
+                && totals.status == Status::Down
+                && failed_scans < 2
+            {
+                totals.status = Status::Scanning;
             }
-            Some(Err(error)) => {
-                totals.is_up = false;
-                if !std::mem::replace(&mut told, true) {
-                    print_error(&escaped(&error.to_string()));
+            locks_and_runs(mutex, pattern)
+                .inspect_err(|_| failed_scans = failed_scans.saturating_add(1))
+        });
+        match scanned {
+            Ok(look) => {
+                lock(totals).update(&look, Instant::now());
+                (failed_scans, is_reported) = (0, false);
+            }
+            Err(failure) => {
+                lock(totals).status = Status::Down;
+                if !std::mem::replace(&mut is_reported, true) {
+                    print_error(&failure.message);
                 }
             }
-            None => totals.is_up &= seen.elapsed() < late,
         }
+        thread::sleep(pause_after(began.elapsed(), delay));
     }
 }
 
-fn answer(request: Request, totals: &Mutex<Totals>) {
-    let path = request.url().split('?').next().unwrap_or_default();
-    let sent = if path == "/metrics" {
-        let text = totals.lock().unwrap_or_else(PoisonError::into_inner).text();
-        let kind = b"application/openmetrics-text; version=1.0.0; charset=utf-8";
-        let response = Response::from_string(text);
-        match Header::from_bytes(b"Content-Type", kind) {
-            Ok(header) => request.respond(response.with_header(header)),
-            Err(()) => request.respond(response),
-        }
-    } else {
-        request
-            .respond(Response::from_string("the metrics are at /metrics\n").with_status_code(404))
-    };
-    // Who does not listen needs no answer.
-    drop(sent);
+fn probe(mutex: &RedisMutex) -> Result<(), Failure> {
+    servers(mutex)?.iter().try_for_each(Server::probe)
 }

@@ -1,9 +1,8 @@
-//! The locks in numbers, by what their keys begin with.
-//!
-//! Knows locks and the names of metrics. Must not know who asks for them.
+//! Metrics of the locks, by the prefix of their keys.
 
+use super::runs::Runs;
 use crate::text::clean_key;
-use crate::tools::locks::Row;
+use crate::tools::locks::Look;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -11,16 +10,21 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Keys may hold a number for each customer; Prometheus keeps a series for each name that it is
 /// told.
 const MAX_PREFIXES: usize = 100;
+/// A prefix without locks is reported with zeros for this long, unless its place is needed.
+const IDLE_PREFIX_KEPT: Duration = Duration::from_secs(3600);
+/// At most [`MAX_PREFIXES`] are replaced in this time: keys such as `order-17` would otherwise make
+/// new series with every scan.
+const REPLACEMENT_WINDOW: Duration = Duration::from_secs(600);
 /// The name for all keys beyond those.
 const OTHERS: &str = "others";
 
 type Labels = Vec<(&'static str, String)>;
-type Gauges = Family<Labels, Gauge<f64, AtomicU64>>;
+pub(super) type Gauges = Family<Labels, Gauge<f64, AtomicU64>>;
 
 /// What is told of all locks whose keys begin alike.
 #[derive(Default)]
@@ -32,12 +36,26 @@ struct Group {
     longest_wait: Duration,
     least_left: Option<Duration>,
     hand_offs: u64,
+    last_held: Option<Instant>,
+}
+
+/// Whether the server answers.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Status {
+    #[default]
+    Down,
+    /// It does, and no scan has finished since it was down.
+    Scanning,
+    Scanned,
 }
 
 /// The numbers of the last look, and hand-offs since the first.
 #[derive(Default)]
 pub(super) struct Totals {
-    pub(super) is_up: bool,
+    pub(super) status: Status,
+    runs: Runs,
+    /// When prefixes were replaced, within the window.
+    replacements: Vec<Instant>,
     groups: BTreeMap<String, Group>,
     /// The fence that each key was last seen with.
     fences: HashMap<Vec<u8>, Option<u64>>,
@@ -45,17 +63,26 @@ pub(super) struct Totals {
 
 impl Totals {
     /// Takes in one look.
-    pub(super) fn take(&mut self, rows: &[Row]) {
-        self.is_up = true;
-        for group in self.groups.values_mut() {
-            *group = Group { hand_offs: group.hand_offs, ..Group::default() };
-        }
+    pub(super) fn update(&mut self, look: &Look, now: Instant) {
+        self.status = Status::Scanned;
+        self.runs.update(&look.runs);
+        self.replacements.retain(|at| now - *at < REPLACEMENT_WINDOW);
+        self.groups.retain(|_, group| {
+            let Group { hand_offs, last_held, .. } = *group;
+            *group = Group { hand_offs, last_held, ..Group::default() };
+            last_held.is_some_and(|at| now - at < IDLE_PREFIX_KEPT)
+        });
+        let rows = look.locks.iter().map(|row| (clean_key(prefix_of(&row.key)), row));
+        let mut rows: Vec<_> = rows.collect();
+        // Known prefixes first, so that none of them looks idle when a new one needs a place.
+        rows.sort_by_cached_key(|(prefix, _)| !self.groups.contains_key(prefix));
         let mut fences = HashMap::with_capacity(rows.len());
-        for row in rows {
+        for (prefix, row) in rows {
             let before = self.fences.get(&row.key);
             let changed = before.is_some_and(|fence| *fence != row.fence);
             fences.insert(row.key.clone(), row.fence);
-            let group = self.group(&row.key);
+            let group = self.group(prefix, now);
+            group.last_held = Some(now);
             group.hand_offs += u64::from(changed);
             group.held += 1;
             group.waiting += row.waiting;
@@ -71,24 +98,35 @@ impl Totals {
         self.fences = fences;
     }
 
-    fn group(&mut self, key: &[u8]) -> &mut Group {
-        let end = key.iter().position(|byte| matches!(byte, b':' | b'/')).unwrap_or(key.len());
-        let mut prefix = clean_key(&key[..end]);
-        if self.groups.len() >= MAX_PREFIXES && !self.groups.contains_key(&prefix) {
-            prefix = OTHERS.to_owned();
+    fn group(&mut self, prefix: String, now: Instant) -> &mut Group {
+        let has_place = self.groups.contains_key(&prefix)
+            || self.groups.len() - usize::from(self.groups.contains_key(OTHERS)) < MAX_PREFIXES
+            || self.remove_idle_prefix(now);
+        self.groups.entry(if has_place { prefix } else { OTHERS.to_owned() }).or_default()
+    }
+
+    /// Removes the prefix that has been without locks for longest. Returns whether it did.
+    fn remove_idle_prefix(&mut self, now: Instant) -> bool {
+        if self.replacements.len() >= MAX_PREFIXES {
+            return false;
         }
-        self.groups.entry(prefix).or_default()
+        let idle = self.groups.iter().filter(|(name, group)| group.held == 0 && *name != OTHERS);
+        let Some((oldest, _)) = idle.min_by_key(|(_, group)| group.last_held) else { return false };
+        self.groups.remove(&oldest.clone());
+        self.replacements.push(now);
+        true
     }
 
     /// All of it, as Prometheus reads it.
     pub(super) fn text(&self) -> String {
         let mut registry = Registry::with_prefix("redismutex");
         let up = Gauge::<i64>::default();
-        up.set(self.is_up.into());
+        up.set((self.status != Status::Down).into());
         registry.register("up", "Whether the server of the locks answers", up);
         // What was true when the server last answered is not told as if it were now.
-        if self.is_up {
+        if self.status == Status::Scanned {
             self.gauges(&mut registry);
+            self.runs.register(&mut registry);
         }
         let hand_offs = Family::<Labels, Counter>::default();
         for (prefix, group) in &self.groups {
@@ -132,6 +170,11 @@ impl Totals {
     }
 }
 
+/// What stands before the first `:` or `/`.
+pub(super) fn prefix_of(key: &[u8]) -> &[u8] {
+    key.split(|byte| matches!(byte, b':' | b'/')).next().unwrap_or(key)
+}
+
 fn labels(prefix: &str) -> Labels {
     vec![("prefix", prefix.to_owned())]
 }
@@ -139,6 +182,7 @@ fn labels(prefix: &str) -> Labels {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tools::locks::Row;
     use std::time::SystemTime;
 
     fn row(key: &str, fence: u64) -> Row {
@@ -152,6 +196,30 @@ mod tests {
             longest_wait: Some(Duration::from_secs(60)),
             server_time: SystemTime::UNIX_EPOCH,
         }
+    }
+
+    impl Totals {
+        fn take(&mut self, rows: &[Row]) {
+            self.update(&Look { locks: rows.to_vec(), ..Look::default() }, Instant::now());
+        }
+    }
+
+    #[test]
+    fn prefixes_are_replaced_at_a_limited_rate_and_expire() {
+        let (mut totals, start) = (Totals::default(), Instant::now());
+        let mut names = std::collections::BTreeSet::new();
+        for scan in 0..50 {
+            let orders = (0..80).map(|number| row(&format!("order-{scan}-{number}"), 1));
+            totals.take(&orders.chain([row("steady:1", 1)]).collect::<Vec<_>>());
+            assert_eq!(totals.groups["steady"].held, 1);
+            names.extend(totals.groups.keys().cloned());
+        }
+        assert_eq!(names.len(), 2 * MAX_PREFIXES + 1);
+        let look = Look { locks: vec![row("late:1", 1)], ..Look::default() };
+        totals.update(&look, start + 2 * REPLACEMENT_WINDOW);
+        assert_eq!(totals.groups["late"].held, 1);
+        totals.update(&look, start + 2 * IDLE_PREFIX_KEPT);
+        assert_eq!(totals.groups.len(), 1);
     }
 
     #[test]

@@ -73,7 +73,10 @@ fn look(
     opened: Opened,
 ) -> impl FnMut() -> Look + Send + 'static {
     move || {
-        let sample = locks(&mutex, pattern.as_deref()).map_err(|error| error.to_string());
+        let sample = locks(&mutex, pattern.as_deref()).map_err(|failure| match failure.code {
+            crate::exit::UNAVAILABLE => format!("no answer: {}", failure.message),
+            _ => failure.message,
+        });
         let key = opened.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let seen = key.and_then(|key| mutex.inspect(&key).ok().map(|seen| (key, seen)));
         (sample, seen)

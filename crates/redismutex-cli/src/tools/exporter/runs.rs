@@ -1,0 +1,79 @@
+//! Metrics of the last runs of `once`, by key.
+
+use super::totals::{Gauges, prefix_of};
+use crate::tools::locks::Run;
+use crate::tools::words::{key_text, unix_seconds};
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use std::collections::{BTreeMap, HashMap};
+
+/// Each key makes three series.
+const MAX_KEYS: usize = 500;
+/// The exit code of a run whose host died.
+const DIED: f64 = -1.0;
+
+/// The server keeps only the last run of a key, so earlier results are remembered here.
+#[derive(Default)]
+struct Job {
+    last_start: f64,
+    last_success: Option<f64>,
+    last_exit_code: Option<f64>,
+}
+
+#[derive(Default)]
+pub(super) struct Runs {
+    jobs: BTreeMap<String, Job>,
+    omitted: usize,
+}
+
+impl Runs {
+    /// Takes in all runs that the server has a record of.
+    pub(super) fn update(&mut self, runs: &[Run]) {
+        let mut sizes = HashMap::<_, usize>::new();
+        runs.iter().for_each(|run| *sizes.entry(prefix_of(&run.key)).or_default() += 1);
+        // Small prefixes first: a key for each customer must not crowd out `backup`.
+        let mut runs: Vec<&Run> = runs.iter().collect();
+        runs.sort_by_key(|run| sizes[prefix_of(&run.key)]);
+        self.omitted = runs.len().saturating_sub(MAX_KEYS);
+        let mut before = std::mem::take(&mut self.jobs);
+        for Run { key, last, .. } in runs.into_iter().take(MAX_KEYS) {
+            let key = key_text(key);
+            let mut job = before.remove(&key).unwrap_or_default();
+            job.last_start = unix_seconds(last.started);
+            if !last.is_running {
+                job.last_exit_code = Some(last.exit_code.map_or(DIED, f64::from));
+            }
+            if last.exit_code == Some(0) {
+                job.last_success = last.ended.map(unix_seconds);
+            }
+            self.jobs.insert(key, job);
+        }
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        type Value = fn(&Job) -> Option<f64>;
+        let gauges: [(&str, &str, Value); 3] = [
+            ("once_last_start_timestamp_seconds", "When the last run began", |job| {
+                Some(job.last_start)
+            }),
+            ("once_last_success_timestamp_seconds", "When a run last exited with 0", |job| {
+                job.last_success
+            }),
+            ("once_last_exit_code", "Of the last run that ended; -1 if its host died", |job| {
+                job.last_exit_code
+            }),
+        ];
+        for (name, help, value) in gauges {
+            let family = Gauges::default();
+            for (key, job) in &self.jobs {
+                if let Some(value) = value(job) {
+                    family.get_or_create(&vec![("key", key.clone())]).set(value);
+                }
+            }
+            registry.register(name, help, family);
+        }
+        let omitted = Gauge::<i64>::default();
+        omitted.set(self.omitted.try_into().unwrap_or(i64::MAX));
+        registry.register("once_keys_omitted", "Keys of once beyond the limit of series", omitted);
+    }
+}
