@@ -40,6 +40,21 @@ pub const SCOPE: [&str; 3] = ["--scope", "--collect", "--quiet"];
 /// Those of others would end with it in a scope of theirs.
 pub const LINGERING: &str = "/var/lib/systemd/linger";
 
+/// Where earlier releases kept the server, by this environment. One that still runs there grants
+/// the same locks to programs of those releases.
+#[must_use]
+pub fn former_directories(
+    runtime_dir: Option<OsString>,
+    temp_dir: Option<OsString>,
+    user: u32,
+) -> Vec<PathBuf> {
+    let below = |parent: Option<OsString>, name: &str| {
+        parent.filter(|it| !it.is_empty()).map(|it| PathBuf::from(it).join(name))
+    };
+    let in_temp_dir = below(temp_dir, &format!("redismutex-{user}"));
+    below(runtime_dir, "redismutex").into_iter().chain(in_temp_dir).collect()
+}
+
 /// The directory of the server. `own`: the value of [`VARIABLE`]; `user`: the number of the user.
 ///
 /// Below `/tmp`, which is the same for a shell, a cron job and a service and stays after a log-out.

@@ -1,7 +1,8 @@
 //! The builders.
 
 use crate::face::MutexInner;
-use crate::net::address::{Credentials, Identity, Pem, Topology};
+use crate::net::address::{Credentials, Identity, Topology};
+use crate::net::pem::Pem;
 use crate::runtime::core::Core;
 use crate::runtime::os::Reader;
 use crate::{Error, RedisMutex};
@@ -47,7 +48,11 @@ impl Plan {
     }
 
     pub(crate) fn build(self, reader: Reader) -> Result<MutexInner, Error> {
-        let parsed = self.urls.iter().map(|url| Topology::parse(url));
+        let is_quorum = self.urls.len() > 1;
+        let parsed = self.urls.iter().zip(1..).map(|(url, number)| {
+            let which = |why| if is_quorum { format!("server {number}: {why}") } else { why };
+            Topology::parse(url).map_err(which)
+        });
         let mut parsed = parsed.collect::<Result<Vec<_>, _>>().map_err(Error::config)?;
         let longest =
             |it: &mut Topology| self.deployment.or(it.access_mut().deployment).longest_lease;
@@ -56,7 +61,6 @@ impl Plan {
         let expiry = self.expiry.unwrap_or(default_expiry);
         let settings = Settings { expiry, ..self.settings };
         settings.check().map_err(Error::config)?;
-        let is_quorum = self.urls.len() > 1;
         let topology = |mut topology: Topology| {
             let fails_over = !matches!(topology, Topology::Standalone(_));
             let access = topology.access_mut();
@@ -68,7 +72,7 @@ impl Plan {
             access.set_tls(self.roots.clone(), self.client.clone())?;
             access.credentials = self.credentials.clone();
             #[cfg(feature = "tls-rustls")]
-            if let Some(tls) = &access.tls {
+            if let Some(tls) = access.tls_settings().next() {
                 crate::net::tls_config::check(tls)?;
             }
             Ok(topology)
@@ -173,7 +177,7 @@ macro_rules! builder_settings {
         /// trusts. A file that may be renewed is named in the URL: `?ssl_ca_certs=/path/to/ca.pem`.
         #[cfg(feature = "tls-rustls")]
         pub fn tls_roots(mut self, pem: impl Into<Vec<u8>>) -> Self {
-            self.0.roots = Some($crate::net::address::Pem::Text(pem.into().into()));
+            self.0.roots = Some($crate::net::pem::Pem::text("tls_roots", pem));
             self
         }
 
@@ -183,9 +187,21 @@ macro_rules! builder_settings {
         #[cfg(feature = "tls-rustls")]
         pub fn tls_client(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
             self.0.client = Some($crate::net::address::Identity {
-                chain: $crate::net::address::Pem::Text(chain.into().into()),
-                key: $crate::net::address::Pem::Text(key.into().into()),
+                chain: $crate::net::pem::Pem::text("the chain of tls_client", chain),
+                key: $crate::net::pem::Pem::text("the key of tls_client", key),
             });
+            self
+        }
+
+        /// The authorities, and our certificate with its key, as the command line names them.
+        #[doc(hidden)]
+        pub fn tls_pem(
+            mut self,
+            roots: Option<$crate::unstable::Pem>,
+            client: Option<($crate::unstable::Pem, $crate::unstable::Pem)>,
+        ) -> Self {
+            self.0.roots = roots;
+            self.0.client = client.map(|(chain, key)| $crate::net::address::Identity { chain, key });
             self
         }
 

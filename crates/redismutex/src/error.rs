@@ -58,6 +58,10 @@ pub enum Error {
         key: Option<Key>,
         /// What the server or the system said.
         cause: Cause,
+        /// The same as `cause`, by its former name.
+        // With `r#`, thiserror does not return it from `source()`: reports would print it twice.
+        #[deprecated(note = "renamed to `cause`")]
+        r#source: Cause,
     },
 
     /// The server refuses this user or this key; trying again does not help.
@@ -128,6 +132,8 @@ impl fmt::Display for Cause {
         self.0.fmt(f)
     }
 }
+
+impl std::error::Error for Cause {}
 
 /// Why a lock was lost.
 ///
@@ -247,7 +253,8 @@ impl Error {
                 Self::Denied { key, cause: Cause(fault) }
             }
             FaultKind::NotSent | FaultKind::Unknown | FaultKind::Refusing => {
-                Self::Unavailable { key, cause: Cause(fault) }
+                #[allow(deprecated, reason = "programs still read the field")]
+                Self::Unavailable { key, source: Cause(fault.clone()), cause: Cause(fault) }
             }
         }
     }

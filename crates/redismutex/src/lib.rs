@@ -37,3 +37,9 @@ mod once;
 mod runtime;
 mod schedule;
 mod sys;
+#[doc(hidden)]
+pub mod unstable;
+
+/// The former name of [`Waiter`].
+#[deprecated(note = "renamed to `Waiter`")]
+pub type Waiting = Waiter;

@@ -47,3 +47,13 @@ fn futures_are_sent(mutex: &RedisMutex, mut guard: Guard, turn: Turn) {
     is_sent(guard.release());
     is_sent(turn.finish(0));
 }
+
+#[test]
+#[allow(deprecated, reason = "programs use these names")]
+fn former_names_still_work() {
+    let _: fn(redismutex::Waiting) -> redismutex::Waiter = |waiting| waiting;
+    let error = redismutex::Error::of_reply("key", "OOM command not allowed");
+    let redismutex::Error::Unavailable { source, cause, .. } = &error else { panic!("{error:?}") };
+    let source: &dyn std::error::Error = source;
+    assert_eq!(source.to_string(), cause.to_string());
+}

@@ -14,12 +14,13 @@ use crate::args::{LocalAction, LocalArgs};
 use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::Uid;
-use redismutex_core::private_server::{LOCK, LOG, SOCKET, VARIABLE, directory};
+use redismutex_core::private_server::{LOCK, LOG, SOCKET, VARIABLE, directory, former_directories};
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::os::unix::net::{SocketAddr, UnixStream};
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 /// Longest time for a server to begin or to end; either takes some 10 ms.
@@ -31,6 +32,8 @@ pub(crate) fn ensure() -> Result<String, Failure> {
     let home = home()?;
     let socket = home.join(SOCKET);
     fits(&socket)?;
+    static CHECKED: Once = Once::new();
+    CHECKED.call_once(|| warn_of_former_servers(&home));
     if !answers(&socket) {
         // The process that has the file lock starts the server; the next one finds it running.
         let _alone = alone(&home)?;
@@ -44,6 +47,25 @@ pub(crate) fn ensure() -> Result<String, Failure> {
         }
     }
     Ok(url(&socket))
+}
+
+fn warn_of_former_servers(home: &Path) {
+    let [runtime_dir, temp_dir] = ["XDG_RUNTIME_DIR", "TMPDIR"].map(std::env::var_os);
+    for former in former_directories(runtime_dir, temp_dir, Uid::current().as_raw()) {
+        if former.canonicalize().ok() != home.canonicalize().ok() && answers(&former.join(SOCKET)) {
+            let former = former.display();
+            warn(&format!(
+                "the private server of an earlier release runs in {former}, and its locks do not \
+                 exclude ours. Set {VARIABLE}={former} to share it; with that, `redismutex local \
+                 stop` ends it"
+            ));
+        }
+    }
+}
+
+/// Prints a warning on standard error, unless that is closed.
+pub(crate) fn warn(message: &str) {
+    let _ = writeln!(io::stderr(), "redismutex: warning: {message}");
 }
 
 /// `redismutex local`.

@@ -83,6 +83,7 @@ impl<'a> Hooks<'a> {
         if let Some(code) = code {
             command.env("REDISMUTEX_EXIT_CODE", code.to_string());
         }
+        crate::server::withhold_password(&mut command);
         // It is to hear signals, which we leave to one thread.
         let ours = SigSet::thread_get_mask();
         let _ = SigSet::empty().thread_set_mask();

@@ -30,7 +30,8 @@ fn local_wins_over_the_variables() {
     let other = Server::start();
     let mut command = home.program(&["run", "--local", "--min-hold", "60s", "where", "true"]);
     command.env("REDISMUTEX_URL", other.url()).env("REDIS_URL", other.url());
-    output(command).code(0);
+    let said = output(command).code(0);
+    assert_eq!(said.stderr.matches("--local ignores REDISMUTEX_URL").count(), 1, "{said:?}");
     assert!(home.runs() && !other.admin().exists("where"));
     let url = other.url();
     let both = home.program(&["run", "--local", "--url", &url, "where", "true"]);
@@ -54,6 +55,19 @@ fn configured_server_that_fails_is_not_replaced_by_a_local_one() {
     command.env("REDIS_URL", "redis://127.0.0.1:1/0");
     output(command).code(69);
     assert!(!home.runs());
+}
+
+#[test]
+fn local_warns_of_a_server_in_the_former_directory() {
+    let (home, former) = (Home::new(), Home::new());
+    let run = || {
+        let mut command = home.program(&["run", "--local", "key", "true"]);
+        command.env("XDG_RUNTIME_DIR", former.0.path());
+        output(command).code(0)
+    };
+    run().stderr_is("");
+    output(former.program(&["local", "start"])).code(0);
+    run().stderr_has(former.dir().to_str().unwrap()).stderr_has("local stop");
 }
 
 /// A private server apart from that of the user; it is stopped at the end.

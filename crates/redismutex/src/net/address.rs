@@ -2,6 +2,7 @@
 //!
 //! Knows no syntax of URLs (`url.rs`) and opens no connection.
 
+use super::pem::Pem;
 use redismutex_core::Deployment;
 use std::fmt;
 use std::path::PathBuf;
@@ -69,6 +70,8 @@ pub(crate) struct HostPort {
 pub(crate) struct Access {
     /// Set where the connection is encrypted.
     pub(crate) tls: Option<TlsSettings>,
+    /// The same for the connections to Sentinels, which may differ from those to the primary.
+    pub(crate) sentinel_tls: Option<TlsSettings>,
     /// As the URL says.
     pub(crate) login: Login,
     pub(crate) credentials: Option<Credentials>,
@@ -94,7 +97,13 @@ impl Access {
 
     /// How to connect to the Sentinels that monitor servers with this access.
     pub(crate) fn for_sentinels(&self, login: Login) -> Self {
-        Self { login, database: 0, credentials: None, ..self.clone() }
+        let tls = self.sentinel_tls.clone();
+        Self { tls, login, database: 0, credentials: None, ..self.clone() }
+    }
+
+    /// The TLS settings for servers and for Sentinels, as far as there are any.
+    pub(crate) fn tls_settings(&mut self) -> impl Iterator<Item = &mut TlsSettings> {
+        self.tls.iter_mut().chain(&mut self.sentinel_tls)
     }
 
     /// Adds what the builder was told about encryption: it replaces what the URL says.
@@ -107,15 +116,17 @@ impl Access {
         if roots.is_none() && client.is_none() {
             return Ok(());
         }
-        let Some(tls) = &mut self.tls else {
+        if self.tls_settings().next().is_none() {
             return Err(
                 "certificates were given, but the server's URL asks for no encryption: write \
                         rediss:// for redis://, or leave out the certificates"
                     .into(),
             );
-        };
-        tls.roots = roots.or(tls.roots.take());
-        tls.client = client.or(tls.client.take());
+        }
+        for tls in self.tls_settings() {
+            tls.roots = roots.clone().or(tls.roots.take());
+            tls.client = client.clone().or(tls.client.take());
+        }
         Ok(())
     }
 }
@@ -147,6 +158,9 @@ pub(crate) struct TlsSettings {
     pub(crate) roots: Option<Pem>,
     pub(crate) client: Option<Identity>,
     pub(crate) checks: Checks,
+    /// The hosts of the URL and its `ssl_server_name`. A certificate for one of them is accepted
+    /// at any address: clusters and Sentinels announce IP addresses, which few certificates have.
+    pub(crate) names: Arc<[String]>,
 }
 
 /// What is checked of the server's certificate.
@@ -165,15 +179,6 @@ pub(crate) enum Checks {
 pub(crate) struct Identity {
     pub(crate) chain: Pem,
     pub(crate) key: Pem,
-}
-
-/// Where PEM is found.
-#[derive(Clone, PartialEq, Eq)]
-#[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
-pub(crate) enum Pem {
-    Text(Arc<[u8]>),
-    /// Read again for each connection: certificates are renewed while a process runs.
-    File(PathBuf),
 }
 
 impl fmt::Display for HostPort {

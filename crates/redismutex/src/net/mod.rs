@@ -16,6 +16,8 @@ pub(crate) mod dial;
 mod encode;
 mod greeting;
 mod outgoing;
+#[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
+pub(crate) mod pem;
 mod query;
 pub(crate) mod read_turn;
 mod reading;
@@ -24,8 +26,11 @@ mod resp_scan;
 pub(crate) mod sentinel;
 mod socket;
 mod stream;
+pub(crate) mod text_file;
 #[cfg(feature = "tls-rustls")]
 mod tls;
 #[cfg(feature = "tls-rustls")]
 pub(crate) mod tls_config;
-mod url;
+#[cfg(feature = "tls-rustls")]
+mod tls_verify;
+pub(crate) mod url;

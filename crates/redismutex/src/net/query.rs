@@ -3,7 +3,8 @@
 //! What could change where, as whom or how safely we connect is understood or refused: a database
 //! that is overlooked would be a lock in another one.
 
-use super::address::{Checks, Identity, Login, Pem, TlsSettings};
+use super::address::{Checks, Identity, Login, TlsSettings};
+use super::pem::Pem;
 use percent_encoding::percent_decode_str;
 use redismutex_core::{AfterRestart, Deployment};
 use std::time::Duration;
@@ -65,12 +66,17 @@ pub(super) struct Query {
     pub(super) login: Login,
     /// For the Sentinels.
     pub(super) sentinel: Login,
+    /// Whether connections to Sentinels use TLS, where that differs from the scheme.
+    pub(super) sentinel_ssl: Option<bool>,
+    /// The service, in a URL of Celery's.
+    pub(super) master_name: Option<String>,
     pub(super) tls: TlsSettings,
+    pub(super) server_name: Option<String>,
     pub(super) deployment: Deployment,
     /// The first parameter that makes sense only with encryption.
     pub(super) tls_word: Option<&'static str>,
-    /// Whether a parameter says that there is no encryption.
-    pub(super) plain: bool,
+    /// The parameter `ssl`.
+    pub(super) ssl: Option<bool>,
     /// Whether the URL asks for encryption; set by the reader of the URL.
     pub(super) encrypted: bool,
 }
@@ -83,7 +89,7 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
     for word in words.split('&').filter(|word| !word.is_empty()) {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         let text = || decoded(name, &value.replace('+', " "));
-        let file = || text().map(|path| Some(Pem::File(path.into())));
+        let file = || text().map(|path| Some(Pem::file(name, path)));
         let mut tls = |name| {
             query.tls_word.get_or_insert(name);
         };
@@ -97,10 +103,25 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
             "sentinel_password" => {
                 add(&mut query.sentinel.password, "Sentinel passwords", text()?)?;
             }
-            "ssl" | "tls" => match flag(name, &text()?)? {
-                true => tls("ssl"),
-                false => query.plain = true,
-            },
+            "ssl" | "tls" => {
+                query.ssl = agree("values of ssl", query.ssl, Some(flag(name, &text()?)?))?;
+            }
+            "sentinel_ssl" => {
+                let ssl = Some(flag(name, &text()?)?);
+                query.sentinel_ssl = agree("values of sentinel_ssl", query.sentinel_ssl, ssl)?;
+            }
+            "master_name" => add(&mut query.master_name, "services", text()?)?,
+            "ssl_server_name" => {
+                tls("ssl_server_name");
+                add(&mut query.server_name, "server names", text()?)?;
+            }
+            "ssl_password" => {
+                return Err(
+                    "a key with a passphrase (ssl_password) is not supported: remove that \
+                            with `openssl pkey -in KEY -out NEW_KEY`"
+                        .into(),
+                );
+            }
             "ssl_cert_reqs" => {
                 tls("ssl_cert_reqs");
                 match &*text()?.to_ascii_lowercase() {
@@ -119,7 +140,7 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
             }
             "ssl_ca_data" => {
                 tls("ssl_ca_data");
-                let pem = Pem::Text(text()?.into_bytes().into());
+                let pem = Pem::text(name, text()?);
                 query.tls.roots = agree("authorities", query.tls.roots, Some(pem))?;
             }
             "ssl_certfile" => {
@@ -151,7 +172,7 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
                 return Err(format!("{name} is not supported: write the prefix into each key"));
             }
             name if IGNORED.contains(&name) => {}
-            name => return Err(unknown(name, login_told || !word.contains('='))),
+            name => return Err(unknown(name, login_told || value.trim_matches('=').is_empty())),
         }
         login_told |= name.contains("pass") || name.contains("user");
     }
@@ -168,14 +189,14 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
 
 fn unknown(name: &str, may_be_secret: bool) -> String {
     let plain = |sign: char| sign.is_ascii_alphanumeric() || "_-.".contains(sign);
-    if may_be_secret || !name.chars().all(plain) {
+    if may_be_secret || name.len() > 32 || !name.chars().all(plain) {
         return "one of its parameters is not understood (in a user or a password, write & as %26)"
             .into();
     }
     format!(
         "its parameter {name} is not understood: leave it out (understood are db, username, password, \
-         ssl_cert_reqs, ssl_check_hostname, ssl_ca_certs, ssl_certfile, ssl_keyfile, longest_lease, after_restart \
-         and acknowledged_by)"
+         ssl_cert_reqs, ssl_check_hostname, ssl_ca_certs, ssl_certfile, ssl_keyfile, ssl_server_name, \
+         sentinel_username, sentinel_password, sentinel_ssl, longest_lease, after_restart and acknowledged_by)"
     )
 }
 

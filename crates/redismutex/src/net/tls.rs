@@ -3,9 +3,10 @@
 use super::address::TlsSettings;
 use super::stream::Socket;
 use super::tls_config::config;
+use super::tls_verify::remedy;
 use redismutex_core::engine::lock;
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConnection, Error};
+use rustls::{ClientConnection, Error};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex};
 
@@ -76,14 +77,6 @@ fn write_sealed(session: &mut ClientConnection, mut socket: &Socket) -> io::Resu
 }
 
 fn explain(error: Error) -> io::Error {
-    let hint = match &error {
-        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            " (is it signed by a private authority? name its certificate: ssl_ca_certs=FILE in the URL, or tls_roots)"
-        }
-        Error::InvalidCertificate(CertificateError::Other(_)) => {
-            " (an authority's own certificate cannot serve as a server's)"
-        }
-        _ => "",
-    };
-    io::Error::new(io::ErrorKind::InvalidData, format!("TLS: {error}{hint}"))
+    let remedy = remedy(&error).map(|remedy| format!(" ({remedy})")).unwrap_or_default();
+    io::Error::new(io::ErrorKind::InvalidData, format!("TLS: {error}{remedy}"))
 }

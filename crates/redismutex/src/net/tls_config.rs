@@ -1,15 +1,16 @@
-//! Whom to trust and what to show: the settings of an encrypted connection.
-//!
-//! Files are read anew at each connection. Must not know sockets.
+//! The rustls configuration for a connection's settings. Files are read anew for each connection.
 
-use super::address::{Checks, Identity, Pem, TlsSettings};
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier;
+use super::address::{Checks, Identity, TlsSettings};
+use super::pem::{MAX_PEM_BYTES, Pem};
+use super::text_file::{describe_file, read_text};
+use super::tls_verify::Verifier;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::ServerName;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
-use std::borrow::Cow;
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Returns whether a connection could be opened with these settings, without opening one: for the
@@ -24,153 +25,66 @@ pub(super) fn config(settings: &TlsSettings) -> Result<ClientConfig, String> {
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .dangerous()
-        .with_custom_certificate_verifier(verifier(settings, provider)?);
-    let Some(Identity { chain, key }) = &settings.client else {
-        return Ok(builder.with_no_client_auth());
-    };
-    let key = PrivateKeyDer::from_pem_slice(&key.read()?)
-        .map_err(|error| format!("{}: no private key: {error}", key.name()))?;
-    builder
-        .with_client_auth_cert(certificates(chain)?, key)
-        .map_err(|error| format!("{}: not to be used with its key: {error}", chain.name()))
+        .with_custom_certificate_verifier(Arc::new(verifier(settings, &provider)?));
+    let Some(identity) = &settings.client else { return Ok(builder.with_no_client_auth()) };
+    let certified = SingleCertAndKey::from(certified_key(identity, &provider)?);
+    Ok(builder.with_client_cert_resolver(Arc::new(certified)))
 }
 
-fn verifier(
-    settings: &TlsSettings,
-    provider: Arc<CryptoProvider>,
-) -> Result<Arc<dyn ServerCertVerifier>, String> {
-    // Read even where nothing is checked: a wrong file is a mistake there, too.
-    let roots = settings.roots.as_ref().map(roots).transpose()?;
-    if settings.checks == Checks::Nothing {
-        return Ok(Arc::new(lenient::Lenient { strict: None, provider }));
+fn certified_key(identity: &Identity, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
+    let Identity { chain, key } = identity;
+    let certificates = chain.certificates()?;
+    let signer = provider.key_provider.load_private_key(key.private_key()?).map_err(|_| {
+        key.error("the key is damaged, or not RSA (2048 to 4096 bits), P-256, P-384 or Ed25519")
+    })?;
+    // `CertifiedKey::keys_match` would refuse X.509 version 1, which servers accept.
+    let contains = |public: &[u8]| certificates[0].windows(public.len()).any(|it| it == public);
+    if signer.public_key().is_some_and(|public| !contains(&public)) {
+        return Err(
+            key.error(format!("it does not match the first certificate of {}", chain.name()))
+        );
     }
-    let roots = roots.map_or_else(system_roots, Ok)?;
-    let strict = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone())
-        .build()
-        .map_err(|error| format!("authorities: {error}"))?;
-    Ok(match settings.checks {
-        Checks::AuthorityOnly => Arc::new(lenient::Lenient { strict: Some(strict), provider }),
-        _ => strict,
-    })
+    Ok(CertifiedKey::new(certificates, signer))
 }
 
-fn roots(pem: &Pem) -> Result<RootCertStore, String> {
+fn verifier(settings: &TlsSettings, provider: &CryptoProvider) -> Result<Verifier, String> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(pem)? {
-        roots
-            .add(certificate)
-            .map_err(|error| format!("{}: no authority's certificate: {error}", pem.name()))?;
+    // Read even where nothing is checked: a wrong file is a mistake there, too.
+    let trusted = settings.roots.as_ref().map(Pem::certificates).transpose()?.unwrap_or_default();
+    if let Some(pem) = &settings.roots {
+        for certificate in &trusted {
+            roots.add(certificate.clone()).map_err(|_| pem.error("a certificate is damaged"))?;
+        }
+    } else if settings.checks != Checks::Nothing {
+        roots = system_roots()?;
     }
-    Ok(roots)
+    let names = settings.names.iter().filter_map(|name| ServerName::try_from(name.clone()).ok());
+    let algorithms = provider.signature_verification_algorithms;
+    Ok(Verifier { checks: settings.checks, roots, trusted, names: names.collect(), algorithms })
 }
 
 /// What SSL_CERT_FILE and SSL_CERT_DIR name, else the system's authorities; a system that has none,
 /// as in a bare container, trusts the public ones.
 fn system_roots() -> Result<RootCertStore, String> {
-    let found = rustls_native_certs::load_native_certs();
+    let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    // rustls-native-certs reads without a limit.
+    if let Some(path) = variable("SSL_CERT_FILE")
+        && let Err(error) = File::open(&path).and_then(|file| read_text(file, MAX_PEM_BYTES))
+        && error.kind() == ErrorKind::FileTooLarge
+    {
+        return Err(format!("{}: {error}", describe_file("SSL_CERT_FILE", &path)));
+    }
     let mut roots = RootCertStore::empty();
-    if roots.add_parsable_certificates(found.certs).0 > 0 {
+    if roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs).0 > 0 {
         return Ok(roots);
     }
     for name in ["SSL_CERT_FILE", "SSL_CERT_DIR"] {
-        if let Some(path) = std::env::var_os(name).filter(|path| !path.is_empty()) {
-            let why = found.errors.first().map(|error| format!(": {error}")).unwrap_or_default();
-            return Err(format!("no certificate in {name}={}{why}", path.display()));
+        if let Some(path) = variable(name) {
+            return Err(format!("{}: no certificate can be read", describe_file(name, &path)));
         }
     }
     roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
     Ok(roots)
-}
-
-fn certificates(pem: &Pem) -> Result<Vec<CertificateDer<'static>>, String> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem.read()?).collect();
-    match read {
-        Ok(list) if !list.is_empty() => Ok(list),
-        Ok(_) => Err(format!("{}: no certificate in it: PEM is needed", pem.name())),
-        Err(error) => Err(format!("{}: {error}", pem.name())),
-    }
-}
-
-impl Pem {
-    fn read(&self) -> Result<Cow<'_, [u8]>, String> {
-        match self {
-            Self::Text(text) => Ok(Cow::Borrowed(text)),
-            Self::File(path) => std::fs::read(path)
-                .map(Cow::Owned)
-                .map_err(|error| format!("{}: {error}", self.name())),
-        }
-    }
-
-    /// For messages.
-    fn name(&self) -> String {
-        match self {
-            Self::Text(_) => "the PEM that was given".into(),
-            Self::File(path) => path.display().to_string(),
-        }
-    }
-}
-
-/// A verifier that checks less, where the settings ask for that.
-mod lenient {
-    use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
-    use rustls::client::WebPkiServerVerifier;
-    use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-    use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-    use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-    use rustls::{DigitallySignedStruct, Error, SignatureScheme};
-    use std::sync::Arc;
-
-    /// Trusts a server whose certificate is sound, whatever name is in it; without `strict`, every
-    /// server.
-    #[derive(Debug)]
-    pub(super) struct Lenient {
-        pub(super) strict: Option<Arc<WebPkiServerVerifier>>,
-        pub(super) provider: Arc<CryptoProvider>,
-    }
-
-    impl ServerCertVerifier for Lenient {
-        fn verify_server_cert(
-            &self,
-            certificate: &CertificateDer<'_>,
-            chain: &[CertificateDer<'_>],
-            name: &ServerName<'_>,
-            ocsp: &[u8],
-            now: UnixTime,
-        ) -> Result<ServerCertVerified, Error> {
-            let Some(strict) = &self.strict else { return Ok(ServerCertVerified::assertion()) };
-            // The name is checked last: all else was right.
-            match strict.verify_server_cert(certificate, chain, name, ocsp, now) {
-                Err(Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
-                    Ok(ServerCertVerified::assertion())
-                }
-                other => other,
-            }
-        }
-
-        fn verify_tls12_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            let algorithms = &self.provider.signature_verification_algorithms;
-            verify_tls12_signature(message, certificate, signed, algorithms)
-        }
-
-        fn verify_tls13_signature(
-            &self,
-            message: &[u8],
-            certificate: &CertificateDer<'_>,
-            signed: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            let algorithms = &self.provider.signature_verification_algorithms;
-            verify_tls13_signature(message, certificate, signed, algorithms)
-        }
-
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.provider.signature_verification_algorithms.supported_schemes()
-        }
-    }
 }
 
 #[cfg(test)]

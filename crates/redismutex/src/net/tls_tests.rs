@@ -1,8 +1,9 @@
 use super::*;
+use crate::net::address::Topology;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use rustls::pki_types::ServerName;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConnection, ServerConfig, ServerConnection};
-use std::path::PathBuf;
 
 /// An authority that signed the certificate of a server named `name`.
 struct Authority {
@@ -53,7 +54,7 @@ impl Authority {
 }
 
 fn text(pem: &str) -> Option<Pem> {
-    Some(Pem::Text(pem.as_bytes().into()))
+    Some(Pem::text("tls_roots", pem))
 }
 
 /// A file that is removed with this.
@@ -83,7 +84,7 @@ fn certificate_is_checked_as_far_as_was_asked() {
     let (ours, strangers) = (Authority::of("localhost"), Authority::of("localhost"));
     let elsewhere = Authority::of("elsewhere.example");
     let greet = |server: &Authority, root: &str, checks| {
-        server.greet(&TlsSettings { roots: text(root), checks, client: None }).is_ok()
+        server.greet(&TlsSettings { roots: text(root), checks, ..Default::default() }).is_ok()
     };
     for (checks, wrong_name, wrong_authority) in [
         (Checks::All, false, false),
@@ -97,10 +98,32 @@ fn certificate_is_checked_as_far_as_was_asked() {
 }
 
 #[test]
+fn announced_host_is_verified_against_the_names_of_the_url() {
+    let node = Authority::of("cluster.example");
+    let greet = |url: &str| {
+        let settings = Topology::parse(url).unwrap().access_mut().tls.take().unwrap();
+        node.greet(&TlsSettings { roots: text(&node.root), ..settings })
+    };
+    assert!(greet("rediss+cluster://other.example,cluster.example").is_ok());
+    assert!(greet("rediss+cluster://other.example").is_err());
+}
+
+#[test]
+fn authority_that_is_commented_out_is_not_trusted() {
+    let (old, new) = (Authority::of("localhost"), Authority::of("localhost"));
+    let roots = text(&format!("# {}\n{}", old.root.replace('\n', "\n# "), new.root));
+    let settings = TlsSettings { roots, ..Default::default() };
+    assert!(old.greet(&settings).is_err() && new.greet(&settings).is_ok());
+}
+
+#[test]
 fn certificate_files_are_read_anew_at_each_connection() {
     let (old, new) = (Authority::of("localhost"), Authority::of("localhost"));
     let file = File::new("renewed", &old.root);
-    let settings = TlsSettings { roots: Some(Pem::File(file.0.clone())), ..Default::default() };
+    let settings = TlsSettings {
+        roots: Some(Pem::file("ssl_ca_certs", file.0.clone())),
+        ..Default::default()
+    };
     assert!(old.greet(&settings).is_ok() && new.greet(&settings).is_err());
     file.write(&new.root);
     assert!(old.greet(&settings).is_err() && new.greet(&settings).is_ok());
@@ -112,11 +135,13 @@ fn garbage_in_place_of_certificates_is_refused() {
     let (file, missing) = (File::new("garbage", "x"), PathBuf::from("/missing/ca.pem"));
     let broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     for checks in [Checks::All, Checks::Nothing] {
-        for roots in [text("x"), text(""), text(broken), Some(Pem::File(missing.clone()))] {
-            assert!(check(&TlsSettings { roots, checks, client: None }).is_err());
+        for roots in
+            [text("x"), text(""), text(broken), Some(Pem::file("ssl_ca_certs", missing.clone()))]
+        {
+            assert!(check(&TlsSettings { roots, checks, ..Default::default() }).is_err());
         }
     }
-    let garbage = Pem::File(file.0.clone());
+    let garbage = Pem::file("ssl_ca_certs", file.0.clone());
     let why =
         check(&TlsSettings { roots: Some(garbage.clone()), ..Default::default() }).unwrap_err();
     assert!(why.contains(&*file.0.to_string_lossy()), "{why}");

@@ -1,7 +1,7 @@
 //! Reads the URL of a server, or of several.
 //!
 //! A login is exactly the one that the URL tells, or the URL is refused: another user may see other
-//! keys. No message repeats a piece of the URL that may belong to a password.
+//! keys. No error repeats the URL: in text that does not parse, any part may be a password.
 
 use super::address::{Access, Address, Checks, HostPort, Login, Place, Topology};
 use super::query::{self, Query, agree, decoded};
@@ -9,12 +9,19 @@ use std::net::Ipv6Addr;
 
 const PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
+/// The size limit of a URL, which may hold certificates in `ssl_ca_data`.
+const MAX_URL_BYTES: usize = 1024 * 1024;
+/// Quotes that `docker --env-file`, `cmd.exe` or a word processor leave around a value.
+const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
 
 /// What a URL looks like.
 const SHAPES: &str = "write redis://host:6379/0, rediss://host:6379/0 (encrypted), redis+unix:///path/to/socket, \
                       redis+sentinel://host1,host2/service/0 or redis+cluster://host1,host2";
 const STRAY_AT: &str = "there is an @ behind the host; in a user or a password, write % as %25, / as %2F, ? as %3F, \
                         # as %23, & as %26 and @ as %40";
+
+const NO_MASTER_NAME: &str = "Celery's sentinel:// lacks the service, which is master_name in its transport \
+                              options: append ?master_name=NAME, or write redis+sentinel://host1,host2/NAME/0";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
@@ -25,54 +32,161 @@ enum Kind {
 }
 
 impl Topology {
-    /// Reads a URL; the error is a sentence that repeats no password.
+    /// Reads a URL; the error is a sentence that repeats nothing of it.
     pub(crate) fn parse(url: &str) -> Result<Self, String> {
-        let url = url.trim_matches(|sign: char| sign <= ' ');
-        read(url).map_err(|why| format!("{:?} is not the URL of a server: {why}", shown(url)))
+        let url = unquote_url(url);
+        read(url)
+            .map_err(|why| format!("invalid server URL: {}", foreign_form(url).unwrap_or(&why)))
+    }
+}
+
+/// `text` without the white space, byte order mark and quotes around it.
+pub fn unquote_url(text: &str) -> &str {
+    let is_blank = |sign: char| sign <= ' ' || sign == '\u{feff}';
+    let text = text.trim_matches(is_blank);
+    let unquoted = |(open, close)| text.strip_prefix(open)?.strip_suffix(close);
+    QUOTES.into_iter().find_map(unquoted).unwrap_or(text).trim_matches(is_blank)
+}
+
+/// The URLs in a variable, which has spaces between those of several independent servers. The path
+/// of a socket may have spaces too, and so may Celery's list of Sentinels.
+pub fn split_urls(text: &str) -> Vec<String> {
+    let is_quoted_by_word = text.split_whitespace().all(|word| unquote_url(word) != word);
+    let list = if is_quoted_by_word { text } else { unquote_url(text) };
+    let words: Vec<_> = list.split_whitespace().collect();
+    let is_url = |word: &&str| word.contains("://") && word.trim_matches(';') == *word;
+    match words.len() > 1 && words.iter().all(is_url) {
+        true => words.into_iter().map(str::to_owned).collect(),
+        false => vec![text.to_owned()],
+    }
+}
+
+/// Names the form of a refused URL that another client would accept, and how to write it here.
+fn foreign_form(url: &str) -> Option<&'static str> {
+    let front = url.split('?').next().unwrap_or_default().to_ascii_lowercase();
+    if [",password=", ",ssl=", ",abortconnect=", ",user="].iter().any(|it| front.contains(it)) {
+        return Some(
+            "it is a connection string of StackExchange.Redis: write \
+             rediss://:PASSWORD@HOST:PORT/0, or redis:// where it has no ssl=True",
+        );
+    }
+    [";redis://", ";rediss://"].iter().any(|it| front.contains(it)).then_some(
+        "it is a list of Celery's brokers: a lock needs one server, or Sentinels that name one \
+         (redis+sentinel://host1,host2/service/0)",
+    )
+}
+
+/// What follows the scheme, not yet decoded.
+#[derive(Default)]
+struct Parts<'a> {
+    who: &'a str,
+    hosts: &'a str,
+    path: &'a str,
+    words: &'a str,
+    fragment: &'a str,
+}
+
+impl<'a> Parts<'a> {
+    /// `rest` begins with the authority, which is empty in most URLs of sockets.
+    fn split(rest: &'a str, kind: Kind) -> Result<Self, String> {
+        let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
+        let (rest, words) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        // An @ there means that the login was cut short by a sign that it should not hold as it is.
+        let socket_alone = kind == Kind::Unix && authority.is_empty();
+        if !socket_alone && [path, words, fragment].iter().any(|part| part.contains('@')) {
+            return Err(STRAY_AT.into());
+        }
+        // Messages show the path as that of a socket or the name of a service.
+        let lowercase = path.to_ascii_lowercase();
+        if lowercase.contains("password=") || lowercase.contains("pass=") {
+            return Err("parameters begin with a question mark: ?password=PASSWORD".into());
+        }
+        let (who, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        Ok(Self { who, hosts, path, words, fragment })
     }
 }
 
 fn read(url: &str) -> Result<Topology, String> {
+    if url.len() > MAX_URL_BYTES {
+        return Err(format!("it is longer than {} KiB", MAX_URL_BYTES / 1024));
+    }
     if url.contains(char::is_control) {
         return Err(
             "there is a control character in it, perhaps a line break: write it as %0A".into()
         );
     }
     let (scheme, rest) = url.split_once(':').ok_or(SHAPES)?;
+    if scheme == "sentinel" {
+        return celery(url);
+    }
     let (kind, encrypted) = kind(&scheme.to_ascii_lowercase()).ok_or(SHAPES)?;
-    let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
-    let (rest, words) = rest.split_once('?').unwrap_or((rest, ""));
-    let (authority, path) = match rest.strip_prefix("//") {
-        Some(rest) => rest.split_at(rest.find('/').unwrap_or(rest.len())),
-        None if kind == Kind::Unix => ("", rest),
+    let rest = match rest.strip_prefix("//") {
+        Some(rest) => rest,
+        None if kind == Kind::Unix && rest.starts_with('/') => rest,
         None => return Err(SHAPES.into()),
     };
-    // An @ there means that the login was cut short by a sign that it should not hold as it is.
-    let socket_alone = kind == Kind::Unix && authority.is_empty();
-    if !socket_alone && [path, words, fragment].iter().any(|part| part.contains('@')) {
-        return Err(STRAY_AT.into());
+    let parts @ Parts { hosts, path, .. } = Parts::split(rest, kind)?;
+    let mut query = settings(&parts)?;
+    if kind != Kind::Sentinel
+        && (query.sentinel != Login::default() || query.sentinel_ssl.is_some())
+    {
+        return Err("parameters for Sentinels belong to redis+sentinel://host/service".into());
     }
-    let (who, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
-    let mut query = query::parse(words)?;
-    let login = login(who)?;
+    if query.master_name.is_some() {
+        return Err("master_name is written as in redis+sentinel://host/NAME/0".into());
+    }
+    encryption(&mut query, encrypted, parts.fragment)?;
+    match kind {
+        Kind::Standalone => standalone(hosts, path, query),
+        Kind::Unix => unix(hosts, path, query),
+        Kind::Sentinel => {
+            let path = path.trim_matches('/');
+            let (service, database) = path.split_once('/').unwrap_or((path, ""));
+            sentinel(hosts, decoded("the service", service)?, database, query)
+        }
+        Kind::Cluster => {
+            let hosts = hosts_of(hosts, PORT)?;
+            let access = Access { is_in_cluster: true, ..access(&hosts, path, query)? };
+            Ok(Topology::Cluster { hosts, access })
+        }
+    }
+}
+
+/// Celery's `sentinel://:password@a/0;sentinel://:password@b/0`. As there, the login and the
+/// database are those of the primary.
+fn celery(url: &str) -> Result<Topology, String> {
+    let list = url.strip_prefix("sentinel://").ok_or(SHAPES)?;
+    let (mut all, mut hosts) = (Parts::default(), Vec::new());
+    for one in list.split("sentinel://") {
+        let one = Parts::split(one.trim_end_matches([';', ' ']), Kind::Sentinel)?;
+        hosts.push(one.hosts);
+        for (what, known, part) in [
+            ("logins", &mut all.who, one.who),
+            ("databases", &mut all.path, one.path.trim_matches('/')),
+            ("sets of parameters", &mut all.words, one.words),
+            ("fragments", &mut all.fragment, one.fragment),
+        ] {
+            let [before, part] = [*known, part].map(|it| Some(it).filter(|it| !it.is_empty()));
+            *known = agree(what, before, part)?.unwrap_or_default();
+        }
+    }
+    let mut query = settings(&all)?;
+    let service = query.master_name.take().ok_or(NO_MASTER_NAME)?;
+    let encrypted = query.ssl == Some(true);
+    encryption(&mut query, encrypted, all.fragment)?;
+    sentinel(&hosts.join(","), service, all.path, query)
+}
+
+/// The parameters, with the login from before the hosts.
+fn settings(parts: &Parts<'_>) -> Result<Query, String> {
+    let mut query = query::parse(parts.words)?;
+    let login = login(parts.who)?;
     query.login = Login {
         user: agree("users", login.user, query.login.user)?,
         password: agree("passwords", login.password, query.login.password)?,
     };
-    if kind != Kind::Sentinel && query.sentinel != Login::default() {
-        return Err("a login for Sentinels belongs to redis+sentinel://host/service".into());
-    }
-    encryption(&mut query, encrypted, fragment)?;
-    match kind {
-        Kind::Standalone => standalone(hosts, path, query),
-        Kind::Unix => unix(hosts, path, query),
-        Kind::Sentinel => sentinel(hosts, path, query),
-        Kind::Cluster => {
-            let hosts = hosts_of(hosts, PORT)?;
-            let access = Access { is_in_cluster: true, ..access(path, query)? };
-            Ok(Topology::Cluster { hosts, access })
-        }
-    }
+    Ok(query)
 }
 
 /// Also returns whether it is encrypted.
@@ -102,29 +216,30 @@ fn login(who: &str) -> Result<Login, String> {
     Ok(Login { user: text("the user", user)?, password: text("the password", password)? })
 }
 
-/// Leaves settings for encryption in the query only where there is encryption.
+/// Refuses settings for encryption where there is none. `encrypted`: what the scheme says.
 fn encryption(query: &mut Query, encrypted: bool, fragment: &str) -> Result<(), String> {
-    if encrypted && !cfg!(feature = "tls-rustls") {
+    let uses_tls = encrypted || query.sentinel_ssl == Some(true);
+    if uses_tls && !cfg!(feature = "tls-rustls") {
         return Err("it asks for encryption: turn on the feature tls-rustls".into());
     }
     match fragment {
         "" => {}
-        "insecure" if encrypted => query.tls.checks = Checks::Nothing,
+        "insecure" if uses_tls => query.tls.checks = Checks::Nothing,
         "insecure" => return Err("#insecure belongs to rediss://".into()),
         _ => return Err("only #insecure may stand behind a #: write it as %23 elsewhere".into()),
     }
-    match query.tls_word {
-        Some(name) if !encrypted => {
-            Err(format!("{name} is about encryption, which begins with rediss://: write that"))
+    let needless = match query.ssl {
+        Some(false) if encrypted => {
+            return Err("rediss:// asks for encryption, its parameters for none".into());
         }
-        _ if encrypted && query.plain => {
-            Err("rediss:// asks for encryption, its parameters for none".into())
-        }
-        _ => {
-            query.encrypted = encrypted;
-            Ok(())
-        }
+        Some(true) if !encrypted => Some("ssl"),
+        _ => query.tls_word.filter(|_| !uses_tls),
+    };
+    if let Some(name) = needless {
+        return Err(format!("{name} is about encryption, which begins with rediss://: write that"));
     }
+    query.encrypted = encrypted;
+    Ok(())
 }
 
 fn standalone(hosts: &str, path: &str, query: Query) -> Result<Topology, String> {
@@ -132,7 +247,8 @@ fn standalone(hosts: &str, path: &str, query: Query) -> Result<Topology, String>
     let Ok([host]) = <[HostPort; 1]>::try_from(hosts) else {
         return Err("it names several hosts: write redis+cluster:// or redis+sentinel://".into());
     };
-    Ok(Topology::Standalone(Address { place: Place::Tcp(host), access: access(path, query)? }))
+    let access = access(std::slice::from_ref(&host), path, query)?;
+    Ok(Topology::Standalone(Address { place: Place::Tcp(host), access }))
 }
 
 fn unix(host: &str, path: &str, query: Query) -> Result<Topology, String> {
@@ -140,27 +256,32 @@ fn unix(host: &str, path: &str, query: Query) -> Result<Topology, String> {
         return Err("the path of a socket begins with a slash: redis+unix:///path/to/socket".into());
     }
     let place = Place::Unix(decoded("the path", path)?.into());
-    Ok(Topology::Standalone(Address { place, access: access("", query)? }))
+    Ok(Topology::Standalone(Address { place, access: access(&[], "", query)? }))
 }
 
-fn sentinel(hosts: &str, path: &str, mut query: Query) -> Result<Topology, String> {
-    let path = path.trim_matches('/');
-    let (service, database) = path.split_once('/').unwrap_or((path, ""));
-    let service = decoded("the service", service)?;
+fn sentinel(
+    hosts: &str,
+    service: String,
+    database: &str,
+    mut query: Query,
+) -> Result<Topology, String> {
     if service.is_empty() {
         return Err("the name of the service is missing: redis+sentinel://host/service/0".into());
     }
     let login = std::mem::take(&mut query.sentinel);
     let hosts = hosts_of(hosts, SENTINEL_PORT)?;
-    Ok(Topology::Sentinel { hosts, service, login, access: access(database, query)? })
+    let access = access(&hosts, database, query)?;
+    Ok(Topology::Sentinel { hosts, service, login, access })
 }
 
-fn access(path: &str, query: Query) -> Result<Access, String> {
+fn access(hosts: &[HostPort], path: &str, mut query: Query) -> Result<Access, String> {
     let database = match path.trim_matches('/') {
         "" => None,
         number => Some(query::database(number)?),
     };
+    query.tls.names = hosts.iter().map(|it| it.host.clone()).chain(query.server_name).collect();
     Ok(Access {
+        sentinel_tls: query.sentinel_ssl.unwrap_or(query.encrypted).then(|| query.tls.clone()),
         tls: query.encrypted.then_some(query.tls),
         login: query.login,
         credentials: None,
@@ -183,11 +304,10 @@ fn host_port(text: &str, default: u16) -> Result<HostPort, String> {
         None if text.matches(':').count() > 1 => return Err(BAD_PORT.into()),
         None => {
             let (host, port) = text.split_at(text.find(':').unwrap_or(text.len()));
-            let odd = |sign: char| sign.is_whitespace() || "<>[]\\^|%\"".contains(sign);
             if host.is_empty() {
                 return Err("the host is missing: redis://host:6379/0".into());
             }
-            if host.contains(odd) {
+            if !host.chars().all(is_of_a_name) {
                 return Err("its host is neither a name nor an address: redis://host:6379/0".into());
             }
             (host.to_owned(), port)
@@ -204,6 +324,10 @@ fn host_port(text: &str, default: u16) -> Result<HostPort, String> {
     Ok(HostPort { host, port })
 }
 
+fn is_of_a_name(sign: char) -> bool {
+    sign.is_alphanumeric() || "-._".contains(sign)
+}
+
 const BAD_PORT: &str = "its port is not a number from 1 to 65535 (an IPv6 address stands in [ ])";
 
 /// In its short form; with the interface, where one is named.
@@ -211,42 +335,14 @@ fn ipv6(text: &str) -> Result<String, String> {
     let (address, interface) = text.split_once('%').map_or((text, None), |(address, interface)| {
         (address, Some(interface.strip_prefix("25").unwrap_or(interface)))
     });
-    let address: Ipv6Addr = address
-        .parse()
-        .map_err(|_| "the text between [ and ] is not an IPv6 address".to_owned())?;
+    let address = address.parse::<Ipv6Addr>().ok();
+    let address = address
+        .filter(|_| interface.unwrap_or_default().chars().all(is_of_a_name))
+        .ok_or("the text between [ and ] is not an IPv6 address")?;
     Ok(match interface {
         Some(interface) => format!("{address}%{interface}"),
         None => address.to_string(),
     })
-}
-
-/// As much of a refused URL as cannot be a password: all in front of its parameters, where it has
-/// no login and nothing but ports stands behind a colon; else its scheme, and its host where one
-/// `@` alone says where that begins.
-fn shown(url: &str) -> String {
-    let (front, more) = match url.find(['?', '#']) {
-        Some(at) => (&url[..at], "?…"),
-        None => (url, ""),
-    };
-    let port = |text: &str| {
-        let text = text.split(['/', ',']).next().unwrap_or_default();
-        text.len() <= 5 && text.bytes().all(|sign| sign.is_ascii_digit())
-    };
-    if !url.contains('@') && !front.contains("//:") && front.split(':').skip(1).all(port) {
-        return format!("{front}{more}");
-    }
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    if !scheme.is_empty() && kind(&scheme.to_ascii_lowercase()).is_none() {
-        return "…".into();
-    }
-    let scheme = if scheme.is_empty() { String::new() } else { format!("{scheme}://") };
-    match rest.split_once('@') {
-        Some((who, place)) if !who.contains(['/', '?', '#']) && !place.contains('@') => {
-            let host = place.split([':', '/', '?', '#']).next().unwrap_or_default();
-            format!("{scheme}…@{host}…")
-        }
-        _ => format!("{scheme}…"),
-    }
 }
 
 #[cfg(test)]

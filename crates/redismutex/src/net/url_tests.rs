@@ -1,5 +1,5 @@
 use super::*;
-use crate::net::address::Pem;
+use crate::net::pem::Pem;
 use percent_encoding::percent_decode_str;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -71,6 +71,41 @@ fn url_of_sentinels_names_service_and_two_logins() {
 }
 
 #[test]
+fn celery_sentinels_are_read_as_one_url() {
+    for url in [
+        "sentinel://:pw@a/2;sentinel://:pw@b:1/2?master_name=m",
+        "'sentinel://:pw@a/2?master_name=m; sentinel://b:1;'",
+    ] {
+        assert_eq!(split_urls(url), [url]);
+        let mut read = Topology::parse(url).unwrap();
+        assert_eq!(read.to_string(), "redis+sentinel://a:26379,b:1/m/2");
+        assert_eq!(who(&read.access_mut().login), "/pw");
+    }
+}
+
+#[test]
+fn variable_names_one_server_or_several() {
+    assert_eq!(split_urls("\"redis://a redis://b\""), ["redis://a", "redis://b"]);
+    assert_eq!(split_urls("redis+unix:///my dir/s").len(), 1);
+    assert_eq!(split_urls(" ").len(), 1);
+}
+
+#[cfg(feature = "tls-rustls")]
+#[test]
+fn sentinels_and_primary_are_encrypted_separately() {
+    for (url, sentinels, primary) in [
+        ("rediss+sentinel://a/m", true, true),
+        ("rediss+sentinel://a/m?sentinel_ssl=false", false, true),
+        ("redis+sentinel://a/m?sentinel_ssl=true&ssl_cert_reqs=none", true, false),
+        ("redis+sentinel://a/m", false, false),
+    ] {
+        let access = Topology::parse(url).unwrap().access_mut().clone();
+        let found = (access.for_sentinels(Login::default()).tls.is_some(), access.tls.is_some());
+        assert_eq!(found, (sentinels, primary), "{url}");
+    }
+}
+
+#[test]
 fn url_of_a_cluster_names_several_hosts() {
     let url = "valkey+cluster://:pw@a:1,b";
     let Ok(Topology::Cluster { hosts, access }) = Topology::parse(url) else {
@@ -84,12 +119,18 @@ fn url_of_a_cluster_names_several_hosts() {
 fn refused_url_is_named_with_the_remedy() {
     for (url, named) in [
         ("", "redis://host"),
-        ("localhost:6379", "localhost:6379"),
-        ("http://localhost", "http://localhost"),
+        ("localhost:6379", "redis://host"),
+        ("http://localhost", "redis://host"),
         ("redis://", "host is missing"),
-        ("redis://h/zero", "redis://h/zero"),
-        ("redis://me:pw@h:x/", "redis://…@h…"),
-        ("me:pw@h", "…@h…"),
+        ("redis://h/zero", "database"),
+        ("redis://me:pw@h:x/", "port"),
+        ("me:pw@h", "redis://host"),
+        ("h:6380,password=pw,ssl=True", "StackExchange"),
+        ("redis://a/0;redis://b/0", "Celery"),
+        ("sentinel://a;sentinel://b", "master_name"),
+        ("sentinel://a/1;sentinel://b/2?master_name=m", "two different databases"),
+        ("redis://h?sentinel_ssl=false", "redis+sentinel"),
+        (&format!("redis://h?password={}", "x".repeat(MAX_URL_BYTES)), "longer than"),
         ("redis://h/-1", "database"),
         ("redis://h/1?db=2", "two different databases"),
         ("redis://me@h?username=you", "two different users"),
@@ -136,9 +177,10 @@ fn parameters_for_encryption_are_understood() {
         assert_eq!(tls(words).checks, Checks::Nothing, "{words}");
     }
     let read = tls("?ssl_ca_certs=/ca.pem&ssl_certfile=/c.pem&ssl_keyfile=/k.pem");
-    assert!(read.roots == Some(Pem::File("/ca.pem".into())));
+    assert!(read.roots == Some(Pem::file("ssl_ca_certs", "/ca.pem")));
     let client = read.client.expect("there is a certificate");
-    assert!(client.chain == Pem::File("/c.pem".into()) && client.key == Pem::File("/k.pem".into()));
+    assert!(client.chain == Pem::file("ssl_certfile", "/c.pem"));
+    assert!(client.key == Pem::file("ssl_keyfile", "/k.pem"));
     assert!(refused("rediss://h?ssl_keyfile=/k.pem").contains("ssl_certfile"));
     assert!(refused("rediss://h?ssl=false").contains("encryption"));
 }
@@ -154,7 +196,7 @@ fn credentials_callback_keeps_the_user_of_the_url() {
 
 #[test]
 fn certificates_without_encryption_are_refused() {
-    let pem = || Pem::Text(b"x"[..].into());
+    let pem = || Pem::text("tls_roots", "x");
     assert!(address("redis://h").access.set_tls(None, None).is_ok());
     let why = address("redis://h").access.set_tls(Some(pem()), None).unwrap_err();
     assert!(why.contains("rediss://"), "{why}");
@@ -196,7 +238,94 @@ fn passwords() -> impl Strategy<Value = String> {
     vec(select(PIECES), 0..9).prop_map(|pieces| SECRET.to_owned() + &pieces.concat())
 }
 
+/// URLs put together at random from the pieces that the parser looks for.
+fn fragments() -> impl Strategy<Value = String> {
+    const SCHEMES: &[&str] = &[
+        "",
+        "'",
+        "redis://",
+        "rediss://",
+        "unix:",
+        "redis+sentinel://",
+        "rediss+cluster://",
+        "sentinel://",
+    ];
+    const PIECES: &[&str] = &[
+        "h",
+        "h,",
+        "1",
+        ":",
+        "/",
+        "?",
+        "&",
+        "#",
+        "@",
+        ",",
+        ";",
+        "=",
+        "%",
+        "%ff",
+        "[",
+        "::1",
+        "]",
+        "'",
+        "”",
+        " ",
+        "é",
+        ";sentinel://",
+        "?master_name=m",
+        "&db=",
+        "&longest_lease=",
+        "1e400",
+        "&ssl_ca_data=",
+    ];
+    (select(SCHEMES), vec(select(PIECES), 0..12))
+        .prop_map(|(scheme, pieces)| scheme.to_owned() + &pieces.concat())
+}
+
+/// The bytes that a parsed URL keeps in hosts, names and logins.
+fn size(topology: &mut Topology) -> usize {
+    let access = topology.access_mut();
+    let names = access.tls.iter().flat_map(|tls| &*tls.names).map(String::len).sum::<usize>();
+    let login = who(&access.login).len();
+    names + login + topology.to_string().len()
+}
+
 proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 2000,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(6379),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn any_text_gives_a_short_error_or_a_result_of_its_own_size(
+        front in prop_oneof![4 => fragments(), 1 => any::<String>()],
+        piece in select(&["h,", "x", "&db=1", ";sentinel://h", "%41", "@"][..]),
+        repeats in select(&[0, 0, 1, 300][..]),
+        back in select(&["", "h", "h/m", "?master_name=m"][..]),
+    ) {
+        let text = front + &piece.repeat(repeats) + back;
+        for url in split_urls(&text) {
+            match Topology::parse(&url) {
+                Ok(mut read) => prop_assert!(size(&mut read) <= 64 + 6 * url.len(), "{}", url),
+                Err(why) => prop_assert!(why.len() < 400, "{}", why),
+            }
+        }
+    }
+
+    #[test]
+    fn password_behind_a_wrong_separator_is_never_shown(
+        front in fragments(),
+        separator in select(&[",", ";", "&", "?", " ", "/", "#"][..]),
+        name in select(&["password", "Password", "pass", "sentinel_password"][..]),
+        back in select(&["", ",ssl=True", "/0", "/m/0", "&db=1", "]"][..]),
+    ) {
+        let url = format!("{front}{separator}{name}={SECRET}{back}");
+        let shown = Topology::parse(&url).map_or_else(|why| why, |read| read.to_string());
+        prop_assert!(!shown.contains(SECRET), "{}: {}", url, shown);
+    }
+
     #[test]
     fn login_is_the_one_that_was_told_or_refused(password in passwords(), kind in 0..4) {
         let url = match kind {

@@ -92,9 +92,7 @@ impl Guardian {
             command.stdout(out).stderr(errors);
         }
         command.env_remove(crate::hold::BACKGROUND);
-        if server::variable_holds_a_password() {
-            command.env_remove(server::VARIABLE);
-        }
+        server::withhold_password(&mut command);
         let pid = command.spawn().map_err(failed)?.id();
         hand_over_input(&ours).map_err(failed)?;
         // Not on its command line: `pkill -9 -f job.sh` would kill it, and nobody would end what

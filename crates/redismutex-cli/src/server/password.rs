@@ -1,0 +1,102 @@
+//! --password-file: read for each connection, so that the password can be rotated.
+
+use crate::exit::Failure;
+use nix::unistd::{AccessFlags, access};
+use redismutex::Error;
+use redismutex::blocking::Builder;
+use redismutex::unstable::{describe_file, read_text};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{Mode, OFlags};
+use std::fs::File;
+use std::io::{self, ErrorKind, IsTerminal as _, Read};
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+/// The size limit of the file. Access tokens take a few KiB.
+const MAX_BYTES: usize = 64 * 1024;
+/// How long a pipe that gave the password may take to give it again: 200 ms.
+const PIPE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
+
+/// Makes `builder` log in with the password in `file`.
+pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failure> {
+    let name = describe_file("--password-file", file);
+    check(file).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
+    let (file, probe, accepted) = (file.to_owned(), builder.clone(), Mutex::new(None));
+    Ok(builder.credentials(move || {
+        let line = read(&file).map_err(|error| format!("{name}: {error}"))?;
+        let mut accepted = accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok((None, Some(password_in(&line, &probe, &mut accepted))))
+    }))
+}
+
+/// Finds a bad file before the first connection. Pipes and terminals give their content only once,
+/// so they are not read here.
+fn check(file: &Path) -> io::Result<()> {
+    access(file, AccessFlags::R_OK)?;
+    let kind = file.metadata()?.file_type();
+    if kind.is_dir() {
+        return Err(io::Error::other("it is a directory"));
+    }
+    if kind.is_file() || kind.is_char_device() {
+        let file = File::open(file)?;
+        if !file.is_terminal() {
+            decode(file)?;
+        }
+    }
+    Ok(())
+}
+
+/// The content of the file, without line breaks at its end.
+fn read(file: &Path) -> io::Result<String> {
+    // Shared by all mutexes of the process, which may connect at the same time.
+    static LAST: Mutex<Option<String>> = Mutex::new(None);
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    let line = match &*last {
+        Some(last) if !file.is_file() => {
+            Some(read_again(file)?).filter(|it| !it.is_empty()).unwrap_or_else(|| last.clone())
+        }
+        _ => decode(File::open(file)?)?,
+    };
+    Ok(last.insert(line).clone())
+}
+
+/// What a pipe has now. Most have nothing, which is not waited for.
+fn read_again(file: &Path) -> io::Result<String> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let mut pipe = File::from(rustix::fs::open(file, flags, Mode::empty())?);
+    poll(&mut [PollFd::new(&pipe, PollFlags::IN)], Some(&PIPE_TIMEOUT))?;
+    let mut bytes = vec![0; MAX_BYTES];
+    let length = match pipe.read(&mut bytes) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
+        read => read?,
+    };
+    decode(&bytes[..length])
+}
+
+fn decode(reader: impl Read) -> io::Result<String> {
+    let text = String::from_utf8(read_text(reader, MAX_BYTES)?)
+        .map_err(|_| io::Error::other("it is neither UTF-8 nor UTF-16: save it as UTF-8"))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// White space around a password is usually an accident, but may be part of it. The server decides:
+/// `probe` logs in with each reading, and `accepted` remembers the one that worked.
+fn password_in(line: &str, probe: &Builder, accepted: &mut Option<String>) -> String {
+    let readings = [line.trim(), line];
+    if readings[0] == line {
+        return line.to_owned();
+    }
+    if let Some(known) = accepted.as_deref().filter(|known| readings.contains(known)) {
+        return known.to_owned();
+    }
+    for reading in readings {
+        let password = reading.to_owned();
+        match probe.clone().credentials(move || Ok((None, Some(password.clone())))).connect() {
+            Ok(_) => return accepted.insert(reading.to_owned()).clone(),
+            Err(Error::Denied { .. }) => {}
+            Err(_) => break,
+        }
+    }
+    readings[0].to_owned()
+}

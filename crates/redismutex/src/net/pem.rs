@@ -1,0 +1,135 @@
+//! Certificates and keys in PEM form.
+//!
+//! No error contains any of the input, which may be a private key. That rules out the errors of
+//! rustls's PEM parser.
+
+use super::text_file::{describe_file, read_text};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The size limit of a PEM file. A system's bundle of authorities takes some 250 KiB.
+pub(super) const MAX_PEM_BYTES: usize = 4 * 1024 * 1024;
+
+/// PEM text or a PEM file, and the setting that it came from.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Pem {
+    origin: String,
+    source: Source,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+enum Source {
+    Text(Arc<[u8]>),
+    /// Read again for each connection: certificates are renewed while a process runs.
+    File(PathBuf),
+}
+
+impl Pem {
+    pub(crate) fn text(setting: &str, text: impl Into<Vec<u8>>) -> Self {
+        Self { origin: setting.to_owned(), source: Source::Text(text.into().into()) }
+    }
+
+    pub(crate) fn file(setting: &str, path: impl Into<PathBuf>) -> Self {
+        Self { origin: setting.to_owned(), source: Source::File(path.into()) }
+    }
+
+    /// The file that a command-line option names. A pipe is read now, as it can be read only once.
+    ///
+    /// # Errors
+    /// A message that names the option, if the file cannot be read.
+    pub fn open(option: &str, path: &Path) -> Result<Self, String> {
+        let file = Self::file(option, path);
+        let text = file.read()?;
+        Ok(if path.is_file() { file } else { Self::text(&describe_file(option, path), text) })
+    }
+
+    fn read(&self) -> Result<Vec<u8>, String> {
+        let read = match &self.source {
+            Source::Text(text) => read_text(&**text, MAX_PEM_BYTES),
+            Source::File(path) => File::open(path).and_then(|it| read_text(it, MAX_PEM_BYTES)),
+        };
+        read.map_err(|error| self.error(error))
+    }
+
+    /// The setting and the file, for messages.
+    pub(super) fn name(&self) -> String {
+        match &self.source {
+            Source::Text(_) => self.origin.clone(),
+            Source::File(path) => describe_file(&self.origin, path),
+        }
+    }
+
+    pub(super) fn error(&self, cause: impl std::fmt::Display) -> String {
+        format!("{}: {cause}", self.name())
+    }
+}
+
+#[cfg(feature = "tls-rustls")]
+mod decode {
+    use super::Pem;
+    use rustls::pki_types::pem::PemObject;
+    use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+    const ENCRYPTED: &str = "the key is protected by a passphrase: \
+                             remove that with `openssl pkey -in KEY -out NEW_KEY`";
+
+    impl Pem {
+        /// One certificate or more.
+        pub(in crate::net) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
+            self.sections("CERTIFICATE")
+        }
+
+        pub(in crate::net) fn private_key(&self) -> Result<PrivateKeyDer<'static>, String> {
+            Ok(self.sections("PRIVATE KEY")?.swap_remove(0))
+        }
+
+        /// The sections whose label ends with `kind`; at least one. YAML, JSON and environment
+        /// variables indent, join or escape the lines, so only the markers count.
+        fn sections<T: PemObject>(&self, kind: &str) -> Result<Vec<T>, String> {
+            let bytes = self.read()?;
+            let text = String::from_utf8_lossy(&bytes);
+            let (name, mut found) = (kind.to_lowercase(), Vec::new());
+            let mut pieces = text.split("-----BEGIN ");
+            let mut is_comment = is_commented(pieces.next().unwrap_or_default());
+            for piece in pieces {
+                let is_skipped = std::mem::replace(&mut is_comment, is_commented(piece));
+                let Some((label, rest)) = piece.split_once("-----") else { continue };
+                if is_skipped || !label.ends_with(kind) {
+                    continue;
+                }
+                if label.starts_with("ENCRYPTED")
+                    || rest.contains("Proc-Type:") && kind != "CERTIFICATE"
+                {
+                    return Err(self.error(ENCRYPTED));
+                }
+                let Some((body, _)) = rest.split_once("-----END ") else {
+                    return Err(self.error(format!("a {name} has no END line: is it cut off?")));
+                };
+                let mut body = body.replace("\\n", "").replace("\\r", "");
+                body.retain(|sign| !sign.is_whitespace());
+                let clean = format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
+                let section = T::pem_slice_iter(clean.as_bytes()).next().transpose();
+                found.extend(
+                    section.map_err(|_| self.error(format!("a {name} is not valid base64")))?,
+                );
+            }
+            if !found.is_empty() {
+                return Ok(found);
+            }
+            let hint = match &*bytes {
+                [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02, ..] => {
+                    " (it looks like DER or PKCS #12: convert it with openssl)"
+                }
+                [b'L', b'S', b'0', b't', ..] => " (it is encoded once more: use `base64 -d`)",
+                _ => "",
+            };
+            Err(self.error(format!("no {name} in PEM form is in it{hint}")))
+        }
+    }
+
+    /// Whether the marker that follows `before` is commented out: its authority is not trusted.
+    fn is_commented(before: &str) -> bool {
+        before.rsplit(['\n', '\r']).next().unwrap_or_default().trim_start().starts_with('#')
+    }
+}

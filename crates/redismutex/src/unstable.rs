@@ -1,0 +1,39 @@
+//! What the command line and the Python package share with this crate, so that URLs and files are
+//! parsed in one place. Not part of the API: it may change with every release.
+
+use crate::net::address::Topology;
+use redismutex_core::Deployment;
+
+pub use crate::net::pem::Pem;
+pub use crate::net::text_file::{describe_file, read_text};
+pub use crate::net::url::{split_urls, unquote_url};
+
+/// What a URL says, without its secrets.
+#[derive(Clone, Debug)]
+pub struct UrlSummary {
+    /// The URL without logins and parameters.
+    pub address: String,
+    /// Whether it has a password, for the servers or for Sentinels.
+    pub has_password: bool,
+    /// Whether any connection uses TLS.
+    pub is_encrypted: bool,
+    /// Its parameters about restarts and failovers.
+    pub deployment: Deployment,
+}
+
+impl UrlSummary {
+    /// Parses a URL, and reads none of the files that it names.
+    ///
+    /// # Errors
+    /// A message that repeats nothing of the URL.
+    pub fn parse(url: &str) -> Result<Self, String> {
+        let mut topology = Topology::parse(url)?;
+        let address = topology.to_string();
+        let for_sentinels =
+            matches!(&topology, Topology::Sentinel { login, .. } if login.password.is_some());
+        let access = topology.access_mut();
+        let has_password = for_sentinels || access.login.password.is_some();
+        let is_encrypted = access.tls_settings().next().is_some();
+        Ok(Self { address, has_password, is_encrypted, deployment: access.deployment })
+    }
+}
