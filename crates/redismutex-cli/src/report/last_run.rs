@@ -24,7 +24,7 @@ impl Told {
             label: run.label.clone(),
             due_time_ms: unix_ms(run.due),
             started_time_ms: unix_ms(run.started),
-            ran_ms: run.ended.map(|ended| unix_ms(ended) - unix_ms(run.started)),
+            ran_ms: run.ended.map(|ended| unix_ms(ended).saturating_sub(unix_ms(run.started))),
             exit_code: run.exit_code,
             tries: run.tries,
             running: run.is_running,

@@ -221,7 +221,7 @@ fn commands_that_scripts_may_not_use_are_named() {
     for command in ["INFO", "TIME", "PUBSUB", "EVALSHA"] {
         let server = Server::builder().without(command).start();
         let came = call(&server.url(), &["doctor"]);
-        let found: Vec<_> = came.out.lines().filter(|it| it.contains(" is refused: ")).collect();
+        let found: Vec<_> = came.out.lines().filter(|it| it.contains(" does not work: ")).collect();
         assert!(found.len() == 1 && found[0].contains(command), "{command}: {came:?}");
         assert_eq!(level(&came, "commands"), "warning");
     }

@@ -6,6 +6,9 @@ use redismutex::Error;
 use redismutex::blocking::Server;
 
 const CHECK: &str = "commands";
+/// The scripts recognise a restart or a failover by this field.
+const HISTORY: &str = "return string.match(redis.call('INFO', 'replication'), 'master_replid:%x+') \
+                       or redis.error_reply('ERR it names no master_replid')";
 
 /// A name, a request that changes nothing, and the consequence of a refusal.
 const PROBES: [(&str, &[&str], &str); 4] = [
@@ -21,14 +24,15 @@ const PROBES: [(&str, &[&str], &str); 4] = [
     ),
     (
         "INFO inside scripts",
-        &["EVAL", "return redis.call('INFO', 'replication')", "0"],
+        &["EVAL", HISTORY, "0"],
         "a restart or a failover goes unnoticed, so a lock that the server forgot may be granted \
          twice, and acknowledged_by does not work",
     ),
     (
         "PUBSUB inside scripts",
         &["EVAL", "return redis.call('PUBSUB', 'NUMSUB', 'redismutex:doctor')", "0"],
-        "a waiter that died delays those behind it",
+        "dead waiters are found by PUBLISH instead, and after a loss of data the others learn later \
+         that they have to queue again",
     ),
 ];
 
@@ -44,7 +48,7 @@ pub(super) fn examine(server: &Server) -> Vec<Finding> {
             Ok(_) => continue,
             Err(Error::Denied { cause, .. }) if cause.code() == Some("NOSCRIPT") => continue,
             Err(error @ Error::Denied { .. }) => {
-                format!("{name} is refused: {consequence} ({})", reason(&error))
+                format!("{name} does not work: {consequence} ({})", reason(&error))
             }
             Err(error) => format!("{name} could not be tried: {error}"),
         };

@@ -76,7 +76,9 @@ fn scripting(guard: &Guard, account: &Account, mutex: &RedisMutex) -> Finding {
         );
         return Finding::warning("scripting", text);
     }
-    let remedy = account.remedy(mutex).unwrap_or_else(|| "the server runs no scripts".to_owned());
+    let remedy = account
+        .remedy(mutex)
+        .unwrap_or_else(|| "the server refuses scripts, or a command in them".to_owned());
     Finding::warning("scripting", format!("there is no queue and no fence, waiters poll: {remedy}"))
 }
 
