@@ -14,6 +14,7 @@
 //! depend on one exact version.
 
 mod deployment;
+mod duration;
 pub mod engine;
 pub mod external;
 mod fence;
@@ -27,6 +28,7 @@ mod settings;
 pub mod text;
 
 pub use deployment::{AfterRestart, Deployment, LONGEST};
+pub use duration::parse_duration;
 pub use fence::Fence;
 pub use instant::Instant;
 pub use settings::{

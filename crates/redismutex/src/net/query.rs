@@ -234,8 +234,7 @@ fn flag(name: &str, text: &str) -> Result<bool, String> {
 }
 
 fn seconds(name: &str, text: &str) -> Result<Duration, String> {
-    let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    seconds.ok_or_else(|| format!("{name} has to be a number of seconds"))
+    redismutex_core::parse_duration(text).map_err(|why| format!("{name} is not a duration: {why}"))
 }
 
 fn after_restart(text: &str) -> Result<AfterRestart, String> {
