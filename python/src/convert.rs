@@ -43,20 +43,33 @@ impl<'py> FromPyObject<'_, 'py> for Seconds {
     }
 }
 
-/// When runs are due: one in each period, or at the times of a crontab's line.
+/// When runs are due: the times, their time zone, and how late a run may start.
 #[derive(FromPyObject)]
-pub(crate) enum When {
+pub(crate) struct When(Times, Option<String>, Option<Seconds>);
+
+#[derive(FromPyObject)]
+enum Times {
     Calendar(String),
     Every(Seconds),
 }
 
 impl When {
     pub(crate) fn schedule(&self, py: Python<'_>) -> PyResult<Schedule> {
-        match self {
-            Self::Calendar(line) => Schedule::cron(line),
-            Self::Every(period) => Schedule::every(period.0),
+        let mut schedule = match &self.0 {
+            Times::Calendar(line) => Schedule::cron(line),
+            Times::Every(period) => Schedule::every(period.0),
+        };
+        if let Some(zone) = &self.1 {
+            schedule = schedule.and_then(|schedule| schedule.tz(zone));
         }
-        .map_err(|error| raised(py, &error))
+        if let Some(late) = self.max_late() {
+            schedule = schedule.and_then(|schedule| schedule.max_late(late));
+        }
+        schedule.map_err(|error| raised(py, &error))
+    }
+
+    pub(crate) fn max_late(&self) -> Option<Duration> {
+        self.2.map(|late| late.0)
     }
 }
 

@@ -37,8 +37,14 @@ impl Once {
         let due_at = move |now_ms| schedule.due_at(now_ms).map_err(|error| error.to_string());
         let (due_at, tries) = (Box::new(due_at), retries.saturating_add(1));
         external::Once::new(&key.0, token, &settings.into(), due_at, tries, clock::now())
-            .map(|begun| Self(Mutex::new(begun)))
+            .map(|begun| Self(Mutex::new(begun.max_late(when.max_late()))))
             .map_err(|error| failed(py, error))
+    }
+
+    /// Raises for a schedule that is invalid.
+    #[staticmethod]
+    fn check(py: Python<'_>, when: When) -> PyResult<()> {
+        when.schedule(py).map(drop)
     }
 
     /// What to do next. Done with a `Grant`, or with the run that had the turn and when the next

@@ -23,6 +23,8 @@ pub use redismutex_macros::with_redismutex;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod builder;
+#[cfg(feature = "cron")]
+mod calendar;
 mod error;
 pub mod event_loop;
 mod face;

@@ -67,6 +67,14 @@ macro_rules! mutex_settings {
         pub fn address(&self) -> &str {
             self.0.core.address()
         }
+
+        /// Checks that a lock may be extended to `expiry`, without asking the server.
+        ///
+        /// # Errors
+        /// [`Error::Config`] if the servers can fail over and `expiry` exceeds `longest_lease`.
+        pub fn check_expiry(&self, expiry: Duration) -> Result<(), Error> {
+            self.0.core.servers.check_expiry(expiry).map_err(Error::config)
+        }
     };
 }
 #[cfg(feature = "blocking")]

@@ -41,7 +41,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub enum Once<T = Turn> {
     /// The run is ours: do the work, then call [`finish`](Turn::finish).
     Run(T),
-    /// The run had its turn, here or elsewhere.
+    /// The run had its turn, here or elsewhere, or it [`is_missed`](LastRun::is_missed).
     #[non_exhaustive]
     Done {
         /// The run.
@@ -73,6 +73,12 @@ pub struct LastRun {
 }
 
 impl LastRun {
+    /// Whether no host started the run within [`Schedule::max_late`]. Then `tries` is 0, and only
+    /// `due` has a meaning.
+    pub fn is_missed(&self) -> bool {
+        self.tries == 0
+    }
+
     pub(crate) fn of(noted: Noted, is_running: bool) -> Self {
         Self {
             label: Some(noted.label).filter(|label| !label.is_empty()),
@@ -170,6 +176,7 @@ pub(crate) async fn once(
     }
     let asker = Asker { face, keys: keys_of(key)?, schedule };
     let mut request = RunRequest::new(face.settings.label.clone(), schedule.tries());
+    request.set_max_late(schedule.max_late);
     // Hosts whose turn is over do not stand in line.
     asker.look(&mut request).await?;
     loop {

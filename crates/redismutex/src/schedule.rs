@@ -1,12 +1,16 @@
 //! When runs are due: every so often, or by a calendar. Always by the server's clock.
 
 use crate::Error;
+#[cfg(feature = "cron")]
+use crate::calendar::Calendar;
 use redismutex_core::LONGEST as LONGEST_PERIOD;
 use redismutex_core::protocol::Due;
 use std::time::Duration;
 
 /// A shorter period is over before a run can begin.
 const SHORTEST_PERIOD: Duration = Duration::from_millis(10);
+/// Every run starts a little late, so a smaller `max_late` would skip runs by chance.
+const SMALLEST_MAX_LATE: Duration = Duration::from_secs(1);
 
 /// When the runs of [`once`](crate::RedisMutex::once) are due, and how often each may be tried.
 ///
@@ -26,18 +30,19 @@ const SHORTEST_PERIOD: Duration = Duration::from_millis(10);
 pub struct Schedule {
     times: Times,
     retries: u32,
+    pub(crate) max_late: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
 enum Times {
     Every(Duration),
     #[cfg(feature = "cron")]
-    Calendar(Box<croner::Cron>),
+    Calendar(Box<Calendar>),
 }
 
 impl From<Duration> for Schedule {
     fn from(period: Duration) -> Self {
-        Self { times: Times::Every(period), retries: 0 }
+        Self { times: Times::Every(period), retries: 0, max_late: None }
     }
 }
 
@@ -51,17 +56,54 @@ impl Schedule {
         schedule.check().map(|()| schedule)
     }
 
-    /// One run at each time of a calendar, written as in a crontab: `5 * * * *`. The times are UTC.
+    /// One run at each time of a calendar, written as in a crontab: `5 * * * *` or `@daily`.
+    /// The times are UTC, unless the line begins with `CRON_TZ=ZONE` or [`tz`](Self::tz) is set.
     ///
     /// # Errors
     /// [`Error::Config`] for an invalid line.
     #[cfg(feature = "cron")]
     #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
     pub fn cron(line: &str) -> Result<Self, Error> {
-        let calendar: croner::Cron = line.parse().map_err(|error| {
-            Error::config(format!("{line:?} is not a valid crontab schedule: {error}"))
-        })?;
-        Ok(Self { times: Times::Calendar(Box::new(calendar)), retries: 0 })
+        let times = Times::Calendar(Box::new(Calendar::parse(line)?));
+        Ok(Self { times, retries: 0, max_late: None })
+    }
+
+    /// The time zone of a [`cron`](Self::cron) schedule, by its IANA name.
+    ///
+    /// As in cron, a fixed time that daylight saving time skips is due right after the change, and
+    /// one that it repeats is due only the first time.
+    ///
+    /// ```
+    /// let morning = redismutex::Schedule::cron("0 9 * * *")?.tz("America/New_York")?;
+    /// # drop(morning);
+    /// # Ok::<(), redismutex::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Config`] for an unknown zone, for a line that names another zone, and for a period.
+    #[cfg(feature = "cron")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
+    pub fn tz(mut self, zone: &str) -> Result<Self, Error> {
+        let Times::Calendar(calendar) = &mut self.times else {
+            return Err(Error::config(
+                "periods are counted in UTC: for a time zone, use a cron line such as \"0 0 * * *\"",
+            ));
+        };
+        calendar.set_zone(zone)?;
+        Ok(self)
+    }
+
+    /// How long after its time a run may still start; unless set, until the next one is due.
+    ///
+    /// A later call gets [`Once::Done`](crate::Once::Done) with a run that
+    /// [`is_missed`](crate::LastRun::is_missed). Retries of a run that started in time are not
+    /// limited.
+    ///
+    /// # Errors
+    /// [`Error::Config`] for less than a second.
+    pub fn max_late(self, late: Duration) -> Result<Self, Error> {
+        let schedule = Self { max_late: Some(late), ..self };
+        schedule.check().map(|()| schedule)
     }
 
     /// How many more runs there may be in a period after one that failed or whose host died; none
@@ -77,6 +119,12 @@ impl Schedule {
     }
 
     pub(crate) fn check(&self) -> Result<(), Error> {
+        if let Some(late) = self.max_late.filter(|late| *late < SMALLEST_MAX_LATE) {
+            return Err(Error::config(format!(
+                "a run cannot be expected to start within {late:?}: allow at least \
+                 {SMALLEST_MAX_LATE:?} of lateness"
+            )));
+        }
         match &self.times {
             Times::Every(period) if !(SHORTEST_PERIOD..=LONGEST_PERIOD).contains(period) => {
                 Err(Error::config(format!(
@@ -97,26 +145,9 @@ impl Schedule {
         match &self.times {
             Times::Every(period) => Ok(Due::every(*period, now_ms)),
             #[cfg(feature = "cron")]
-            Times::Calendar(calendar) => due_by(calendar, now_ms),
+            Times::Calendar(calendar) => calendar.due_at(now_ms),
         }
     }
-}
-
-#[cfg(feature = "cron")]
-fn due_by(calendar: &croner::Cron, now_ms: u64) -> Result<Due, Error> {
-    use chrono::{DateTime, Utc};
-    let now = i64::try_from(now_ms).ok().and_then(DateTime::<Utc>::from_timestamp_millis);
-    let now = now.ok_or_else(|| Error::config("the server's clock shows no time"))?;
-    let millis = |time: DateTime<Utc>| u64::try_from(time.timestamp_millis()).unwrap_or_default();
-    let since = calendar.find_previous_occurrence(&now, true).map_err(|error| {
-        Error::config(format!(
-            "the calendar {:?} has no time before now: {error}",
-            calendar.as_str()
-        ))
-    })?;
-    // A calendar may end.
-    let next = calendar.find_next_occurrence(&now, false).map_or(u64::MAX, millis);
-    Ok(Due { since_ms: millis(since), next_ms: next })
 }
 
 #[cfg(test)]

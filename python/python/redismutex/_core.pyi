@@ -363,6 +363,10 @@ class Once:
         when: When,
         retries: int,
     ) -> Once: ...
+    @staticmethod
+    def check(when: When) -> None:
+        """Raises for a schedule that is invalid."""
+
     def step(self, is_first: bool) -> _Step:
         """Done with a `Grant`, or with the run that had the turn and when the next one is due."""
 

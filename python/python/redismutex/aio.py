@@ -20,7 +20,7 @@ from ._held import Hold, Stack
 from ._settings import AS_SET, AsSet, Seconds, count
 from .errors import MutexError, MutexLockError, _Forked
 from .guard import Holder
-from .periods import Done, LastRun, at, when
+from .periods import Done, Zone, skipped, when
 
 __all__ = ["Acquisition", "Guard", "HeldMutex", "Lost", "RedisMutex", "Turn"]
 
@@ -132,7 +132,14 @@ class RedisMutex(AwaitedView, Configured):
         return None if grant is None else self._guard(self._shown(key, name), grant, since)
 
     async def once(
-        self, key: Key, period: Optional[Seconds] = None, *, cron: Optional[str] = None, retries: int = 0
+        self,
+        key: Key,
+        period: Optional[Seconds] = None,
+        *,
+        cron: Optional[str] = None,
+        tz: Optional[Zone] = None,
+        max_late: Optional[Seconds] = None,
+        retries: int = 0,
     ) -> Union[Turn, Done]:
         """Begins the run of this period, unless it had its run; see `redismutex.RedisMutex.once`.
 
@@ -141,12 +148,12 @@ class RedisMutex(AwaitedView, Configured):
             async with turn:
                 await make_report()
         """
-        name, since, due = self._named(key), _log.now(), when("period", period, cron)
+        name, since, due = self._named(key), _log.now(), when("period", period, cron, tz, max_late)
         count("retries", retries)
         settings: NativeSettings = {**self._native_settings(), "renew": True}
         begun = await self._transport().configured(settings).once(name, due, retries)
         if isinstance(begun, tuple):
-            return Done(LastRun._of(begun[0]), at(begun[1]))
+            return skipped(key, begun)
         return self._begun(Turn(self._shown(key, name), begun, self._on_lost), since, renews=True)
 
     def adopt(self, key: Key, value: str) -> Acquisition[Guard]:

@@ -22,7 +22,7 @@ from ._settings import (
 )
 from .errors import BlockTimeExceedError, MutexConfigError, MutexLockError
 from .mutex import RedisMutex
-from .periods import when
+from .periods import Zone, when
 
 __all__ = ["once", "with_redismutex"]
 
@@ -180,7 +180,8 @@ class once(with_redismutex):
         def make_report(): ...
 
     `every`: the length of the period in seconds, by the server's clock; or `cron`: the line of a
-    crontab, whose times, in UTC, begin the periods. `retries`: how many more
+    crontab, whose times begin the periods, in UTC or in the time zone `tz`. `max_late`: how many
+    seconds after its time a run may still start. `retries`: how many more
     runs there may be in a period after one that raised an exception, or whose host died. `key` and
     the other settings are those of `with_redismutex`; the lock is renewed while the function
     runs."""
@@ -192,6 +193,8 @@ class once(with_redismutex):
         *,
         every: Optional[Seconds] = None,
         cron: Optional[str] = None,
+        tz: Optional[Zone] = None,
+        max_late: Optional[Seconds] = None,
         retries: int = 0,
         block_time: Optional[Seconds] = DEFAULT_BLOCK_TIME,
         expiry: Seconds = DEFAULT_EXPIRY,
@@ -211,9 +214,11 @@ class once(with_redismutex):
             label=label,
             on_lost=on_lost,
         )
-        when("every", every, cron)
+        when("every", every, cron, tz, max_late)
         self.every = every
         self.cron = cron
+        self.tz = tz
+        self.max_late = max_late
         self.retries: int = count("retries", retries)
 
     if TYPE_CHECKING:
@@ -230,7 +235,7 @@ class once(with_redismutex):
             """The decorated function may have nothing to do, and returns `None` then."""
 
     def _acquire(self, mutex: Any, key: Key) -> Any:
-        return mutex.once(key, self.every, cron=self.cron, retries=self.retries)
+        return mutex.once(key, self.every, cron=self.cron, tz=self.tz, max_late=self.max_late, retries=self.retries)
 
 
 class _Current:

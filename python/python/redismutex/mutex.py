@@ -17,7 +17,7 @@ from ._held_mutex import BlockingView, HeldMutex
 from ._settings import AS_SET, DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, AsSet, Seconds, count
 from .errors import MutexConfigError, MutexError, MutexLockError, _Forked
 from .guard import Guard, Holder, give_back
-from .periods import Done, LastRun, Turn, at, when
+from .periods import Done, Turn, Zone, skipped, when
 
 __all__ = ["DEFAULT_BLOCK_TIME", "DEFAULT_DELAY", "DEFAULT_EXPIRY", "HeldMutex", "RedisMutex"]
 
@@ -167,7 +167,14 @@ class RedisMutex(BlockingView, Configured):
         return self._granted(lambda ready: ready.try_acquire(name, token), settings, guard)
 
     def once(
-        self, key: Key, period: Optional[Seconds] = None, *, cron: Optional[str] = None, retries: int = 0
+        self,
+        key: Key,
+        period: Optional[Seconds] = None,
+        *,
+        cron: Optional[str] = None,
+        tz: Optional[Zone] = None,
+        max_late: Optional[Seconds] = None,
+        retries: int = 0,
     ) -> Union[Turn, Done]:
         """Begins the run of this period, unless it had its run: exactly one in each `period` by the
         server's clock, on however many hosts.
@@ -179,20 +186,22 @@ class RedisMutex(BlockingView, Configured):
 
         `period`: its length in seconds, from 0.01 on; an hour begins at each full hour, a day at
         midnight UTC. `cron`: instead of a period, the line of a crontab, `"5 3 * * *"`; each of its
-        times, in UTC, begins a period. `retries`: how many more runs there may be in a period after
-        one that failed or whose host died; the others wait for that, for up to `block_time`. The
-        lock of `key` is renewed while the run goes on, whatever `renew` says.
+        times begins a period, in UTC or in the time zone `tz`. `max_late`: how many seconds after
+        its time a run may still start; later it is `missed`. `retries`: how many more runs there
+        may be in a period after one that failed or whose host died; the others wait for that, for
+        up to `block_time`. The lock of `key` is renewed while the run goes on, whatever `renew`
+        says.
 
         Returns `Done` if there was a run, which is false as a condition. Raises
         `BlockTimeExceedError` if an earlier run goes on for all of `block_time`,
         `MutexConfigError` where scripts are refused or several servers vote."""
-        name, since, due = self._named(key), _log.now(), when("period", period, cron)
+        name, since, due = self._named(key), _log.now(), when("period", period, cron, tz, max_late)
         count("retries", retries)
         settings: NativeSettings = {**self._native_settings(), "renew": True}
 
         def turn(begun: Union[Grant, TurnOver]) -> Union[Turn, Done]:
             if isinstance(begun, tuple):
-                return Done(LastRun._of(begun[0]), at(begun[1]))
+                return skipped(key, begun)
             return self._begun(Turn(self._shown(key, name), begun, self._on_lost), since, renews=True)
 
         return self._granted(lambda ready: ready.once(name, due, retries), settings, turn)

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import datetime, timezone
-from typing import Literal, Optional
+from datetime import datetime, timezone, tzinfo
+from typing import Literal, Optional, Union
 
-from ._core_types import Grant, Key, LastRunParts, LeaseView, When
+from . import _core
+from ._core_types import Grant, Key, LastRunParts, LeaseView, TurnOver, When
+from ._log import logger
 from ._settings import OnLost, Seconds, seconds
 from .errors import MutexConfigError
 from .guard import Guard
 
 __all__ = ["Done", "LastRun", "Turn"]
+
+#: A time zone: its IANA name, or a `zoneinfo.ZoneInfo`.
+Zone = Union[str, tzinfo]
 
 
 @dataclass(frozen=True)
@@ -42,12 +47,18 @@ class LastRun:
 
 @dataclass(frozen=True)
 class Done:
-    """The period had its run, here or elsewhere. False as a condition."""
+    """The period had its run, here or elsewhere, or the run was `missed`. False as a condition."""
 
     #: That run.
     last: LastRun
     #: When the next one is due, by the server's clock.
     next: datetime
+
+    @property
+    def missed(self) -> bool:
+        """Whether no host started the run within `max_late`. Of `last`, only `due` has a meaning
+        then."""
+        return self.last.tries == 0
 
     def __bool__(self) -> Literal[False]:
         return False
@@ -91,15 +102,42 @@ class Turn(Guard):
         self.finish(exit_code_of(error))
 
 
-def when(name: str, period: Optional[Seconds], cron: Optional[str]) -> When:
-    """When runs are due. `name`: that of the argument `period`."""
+def when(
+    name: str, period: Optional[Seconds], cron: Optional[str], tz: Optional[Zone], max_late: Optional[Seconds]
+) -> When:
+    """The validated schedule. `name`: that of the argument `period`."""
     if (period is None) == (cron is None):
         raise TypeError(f"say either {name}, the length of a period, or cron, the line of a crontab")
-    if cron is None:
-        return seconds(name, period)
-    if not isinstance(cron, str):
+    if cron is not None and not isinstance(cron, str):
         raise TypeError(f"cron is the line of a crontab, a str, not {cron!r}")
-    return cron
+    schedule = (
+        seconds(name, period) if cron is None else cron,
+        None if tz is None else zone_name(tz),
+        None if max_late is None else seconds("max_late", max_late),
+    )
+    _core.Once.check(schedule)
+    return schedule
+
+
+def zone_name(tz: Zone) -> str:
+    """The IANA name of a time zone. `ZoneInfo` has it as `key`, pytz as `zone`."""
+    if tz == timezone.utc:
+        return "UTC"
+    name = getattr(tz, "key", None) or getattr(tz, "zone", tz)
+    if not isinstance(name, str):
+        raise TypeError(f'tz is a name such as "America/New_York", or a ZoneInfo, not {tz!r}')
+    return name
+
+
+def skipped(key: Key, outcome: TurnOver) -> Done:
+    """Logs that this call does not do the run, and why."""
+    done = Done(LastRun._of(outcome[0]), at(outcome[1]))
+    last = done.last
+    if done.missed:
+        logger.warning("%r: the run due at %s is skipped: it is later than max_late", key, last.due)
+    else:
+        logger.info("%r: the run due at %s is skipped: %r had the turn", key, last.due, last.label)
+    return done
 
 
 def due_since(run: LeaseView) -> datetime:

@@ -94,6 +94,13 @@ impl Once {
         })
     }
 
+    /// See [`RunRequest::set_max_late`].
+    #[must_use]
+    pub fn max_late(mut self, max_late: Option<Duration>) -> Self {
+        self.request.set_max_late(max_late);
+        self
+    }
+
     /// What to do now; see [`Acquisition::step`].
     ///
     /// # Errors

@@ -4,6 +4,7 @@
 
 use crate::protocol::{BeginReply, Command, Due, LastRun, Turn};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What to do next about the run that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +19,7 @@ pub enum RunStep {
     Release,
     /// Do the work under the lock.
     Run,
-    /// The run had its turn.
+    /// The run had its turn, or it is too late to start it: then `last.tries` is 0.
     Done {
         /// The run.
         last: LastRun,
@@ -34,6 +35,7 @@ pub enum RunStep {
 pub struct RunRequest {
     label: Arc<str>,
     tries: u32,
+    max_late: Option<Duration>,
     /// Unknown until the first answer tells the server's time.
     due: Due,
     step: RunStep,
@@ -46,7 +48,12 @@ impl RunRequest {
     /// `tries`: how often the run may begin.
     pub fn new(label: Arc<str>, tries: u32) -> Self {
         let (due, step) = (Due::default(), RunStep::Look);
-        Self { label, tries, due, step, was_busy: false, done: None }
+        Self { label, tries, max_late: None, due, step, was_busy: false, done: None }
+    }
+
+    /// How long after its time a run may start for the first time; `None`: until the next is due.
+    pub fn set_max_late(&mut self, max_late: Option<Duration>) {
+        self.max_late = max_late;
     }
 
     /// What to do now.
@@ -76,6 +83,7 @@ impl RunRequest {
         due_at: impl FnOnce(u64) -> Result<Due, E>,
     ) -> Result<(), E> {
         let is_held = self.step == RunStep::Begin;
+        let is_missed = self.is_missed(&reply);
         self.step = match (reply.turn, reply.last) {
             (Turn::Other, _) => {
                 self.due = due_at(reply.now_ms)?;
@@ -93,10 +101,22 @@ impl RunRequest {
             }
             // The server has lost the lock, or somebody took it away. Nothing has begun yet.
             _ if is_held => RunStep::Release,
+            _ if is_missed => RunStep::Done { last: self.missed_run(), is_running: false },
             _ if self.was_busy => RunStep::Busy,
             _ => RunStep::Acquire,
         };
         Ok(())
+    }
+
+    fn is_missed(&self, reply: &BeginReply) -> bool {
+        let is_retry = reply.last.as_ref().is_some_and(|last| last.due_ms == self.due.since_ms);
+        let late = Duration::from_millis(reply.now_ms.saturating_sub(self.due.since_ms));
+        !is_retry && self.max_late.is_some_and(|max_late| late > max_late)
+    }
+
+    fn missed_run(&self) -> LastRun {
+        let (due_ms, token, label) = (self.due.since_ms, String::new(), String::new());
+        LastRun { due_ms, started_ms: due_ms, ended: None, tries: 0, token, label }
     }
 
     /// The lock is ours.
@@ -171,6 +191,23 @@ mod tests {
             let mut request = request();
             request.busy();
             assert_eq!(tell(&mut request, turn), step);
+        }
+    }
+
+    #[test]
+    fn late_run_is_missed_unless_it_is_a_retry() {
+        let step = |max_late, last| {
+            let mut request = request();
+            request.set_max_late(Some(Duration::from_millis(max_late)));
+            let reply = BeginReply { turn: Turn::Wait, now_ms: 1500, last, is_running: false };
+            request.answered(reply, |_| Err(())).unwrap();
+            request.step().clone()
+        };
+        assert_eq!(step(500, None), RunStep::Acquire);
+        assert_eq!(step(499, Some(last())), RunStep::Acquire);
+        for earlier in [None, Some(LastRun { due_ms: 0, ..last() })] {
+            let RunStep::Done { last, .. } = step(499, earlier) else { panic!("not missed") };
+            assert_eq!((last.due_ms, last.tries), (1000, 0));
         }
     }
 
