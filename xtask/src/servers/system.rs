@@ -17,12 +17,13 @@ pub(crate) fn on_path() -> Option<PathBuf> {
 }
 
 /// What the tests use, and the package that has it: the column "Redis 7.0", hosts with networks and
-/// clocks of their own, the third shell.
-const TOOLS: [(&str, &str); 4] = [
+/// clocks of their own, the shells that `hold` supports.
+const TOOLS: [(&str, &str); 5] = [
     ("redis-server", "redis-server"),
     ("ip", "iproute2"),
     ("faketime", "faketime"),
     ("zsh", "zsh"),
+    ("fish", "fish"),
 ];
 
 /// On a CI machine these are installed; anywhere else that is the user's decision.

@@ -1,17 +1,17 @@
 //! The options of `redismutex hold`.
 
 use super::{ServerArgs, key_parser, positive_span};
-use crate::{exit, text};
+use crate::exit;
 use clap::Args;
+use redismutex_core::parse_duration;
 use std::ffi::OsString;
 use std::time::Duration;
 
 /// Take a lock for several steps of a shell script: eval "$(redismutex hold KEY)" || exit
 ///
 /// It sets REDISMUTEX_KEY, REDISMUTEX_VALUE, REDISMUTEX_FENCE and REDISMUTEX_EXPIRES_AT. The lock
-/// is renewed in the background and given back by `redismutex release KEY --value
-/// "$REDISMUTEX_VALUE"`, or when the shell ends. If it is lost, the shell gets TERM before the
-/// server can grant the lock to another.
+/// is renewed in the background and given back by `redismutex release KEY`, or when the shell
+/// ends. If it is lost, the shell gets TERM before the server can grant the lock to another.
 #[derive(Args)]
 pub(crate) struct HoldArgs {
     /// The name of the lock.
@@ -21,7 +21,7 @@ pub(crate) struct HoldArgs {
     #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
     pub(crate) nonblock: bool,
     /// Give up after this time [default: wait for as long as it takes]
-    #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = text::parse_span)]
+    #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Exit with this code if the lock is busy.
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
@@ -33,8 +33,8 @@ pub(crate) struct HoldArgs {
     /// Treat the lock as lost after this time.
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
     pub(crate) max_hold: Option<Duration>,
-    /// The process that the lock is for [default: the shell that runs this]. 0: hold it until it is
-    /// released, whatever ends.
+    /// The process that the lock is for [default: the shell that evaluates the output]. 0: hold it
+    /// until it is released, whatever ends.
     #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(0..))]
     pub(crate) pid: Option<i32>,
     /// Print nothing about waiting or a busy lock.

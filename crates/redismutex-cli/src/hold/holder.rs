@@ -1,18 +1,19 @@
 //! The command of the run in the background: tells the variables, watches over the shell, and tells
 //! it of a loss.
 
-use super::steps::Steps;
-use super::{END, HOLDER, KILL_AFTER};
+use super::attach::{self, ATTACH, Shell, Watched};
+use super::{END, HOLDER, KILL_AFTER, script};
 use crate::run::guardian::family::{Family, Member, all, is_known};
 use crate::signals::{Signals, mask_of};
 use nix::libc::{SIGKILL, SIGTERM, SIGUSR1};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid, getpgrp};
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::parent_id;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// What `ps` shows, and what `release --value` looks for.
@@ -27,65 +28,92 @@ pub(super) const VALUE: &str = "REDISMUTEX_VALUE";
 pub(super) const HOLDERS: &str = "REDISMUTEX_HOLDERS";
 /// How often to look whether the shell has ended.
 const SHELL_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the lock waits for a shell to attach, if the parent of `hold` has ended.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a further step may work without the lock.
 const STEP: Duration = Duration::from_millis(10);
 /// How long the run may take to find out why the lock was lost.
 const REASON: Duration = Duration::from_secs(1);
 
-/// Does its work if this process was started as a holder; `None`: it was not.
+/// Does its work if this process was started as a holder, or to attach to one; `None`: it was not.
 pub(crate) fn step() -> Option<u8> {
     let mut words = std::env::args_os().skip(1);
-    if words.next()? != HOLDER {
+    let subcommand = words.next()?;
+    let outcome = if subcommand == ATTACH {
+        attach::attach()
+    } else if subcommand == HOLDER {
+        let shell: i32 = words.next()?.to_str()?.parse().ok()?;
+        #[cfg(target_os = "linux")]
+        let _ = nix::sys::prctl::set_name(NAME);
+        hold(shell, words.next().is_some_and(|word| word == ATTACH))
+    } else {
         return None;
-    }
-    let shell: i32 = words.next()?.to_str()?.parse().ok()?;
-    #[cfg(target_os = "linux")]
-    let _ = nix::sys::prctl::set_name(NAME);
-    Some(hold(shell).map_or_else(|failure| failure.report(), |()| 0))
+    };
+    Some(outcome.map_or_else(|failure| failure.report(), |()| 0))
 }
 
-fn hold(shell: i32) -> Result<(), crate::exit::Failure> {
+/// `shell`: 0 holds the lock until it is released. `may_attach`: `shell` is only the parent of
+/// `hold`, and the shell that evaluates the output will attach.
+fn hold(shell: i32, may_attach: bool) -> Result<(), crate::exit::Failure> {
     let signals = Signals::catch_all()?;
-    let watched = (shell > 0).then(|| Member::of(shell));
-    let steps = watched.flatten().and_then(Steps::of);
-    let left = || steps.as_ref().map(Steps::left).unwrap_or_default();
+    let shells = Vec::from_iter((shell > 0).then(|| Shell::of(shell)).flatten());
+    let watched = Arc::new(Mutex::new(Watched { shells, ..Watched::default() }));
+    let mut code = Vec::new();
     for name in VARIABLES {
-        tell(name, &std::env::var_os(name).unwrap_or_default())?;
+        code.extend(script::export(name, std::env::var_os(name).unwrap_or_default().as_bytes()));
     }
     if !is_known() {
-        tell(HOLDERS, &holders())?;
+        code.extend(script::export(HOLDERS, holders().as_bytes()));
     }
-    writeln!(io::stdout(), "{END}")?;
+    if may_attach {
+        code.extend(script::attach(&std::env::current_exe()?, &attach::listen(watched.clone())?));
+    }
+    code.push(END);
+    io::stdout().write_all(&code)?;
+    io::stdout().flush()?;
+    let began = Instant::now();
     loop {
-        for number in signals.pending() {
-            match number {
-                SIGUSR1 => return Ok(()),
-                SIGTERM => {
-                    match watched.flatten().filter(|shell| shell.is_alive()) {
-                        Some(shell) => end_work(shell),
-                        None => left().end(KILL_AFTER, |family| family.grow(None), |_| {}),
-                    }
-                    return Ok(());
-                }
-                _ => {}
+        let pending = signals.pending();
+        let mut watched = attach::lock(&watched);
+        let is_awaited = may_attach && !watched.is_attached && began.elapsed() < ATTACH_TIMEOUT;
+        let has_ended = shell > 0 && !is_awaited && !watched.shells.iter().any(is_at_work);
+        let is_given_back = pending.contains(&SIGUSR1);
+        watched.is_closed = has_ended || is_given_back || pending.contains(&SIGTERM);
+        if watched.is_closed {
+            if !has_ended && !is_given_back {
+                end_all(&watched.shells);
             }
-        }
-        let has_ended = watched.is_some_and(|shell| !shell.is_some_and(|shell| shell.is_alive()));
-        // A shell that was killed was at a step, and that works on.
-        if has_ended && !left().is_alive() {
             return Ok(());
         }
+        drop(watched);
         signals.wait(None, Some(SHELL_POLL_INTERVAL));
     }
 }
 
-/// Prints a line that sets a variable of the shell.
-fn tell(name: &str, value: &OsStr) -> io::Result<()> {
-    let mut line = format!("export {name}='").into_bytes();
-    let parts: Vec<_> = value.as_bytes().split(|byte| *byte == b'\'').collect();
-    line.extend(parts.join(&br"'\''"[..]));
-    line.extend(b"'\n");
-    io::stdout().write_all(&line)
+/// A shell that was killed was at a step, and that works on.
+fn is_at_work(shell: &Shell) -> bool {
+    shell.process.is_alive() || shell.steps.as_ref().is_some_and(|steps| steps.left().is_alive())
+}
+
+/// The lock is lost: ends the work of all shells at the same time.
+fn end_all(shells: &[Shell]) {
+    // A subshell ends with the shell that started it, and must not get TERM twice.
+    let is_nested = |shell: &&Shell| {
+        let parent = Member::parent_of(shell.process.pid());
+        let mut ancestors = std::iter::successors(parent, |pid| Member::parent_of(*pid));
+        ancestors.any(|pid| shells.iter().any(|it| Some(it.process) == Member::of(pid)))
+    };
+    let outermost: Vec<&Shell> = shells.iter().filter(|shell| !is_nested(shell)).collect();
+    let end = |shell: &Shell| match &shell.steps {
+        _ if shell.process.is_alive() => end_work(shell.process),
+        Some(steps) => steps.left().end(KILL_AFTER, |family| family.grow(None), |_| {}),
+        None => {}
+    };
+    std::thread::scope(|scope| {
+        for shell in outermost {
+            scope.spawn(move || end(shell));
+        }
+    });
 }
 
 /// Those that the shell knew before, and this one.
@@ -155,8 +183,8 @@ pub(super) fn is_prompt(shell: Member) -> bool {
     words.all(|word| word.starts_with(b"-")) && input.starts_with("/dev/pts")
 }
 
-/// The shell that wants the lock. `$(…)` runs us in a copy of it that ends at once: it has the same
-/// command line, and our output. A copy for `( … )` has another output, and takes the lock for
+/// The process that called `hold`. `$(…)` runs us in a copy of a shell that ends at once: it has the
+/// same command line, and our output. A copy for `( … )` has another output, and takes the lock for
 /// itself.
 pub(super) fn shell() -> i32 {
     let line = |pid: i32| fs::read(format!("/proc/{pid}/cmdline")).ok();

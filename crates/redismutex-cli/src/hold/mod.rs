@@ -4,8 +4,10 @@
 //! tells the variables, and then watches over the shell. Knows how the three find each other. Must
 //! not know how a lock is kept.
 
+mod attach;
 mod holder;
 pub(crate) mod release;
+mod script;
 mod steps;
 
 pub(crate) use holder::step as holder_step;
@@ -29,8 +31,8 @@ use std::time::Duration;
 pub(crate) const BACKGROUND: &str = "REDISMUTEX_HOLD_FOR";
 /// Begins that of the holder.
 const HOLDER: &str = "__holder";
-/// Ends what the holder has to say.
-const END: &str = "# held";
+/// Ends the holder's output. It is the one byte that no key on a command line contains.
+const END: u8 = 0;
 /// When the lock is lost, KILL follows TERM after this time.
 const KILL_AFTER: Duration = Duration::from_secs(5);
 /// The holder sees to that, and tells why: it may take this much longer.
@@ -41,10 +43,15 @@ const WHICH_SHELL: &str = "this system does not say which shell this is: say `ho
 pub(crate) fn hold(args: &HoldArgs) -> Result<u8, Failure> {
     let held = start(args);
     let code = held.as_ref().map_or_else(|failure| failure.code, |code| *code);
-    if code != 0 && std::env::var_os(BACKGROUND).is_none() {
+    if code != 0 && !is_background() {
         fail(code);
     }
     held
+}
+
+/// Whether this process is the run in the background.
+pub(crate) fn is_background() -> bool {
+    std::env::var_os(BACKGROUND).is_some()
 }
 
 /// Prints a command that fails: `eval` of nothing would succeed, and the script would go on without
@@ -58,7 +65,8 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     if let Some(shell) = std::env::var_os(BACKGROUND) {
         #[cfg(target_os = "linux")]
         crate::local::close_inherited(&args.server.files().collect::<Vec<_>>());
-        let command = vec![ourselves()?.into(), HOLDER.into(), shell];
+        let mut command = vec![ourselves()?.into(), HOLDER.into(), shell];
+        command.extend(args.pid.is_none().then(|| attach::ATTACH.into()));
         return Ok(run::run(&as_run(args, command)));
     }
     if args.server.files().any(|file| file == Path::new("/dev/stdin")) {
@@ -84,20 +92,14 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     // It keeps an end of the pipe open.
     drop(command);
     let relay = std::thread::spawn(move || io::copy(&mut errors, &mut io::stderr()));
-    let mut said = String::new();
-    let is_held = run.stdout.take().is_some_and(|out| {
-        let lines = BufReader::new(out).lines().map_while(Result::ok);
-        for line in lines {
-            if line == END {
-                return true;
-            }
-            said.push_str(&line);
-            said.push('\n');
-        }
-        false
-    });
+    let mut said = Vec::new();
+    if let Some(out) = run.stdout.take() {
+        // After an error the output has no end mark.
+        let _ = BufReader::new(out).read_until(END, &mut said);
+    }
+    let is_held = said.pop() == Some(END);
     if is_held {
-        if let Err(error) = io::stdout().write_all(said.as_bytes()) {
+        if let Err(error) = io::stdout().write_all(&said) {
             // Nobody knows of the lock.
             let _ = kill(Pid::from_raw(run.id().cast_signed()), holder::GIVE_BACK);
             run.wait()?;

@@ -1,8 +1,9 @@
-//! `redismutex release KEY --value TOKEN`: gives a lock back that this user holds.
+//! `redismutex release KEY [--value TOKEN]`: gives a lock back that this user holds.
 
 use super::holder::{GIVE_BACK, HOLDERS, NAME};
 use crate::exit::{Failure, LOST, UNAVAILABLE};
 use crate::run::guardian::family::is_known;
+use crate::run::program::OUTER;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use redismutex::Error;
@@ -13,6 +14,41 @@ use std::time::{Duration, Instant};
 /// How long the holder may take: its server answers within this time, or not at all.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+const OTHER_TOKEN: &str = "--value: this shell holds the lock, but with another token. Each `hold` \
+                           sets REDISMUTEX_VALUE anew: leave --value out";
+
+/// Checks that `release` without options can tell which locks this shell holds.
+pub(crate) fn check_held() -> Result<(), Failure> {
+    match std::env::var_os(OUTER) {
+        Some(_) => Ok(()),
+        None => Err(Failure::usage(
+            "this shell holds no lock from `hold`: name the owner token with --value TOKEN, or say \
+             --force to release the lock of any holder",
+        )),
+    }
+}
+
+/// Gives back the lock of `key` that `hold` took for this shell.
+pub(crate) fn release_own(mutex: &RedisMutex, key: &[u8]) -> Result<u8, Failure> {
+    let Some(value) = own_token(mutex, key)? else {
+        return Err(Failure::new(
+            LOST,
+            "this shell has no `hold` on the key, or has lost the lock",
+        ));
+    };
+    release(mutex, key, &value)
+}
+
+/// The owner token of the lock, if a `hold` of this shell has it. That of an enclosing `run` does
+/// not count: its command would lose the lock.
+fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
+    let held = std::env::var(OUTER).unwrap_or_default();
+    let is_own = |value: &String| {
+        held.split(' ').any(|it| it == value) && find(key, value).or_else(|| told(value)).is_some()
+    };
+    Ok(mutex.holder(key)?.map(|holder| holder.value).filter(is_own))
+}
 
 /// Has the holder give it back, so that it does not take that for a loss. One of another machine,
 /// or that has ended, is not asked.
@@ -27,6 +63,7 @@ pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8,
         // It is empty where the shell has lost the variable.
         return match !value.is_empty() && release_of(mutex, key, value)? {
             true => Ok(0),
+            false if own_token(mutex, key)?.is_some() => Err(Failure::new(LOST, OTHER_TOKEN)),
             false => Err(Failure::new(LOST, "--value: nobody holds the lock with this token")),
         };
     };

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 const SHELL: &str = "/bin/sh";
 /// The owner tokens of all locks that the command runs under, the outermost first.
-pub(super) const OUTER: &str = "REDISMUTEX_HELD";
+pub(crate) const OUTER: &str = "REDISMUTEX_HELD";
 
 /// A program that exists, and its arguments.
 pub(crate) struct Program {
@@ -74,7 +74,9 @@ pub(super) fn environment(lock: &Lock) -> Vec<(&'static str, OsString)> {
         ("REDISMUTEX_VALUE", guard.value().into()),
         ("REDISMUTEX_EXPIRES_AT", unix_time(SystemTime::now() + guard.remaining()).into()),
     ];
-    found.extend(lock.due().map(|due| ("REDISMUTEX_DUE_AT", unix_time(due).into())));
+    // Shell arithmetic knows no fractions, and only periods like `500ms` need one.
+    let due = lock.due().map(|due| unix_time(due).trim_end_matches(".000").into());
+    found.extend(due.map(|due| ("REDISMUTEX_DUE_AT", due)));
     // Empty, not absent, where the server gives none: an inherited one would be another lock's.
     let fence = guard.fence().map(|fence| fence.0.to_string()).unwrap_or_default();
     found.push(("REDISMUTEX_FENCE", fence.into()));

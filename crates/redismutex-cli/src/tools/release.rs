@@ -14,8 +14,12 @@ const NOT_RELEASED: u8 = BUSY;
 
 /// Releases the lock, once the person has agreed: of the holder that was shown, and of no other.
 pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
-    let mutex = connect(&args.server)?;
     let key = args.key.as_bytes();
+    if !args.force && args.value.is_none() {
+        crate::hold::release::check_held()?;
+        return crate::hold::release::release_own(&connect(&args.server)?, key);
+    }
+    let mutex = connect(&args.server)?;
     if let Some(value) = &args.value {
         return crate::hold::release::release(&mutex, key, value);
     }

@@ -13,10 +13,15 @@ pub fn script(bench: &Bench, shell: &str, text: &str) -> Command {
 }
 
 /// The shells of this machine that `eval` what `hold` prints.
-fn shells() -> impl Iterator<Item = &'static str> {
+pub fn shells() -> impl Iterator<Item = &'static str> {
+    installed(&["sh", "bash", "zsh"])
+}
+
+/// Those of `wanted` that this machine has. The gate installs all of them.
+pub fn installed(wanted: &[&'static str]) -> std::vec::IntoIter<&'static str> {
     let is_there = |shell: &&str| Command::new(shell).args(["-c", "true"]).status().is_ok();
-    let shells: Vec<_> = ["sh", "bash", "zsh"].into_iter().filter(is_there).collect();
-    assert!(shells.len() == 3 || std::env::var_os("CI").is_none(), "only {shells:?} are there");
+    let shells: Vec<_> = wanted.iter().copied().filter(is_there).collect();
+    assert!(shells == wanted || std::env::var_os("CI").is_none(), "only {shells:?} are there");
     shells.into_iter()
 }
 

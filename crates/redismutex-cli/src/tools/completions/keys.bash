@@ -23,7 +23,8 @@ _redismutex_with_keys() {
     for at in "${!COMPREPLY[@]}"; do
         [[ ${COMPREPLY[at]} == [-\<\[]* ]] && unset "COMPREPLY[at]"
     done
-    while IFS= read -r key; do
+    # In a UTF-8 locale, `read` takes the newline after a stray byte for a part of a character.
+    while LC_ALL=C IFS= read -r key; do
         # Readline takes a colon for the end of a word, so what stands before it is there already.
         [[ $key == "$current"* ]] && COMPREPLY+=("$(printf %q "${key#"${current%"${current##*[:=]}"}"}")")
     done < <(redismutex __keys 2>/dev/null)

@@ -6,6 +6,7 @@ use super::scan::servers;
 use crate::args::{CompletionsArgs, KeysArgs, ServerArgs, command_line};
 use crate::exit::{Failure, UNAVAILABLE};
 use crate::server::connect;
+use crate::text::steers_a_terminal;
 use clap_complete::Shell;
 use std::io::Write as _;
 use std::sync::mpsc::channel;
@@ -45,7 +46,7 @@ fn with_keys(shell: Shell, script: &str) -> String {
     }
 }
 
-/// Prints the keys, one on a line; those that a line cannot hold are left out.
+/// Prints the keys, one on a line; those with control characters are left out.
 pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
     let (sender, answer) = channel();
     let server = args.server.clone();
@@ -54,7 +55,7 @@ pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
     let mut keys = answer.recv_timeout(PATIENCE).map_err(silent)??;
     keys.sort_unstable();
     let mut out = Output::new();
-    for key in keys.iter().filter(|key| !key.iter().any(u8::is_ascii_control)) {
+    for key in keys.iter().filter(|key| !String::from_utf8_lossy(key).contains(steers_a_terminal)) {
         out.write_all(key)?;
         out.write_all(b"\n")?;
     }

@@ -1,0 +1,131 @@
+//! Tells the holder which shell evaluates the output of `hold`.
+//!
+//! Behind `timeout`, `sudo` or a wrapper script, the parent of `hold` is not that shell, and the
+//! process tree does not show which ancestor is. So the output ends with a command that the shell
+//! runs. It connects to the holder, which then watches the parent of its peer.
+
+use super::holder::VALUE;
+use super::steps::Steps;
+use crate::exit::{Failure, LOST};
+use crate::run::guardian::family::Member;
+use nix::unistd::{Pid, getsid};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The hidden subcommand that the shell runs.
+pub(super) const ATTACH: &str = "__attach";
+/// The variable with the name of the holder's socket.
+pub(super) const SOCKET: &str = "REDISMUTEX_HOLD_SOCKET";
+const ACCEPTED: &str = "ok\n";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const LONGEST_REQUEST: u64 = 256;
+
+/// A process that the lock is held for.
+pub(super) struct Shell {
+    pub(super) process: Member,
+    pub(super) steps: Option<Steps>,
+}
+
+impl Shell {
+    pub(super) fn of(pid: i32) -> Option<Self> {
+        Member::of(pid).map(|process| Self { process, steps: Steps::of(process) })
+    }
+}
+
+/// The shells that the holder watches.
+#[derive(Default)]
+pub(super) struct Watched {
+    pub(super) shells: Vec<Shell>,
+    /// A shell has evaluated the output.
+    pub(super) is_attached: bool,
+    /// The holder is ending, so no shell may attach.
+    pub(super) is_closed: bool,
+}
+
+pub(super) fn lock(watched: &Mutex<Watched>) -> MutexGuard<'_, Watched> {
+    watched.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Accepts shells on a thread of its own. Returns the name of the socket.
+pub(super) fn listen(watched: Arc<Mutex<Watched>>) -> io::Result<String> {
+    let random = crate::identity::token().ok_or_else(|| io::Error::other("no random numbers"))?;
+    let name = format!("redismutex-hold-{random}");
+    let listener = UnixListener::bind_addr(&address(&name)?)?;
+    std::thread::Builder::new().name("attach".into()).spawn(move || {
+        crate::signals::leave_uncommon();
+        for stream in listener.incoming().map_while(Result::ok) {
+            // The peer reports a refusal.
+            let _ = accept(&stream, &watched);
+        }
+    })?;
+    Ok(name)
+}
+
+fn accept(mut stream: &UnixStream, watched: &Mutex<Watched>) -> Option<()> {
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
+    let mut token = String::new();
+    BufReader::new(stream.take(LONGEST_REQUEST)).read_line(&mut token).ok()?;
+    // Any user can connect to an abstract socket.
+    (token.trim_end() == std::env::var(VALUE).ok()?).then_some(())?;
+    let peer = peer(stream)?;
+    // The parent of an orphan is init, and a loss ends all that the shell has started.
+    let session = |pid| getsid(Some(Pid::from_raw(pid))).ok();
+    let parent = Member::parent_of(peer).filter(|it| *it > 0 && session(*it) == session(peer))?;
+    let shell = Shell::of(parent)?;
+    let mut watched = lock(watched);
+    if watched.is_closed {
+        return None;
+    }
+    if !watched.is_attached {
+        // A wrapper that has ended has no steps to wait for.
+        watched.shells.retain(|it| it.process.is_alive());
+    }
+    if watched.shells.iter().all(|it| it.process != shell.process) {
+        watched.shells.push(shell);
+    }
+    watched.is_attached = true;
+    stream.write_all(ACCEPTED.as_bytes()).ok()
+}
+
+/// The shell's side. It fails unless the holder now keeps the lock for the parent process.
+pub(super) fn attach() -> Result<(), Failure> {
+    let ask = || {
+        let variable = |name| std::env::var(name).unwrap_or_default();
+        let mut stream = UnixStream::connect_addr(&address(&variable(SOCKET))?)?;
+        stream.write_all(format!("{}\n", variable(VALUE)).as_bytes())?;
+        io::read_to_string(stream)
+    };
+    if ask().is_ok_and(|reply| reply == ACCEPTED) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        LOST,
+        "this shell does not hold the lock: it was lost or released before the output of `hold` \
+         was evaluated. Evaluate it at once and on the same host, or say `hold --pid $$`",
+    ))
+}
+
+#[cfg(target_os = "linux")]
+fn address(name: &str) -> io::Result<SocketAddr> {
+    use std::os::linux::net::SocketAddrExt as _;
+    SocketAddr::from_abstract_name(name)
+}
+
+#[cfg(target_os = "linux")]
+fn peer(stream: &UnixStream) -> Option<i32> {
+    let peer = rustix::net::sockopt::socket_peercred(stream).ok()?;
+    Some(peer.pid.as_raw_nonzero().get())
+}
+
+/// Other systems need `--pid`, with which no shell attaches.
+#[cfg(not(target_os = "linux"))]
+fn address(_: &str) -> io::Result<SocketAddr> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn peer(_: &UnixStream) -> Option<i32> {
+    None
+}

@@ -1,0 +1,33 @@
+//! The shell code that `hold` prints. It means the same in sh, bash, zsh and fish.
+
+use super::attach::{ATTACH, SOCKET};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+/// A line that sets a variable.
+pub(super) fn export(name: &str, value: &[u8]) -> Vec<u8> {
+    [b"export ", name.as_bytes(), b"=", &quote(value), b"\n"].concat()
+}
+
+/// The last line, by which the shell attaches to the holder.
+///
+/// It begins with `export` so that it also works in an unquoted `eval $(…)`, which joins the lines.
+/// `&& true` keeps a shell from replacing itself with the command.
+pub(super) fn attach(program: &Path, socket: &str) -> Vec<u8> {
+    let (socket, program) = (quote(socket.as_bytes()), quote(program.as_os_str().as_bytes()));
+    let (name, attach) = (SOCKET.as_bytes(), ATTACH.as_bytes());
+    [b"export ", name, b"=", &socket, b"; ", &program, b" ", attach, b" && true\n"].concat()
+}
+
+/// Backslashes are escaped outside the quotes, because fish gives them a meaning inside.
+fn quote(value: &[u8]) -> Vec<u8> {
+    let mut quoted = vec![b'\''];
+    for &byte in value {
+        match byte {
+            b'\'' | b'\\' => quoted.extend([b'\'', b'\\', byte, b'\'']),
+            _ => quoted.push(byte),
+        }
+    }
+    quoted.push(b'\'');
+    quoted
+}
