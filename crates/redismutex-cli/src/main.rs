@@ -27,6 +27,10 @@ fn main() -> ExitCode {
 }
 
 fn dispatch(command: Command) -> u8 {
+    // The background process of `hold` parses the same line again.
+    if let Some(warning) = command.key_warning().filter(|_| !hold::is_background()) {
+        report::warn(&warning, command.has_json_errors());
+    }
     let outcome = match command {
         Command::Run(args) => return run::run(&args),
         Command::Once(args) => return run::once(&args),

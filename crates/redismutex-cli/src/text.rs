@@ -2,10 +2,11 @@
 //!
 //! Knows how things are written. Must not know what they are about.
 
+pub(crate) use redismutex_core::parse_duration as parse_span;
 use redismutex_core::text::printable;
 pub(crate) use redismutex_core::text::steers_a_terminal;
 use std::io::IsTerminal;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 /// The most columns that a key or a label gets on a terminal or in a log.
@@ -103,6 +104,11 @@ pub(crate) fn span(span: Duration) -> String {
     }
 }
 
+/// `2026-12-25T03:00:00Z`.
+pub(crate) fn time(time: SystemTime) -> String {
+    jiff::Timestamp::try_from(time).map_or_else(|_| "never".to_owned(), |time| time.to_string())
+}
+
 /// `1st`, `2nd`, `3rd`, `11th`.
 pub(crate) fn ordinal(number: usize) -> String {
     let ending = match (number % 10, number % 100) {
@@ -125,67 +131,9 @@ pub(crate) fn is_dumb() -> bool {
     std::env::var_os("TERM").is_none_or(|term| term == "dumb" || term.is_empty())
 }
 
-/// As much as the library bears: better refused when it is typed than when the command has ended.
-const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
-
-/// A span of time as people type it: `30`, `2.5`, `500ms`, `30s`, `2m`, `1h30m`. Without a unit:
-/// seconds.
-pub(crate) fn parse_span(text: &str) -> Result<Duration, String> {
-    let mut seconds = 0.0;
-    let mut rest = text;
-    loop {
-        let (number, unit, after) = next_part(rest);
-        let factor = match unit {
-            // A number alone, not one that others stand before.
-            "" if rest.len() == text.len() => 1.0,
-            "" => return Err(format!("a unit is missing after {number:?}: use ms, s, m, h or d")),
-            "ms" => 0.001,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            "d" => 86400.0,
-            other => return Err(format!("`{other}` is not a unit: use ms, s, m, h or d")),
-        };
-        let number: f64 =
-            number.parse().map_err(|_| "write it like 30, 2.5, 500ms, 30s, 2m or 1h30m")?;
-        if number < 0.0 {
-            return Err("a time cannot be negative".to_owned());
-        }
-        seconds += number * factor;
-        if after.is_empty() {
-            break;
-        }
-        rest = after;
-    }
-    let span = Duration::try_from_secs_f64(seconds).ok().filter(|span| *span <= LONGEST);
-    span.ok_or_else(|| "ten years (3650d) at most".to_owned())
-}
-
-/// The first number, its unit, and what comes after them.
-fn next_part(text: &str) -> (&str, &str, &str) {
-    let letter = |c: char| c.is_alphabetic();
-    let (number, rest) = text.split_at(text.find(letter).unwrap_or(text.len()));
-    let (unit, after) = rest.split_at(rest.find(|c| !letter(c)).unwrap_or(rest.len()));
-    (number, unit, after)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn spans_are_read_as_typed() {
-        let read = |text| parse_span(text).map(|span| span.as_millis());
-        assert_eq!(read("30"), Ok(30_000));
-        assert_eq!(read("0.25"), Ok(250));
-        assert_eq!(read("500ms"), Ok(500));
-        assert_eq!(read("2m"), Ok(120_000));
-        assert_eq!((read("1h30m"), read("1m0.5s")), (Ok(5_400_000), Ok(60_500)));
-        assert!(read("1h30").is_err() && read("h").is_err() && read("1h-30m").is_err());
-        assert!(read("-1").is_err() && read("3x").is_err() && read("").is_err());
-        assert!(read("inf").is_err() && read("nan").is_err());
-        assert!(read("3650d").is_ok() && read("3651d").is_err() && read("1e30").is_err());
-    }
 
     #[test]
     fn spans_are_written_in_two_units_at_most() {

@@ -18,8 +18,10 @@ pub(crate) use server::ServerArgs;
 use crate::{exit, text};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
+use redismutex_core::parse_duration;
 use std::ffi::OsString;
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -53,6 +55,47 @@ pub(crate) enum Command {
     #[cfg(feature = "pictures")]
     #[command(name = "__pictures", hide = true)]
     Pictures(PicturesArgs),
+}
+
+impl Command {
+    /// A warning about a key or pattern with invisible characters at an end, as CRLF in a `.env`
+    /// file leaves them: it names another lock than it seems to.
+    pub(crate) fn key_warning(&self) -> Option<String> {
+        let key = match self {
+            Self::Run(args) | Self::Lead(args) => &args.key,
+            Self::Once(args) => &args.run.key,
+            Self::Hold(args) => &args.key,
+            Self::Inspect(args) => &args.key,
+            Self::Wait(args) => &args.key,
+            Self::Release(args) => &args.key,
+            Self::Ls(args) => args.pattern.as_ref()?,
+            Self::Doctor(args) => args.pattern.as_ref()?,
+            Self::Exporter(args) => args.pattern.as_ref()?,
+            #[cfg(feature = "top")]
+            Self::Top(args) => args.pattern.as_ref()?,
+            _ => return None,
+        };
+        let whole = key.to_string_lossy();
+        let trimmed =
+            whole.trim_matches(|it: char| it.is_whitespace() || text::steers_a_terminal(it));
+        (trimmed != whole).then(|| {
+            format!(
+                "the key {} begins or ends with white space or a control character, so it is not \
+                 the same lock as \"{}\". If it comes from a file, check its line endings",
+                text::clean_key(key.as_bytes()),
+                text::clean(trimmed)
+            )
+        })
+    }
+
+    /// Whether standard error is for JSON objects only.
+    pub(crate) fn has_json_errors(&self) -> bool {
+        match self {
+            Self::Run(args) | Self::Lead(args) => args.json,
+            Self::Once(args) => args.run.json,
+            _ => false,
+        }
+    }
 }
 
 /// List the locks: holder, time held, time left on the lease, number of waiters.
@@ -91,7 +134,7 @@ pub(crate) struct WaitArgs {
     #[arg(value_parser = key_parser())]
     pub(crate) key: OsString,
     /// Give up after this time [default: wait for as long as it takes]
-    #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = text::parse_span)]
+    #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Exit with this code if it is still held then.
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
@@ -105,10 +148,12 @@ pub(crate) struct WaitArgs {
 
 /// Release a lock: your own from `hold`, or in an emergency that of any holder.
 ///
+/// Without options, it releases the lock of KEY that `hold` took for this shell.
+///
 /// With --force, the holder goes on until its next renewal. It is better to end the process that
 /// `inspect` names: then it releases the lock itself.
 #[derive(Args)]
-#[command(group = ArgGroup::new("whose").required(true).args(["value", "force"]))]
+#[command(group = ArgGroup::new("whose").args(["value", "force"]))]
 pub(crate) struct ReleaseArgs {
     /// The name of the lock.
     #[arg(value_parser = key_parser())]
@@ -116,7 +161,7 @@ pub(crate) struct ReleaseArgs {
     /// Release it although another program holds it.
     #[arg(long)]
     pub(crate) force: bool,
-    /// Release the lock that `hold` took: --value "$REDISMUTEX_VALUE".
+    /// Release the lock with this owner token, which `hold` set as REDISMUTEX_VALUE.
     #[arg(long, value_name = "TOKEN")]
     pub(crate) value: Option<String>,
     /// Do not ask.
@@ -229,9 +274,9 @@ fn listen_address(text: &str) -> Result<SocketAddr, String> {
     found.ok_or_else(|| "write it like localhost:9797, or 0.0.0.0:9797 for other hosts".to_owned())
 }
 
-fn positive_span(text: &str) -> Result<Duration, String> {
-    text::parse_span(text).and_then(|span| {
+fn positive_span(text: &str) -> Result<Duration, &'static str> {
+    parse_duration(text).and_then(|span| {
         let long_enough = span >= Duration::from_millis(10);
-        long_enough.then_some(span).ok_or_else(|| "at least 10ms".to_owned())
+        long_enough.then_some(span).ok_or("at least 10ms")
     })
 }

@@ -4,6 +4,7 @@ use super::{RunArgs, positive_span};
 use crate::exit::{self, Failure};
 use clap::Args;
 use redismutex::Schedule;
+use redismutex_core::parse_duration;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Run a command once in each period, on one of many hosts.
@@ -24,13 +25,25 @@ pub(crate) struct OnceArgs {
     /// The length of a period: 1h begins at each full hour, 1d at midnight UTC.
     #[arg(long, value_name = "TIME", value_parser = positive_span, required_unless_present = "cron")]
     every: Option<Duration>,
-    /// A period begins at each of these times, written as in a crontab, in UTC: '5 * * * *'.
+    /// A period begins at each of these times, written as in a crontab: '5 * * * *', '@daily'.
     #[arg(long, value_name = "LINE", conflicts_with = "every")]
-    cron: Option<String>,
+    pub(crate) cron: Option<String>,
+    /// The time zone of --cron, like America/New_York [default: CRON_TZ= at the start of the line,
+    /// else the variable CRON_TZ, else UTC]
+    #[arg(long, value_name = "ZONE")]
+    tz: Option<String>,
+    /// Skip a run that no host has started this long after its time [default: no limit, but --repeat
+    /// --cron skips times before its own start]
+    #[arg(long, value_name = "TIME", value_parser = positive_span)]
+    pub(crate) max_late: Option<Duration>,
     /// When the command fails or its host dies, let this many more hosts try it in the same period.
     /// They wait for its end.
     #[arg(long, value_name = "N", default_value_t = 0)]
-    retry: u32,
+    pub(crate) retry: u32,
+    /// With --repeat, how long this host waits before it tries a failed run again [default: 10s, or
+    /// less so that the tries fit into the period]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires_all = ["repeat", "retry"])]
+    pub(crate) retry_delay: Option<Duration>,
     /// Stay, and run the command in each period: where there is no cron, as in a container. Ends by
     /// a signal.
     #[arg(long, conflicts_with_all = ["nonblock", "wait"])]
@@ -46,7 +59,13 @@ impl OnceArgs {
             (Some(line), _) => Schedule::cron(line),
             (None, every) => Schedule::every(every.unwrap_or_default()),
         };
-        let schedule = schedule.and_then(|schedule| {
+        let schedule = schedule.and_then(|mut schedule| {
+            if let Some(zone) = self.zone() {
+                schedule = schedule.tz(&zone)?;
+            }
+            if let Some(late) = self.max_late {
+                schedule = schedule.max_late(late)?;
+            }
             // A 30th of February is never due. Our clock is good enough to tell.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             schedule.due_at(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))?;
@@ -54,5 +73,12 @@ impl OnceArgs {
         });
         let schedule = schedule.map_err(|error| Failure::usage(error.to_string()))?;
         Ok(schedule.retries(self.retry))
+    }
+
+    /// `--tz`, or else the `CRON_TZ` of the crontab that started us, unless the line has a zone.
+    fn zone(&self) -> Option<String> {
+        let inherits = self.cron.as_ref().is_some_and(|line| !line.contains("TZ="));
+        let inherited = std::env::var("CRON_TZ").ok().filter(|zone| inherits && !zone.is_empty());
+        self.tz.clone().or(inherited)
     }
 }

@@ -1,8 +1,9 @@
 //! The options of `redismutex run`.
 
 use super::{ServerArgs, key_parser, positive_span};
-use crate::{exit, text};
+use crate::exit;
 use clap::{Args, ValueEnum};
+use redismutex_core::parse_duration;
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -35,7 +36,7 @@ pub(crate) struct RunArgs {
     #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
     pub(crate) nonblock: bool,
     /// Give up after this time [default: wait for as long as it takes]
-    #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = text::parse_span)]
+    #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
     /// Exit with this code if the lock is busy.
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
@@ -50,8 +51,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
     /// Keep the lock for at least this time, also after a fast command, so that hosts whose clocks
-    /// differ do not each run the same job.
-    #[arg(long, value_name = "TIME", value_parser = text::parse_span)]
+    /// differ do not each run the same job. Where servers can fail over: `longest_lease` at most.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) min_hold: Option<Duration>,
     /// Treat the lock as lost after this time, even if it could be renewed.
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
@@ -61,7 +62,7 @@ pub(crate) struct RunArgs {
     pub(crate) on_lost: OnLost,
     /// Follow the TERM by a KILL after this time. What the command leaves behind when a signal has
     /// ended it is killed after this time, too.
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = text::parse_span)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     pub(crate) kill_after: Duration,
 
     /// Have /bin/sh run this when the command begins. Nothing waits for it.
@@ -70,7 +71,8 @@ pub(crate) struct RunArgs {
     /// Have /bin/sh run this when the command has ended with 0 and the lock is given back.
     #[arg(long, value_name = "STR", help_heading = "Hooks")]
     pub(crate) on_success: Option<OsString>,
-    /// The same where it has ended otherwise or the lock was lost. REDISMUTEX_EXIT_CODE tells how.
+    /// The same where it has ended otherwise, cannot be started, or the lock was lost.
+    /// REDISMUTEX_EXIT_CODE tells how.
     #[arg(long, value_name = "STR", help_heading = "Hooks")]
     pub(crate) on_failure: Option<OsString>,
 
@@ -79,7 +81,7 @@ pub(crate) struct RunArgs {
     #[arg(long, help_heading = "Hooks")]
     pub(crate) hook_output: bool,
 
-    /// Print nothing about waiting or a busy lock.
+    /// Print nothing about waiting, a busy lock or a run that another host had.
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Also say when the lock was acquired, after how long, how the command ended, and when the

@@ -17,7 +17,7 @@ use redismutex::LastRun;
 use redismutex::blocking::Guard;
 use serde_json::{Value, json};
 use std::ffi::OsStr;
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -51,6 +51,21 @@ pub(crate) enum Event<'a> {
         last: &'a LastRun,
         next: SystemTime,
         quiet: bool,
+    },
+    /// No host started the run in time.
+    Missed {
+        key: &'a OsStr,
+        due: SystemTime,
+        next: SystemTime,
+        quiet: bool,
+    },
+    /// A run of `once --repeat`.
+    RunFailed {
+        key: &'a OsStr,
+        exit_code: u8,
+    },
+    Warning {
+        message: &'a str,
     },
     Interrupted {
         number: i32,
@@ -101,10 +116,19 @@ impl Event<'_> {
                 let holder = holder.as_deref().unwrap_or("someone else");
                 Some(format!("{key} is busy: held by {holder}"))
             }
-            // In a log it is what is expected of all hosts but one.
-            Self::HadTurn { quiet: false, .. } if text::is_interactive(&io::stderr()) => {
-                self.detail()
+            Self::HadTurn { quiet: false, .. } => self.detail(),
+            Self::Missed { key, due, next, quiet: false } => Some(format!(
+                "{}: skipped the run due at {}: it is too late to start (see --max-late). The next \
+                 is due at {}",
+                text::clean_key(key.as_bytes()),
+                text::time(*due),
+                text::time(*next)
+            )),
+            Self::RunFailed { key, exit_code } => {
+                let key = text::clean_key(key.as_bytes());
+                Some(format!("{key}: the run failed with exit code {exit_code}"))
             }
+            Self::Warning { message } => Some(format!("warning: {message}")),
             Self::Lost { on_lost, told, reason } => {
                 let done = match on_lost {
                     _ if !told => {
@@ -192,6 +216,19 @@ impl Event<'_> {
                     "next_time_ms": last_run::unix_ms(*next),
                 })
             }
+            Self::Missed { key, due, next, .. } => {
+                let Key { key, key_base64 } = Key::of(key.as_bytes());
+                json!({
+                    "event": "missed",
+                    "key": key,
+                    "key_base64": key_base64,
+                    "due_time_ms": last_run::unix_ms(*due),
+                    "next_time_ms": last_run::unix_ms(*next),
+                })
+            }
+            // `exited` and `done` have the exit code.
+            Self::RunFailed { .. } => Value::Null,
+            Self::Warning { message } => json!({"event": "warning", "message": message}),
             Self::Interrupted { number } => json!({"event": "interrupted", "signal": number}),
             Self::Lost { reason, .. } | Self::TooLate { reason } | Self::LostLate { reason } => {
                 reason.json()
@@ -209,6 +246,16 @@ impl Event<'_> {
             Self::Done { exit_code } => json!({"event": "done", "exit_code": exit_code}),
         }
     }
+}
+
+/// Prints a warning before there is a [`Report`].
+pub(crate) fn warn(message: &str, json: bool) {
+    let event = Event::Warning { message };
+    let line = match json {
+        true => harmless(&event.json().to_string()),
+        false => format!("redismutex: {}", event.sentence().unwrap_or_default()),
+    };
+    let _ = writeln!(io::stderr(), "{line}");
 }
 
 fn millis(span: Duration) -> u64 {
@@ -339,6 +386,9 @@ impl State {
     }
 
     fn machine(&mut self, object: &Value) {
+        if object.is_null() {
+            return;
+        }
         let line = harmless(&object.to_string()) + "\n";
         if let Some(status) = &mut self.status {
             status.say(line.clone());

@@ -1,6 +1,7 @@
 //! Waiting for the lock: until it is ours, or busy for too long, or a signal ends the wait.
 
 use super::line::ending;
+use super::periods::Periods;
 use super::program::OUTER;
 use crate::args::RunArgs;
 use crate::exit::Failure;
@@ -110,10 +111,10 @@ pub(crate) fn check_nesting(key: &OsStr, mutex: &RedisMutex) -> Result<(), Failu
     )))
 }
 
-/// `schedule`: only for the run that is due, and only if it had no turn.
+/// `periods`: only for the run that is due, and only if it had no turn.
 pub(crate) fn acquire(
     args: &RunArgs,
-    schedule: Option<&Schedule>,
+    periods: Option<&Periods<'_>>,
     mutex: &RedisMutex,
     signals: &Rc<Signals>,
     report: &Report,
@@ -139,14 +140,27 @@ pub(crate) fn acquire(
         Some(token) => mutex.clone().with_value(token),
         None => mutex.clone(),
     };
-    let outcome = interruptible(look, || ask(&own, key, schedule));
+    let schedule = periods.map(Periods::schedule).transpose()?;
+    let outcome = interruptible(look, || ask(&own, key, schedule.as_ref()));
     report.end_waiting();
     match (outcome, interrupted.get()) {
         (Ok(Err((last, next))), _) => {
-            report.say(&Event::HadTurn { key: &args.key, last: &last, next, quiet: args.quiet });
+            // `--repeat` asks again after its own run, and may ask twice in a period.
+            let is_known = record(args, periods, last.due, report);
+            let (key, last) = (&*args.key, &last);
+            report.say(&match last.is_missed() {
+                true => Event::Missed { key, due: last.due, next, quiet: is_known },
+                false => {
+                    let quiet = is_known || args.quiet || args.quiet_busy;
+                    Event::HadTurn { key, last, next, quiet }
+                }
+            });
             Ok(Acquired::HadTurn { next })
         }
         (Ok(Ok(lock)), None) => {
+            if let Some(due) = lock.due() {
+                record(args, periods, due, report);
+            }
             report.say(&Event::Acquired { guard: lock.guard(), waited: started.elapsed() });
             Ok(Acquired::Held(lock))
         }
@@ -166,6 +180,23 @@ pub(crate) fn acquire(
         }
         (Err(error), _) => Err(error.into()),
     }
+}
+
+/// Records the run that is due, and reports periods that went by since the one before. Returns
+/// whether it was recorded already.
+fn record(args: &RunArgs, periods: Option<&Periods<'_>>, due: SystemTime, report: &Report) -> bool {
+    let Some(periods) = periods else { return false };
+    let before = periods.record(due);
+    if let Some(first) = before.and_then(|it| periods.after(it)).filter(|first| *first < due) {
+        let message = format!(
+            "{}: this host left out the runs due from {} until before {}: it was busy or waiting",
+            text::clean_key(args.key.as_bytes()),
+            text::time(first),
+            text::time(due)
+        );
+        report.say(&Event::Warning { message: &message });
+    }
+    before == Some(due)
 }
 
 fn busy(args: &RunArgs, mutex: &RedisMutex, report: &Report) {

@@ -64,6 +64,10 @@ pub(super) fn give_back(
         Err(Error::Lost { .. } | Error::Interrupted) => wait.why(),
         Err(error) => error.to_string(),
     };
+    let message = match rest < SHORTEST_HOLD {
+        true => message,
+        false => format!("{message}; that may be before --min-hold is over"),
+    };
     // The work was done under the lock. A failed release only delays the next waiter until the
     // lease ends.
     report.say(&Event::NotReleased { message: &message });

@@ -6,7 +6,7 @@ use super::guardian::family::{Family, Member};
 use super::line::ending;
 use super::output::Printed;
 use crate::args::RunArgs;
-use crate::exit::Failure;
+use crate::exit::{self, Failure};
 use crate::signals::Signals;
 use nix::libc::SIGKILL;
 use nix::sys::signal::SigSet;
@@ -14,12 +14,13 @@ use std::cell::Cell;
 use std::ffi::OsStr;
 use std::io::{self, Write as _};
 use std::process::{Child, Command, Stdio};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// A hook that hangs must not keep a job from ending forever.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The hooks of one run. Where the command did not begin, none of them runs.
+/// The hooks of one run. Without the lock none of them runs, unless the command is missing.
 pub(super) struct Hooks<'a> {
     args: &'a RunArgs,
     has_begun: Cell<bool>,
@@ -52,8 +53,36 @@ impl<'a> Hooks<'a> {
             Err(number) => return Some(number),
         };
         let line = if code == 0 { &self.args.on_success } else { &self.args.on_failure };
-        let line = line.as_ref().filter(|_| self.has_begun.get())?;
-        let mut hook = self.start(line, Some(code), &printed)?;
+        let cannot_start = matches!(code, exit::NOT_EXECUTABLE | exit::NOT_FOUND);
+        self.run(
+            line.as_ref().filter(|_| self.has_begun.get() || cannot_start)?,
+            code,
+            &printed,
+            signals,
+        )
+    }
+
+    /// Runs `--on-failure` for a command that was not found. Returns `failure`, or the exit code for
+    /// a signal that ended the hook.
+    pub(super) fn not_found(
+        args: &'a RunArgs,
+        failure: Failure,
+        caught: Option<&Rc<Signals>>,
+    ) -> Result<u8, Failure> {
+        let Some(line) = args.on_failure.as_ref().filter(|_| failure.code != exit::USAGE) else {
+            return Err(failure);
+        };
+        let signals = match caught {
+            Some(signals) => signals,
+            None => &Rc::new(Signals::catch_all()?),
+        };
+        let input = if args.hook_output { format!("{}\n", failure.message) } else { String::new() };
+        let hooks = Self { args, has_begun: Cell::new(false), printed: None };
+        hooks.run(line, failure.code, input.as_bytes(), signals).map(exit::of_signal).ok_or(failure)
+    }
+
+    fn run(&self, line: &OsStr, code: u8, input: &[u8], signals: &Signals) -> Option<i32> {
+        let mut hook = self.start(line, Some(code), input)?;
         let give_up_at = Instant::now() + HOOK_TIMEOUT;
         loop {
             // First: it also hears of the end of the hook.

@@ -11,6 +11,7 @@ pub(crate) mod lead;
 mod line;
 pub(crate) mod loss;
 mod output;
+mod periods;
 pub(crate) mod program;
 mod repeat;
 mod supervise;
@@ -27,9 +28,10 @@ use guardian::{Guardian, Orders};
 use hooks::Hooks;
 use line::ending;
 use loss::Loss;
+use periods::Periods;
 use program::Program;
+use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
-use redismutex::{Error, Schedule};
 use std::os::unix::ffi::OsStrExt as _;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
@@ -48,6 +50,8 @@ enum End {
     Ran(u8),
     /// The run of this period had its turn. The next one is due after this time.
     HadTurn(Duration),
+    /// A run of `--repeat --retry` failed with this exit code. It is tried again after this time.
+    Retry(u8, Duration),
     /// The lock was lost, and the command ended for it.
     Lost,
     /// There is no server to be asked.
@@ -57,7 +61,7 @@ enum End {
 impl End {
     fn code(&self) -> u8 {
         match self {
-            Self::Over(code) | Self::Ran(code) => *code,
+            Self::Over(code) | Self::Ran(code) | Self::Retry(code, _) => *code,
             Self::HadTurn(_) => 0,
             Self::Lost => exit::LOST,
             Self::Unavailable => exit::UNAVAILABLE,
@@ -72,22 +76,22 @@ pub(crate) fn run(args: &RunArgs) -> u8 {
 
 /// `redismutex once`: the same for the run that is due, unless it had its turn.
 pub(crate) fn once(args: &OnceArgs) -> u8 {
-    match args.schedule() {
-        Ok(schedule) if args.repeat => {
-            repeat::repeat(&args.run, &schedule).unwrap_or_else(|failure| failure.report())
+    match args.schedule().map(|schedule| Periods::new(args, schedule)) {
+        Ok(periods) if args.repeat => {
+            repeat::repeat(&args.run, &periods).unwrap_or_else(|failure| failure.report())
         }
-        Ok(schedule) => run_once(&args.run, Some(&schedule), None).code(),
+        Ok(periods) => run_once(&args.run, Some(&periods), None).code(),
         Err(failure) => failure.report(),
     }
 }
 
 /// `signals`: where they are caught already.
-fn run_once(args: &RunArgs, schedule: Option<&Schedule>, signals: Option<&Rc<Signals>>) -> End {
+fn run_once(args: &RunArgs, periods: Option<&Periods<'_>>, signals: Option<&Rc<Signals>>) -> End {
     let report = match Report::open(args.json, args.status_fd, args.verbose) {
         Ok(report) => report,
         Err(failure) => return End::Over(failure.report()),
     };
-    let end = attempt(args, schedule, signals, &report).unwrap_or_else(|failure| {
+    let end = attempt(args, periods, signals, &report).unwrap_or_else(|failure| {
         report.say(&Event::Failed { message: &failure.message });
         if failure.code == exit::UNAVAILABLE { End::Unavailable } else { End::Over(failure.code) }
     });
@@ -98,14 +102,17 @@ fn run_once(args: &RunArgs, schedule: Option<&Schedule>, signals: Option<&Rc<Sig
 
 fn attempt(
     args: &RunArgs,
-    schedule: Option<&Schedule>,
+    periods: Option<&Periods<'_>>,
     caught: Option<&Rc<Signals>>,
     report: &Report,
 ) -> Result<End, Failure> {
     check(args)?;
     // Before the lock is asked for: a command that does not exist is no reason to keep others
     // waiting.
-    let program = Program::find(args)?;
+    let program = match Program::find(args) {
+        Ok(program) => program,
+        Err(failure) => return Hooks::not_found(args, failure, caught).map(End::Over),
+    };
     let builder = builder(args, &program)?;
     let orders = Orders { on_lost: args.on_lost, kill_after: args.kill_after };
     // `lead` has pauses of its own.
@@ -124,13 +131,14 @@ fn attempt(
     });
     let guardian = guardian?;
     let mutex = mutex?.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    check_min_hold(args, &mutex)?;
     // Until here a signal ends us as it ends any program: there is nothing yet to be put away.
     let signals = match caught {
         Some(signals) => signals,
         None => &Rc::new(Signals::catch_all()?),
     };
     leave_uncommon();
-    let lock = match acquire(args, schedule, &mutex, signals, report)? {
+    let lock = match acquire(args, periods, &mutex, signals, report)? {
         Acquired::Held(lock) => lock,
         Acquired::HadTurn { next } => return Ok(End::HadTurn(until(next, args, &mutex))),
         Acquired::Busy if args.quiet_busy => return Ok(End::Over(0)),
@@ -163,21 +171,32 @@ fn attempt(
     if let (Lock::Turn(turn), false) = (&lock, lost) {
         note_end(turn, exit::of_status(status), signals, report);
     }
+    let due = lock.due();
     let rest = args.min_hold.unwrap_or_default().saturating_sub(loss.held_for());
     let given = match lost {
         true => Given::Lost,
         false => give_back(lock.into_guard(), rest, signals, &loss, report),
     };
     if caught.is_none() && matches!(given, Given::Back | Given::Interrupted) {
-        // The process is about to end. Dropping the mutex would wait for its threads and contact
-        // the server once more.
-        std::mem::forget(mutex);
+        // The process is about to end. Dropping the last handle would wait for its threads and
+        // contact the server once more.
+        std::mem::forget(mutex.clone());
     }
     let lost = given == Given::Lost;
     let is_ours = !lost || args.on_lost == OnLost::Warn;
     let end = if is_ours { End::Ran(exit::of_status(status)) } else { End::Lost };
-    Ok(match hooks.at_end(end.code(), signals) {
-        Some(number) => End::Over(exit::of_signal(number)),
+    // `--repeat` goes on, so its own exit code will not tell.
+    let repeated = periods.filter(|periods| periods.args.repeat && end.code() != 0);
+    if repeated.is_some() && !signals.asked_to_end() {
+        report.say(&Event::RunFailed { key: &args.key, exit_code: end.code() });
+    }
+    if let Some(number) = hooks.at_end(end.code(), signals) {
+        return Ok(End::Over(exit::of_signal(number)));
+    }
+    let retried = repeated.filter(|periods| periods.args.retry > 0 && !signals.asked_to_end());
+    let delay = retried.and_then(|it| Some(it.retry_delay(until(it.after(due?)?, args, &mutex))));
+    Ok(match delay {
+        Some(delay) => End::Retry(end.code(), delay),
         None => end,
     })
 }
@@ -235,6 +254,20 @@ fn check(args: &RunArgs) -> Result<(), Failure> {
             "--min-hold ({}) is longer than --max-hold ({}): the lock would be free before its time",
             text::span(least),
             text::span(most)
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// `--min-hold` leaves a lease behind, and servers that can fail over limit the length of a lease.
+fn check_min_hold(args: &RunArgs, mutex: &RedisMutex) -> Result<(), Failure> {
+    match args.min_hold {
+        Some(least) if mutex.check_expiry(least).is_err() => Err(Failure::usage(format!(
+            "--min-hold ({}) is longer than longest_lease, the longest lease that these servers \
+             wait for after a failover. Shorten it, or set longest_lease={} in the URL of every \
+             client; for one run in each period, use `redismutex once`",
+            text::span(least),
+            least.as_secs_f64().ceil()
         ))),
         _ => Ok(()),
     }

@@ -30,7 +30,7 @@ fn hooks_run_at_start_and_by_how_it_ended() {
 }
 
 #[test]
-fn hooks_stay_out_of_a_command_that_did_not_begin() {
+fn only_the_failure_hook_runs_for_a_command_that_cannot_start() {
     let bench = Bench::new("never");
     let (options, log) = noting(&bench);
     let options: Vec<_> = options.iter().map(String::as_str).collect();
@@ -38,9 +38,13 @@ fn hooks_stay_out_of_a_command_that_did_not_begin() {
     std::fs::write(&file, b"#!/no/such/interpreter\n").unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o755)).unwrap();
     output(bench.run(&options, &[file.to_str().unwrap()])).code(127);
+    output(bench.run(&options, &["no-such-command"])).code(127).stderr_has("not found");
+    output(bench.run(&options, &["/"])).code(126);
+    let hook = format!("cat >> {}", log.display());
+    output(bench.run(&["--hook-output", "--on-failure", &hook], &["nope"])).code(127);
     // The hook for the start would run beside us.
     std::thread::sleep(std::time::Duration::from_millis(300));
-    assert!(!log.exists(), "{}", read(&log));
+    assert_eq!(read(&log), "bad 127\nbad 127\nbad 126\nnope: command not found\n");
 }
 
 #[test]

@@ -21,9 +21,8 @@ fn one_of_many_hosts_runs_the_command() {
     let log = bench.file("log");
     let script = format!("echo ran >> {}", log.display());
     let mut hosts: Vec<_> = (0..6).map(|_| start(once(&bench, &[], &script))).collect();
-    for host in &mut hosts {
-        host.end(None).code(0).stderr_is("");
-    }
+    let said = hosts.iter_mut().map(|host| host.end(None).code(0).stderr);
+    assert_eq!(said.filter(|said| said.contains("had its turn")).count(), 5);
     assert_eq!(read(&log), "ran\n");
 }
 
@@ -42,7 +41,7 @@ fn who_had_the_turn_is_told_and_shown() {
         (&told["last_run"]["exit_code"], &told["last_run"]["tries"]),
         (&3.into(), &1.into())
     );
-    let due_ms: u64 = due.trim().replace('.', "").parse().unwrap();
+    let due_ms: u64 = due.trim().parse::<u64>().unwrap() * 1000;
     assert_eq!(told["last_run"]["due_time_ms"], due_ms);
     assert!(told["next_time_ms"].as_u64() > told["last_run"]["due_time_ms"].as_u64());
     output(bench.program(&["inspect", &bench.key])).code(0).stdout_has("exit code 3");

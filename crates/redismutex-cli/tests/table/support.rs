@@ -88,6 +88,7 @@ pub fn program(args: &[&str]) -> Command {
         "XDG_RUNTIME_DIR",
         "REDISMUTEX_LOCAL_DIR",
         "COLUMNS",
+        "CRON_TZ",
     ] {
         command.env_remove(name);
     }

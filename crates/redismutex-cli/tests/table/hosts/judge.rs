@@ -38,9 +38,9 @@ fn millis(time: SystemTime) -> u64 {
     u64::try_from(time.duration_since(UNIX_EPOCH).unwrap().as_millis()).unwrap()
 }
 
-/// `1797631277.949554`, or with a comma.
+/// `1797631277.949554`, with a comma, or without a fraction.
 fn seconds(text: &str) -> u64 {
-    let (seconds, fraction) = text.split_once(['.', ',']).unwrap();
+    let (seconds, fraction) = text.split_once(['.', ',']).unwrap_or((text, "000"));
     seconds.parse::<u64>().unwrap() * 1000 + fraction[..3].parse::<u64>().unwrap()
 }
 

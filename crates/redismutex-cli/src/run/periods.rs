@@ -1,0 +1,53 @@
+//! What `once` knows about its runs, from one period to the next.
+
+use crate::args::OnceArgs;
+use crate::report::last_run::unix_ms;
+use redismutex::Schedule;
+use std::cell::Cell;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// The pause before `--repeat` retries, unless `--retry-delay` is set or the period is short.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// `--repeat` still starts a run that was due this long before its own start.
+const START_GRACE: Duration = Duration::from_secs(5);
+
+pub(crate) struct Periods<'a> {
+    pub(super) args: &'a OnceArgs,
+    schedule: Schedule,
+    started: Instant,
+    /// When the latest run was due that this process has started or reported as skipped.
+    latest: Cell<Option<SystemTime>>,
+}
+
+impl<'a> Periods<'a> {
+    pub(super) fn new(args: &'a OnceArgs, schedule: Schedule) -> Self {
+        Self { args, schedule, started: Instant::now(), latest: Cell::new(None) }
+    }
+
+    /// Like cron, `--repeat --cron` leaves out times before its own start, unless `--max-late` says
+    /// otherwise.
+    pub(super) fn schedule(&self) -> Result<Schedule, redismutex::Error> {
+        let schedule = self.schedule.clone();
+        match self.args.repeat && self.args.cron.is_some() && self.args.max_late.is_none() {
+            true => schedule.max_late(self.started.elapsed() + START_GRACE),
+            false => Ok(schedule),
+        }
+    }
+
+    /// Records the run that is due. Returns the one recorded before.
+    pub(super) fn record(&self, due: SystemTime) -> Option<SystemTime> {
+        self.latest.replace(Some(due))
+    }
+
+    /// When the run after the one of `due` is due.
+    pub(super) fn after(&self, due: SystemTime) -> Option<SystemTime> {
+        let next_ms = self.schedule.due_at(unix_ms(due)).ok()?.next_ms;
+        UNIX_EPOCH.checked_add(Duration::from_millis(next_ms))
+    }
+
+    /// The pause after a failed run, when the next period begins after `left`.
+    pub(super) fn retry_delay(&self, left: Duration) -> Duration {
+        let spread = RETRY_DELAY.min(left / self.args.retry.saturating_add(1));
+        self.args.retry_delay.unwrap_or(spread).min(left)
+    }
+}
