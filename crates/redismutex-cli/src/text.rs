@@ -2,7 +2,6 @@
 //!
 //! Knows how things are written. Must not know what they are about.
 
-pub(crate) use redismutex_core::parse_duration as parse_span;
 use redismutex_core::text::printable;
 pub(crate) use redismutex_core::text::steers_a_terminal;
 use std::io::IsTerminal;

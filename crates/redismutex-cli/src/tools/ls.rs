@@ -33,7 +33,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Lists the locks that are held; with `--watch`, again and again.
 pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     if let (Some(_), Some(time)) = (args.watch, args.pattern.as_ref().and_then(|it| it.to_str()))
-        && text::parse_span(time).is_ok()
+        && redismutex_core::parse_duration(time).is_ok()
     {
         // It would watch a lock of this name, and show nothing for ever.
         return Err(Failure::usage(format!("--watch {time}: write --watch={time}")));
