@@ -41,6 +41,8 @@ use supervise::Ended;
 const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server that cannot be reached is tried again after this time.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+/// Linux allows 128 KiB for a variable, with its name and the final NUL.
+const LONGEST_KEY: usize = 128 * 1024 - "REDISMUTEX_KEY=\0".len();
 
 /// How a run ended, for callers that may begin another.
 enum End {
@@ -249,6 +251,12 @@ fn is_passing(args: &RunArgs, error: &Error) -> bool {
 
 /// Refuses contradicting options before the command runs.
 fn check(args: &RunArgs) -> Result<(), Failure> {
+    if args.key.len() > LONGEST_KEY {
+        return Err(Failure::usage(format!(
+            "the key has {} bytes, and REDISMUTEX_KEY holds {LONGEST_KEY}: use a shorter key",
+            args.key.len()
+        )));
+    }
     match (args.min_hold, args.max_hold) {
         (Some(least), Some(most)) if least > most => Err(Failure::usage(format!(
             "--min-hold ({}) is longer than --max-hold ({}): the lock would be free before its time",

@@ -38,6 +38,16 @@ fn warning_about_a_key_is_json_with_json() {
 }
 
 #[test]
+fn key_that_no_variable_can_hold_is_refused() {
+    let bench = Bench::new("long");
+    let key = "k".repeat(131_057);
+    for words in [&["run", &key, "true"][..], &["hold", "--pid", "0", &key]] {
+        let said = output(bench.program(words)).code(2).stderr_has("131056");
+        assert!(said.stderr.len() < 200);
+    }
+}
+
+#[test]
 fn completions_do_not_run_keys() {
     let mut bench = Bench::new("complete");
     bench.key = r"k\'; touch RAN # $(touch RAN) (touch RAN)".to_owned();

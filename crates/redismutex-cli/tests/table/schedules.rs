@@ -50,7 +50,7 @@ fn durations_have_the_same_forms_in_flags_and_urls() {
     command.env("REDISMUTEX_URL", format!("{}?longest_lease=5min", bench.server.url()));
     output(command).code(0);
     let mut command = bench.run(&[], &["true"]);
-    command.env("REDISMUTEX_URL", format!("{}?longest_lease=5", bench.server.url()));
+    command.env("REDISMUTEX_URL", format!("{}?longest_lease=5s", bench.server.url()));
     output(command).code(0);
 }
 
