@@ -47,4 +47,4 @@ pub use resp::Reply;
 pub use rng::Rng;
 pub use sentinels::Sentinels;
 pub use server::{Flavor, Server};
-pub use simulated::{Loaded, Members, Published, Replication, Simulated};
+pub use simulated::{Loaded, Members, Published, Replication, Simulated, with_lua54};

@@ -69,6 +69,7 @@ const NEWER_SCRIPTS: &[&str] = &[
     "redis.call('PEXPIRE', KEYS[1], 60000); local t = redis.call('TIME')
      return redis.call('PEXPIRETIME', KEYS[1]) - t[1] * 1000 - math.floor(t[2] / 1000)",
     "return redis.call('PEXPIRETIME', 'no such key')",
+    "redis.call('SET', KEYS[1], 'y', 'KEEPTTL'); return redis.call('PTTL', KEYS[1]) > 0",
     "return redis.call('SPUBLISH', 'nobody', 'x')",
     "return redis.call('PUBSUB', 'SHARDNUMSUB', 'nobody', 'no other')",
     "return redis.call('PUBSUB', 'SHARDNUMSUB')",

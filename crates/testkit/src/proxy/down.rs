@@ -107,7 +107,7 @@ impl Pump<'_> {
         };
         self.flush()?;
         match rule.action() {
-            Action::DropRequest | Action::DropReply | Action::Refuse(_) => {}
+            Action::DropRequest | Action::DropReply | Action::Refuse(_) | Action::Answer(_) => {}
             Action::DuplicateRequest => {
                 self.out.extend_from_slice(raw);
                 self.out.extend_from_slice(raw);
@@ -134,6 +134,11 @@ impl Pump<'_> {
             }
             Action::Refuse(error) => {
                 self.out.extend_from_slice(format!("-{error}\r\n").as_bytes());
+                self.link.shared.fired(rule);
+                return Ok(());
+            }
+            Action::Answer(text) => {
+                self.out.extend_from_slice(format!("${}\r\n{text}\r\n", text.len()).as_bytes());
                 self.link.shared.fired(rule);
                 return Ok(());
             }

@@ -131,6 +131,8 @@ pub enum Action {
     /// The server never sees the request, and the client gets this error instead of a reply:
     /// `NOAUTH Authentication required.`
     Refuse(&'static str),
+    /// The server never sees the request, and the client gets this string as the reply.
+    Answer(&'static str),
     /// The server gets the request twice, the client gets the first reply.
     DuplicateRequest,
     /// The client gets this many bytes of the reply, then the connection is closed.

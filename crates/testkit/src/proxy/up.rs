@@ -156,7 +156,7 @@ impl Pump<'_> {
                 return Err(Stop::LastRequest);
             }
             // The server answers in order, so its reply to something harmless takes the place.
-            Action::Refuse(_) => {
+            Action::Refuse(_) | Action::Answer(_) => {
                 let raw = resp::encode(&["PING"]);
                 self.forward(vec![b"PING".to_vec()], &raw, Plan::Act(Arc::clone(rule)));
             }

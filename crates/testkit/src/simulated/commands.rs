@@ -119,6 +119,7 @@ fn set(keys: &mut Keyspace, key: &[u8], value: &[u8], options: &[&[u8]]) -> Answ
         match &*upper_case(option) {
             b"NX" => only_new = true,
             b"GET" => tells = true,
+            b"KEEPTTL" => until = keys.until_ms(key).flatten(),
             b"PX" => {
                 let ms = integer(options.next().copied().unwrap_or_default())?;
                 if ms <= 0 {

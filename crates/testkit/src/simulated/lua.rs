@@ -9,14 +9,15 @@ use std::rc::Rc;
 
 use mlua::{BorrowedBytes, Function, Lua, LuaString, MultiValue, Table, Value};
 
-use super::commands;
 use super::keyspace::Keyspace;
+use super::{commands, lua54};
 use crate::Reply;
 
 /// The scripts that a server knows, and what they run over.
 pub(super) struct Scripts {
     state: Rc<RefCell<Keyspace>>,
-    loaded: Vec<Function>,
+    /// Each with its source, for Lua 5.4.
+    loaded: Vec<(Function, Box<str>)>,
 }
 
 /// An interpreter and the scripts that it has compiled. One serves all servers of its thread:
@@ -79,17 +80,21 @@ impl Scripts {
     }
 
     pub(super) fn load(&mut self, source: &str) -> usize {
-        self.loaded.push(INTERPRETER.with(|it| it.compile(source)));
+        self.loaded.push((INTERPRETER.with(|it| it.compile(source)), source.into()));
         self.loaded.len() - 1
     }
 
     pub(super) fn run(&self, script: usize, keys: &[Vec<u8>], args: &[Vec<u8>]) -> Reply {
+        let (function, source) = &self.loaded[script];
+        if let Some(reply) = lua54::run(&self.state, source, keys, args) {
+            return reply;
+        }
         let outcome = INTERPRETER.with(|interpreter| {
             interpreter.state.replace(self.state.clone());
             let globals = interpreter.lua.globals();
             globals.raw_set("KEYS", interpreter.strings(keys)?)?;
             globals.raw_set("ARGV", interpreter.strings(args)?)?;
-            reply(self.loaded[script].call(())?)
+            reply(function.call(())?)
         });
         outcome.unwrap_or_else(|error| match error.downcast_ref::<Refused>() {
             Some(Refused(text)) => Reply::Error(text.clone()),

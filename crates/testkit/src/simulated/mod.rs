@@ -11,6 +11,7 @@ mod channels;
 mod commands;
 mod keyspace;
 mod lua;
+mod lua54;
 mod replication;
 
 use std::cell::RefCell;
@@ -19,6 +20,7 @@ use std::rc::Rc;
 use crate::Reply;
 use keyspace::Keyspace;
 use lua::Scripts;
+pub use lua54::with_lua54;
 pub use replication::Replication;
 
 /// A message as it leaves for everybody who listens to its channel.
