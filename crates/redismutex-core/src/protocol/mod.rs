@@ -23,3 +23,6 @@ pub use request::{Arg, Command, Request};
 pub use script::Script;
 pub use value::Value;
 pub use waiter::{GrantRecord, Push, Waiter, waiter_entry};
+
+#[cfg(test)]
+mod property_tests;

@@ -256,13 +256,13 @@ pub fn left(record: &[u8], now_us: u64) -> Option<Duration> {
 /// is the one that it is in; empty: unknown.
 pub fn may_have_forgotten(record: &[u8], now_us: u64, uptime: u64, history: &str) -> bool {
     let since = std::str::from_utf8(record).ok().and_then(|it| it.split(' ').nth(2)?.parse().ok());
-    let started = now_us.saturating_sub(uptime * 1_000_000);
+    let started = now_us.saturating_sub(uptime.saturating_mul(1_000_000));
     // The uptime may be a second too long or too short. A server that has only lost its replicas
     // has a new history, too, but was not started.
     let started = match history {
         "" => started.saturating_sub(1_000_000),
         _ if record.starts_with(history.as_bytes()) => 0,
-        _ => started + 1_000_000,
+        _ => started.saturating_add(1_000_000),
     };
     left(record, now_us).is_some() || since.is_some_and(|since: u64| since < started)
 }

@@ -163,26 +163,6 @@ pub(super) fn number(word: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #[test]
-        fn waiter_entry_reads_back(
-            token in "[ a-zé]{1,20}", label in "[ a-z\n]{0,20}", id: u64, expiry in 1u64..1_000_000, pushed: bool,
-        ) {
-            let channel = pushed.then(|| "redismutex:1f".to_owned());
-            let expiry = Duration::from_millis(expiry);
-            let reached = channel.as_deref().ok_or(Duration::from_millis(1500));
-            let entry = waiter_entry(expiry, reached, id, &token, &label);
-            let waiter = Waiter { expiry, channel, id, token, label };
-            prop_assert_eq!(Waiter::parse(&entry), Some(waiter));
-        }
-
-        #[test]
-        fn garbled_message_is_no_grant(message in proptest::collection::vec(any::<u8>(), 0..60)) {
-            let _ = (Push::parse(&message), Waiter::parse(&message));
-        }
-    }
 
     #[test]
     fn push_names_its_waiter_and_its_lock() {
