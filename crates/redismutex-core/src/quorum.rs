@@ -154,7 +154,19 @@ impl Ballot {
             self.votes.len() < voters || self.votes.iter().any(|(vote, _)| *vote == Vote::Granted);
         let is_in_doubt = matches!(self.kind, Kind::Owner | Kind::Adopt) && may_be_done;
         let kind = if is_in_doubt { Some(FaultKind::Unknown) } else { kind };
+        let settling: Vec<_> = faults.iter().filter(|it| &*it.code == "SETTLING").collect();
         let fault = match (kind, faults.first()) {
+            (Some(kind), _) if !settling.is_empty() => {
+                let (count, needed) = (settling.len(), voters / 2 + 1);
+                let others = faults.iter().filter(|it| &*it.code != "SETTLING");
+                let says: Vec<_> = others.chain([settling[0]]).map(|it| &*it.message).collect();
+                let message = format!(
+                    "{count} of {voters} servers have no vote during their pause, and {needed} \
+                     votes are needed: {}",
+                    says.join("; ")
+                );
+                Fault { code: "SETTLING".into(), ..Fault::new(kind, message) }
+            }
             // All of them refuse for good, and the first speaks for all.
             (None, Some(first)) => (*first).clone(),
             (kind, _) => Fault::new(kind.unwrap_or(FaultKind::Unknown), message),

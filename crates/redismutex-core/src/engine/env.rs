@@ -9,6 +9,7 @@ use crate::protocol::native::Words;
 use crate::protocol::{Fault, Request, Script};
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Which of a node's two connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +73,17 @@ pub trait Env: Clone + 'static {
     fn at(&self, address: &str) -> Self;
 }
 
+/// What a server said of itself when a connection was opened.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ServerFacts {
+    /// `uptime_in_seconds`, which may be up to a second too long or too short.
+    pub uptime: Option<Duration>,
+    /// It answered LOADING.
+    pub is_loading: bool,
+    /// It has `replica-read-only no`: after a demotion it would still accept writes.
+    pub writes_as_replica: bool,
+}
+
 /// How a script is named to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum How {
@@ -95,6 +107,10 @@ pub trait Connection: 'static {
     /// Whether the server settled when the connection was opened, or was to be asked for that.
     fn settles(&self) -> bool {
         false
+    }
+    /// What the server said of itself when the connection was opened.
+    fn facts(&self) -> ServerFacts {
+        ServerFacts::default()
     }
     /// Asks by a script.
     fn call(&self, script: Script, request: &Request, how: How) -> Reply;

@@ -40,6 +40,8 @@ pub struct Exchange<E: Env> {
     dialect: Dialect,
     /// Why the server refused the previous dialect.
     refused: Option<Fault>,
+    /// Why the server refused EVALSHA.
+    digest_refused: Option<Fault>,
     sent: Instant,
     /// The connection that it was written to; 0: to none.
     written_on: u64,
@@ -115,6 +117,7 @@ impl<E: Env> Exchange<E> {
             request,
             until,
             refused: None,
+            digest_refused: None,
             written_on: 0,
             may_be_batched: false,
             redirects: 0,
@@ -240,6 +243,7 @@ impl<E: Env> Exchange<E> {
         }
         self.sent = self.node.env().now();
         let id = connection.id();
+        let in_full = in_full || self.digest_refused.is_some() || self.node.needs_source();
         self.phase = match self.instead(&connection, in_full) {
             Some(phase) => phase,
             None => self.write_request(connection, in_full),

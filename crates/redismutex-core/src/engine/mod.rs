@@ -38,7 +38,7 @@ pub use acquire::{NotAcquired, acquire, adopt};
 pub use ask::Ask;
 pub use background::Background;
 pub use claim::Claim;
-pub use env::{Connection, Env, How, Lane, Opening};
+pub use env::{Connection, Env, How, Lane, Opening, ServerFacts};
 pub use event::{Event, What};
 pub use exchange::Exchange;
 pub use held::Held;

@@ -14,7 +14,7 @@ use crate::protocol::{Fault, Key, LockKeys};
 pub(super) use connecting::Connecting;
 use connecting::Dial;
 use std::collections::{BTreeSet, HashSet};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Wake;
 use std::time::Duration;
@@ -34,6 +34,8 @@ pub struct Node<E: Env> {
     state: Mutex<State<E>>,
     /// Attempts to connect since a request last succeeded.
     dials: AtomicU32,
+    /// The server refuses EVALSHA and accepts EVAL.
+    needs_source: AtomicBool,
     /// `None`: the server grants locks at once, whatever it may have forgotten.
     eras: Option<Eras>,
     pub(super) outvoted: Outvoted,
@@ -53,6 +55,8 @@ struct State<E: Env> {
     last_dial: Instant,
     /// A login has succeeded, so one that fails now may pass.
     has_connected: bool,
+    /// When the first attempt began that found no server, since the last one that succeeded.
+    down_since: Option<Instant>,
     /// Messages came in over the last connection.
     takes_messages: bool,
 }
@@ -124,10 +128,12 @@ impl<E: Env> Node<E> {
             alone: HashSet::new(),
             last_dial: Instant(0),
             has_connected: false,
+            down_since: None,
             takes_messages: false,
         };
         let (dials, outvoted) = (AtomicU32::new(0), Outvoted::default());
-        Arc::new(Self { env, inbox, state: Mutex::new(state), dials, eras, outvoted })
+        let needs_source = AtomicBool::new(false);
+        Arc::new(Self { env, inbox, state: Mutex::new(state), dials, needs_source, eras, outvoted })
     }
 
     /// The world around it.
@@ -198,17 +204,29 @@ impl<E: Env> Node<E> {
         if !is_news {
             return;
         }
-        let cost = match dialect {
-            Dialect::Scripts => "",
-            Dialect::LockOnly => "waiters poll and have no order",
-            Dialect::DelIfEq | Dialect::DelEx => "waiters poll, have no order, and get no fence",
-        };
+        let cost = dialect.cost(refused);
         let twice = match self.eras.is_some() && dialect != Dialect::Scripts {
             true => ", and a failover or a restart may grant a lock twice",
             false => "",
         };
-        let place = format!("{cost}{twice}: {}", self.env.address());
-        let what = What::Degraded(refused.clone().at(place));
+        self.degraded(key, &format!("{cost}{twice}"), refused.clone());
+    }
+
+    /// Whether scripts have to be sent by EVAL.
+    pub(super) fn needs_source(&self) -> bool {
+        self.needs_source.load(Ordering::Relaxed)
+    }
+
+    /// EVAL succeeded after EVALSHA was `refused`.
+    pub(super) fn adopt_source(&self, key: &Key, refused: Fault) {
+        if !self.needs_source.swap(true, Ordering::Relaxed) {
+            self.degraded(key, "each request carries its whole script", refused);
+        }
+    }
+
+    /// Reports what a refusal costs.
+    pub(super) fn degraded(&self, key: &Key, cost: &str, refused: Fault) {
+        let what = What::Degraded(refused.at(format_args!("{cost}: {}", self.env.address())));
         self.env.report(Event { key: key.clone(), label: "".into(), what });
     }
 

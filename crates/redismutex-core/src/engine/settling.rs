@@ -4,7 +4,7 @@
 use super::acknowledging::Acknowledgements;
 use super::reply::lock;
 use super::shared::SharedReply;
-use super::{Connection, Lane};
+use super::{Connection, Lane, ServerFacts};
 use crate::deployment::{self, DEFAULT_LONGEST_LEASE};
 use crate::protocol::native::Words;
 use crate::protocol::settling::{self, About, Confirmed, Settling};
@@ -23,6 +23,12 @@ const HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// server may lose its data while its connections stay open.
 const HISTORY_FRESH_FOR: Duration = Duration::from_millis(100);
 
+/// Servers report their uptime as the difference of two whole seconds.
+const UPTIME_ERROR: Duration = Duration::from_secs(1);
+
+/// Stands for the run before a restart that a client saw only as an outage.
+const UNKNOWN_RUN: &str = "unknown";
+
 /// The last history seen on any connection, by the slot of the era record. Shared by the servers of
 /// a cluster.
 pub(super) type Histories = Arc<Mutex<HashMap<u16, Arc<str>>>>;
@@ -37,6 +43,10 @@ pub(super) struct Eras {
     histories: Histories,
     /// After a restart: the server has not said yet that it has settled.
     may_settle: AtomicBool,
+    /// A refused write would not reveal a demotion, so the scripts have to check the role.
+    writes_as_replica: AtomicBool,
+    /// The warning that the server's history is not known has been logged.
+    has_warned: AtomicBool,
     known: Mutex<Known>,
 }
 
@@ -62,7 +72,6 @@ struct Known {
     /// The run before, until the server has named its history. That is another one than any that
     /// the server can name now, and so as good as its history.
     run_before: Option<Arc<str>>,
-    has_asked: bool,
     callers: OnConnection,
     background: OnConnection,
 }
@@ -119,6 +128,11 @@ impl Era {
         Self { said: None, is_refused: false, was_open: true, settles_until, asked, answered }
     }
 
+    /// Whether the server will name no history: it refuses INFO inside scripts, or the era record.
+    pub(super) fn is_blind(&self) -> bool {
+        self.is_refused || self.said.as_ref().is_some_and(|said| said.history.is_empty())
+    }
+
     pub(super) fn is_fresh(&self, now: Instant) -> bool {
         now < self.answered + HISTORY_FRESH_FOR
     }
@@ -141,6 +155,8 @@ impl Eras {
             kind,
             histories,
             may_settle: AtomicBool::new(false),
+            writes_as_replica: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
             known: Mutex::default(),
         }
     }
@@ -177,18 +193,41 @@ impl Eras {
 
     /// Whether the server may have forgotten grants now.
     pub(super) fn is_suspect(&self) -> bool {
-        self.kind != Kind::Restarted || self.may_settle.load(Ordering::Relaxed)
+        self.kind != Kind::Restarted
+            || self.may_settle.load(Ordering::Relaxed)
+            || self.writes_as_replica.load(Ordering::Relaxed)
     }
 
-    /// A connection was opened to this run of the server. `settles`: so it said.
-    pub(super) fn met(&self, run: &str, settles: bool) {
+    /// A connection was opened, `outage` after an attempt to connect first failed. Call this before
+    /// [`met`](Self::met).
+    pub(super) fn connected(&self, facts: ServerFacts, outage: Option<Duration>) {
+        self.writes_as_replica.store(facts.writes_as_replica, Ordering::Relaxed);
+        let young = outage.map(|outage| outage.min(self.longest.max(DEFAULT_LONGEST_LEASE)));
+        let has_started =
+            facts.uptime.zip(young).is_some_and(|(uptime, young)| uptime < young + UPTIME_ERROR);
         let mut known = lock(&self.known);
-        let before = known.run.replace(run.into());
+        // A client that knew an earlier run compares the runs instead.
+        if known.run.is_none() && (has_started || facts.is_loading) {
+            self.may_settle.store(true, Ordering::Relaxed);
+            known.run_before = Some(UNKNOWN_RUN.into());
+        }
+    }
+
+    /// Returns true once: the caller then warns that the server's history is not known.
+    pub(super) fn is_to_warn(&self) -> bool {
+        !self.has_warned.swap(true, Ordering::Relaxed)
+    }
+
+    /// A connection was opened to this run of the server; `None`: it refuses INFO. `settles`: so it
+    /// said.
+    pub(super) fn met(&self, run: Option<&str>, settles: bool) {
+        let mut known = lock(&self.known);
+        let before = run.and_then(|run| known.run.replace(run.into()));
         if before.is_none() && settles {
             // Others were here before the restart.
             self.may_settle.store(true, Ordering::Relaxed);
         }
-        if let Some(before) = before.filter(|before| **before != *run) {
+        if let Some(before) = before.filter(|before| Some(&**before) != run) {
             self.may_settle.store(true, Ordering::Relaxed);
             known.run_before = Some(before);
         }
@@ -330,7 +369,7 @@ impl Eras {
     }
 
     /// The server has said which history it is in; `None`: it refuses to. `is_of_server`: that was
-    /// about itself, rather than one slot. Returns whether that is the first answer.
+    /// about itself, rather than one slot.
     pub(super) fn learn(
         &self,
         lane: Lane,
@@ -339,7 +378,7 @@ impl Eras {
         asked: Instant,
         now: Instant,
         said: Option<Settling>,
-    ) -> bool {
+    ) {
         if let Some(Settling { history, .. }) = &said
             && !history.is_empty()
         {
@@ -363,7 +402,6 @@ impl Eras {
         on.of_server = of_server.map(|said| (slot, said)).or(on.of_server.take());
         on.questions.remove(&slot);
         on.eras.insert(slot, era);
-        !std::mem::replace(&mut known.has_asked, true)
     }
 
     /// The server has granted a lock though nobody asked it first, so it does not settle.

@@ -14,12 +14,20 @@ use std::time::Duration;
 
 /// What the server of a client understands, as far as is known. One for all requests of a client.
 #[derive(Debug, Default)]
-pub struct KnownDialect(Mutex<Dialect>);
+pub struct KnownDialect(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    dialect: Dialect,
+    /// The server refuses EVALSHA and accepts EVAL.
+    needs_source: bool,
+    warning: Option<Fault>,
+}
 
 impl KnownDialect {
     /// For a client that runs no scripts, such as a mock.
     pub fn without_scripts() -> Self {
-        Self(Mutex::new(Dialect::DelIfEq))
+        Self(Mutex::new(Known { dialect: Dialect::DelIfEq, ..Known::default() }))
     }
 
     /// Whether waiters can stand in the server's queue.
@@ -27,8 +35,13 @@ impl KnownDialect {
         self.get().has_queue()
     }
 
+    /// Returns a new fallback once, for the driver to log: what it costs, and what the server said.
+    pub fn take_warning(&self) -> Option<Fault> {
+        lock(&self.0).warning.take()
+    }
+
     fn get(&self) -> Dialect {
-        *lock(&self.0)
+        lock(&self.0).dialect
     }
 }
 
@@ -64,6 +77,8 @@ pub struct Exchange {
     dialect: Dialect,
     /// What the server said to the first dialect.
     refused: Option<Fault>,
+    /// What the server said to EVALSHA.
+    digest_refused: Option<Fault>,
     tasks: VecDeque<Task>,
     /// The holder's token, for an inspection by plain commands.
     holder: Option<Value>,
@@ -74,9 +89,10 @@ impl Exchange {
     /// Begins.
     pub fn new(request: Request, known: Arc<KnownDialect>) -> Self {
         let dialect = known.get();
-        let (refused, holder, reply) = (None, None, None);
+        let (refused, digest_refused, holder, reply) = (None, None, None, None);
         let tasks = VecDeque::new();
-        let mut begun = Self { request, known, dialect, refused, tasks, holder, reply };
+        let mut begun =
+            Self { request, known, dialect, refused, digest_refused, tasks, holder, reply };
         begun.begin();
         begun
     }
@@ -87,7 +103,9 @@ impl Exchange {
             Some(script) if runs_scripts => {
                 // What an inspection finds may be no text: only a client that is asked for the
                 // source can be told to read it as it is.
-                let in_full = matches!(self.request.command, Command::Inspect { .. });
+                let in_full = matches!(self.request.command, Command::Inspect { .. })
+                    || self.digest_refused.is_some()
+                    || lock(&self.known.0).needs_source;
                 [Task::Run { script, in_full }].into()
             }
             Some(_) => {
@@ -120,11 +138,11 @@ impl Exchange {
             Ok(value) => return self.read(value),
             Err(fault) => fault,
         };
-        if let (FaultKind::NoScript, Some(Task::Run { in_full, .. })) =
-            (fault.kind, self.tasks.front_mut())
-            && !*in_full
+        if let Some(Task::Run { in_full: in_full @ false, .. }) = self.tasks.front_mut()
+            && (fault.kind == FaultKind::NoScript || fault.refuses_digests())
         {
             *in_full = true;
+            self.digest_refused = Some(fault).filter(Fault::refuses_digests);
             return;
         }
         if !fault.is_about_the_way() || self.request.needs_its_script() {
@@ -165,8 +183,18 @@ impl Exchange {
             _ => value,
         };
         // Only now: it may be the key that this user may not touch, and not scripts.
-        if self.refused.is_some() && !matches!(self.request.command, Command::Inspect { .. }) {
-            *lock(&self.known.0) = self.dialect;
+        let mut known = lock(&self.known.0);
+        if let (Some(refused), Task::Run { .. }) = (self.digest_refused.take(), &task)
+            && !std::mem::replace(&mut known.needs_source, true)
+        {
+            known.warning = Some(refused.at("each request carries its whole script"));
+        }
+        if let Some(refused) = self.refused.take()
+            && !matches!(self.request.command, Command::Inspect { .. })
+            && std::mem::replace(&mut known.dialect, self.dialect) != self.dialect
+        {
+            let cost = self.dialect.cost(&refused);
+            known.warning = Some(refused.at(cost));
         }
         self.reply = Some(Ok(reply));
     }
@@ -245,6 +273,26 @@ mod tests {
             exchange.answered(reply);
             assert_eq!(exchange.step(), None);
             assert_eq!(known.has_queue(), !is_known);
+            assert_eq!([(); 2].map(|()| known.take_warning().is_some()), [is_known, false]);
         }
+    }
+
+    #[test]
+    fn scripts_are_sent_in_full_once_evalsha_was_refused() {
+        let known = Arc::default();
+        let mut first = exchange(&known);
+        first.answered(refusal("ERR unknown command 'EVALSHA'"));
+        let in_full = Task::Run { script: Script::Release, in_full: true };
+        assert_eq!(first.step(), Some(&in_full));
+        first.answered(Ok(Value::Int(1)));
+        assert_eq!(exchange(&known).step(), Some(&in_full));
+        assert!(known.has_queue() && known.take_warning().is_some());
+    }
+
+    #[test]
+    fn passing_error_leads_to_no_fallback() {
+        let mut exchange = exchange(&Arc::default());
+        exchange.answered(refusal("ERR Connection timed out"));
+        assert!(exchange.step().is_none() && exchange.reply().is_err());
     }
 }

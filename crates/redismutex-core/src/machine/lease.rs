@@ -321,8 +321,9 @@ impl LeaseState {
 
     fn taken_away(&mut self, now: Instant) -> Extended {
         // After its deadline it may simply have expired.
-        if !self.expire(now) {
-            self.lose(LossReason::TakenAway);
+        if !self.expire(now) && self.lose(LossReason::TakenAway) {
+            // The server has answered: an earlier outage is not the cause of the loss.
+            self.fault = None;
         }
         Extended::Lost
     }

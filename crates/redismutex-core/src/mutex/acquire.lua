@@ -54,8 +54,8 @@ if me then
   if type(added) == 'table' then return added end
   if window ~= '0' then
     local now_ms = time[1] * 1000 + math.floor(time[2] / 1000)
-    call('ZREMRANGEBYSCORE', seen, '-inf', now_ms - QUEUE_KEPT_MS)
-    call('ZADD', seen, now_ms + window, me)
+    call('ZREMRANGEBYSCORE', seen, '-inf', string.format('%.0f', now_ms - QUEUE_KEPT_MS))
+    call('ZADD', seen, string.format('%.0f', now_ms + window), me)
     call('PEXPIRE', seen, QUEUE_KEPT_MS)
   end
   if has_queued or not has_queue then call('PEXPIRE', queue, QUEUE_KEPT_MS) end

@@ -27,6 +27,7 @@ local function acquire(KEYS, ARGV)
   --#include acquire.lua
 end
 
+local unpack = table.unpack or unpack
 local has_queues = call('EXISTS', unpack(keys, count + 1, 2 * count)) > 0
 local replies, head = { now_us }, now_us .. ' ' .. ARGV[2] .. ' '
 for at = 1, count do

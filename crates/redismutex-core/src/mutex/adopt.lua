@@ -31,7 +31,7 @@ if settles then return { now_us, 0, 0, 0, settles } end
 
 local before, expiry = call('PTTL', lock), ARGV[2]
 -- This request may arrive late, after the lease was extended.
-if holder == ARGV[1] and before > tonumber(expiry) then expiry = before end
+if holder == ARGV[1] and before > tonumber(expiry) then expiry = string.format('%.0f', before) end
 local set = pcall('SET', lock, ARGV[1], 'PX', expiry)
 if set.err then return set end
 -- With a new fence a store can tell the giver's late writes from those of the new holder.

@@ -13,6 +13,7 @@ if type(holder) == 'table' then return holder end
 -- A write, as in renew.lua.
 local written = pcall('PEXPIRE', grant, ARGV[3])
 if type(written) == 'table' then return written end
+--#include role.lua
 if holder ~= ARGV[1] then return 0 end
 local before = call('PTTL', lock)
 call('PEXPIRE', lock, ARGV[2])

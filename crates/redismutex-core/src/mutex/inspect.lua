@@ -6,7 +6,7 @@
 -- returns {server time us, token or nil, left ms, grant or nil, number of waiters,
 --          {waiter, ticket, waiter, ticket, ...}, last run or nil, era record or nil}
 
-local time = redis.call('TIME')
+--#include clock.lua
 local last = tonumber(ARGV[1]) - 1
 return {
   time[1] * 1000000 + time[2],
@@ -14,7 +14,7 @@ return {
   redis.call('PTTL', KEYS[1]),
   redis.call('GET', KEYS[4]),
   redis.call('ZCARD', KEYS[2]),
-  last >= 0 and redis.call('ZRANGE', KEYS[2], 0, last, 'WITHSCORES') or {},
+  last >= 0 and redis.call('ZRANGE', KEYS[2], '0', string.format('%.0f', last), 'WITHSCORES') or {},
   redis.call('GET', KEYS[5]),
   KEYS[6] and redis.call('GET', KEYS[6]),
 }

@@ -1,6 +1,6 @@
 -- lock_only.lua: the whole protocol with the lock record alone, for a user who may not touch the
 -- companion keys, and for a cluster's slot while it moves. No queue: waiters poll. The fence is the
--- server's time.
+-- server's time; if scripts may not call TIME, there is none, and a grant is 'OK'.
 --
 -- KEYS[1] lock    the lock record
 -- ARGV[1] verb    acquire, adopt, renew, extend, release or inspect
@@ -16,22 +16,21 @@ local call, pcall = redis.call, redis.pcall
 
 local holder = pcall('GET', lock)
 if type(holder) == 'table' then return holder end
-if verb == 'inspect' then
-  local time = call('TIME')
-  return { time[1] * 1000000 + time[2], holder, call('PTTL', lock), false, 0, {} }
-end
+local time = pcall('TIME')
+local now_us = time[1] and string.format('%.0f', time[1] * 1000000 + time[2])
+if verb == 'inspect' then return { now_us or 0, holder, call('PTTL', lock), false, 0, {} } end
+--#include role.lua
 -- The holder hears yes only after a write: a replica, whose data may be old, refuses it instead of
 -- answering.
 if holder == token and verb ~= 'extend' then
   -- A lease that lasts for longer is left as it is.
-  expiry = math.max(tonumber(expiry), call('PTTL', lock))
+  expiry = string.format('%.0f', math.max(tonumber(expiry), call('PTTL', lock)))
 end
 if verb == 'acquire' or verb == 'adopt' then
-  --#include clock.lua
   local is_free = not holder and verb == 'acquire' or verb == 'adopt' and holder == giver
-  if not is_free and holder ~= token then return { now_us, call('PTTL', lock), 0, 1 } end
+  if not is_free and holder ~= token then return { now_us or 0, call('PTTL', lock), 0, 1 } end
   local set = pcall('SET', lock, token, 'PX', expiry)
-  return set.err and set or now_us
+  return set.err and set or now_us or 'OK'
 end
 if holder ~= token then return 0 end
 if verb == 'release' then return pcall('DEL', lock) end

@@ -20,7 +20,8 @@
 -- Redis 6 needs this to write after it has read the clock; newer servers do it anyway.
 if redis.replicate_commands then redis.replicate_commands() end
 local call, token, due = redis.call, ARGV[1], ARGV[2]
-local time = call('TIME')
+--#include clock.lua
+--#include role.lua
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local holder, record = call('GET', KEYS[1]), call('GET', KEYS[2])
 
@@ -45,5 +46,7 @@ else
 end
 if token == '' or holder ~= token then return answer('wait') end
 record = string.format('%s %.0f 0 %.0f 0', due, now, tries + 1) .. ARGV[6]
+-- A server at maxmemory accepts SET only from a script that has already written.
+call('PEXPIRE', KEYS[2], ARGV[5])
 call('SET', KEYS[2], record, 'PX', ARGV[5])
 return { 'run', now, record, 1 }

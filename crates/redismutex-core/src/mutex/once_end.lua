@@ -22,5 +22,8 @@ else
   finished = string.format('%.0f', time[1] * 1000 + math.floor(time[2] / 1000))
 end
 local head = table.concat({ due, started, finished, tries, code, length }, ' ')
+-- A server at maxmemory accepts SET only from a script that has already written.
+local left = redis.call('PTTL', KEYS[2])
+if left > 0 then redis.call('PEXPIRE', KEYS[2], string.format('%.0f', left)) end
 redis.call('SET', KEYS[2], head .. ' ' .. rest, 'KEEPTTL')
 return 1

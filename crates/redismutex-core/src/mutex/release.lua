@@ -65,7 +65,7 @@ if settles then
     local last = pcall('GET', grant)
     local fence, start = string.match(type(last) == 'string' and last or '', '^(%d+) %d+ ()')
     if fence and string.sub(last, start, start + #holder - 1) == holder then
-      call('SET', grant, fence .. ' 0 ', 'PX', 600000)
+      call('SET', grant, fence .. ' 0 ', 'PX', '600000')
     end
   end
   if is_ours or rank == 0 then hint_first(settles) end
@@ -78,7 +78,8 @@ local function has_watched()
   local mine, first = channel_of(me), nil
   local from, size = 0, 10
   while from < rank do
-    for _, waiter in ipairs(call('ZRANGE', queue, from, math.min(from + size, rank) - 1)) do
+    local to = string.format('%.0f', math.min(from + size, rank) - 1)
+    for _, waiter in ipairs(call('ZRANGE', queue, string.format('%.0f', from), to)) do
       local channel = channel_of(waiter)
       first = first or channel
       if channel == mine or channel ~= first then return false end

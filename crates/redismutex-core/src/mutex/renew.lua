@@ -11,9 +11,11 @@
 -- First a write: a replica, whose data may be old, refuses it instead of answering.
 local kept = redis.pcall('PEXPIRE', KEYS[2], ARGV[3])
 if type(kept) == 'table' then return kept end
+--#include role.lua
 local holder = redis.pcall('GET', KEYS[1])
 if type(holder) == 'table' then return holder end
 if holder ~= ARGV[1] then return 0 end
 -- Always a write: replicas that acknowledge it have the lock, too.
-redis.call('PEXPIRE', KEYS[1], math.max(redis.call('PTTL', KEYS[1]), ARGV[2]))
+local lasts = math.max(redis.call('PTTL', KEYS[1]), tonumber(ARGV[2]))
+redis.call('PEXPIRE', KEYS[1], string.format('%.0f', lasts))
 return 1

@@ -44,7 +44,7 @@ elseif not (settles or lacks_vote) or (has_shown and not holder) then
 else
   -- A lock that is kept for a waiter until its next poll has no holder.
   local function is_kept()
-    for _, waiter in ipairs(call('ZRANGE', seen, 0, -1)) do
+    for _, waiter in ipairs(call('ZRANGE', seen, '0', '-1')) do
       local size, from = string.match(waiter, '^%d+ %d+ (%d+) %S+ %d+ ()')
       if size and string.sub(waiter, from, from + size - 1) == holder then return true end
     end
@@ -58,9 +58,9 @@ else
   call('SET', lock, ARGV[1], 'PX', ARGV[2])
   -- The last fence may be greater than the holder's: this server voted last, executed a repeated
   -- request, or gave its vote to a rival for a moment.
-  call('SET', grant, string.format('%.0f', math.max(fence, ARGV[5])) .. ARGV[3], 'PX', ARGV[4])
+  call('SET', grant, string.format('%.0f', math.max(fence, tonumber(ARGV[5]))) .. ARGV[3], 'PX', ARGV[4])
   -- As far as the server knows, the holder may still wait.
-  for _, waiter in ipairs(call('ZRANGE', queue, 0, 99)) do
+  for _, waiter in ipairs(call('ZRANGE', queue, '0', '99')) do
     local size, from = string.match(waiter, '^%d+ %d+ (%d+) %S+ %d+ ()')
     if size and string.sub(waiter, from, from + size - 1) == ARGV[1] then
       call('ZREM', queue, waiter)

@@ -13,7 +13,7 @@
 --                  records that may have done so before, with spaces between them
 -- ARGV[7] speaks   '1': that slot speaks for the server from now on
 -- returns {history, ms for which the server settles, longest lease in ms, since, state}; the
---         history is empty if this user may not run INFO
+--         history is empty if scripts get none from INFO
 
 -- The record of a slot: a slot that moves to another server brings it along, and settles there. One
 -- that was not used for so long has nothing to wait for.
@@ -21,10 +21,8 @@ local SLOT_KEPT_MS = 3600000
 local KEPT_MS = 2592000000
 
 local call, pcall = redis.call, redis.pcall
-local info = pcall('INFO', 'replication')
-if type(info) ~= 'string' then return { '', 0, ARGV[1], '0', '2' } end
-if not string.find(info, 'role:master', 1, true) then return redis.error_reply('READONLY this server is a replica') end
-local history = string.match(info, 'master_replid:(%x+)')
+--#include role.lua
+local history = string.match(type(info) == 'string' and info or '', 'master_replid:(%x+)')
 --#include clock.lua
 
 local function read(key)
@@ -32,10 +30,14 @@ local function read(key)
   return string.match(type(record) == 'string' and record or '', '^(%x+) %d+ (%d+) (%d+) ([012])$')
 end
 local known, since, longest, state = read(KEYS[1])
-longest = math.max(longest or 0, ARGV[1])
+longest = math.max(tonumber(longest or 0), tonumber(ARGV[1]))
 -- The clock may have been set back.
-if known == history and since > now_us then since = now_us end
+if since and known == history and since > now_us then since = now_us end
 local function left() return math.max(0, math.floor((since - now_us) / 1000) + longest + 1) end
+-- Without INFO only a pause that other clients have recorded is known.
+if not history then
+  return { '', state == '1' and since <= now_us and left() or 0, longest, '0', '2' }
+end
 
 -- The latest instant at which the server can have started: its uptime is rounded, and perhaps up.
 local function started()
@@ -125,5 +127,10 @@ end
 -- Always a write, once a day by every client.
 local kept = ARGV[4] == history and ARGV[7] ~= '1' and math.max(SLOT_KEPT_MS, 2 * longest) or KEPT_MS
 local record = string.format('%s %s %s %d %s', history, over, since, longest, state)
-if KEYS[1] then call('SET', KEYS[1], record, 'PX', kept) end
+if KEYS[1] then
+  kept = string.format('%.0f', kept)
+  -- A server at maxmemory accepts SET only from a script that has already written.
+  call('PEXPIRE', KEYS[1], kept)
+  call('SET', KEYS[1], record, 'PX', kept)
+end
 return { history, state == '2' and 0 or state == '0' and longest or left(), longest, since, state }

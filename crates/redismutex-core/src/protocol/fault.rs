@@ -1,4 +1,5 @@
-//! Faults: a server gave no vote. Classified by the code that begins an error, never by its text.
+//! Faults: a server gave no vote. Classified by the code that begins an error. Only the choice of
+//! a fallback reads the text: `ERR` stands for both missing commands and failures that pass.
 
 use crate::text::printable;
 use std::fmt;
@@ -7,6 +8,30 @@ use std::fmt;
 const MAX_CODE_BYTES: usize = 32;
 const MAX_SERVER_ERROR_BYTES: usize = 512;
 const MAX_MESSAGE_BYTES: usize = 2048;
+
+/// Words with which servers and proxies refuse a command, its arguments or its keys.
+const REFUSALS: [&str; 17] = [
+    "command",
+    "script",
+    "slot",
+    "acl ",
+    "permission",
+    "denied",
+    "forbidden",
+    "restricted",
+    "disabled",
+    "not allowed",
+    "not permitted",
+    "not supported",
+    "not implemented",
+    "unsupported",
+    "unknown",
+    "invalid",
+    "syntax",
+];
+/// Words of failures that pass, whatever else the error says.
+const PASSING: [&str; 7] =
+    ["timeout", "timed out", "killed", "try again", "too many", "exceeded", "max number"];
 
 /// What a fault tells about the request that met it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,11 +140,30 @@ impl Fault {
         matches!(&*self.code, "NOAUTH" | "WRONGPASS" | "DENIED")
     }
 
-    /// Whether another dialect may succeed: the server refused the script, not the lock.
+    /// Whether the server refuses this command or script permanently, so that a fallback may
+    /// succeed. An unfamiliar error does not count: fallbacks have weaker guarantees.
     pub fn is_about_the_way(&self) -> bool {
-        matches!(self.kind, FaultKind::Denied | FaultKind::Nonsense)
-            && !self.code.is_empty()
-            && !self.is_of_the_login()
+        let is_refusal = match self.kind {
+            FaultKind::Denied => !self.is_of_the_login(),
+            FaultKind::Nonsense => self.mentions(&REFUSALS) && !self.mentions(&PASSING),
+            _ => false,
+        };
+        is_refusal && !self.code.is_empty()
+    }
+
+    /// Whether the server refuses EVALSHA. It may still accept EVAL.
+    pub(crate) fn refuses_digests(&self) -> bool {
+        self.is_about_the_way() && self.mentions(&["evalsha"])
+    }
+
+    /// Whether an attempt to connect may have failed because no server was running.
+    pub(crate) fn may_be_outage(&self) -> bool {
+        self.code.is_empty() && !self.mentions(&["max number of clients", "the credentials"])
+    }
+
+    fn mentions(&self, words: &[&str]) -> bool {
+        let message = self.message.to_ascii_lowercase();
+        words.iter().any(|word| message.contains(word))
     }
 }
 
@@ -224,6 +268,24 @@ mod tests {
         let is_about_the_way = |error| Fault::of_server(error).is_about_the_way();
         assert!(is_about_the_way("NOPERM no permissions to run the 'evalsha' command"));
         assert!(!is_about_the_way("WRONGPASS invalid username-password pair or user is disabled."));
+    }
+
+    #[test]
+    fn only_a_permanent_refusal_leads_to_a_fallback() {
+        for (error, is_permanent) in [
+            ("ERR unknown command 'EVAL'", true),
+            ("unsupported command 'eval'", true),
+            ("ERR The user executing the script can't access at least one of the keys", true),
+            ("ERR ACL failure in script: No permissions to access a key", true),
+            ("CROSSSLOT Keys in request don't hash to the same slot", true),
+            ("BUSY Redis is busy running a script", false),
+            ("ERR Script killed by user with SCRIPT KILL...", false),
+            ("ERR Connection refused", false),
+            ("ERR command timed out", false),
+            ("no upstream host", false),
+        ] {
+            assert_eq!(Fault::of_server(error).is_about_the_way(), is_permanent, "{error}");
+        }
     }
 
     #[test]

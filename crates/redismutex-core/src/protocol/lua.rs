@@ -2,6 +2,9 @@
 //!
 //! A server runs a script from its first line at every call, and allocates each function whose
 //! definition it passes. So shared code is included as text, in the branch that needs it.
+//!
+//! Scripts run in Lua 5.1 and 5.4, and pass only strings to commands: Redis 7.2.0 to 7.2.4 format
+//! the number 100000000 as `1e+8`, which no command accepts as an integer.
 
 /// Begins a line that is replaced by the file that it names.
 const INCLUDE: &str = "--#include ";
@@ -40,6 +43,7 @@ fn part(name: &str) -> &'static str {
         "keys.lua" => include_str!("../mutex/parts/keys.lua"),
         "listener.lua" => include_str!("../mutex/parts/listener.lua"),
         "place.lua" => include_str!("../mutex/parts/place.lua"),
+        "role.lua" => include_str!("../mutex/parts/role.lua"),
         "take_over.lua" => include_str!("../mutex/parts/take_over.lua"),
         "waiters.lua" => include_str!("../mutex/parts/waiters.lua"),
         _ => unreachable!("a script includes {name}, which is not listed here"),

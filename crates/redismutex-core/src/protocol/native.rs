@@ -40,6 +40,18 @@ impl Dialect {
         }
     }
 
+    /// What users lose in this dialect, which the server's `refusal` has led to.
+    pub(crate) fn cost(self, refusal: &Fault) -> &'static str {
+        match self {
+            Self::Scripts => "",
+            // `clock.lua` writes these words.
+            Self::LockOnly if !refusal.message.contains("may not call TIME") => {
+                "waiters poll and have no order"
+            }
+            _ => "waiters poll, have no order, and get no fence",
+        }
+    }
+
     /// Whether waiters stand in a queue.
     pub fn has_queue(self) -> bool {
         self == Self::Scripts

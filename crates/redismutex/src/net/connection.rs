@@ -65,6 +65,7 @@ pub(crate) struct Connection {
     pub(super) server: OnceLock<String>,
     /// So it said when it was greeted.
     pub(super) settles: AtomicBool,
+    pub(super) facts: OnceLock<engine::ServerFacts>,
     pub(super) on_notice: OnceLock<OnNotice>,
     /// The runtimes in which it is read.
     #[cfg(feature = "tokio")]
@@ -93,6 +94,7 @@ impl Connection {
             takes_messages: AtomicBool::new(false),
             server: OnceLock::new(),
             settles: AtomicBool::new(false),
+            facts: OnceLock::new(),
             on_notice: OnceLock::new(),
             #[cfg(feature = "tokio")]
             runtimes: Mutex::default(),
@@ -241,6 +243,10 @@ impl engine::Connection for Connection {
 
     fn settles(&self) -> bool {
         self.settles.load(Ordering::Acquire)
+    }
+
+    fn facts(&self) -> engine::ServerFacts {
+        self.facts.get().copied().unwrap_or_default()
     }
 
     fn call(&self, script: Script, request: &Request, how: How) -> Reply {

@@ -2,12 +2,13 @@
 
 use super::address::{Address, Login, Place};
 use super::connection::Connection;
-use redismutex_core::engine::{Connection as _, Lane, Opening, Reply, lock};
+use redismutex_core::engine::{Connection as _, Lane, Opening, Reply, ServerFacts, lock};
 use redismutex_core::protocol::settling::{self, ERA, info_field};
 use redismutex_core::protocol::{Fault, FaultKind, Script, Value};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// Why a server was not good enough.
 pub(super) enum Refused {
@@ -71,9 +72,10 @@ pub(super) async fn greet(
     }
     let server = connection.command(&["INFO", "server"]);
     let may_be_replica = address.access.is_in_cluster;
-    let era = (!may_be_replica).then(|| {
-        let replication = connection.command(&["INFO", "replication"]);
-        (connection.command(&[&b"GET"[..], ERA]), replication)
+    let history = (!may_be_replica).then(|| {
+        let commands: [&[&[u8]]; 3] =
+            [&[b"INFO", b"replication"], &[b"GET", ERA], &[b"CONFIG", b"GET", b"slave-read-only"]];
+        commands.map(|words| connection.command(words))
     });
     let asks_role = role.is_none() && !may_be_replica;
     let asked_role = asks_role.then(|| connection.command(&["ROLE"]));
@@ -93,29 +95,9 @@ pub(super) async fn greet(
     if let Some(select) = select {
         sent(select).await?;
     }
-    if let Ok(Value::Bytes(text)) = sent(server).await {
-        let text = String::from_utf8_lossy(&text);
-        let run = info_field(&text, "run_id:");
-        run.into_iter().for_each(|run| drop(connection.server.set(run.to_owned())));
-        let number = |name| info_field(&text, name)?.parse::<u64>().ok();
-        if let Some((era, replication)) = era {
-            let (era, replication) = (sent(era).await, sent(replication).await);
-            let replication = replication.ok().and_then(|it| self::text(&it)).unwrap_or_default();
-            let history = info_field(&replication, "master_replid:").unwrap_or_default();
-            let clock = number("server_time_usec:").zip(number("uptime_in_seconds:"));
-            let settles = match (era, clock) {
-                (Ok(Value::Bytes(era)), Some((now_us, uptime))) => {
-                    settling::may_have_forgotten(&era, now_us, uptime, history)
-                }
-                // It is still loading what it had written down.
-                (Err(fault), _) => &*fault.code == "LOADING",
-                _ => false,
-            };
-            connection.settles.store(settles, Ordering::Release);
-        }
-    }
+    identify(connection, server, history).await?;
     let asked_role = match asked_role {
-        Some(reply) => sent(reply).await.ok().and_then(|reply| text(reply.list()?.first()?)),
+        Some(reply) => optional(sent(reply).await)?.and_then(|reply| text(reply.list()?.first()?)),
         None => None,
     };
     match role.or(asked_role).as_deref() {
@@ -138,6 +120,63 @@ pub(super) async fn greet(
     match connection.is_closed() {
         true => Err(Refused::Closed(closed(refused))),
         false => Ok(()),
+    }
+}
+
+/// Reads which run of the server this is, and whether it may have forgotten grants. `history`: the
+/// replies to INFO replication, to GET of the era record and to CONFIG GET.
+async fn identify(
+    connection: &Connection,
+    server: Reply,
+    history: Option<[Reply; 3]>,
+) -> Result<(), Fault> {
+    let info =
+        |reply| Ok::<_, Fault>(optional(reply)?.and_then(|it| text(&it)).unwrap_or_default());
+    let server = info(sent(server).await)?;
+    if let Some(run) = info_field(&server, "run_id:") {
+        connection.server.get_or_init(|| run.to_owned());
+    }
+    let number = |name| info_field(&server, name)?.parse::<u64>().ok();
+    let uptime = number("uptime_in_seconds:");
+    let mut facts = ServerFacts { uptime: uptime.map(Duration::from_secs), ..Default::default() };
+    if let Some([replication, era, read_only]) = history {
+        let replication = info(sent(replication).await)?;
+        let history = info_field(&replication, "master_replid:").unwrap_or_default();
+        let era = sent(era).await;
+        facts.is_loading = era.as_ref().is_err_and(|fault| &*fault.code == "LOADING");
+        let era = if facts.is_loading { None } else { optional(era)? };
+        let settles = match (era, number("server_time_usec:").zip(uptime)) {
+            (Some(Value::Bytes(era)), Some((now_us, uptime))) => {
+                settling::may_have_forgotten(&era, now_us, uptime, history)
+            }
+            // Without the server's clock only a script can tell whether the pause is over.
+            (era, _) => matches!(era, Some(Value::Bytes(_))),
+        };
+        connection.settles.store(settles, Ordering::Release);
+        // Managed servers refuse CONFIG in many words, and their replicas are read-only.
+        let read_only = match sent(read_only).await {
+            Err(fault) if &*fault.code == "BUSY" => return Err(fault),
+            reply => reply.ok().and_then(|reply| field(&reply, "slave-read-only")),
+        };
+        facts.writes_as_replica = read_only.as_deref() == Some("no");
+    }
+    connection.facts.get_or_init(|| facts);
+    Ok(())
+}
+
+/// The reply to a command that a server may lack; `None` if it does.
+///
+/// # Errors
+/// A failure that may pass. It says nothing about the command, so the greeting has to be repeated.
+fn optional(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
+    let Err(fault) = reply else { return Ok(reply.ok()) };
+    // The end of the greeting notices a closed connection. The other codes are about the key.
+    let is_absent = fault.is_about_the_way()
+        || matches!(&*fault.code, "" | "WRONGTYPE" | "MOVED" | "ASK" | "CLUSTERDOWN");
+    match fault.kind {
+        _ if is_absent => Ok(None),
+        FaultKind::Nonsense => Err(Fault { kind: FaultKind::Refusing, ..fault }),
+        _ => Err(fault),
     }
 }
 

@@ -88,7 +88,9 @@ fn waiter_behind_a_black_hole_gives_up_in_time(kind: Kind) {
 const TRIES_A_SECOND: u64 = 25;
 
 fn assert_few_connections(bench: &Bench) {
-    let mutex = bench.mutex().block(ms(2000));
+    // The server is so young that the outage looks like a restart, after which locks would wait.
+    let url = format!("{}?after_restart=grant_at_once", bench.proxy.url());
+    let mutex = crate::support::Mutex::new(bench.kind, url).block(ms(2000));
     let begun = Instant::now();
     let waiters: Vec<_> = (0..50).map(|_| mutex.acquiring("k")).collect();
     for waiter in waiters {

@@ -4,9 +4,16 @@
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+#[cfg(feature = "tracing")]
+mod fallbacks;
+mod full;
 mod login;
 mod passing;
 mod permissions;
+mod restarts;
+mod roles;
 mod states;
 #[path = "../support/mod.rs"]
 mod support;
+#[cfg(feature = "tracing")]
+mod warnings;

@@ -78,8 +78,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "server that is not ready counts as refusing for good",
         Slots,
         "engine/exchange/history.rs",
-        "fault.may_pass()",
-        "fault.may_pass() && (is_own || fault.code.is_empty())",
+        "!fault.is_about_the_way()",
+        "!fault.is_about_the_way() && (is_own || fault.code.is_empty())",
     ),
     source(
         "acknowledgement is asked for and not read",

@@ -101,7 +101,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "renewal changes nothing",
         Rough,
-        "redis.call('PEXPIRE', KEYS[1], math.max(redis.call('PTTL', KEYS[1]), ARGV[2]))",
+        "redis.call('PEXPIRE', KEYS[1], string.format('%.0f', lasts))",
         "",
     ),
     script(

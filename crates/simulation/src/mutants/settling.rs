@@ -31,7 +31,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "server settles for its own client's longest lease only",
         Failovers,
-        "longest = math.max(longest or 0, ARGV[1])",
+        "longest = math.max(tonumber(longest or 0), tonumber(ARGV[1]))",
         "longest = tonumber(ARGV[1])",
     ),
     script(
@@ -67,7 +67,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "holder comes back after it has released",
         Failovers,
-        "call('SET', grant, fence .. ' 0 ', 'PX', 600000)",
+        "call('SET', grant, fence .. ' 0 ', 'PX', '600000')",
         "",
     ),
     script(
@@ -155,8 +155,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "server settles in the history that its client names",
         Failovers,
-        "local history = string.match(info,",
-        "local history = ARGV[2] ~= '' and ARGV[2] or string.match(info,",
+        "local history = string.match(type(info)",
+        "local history = ARGV[2] ~= '' and ARGV[2] or string.match(type(info)",
     ),
     script("uptime is rounded up", Restarts, "(seconds or 0) - 1", "seconds or 0"),
     script(
@@ -180,13 +180,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "longer lease does not lengthen the pause",
         Failovers,
-        "longest = math.max(longest or 0, ARGV[1])",
+        "longest = math.max(tonumber(longest or 0), tonumber(ARGV[1]))",
         "longest = math.max(longest or 0, known == history and 0 or ARGV[1])",
     ),
     script(
         "new primary relies on the longest lease in its record",
         Failovers,
-        "longest = math.max(longest or 0, ARGV[1])",
+        "longest = math.max(tonumber(longest or 0), tonumber(ARGV[1]))",
         "longest = math.max(longest or 0, known and known ~= history and 0 or ARGV[1])",
     ),
     script(

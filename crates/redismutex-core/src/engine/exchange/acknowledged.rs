@@ -2,9 +2,10 @@
 
 use super::{Exchange, MAX_HISTORY_REQUESTS, Phase};
 use crate::engine::acknowledging::Question;
+use crate::engine::settling::Era;
 use crate::engine::{Connection, Env};
 use crate::machine::Answered;
-use crate::protocol::settling::{Acknowledged, Settling, unacknowledged, unconfirmed};
+use crate::protocol::settling::{Acknowledged, unacknowledged, unconfirmed};
 use crate::protocol::{AcquireReply, BeginReply, Command, Fault, FaultKind, Turn, Value};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,16 +21,15 @@ const ASSUMED_LEASE: Duration = Duration::from_secs(1);
 pub(super) struct WrittenIn {
     /// The first question to the replicas that covers it.
     question: u64,
-    /// The history that the server had named before.
-    said: Option<Arc<Settling>>,
+    /// What the server had said of its history before.
+    era: Option<Era>,
 }
 
 impl<E: Env> Exchange<E> {
     /// To be called when the request has been written.
     pub(super) fn written_in(&self, connection: u64) -> Option<WrittenIn> {
         let eras = self.node.eras().filter(|eras| eras.replicas > 0)?;
-        let said = self.era(connection).and_then(|era| era.said);
-        Some(WrittenIn { question: eras.acknowledgements.next(), said })
+        Some(WrittenIn { question: eras.acknowledgements.next(), era: self.era(connection) })
     }
 
     fn patience(&self) -> Duration {
@@ -75,16 +75,17 @@ impl<E: Env> Exchange<E> {
         answered: Answered,
     ) -> Option<Answered> {
         let needed = self.node.eras().map_or(0, |eras| eras.replicas);
-        let said = self.written_in.as_ref().and_then(|written| written.said.clone());
+        let era = self.written_in.as_ref().and_then(|written| written.era.clone());
+        let has_history = self.eras().is_some() && !era.as_ref().is_some_and(Era::is_blind);
+        let said = era.and_then(|era| era.said);
         let fault = match outcome {
             Ok(it) if it.history.is_empty() => {
                 self.node.leave("its server is a replica now");
                 Fault::unknown("the server became a replica before the lease was acknowledged")
             }
-            // Where only the lock's own key can be touched, the history was not asked for.
+            // If scripts cannot read the history, only the role and the replicas are checked.
             Ok(it)
-                if self.eras().is_some()
-                    && said.as_ref().is_none_or(|said| said.history != it.history) =>
+                if has_history && said.as_ref().is_none_or(|said| said.history != it.history) =>
             {
                 // It has been replaced and reinstated meanwhile, and may have forgotten what it
                 // said.

@@ -5,7 +5,7 @@ use super::{Exchange, MAX_HISTORY_REQUESTS, MAX_REDIRECTS, Phase};
 use crate::Instant;
 use crate::engine::settling::{Era, Eras};
 use crate::engine::shared::SharedReply;
-use crate::engine::{Connection, Env, Event, What};
+use crate::engine::{Connection, Env};
 use crate::lease::length_for;
 use crate::machine::Answered;
 use crate::protocol::native::{Dialect, Words};
@@ -253,11 +253,16 @@ impl<E: Env> Exchange<E> {
                 eras.moved(self.lane, connection.id(), slot, self.node.env().now());
                 return Ok(());
             }
-            Err(fault) if fault.may_pass() => return Err(fault),
-            // This user may not touch the record.
-            Err(_) => None,
+            Err(fault) if !fault.is_about_the_way() => return Err(fault),
+            Err(fault) => {
+                self.warn_of_unknown_history(fault.at("the script that reads redismutex:{0}:era"));
+                None
+            }
         };
-        let may_ask = said.as_ref().is_some_and(|said| !said.history.is_empty());
+        if said.as_ref().is_none_or(|said| said.history.is_empty()) {
+            let why = "INFO replication is refused inside scripts, or names no master_replid";
+            self.warn_of_unknown_history(Fault::not_sent(why));
+        }
         let (id, asked, now) = (connection.id(), self.sent, self.node.env().now());
         if said.as_ref().is_some_and(|said| !said.left.is_zero())
             && eras.on(self.lane, id, slot).is_none()
@@ -267,14 +272,16 @@ impl<E: Env> Exchange<E> {
             drop(connection.send(&[settling::load()]));
         }
         let is_of_server = self.route.home(&self.node).is_none_or(|home| home == slot);
-        if eras.learn(self.lane, id, (slot, is_of_server), asked, now, said) && !may_ask {
-            let why = "this user may not ask for INFO replication, or not touch redismutex:{0}:era: after a failover \
-                       a lock may be granted twice";
-            let key = self.request.keys.lock.clone();
-            let what = What::Degraded(Fault::not_sent(why).at(self.node.env().address()));
-            self.node.env().report(Event { key, label: "".into(), what });
-        }
+        eras.learn(self.lane, id, (slot, is_of_server), asked, now, said);
         Ok(())
+    }
+
+    /// Warns, once for each server, that clients cannot tell whether it has forgotten grants.
+    pub(super) fn warn_of_unknown_history(&self, why: Fault) {
+        if self.node.eras().is_some_and(Eras::is_to_warn) {
+            let cost = "after a failover or a restart a lock may be granted twice";
+            self.node.degraded(&self.request.keys.lock, cost, why);
+        }
     }
 
     /// If this reply grants the lock, the script has looked: the server does not settle. One that
@@ -308,7 +315,11 @@ impl<E: Env> Exchange<E> {
                 self.write(connection, false);
                 None
             }
-            Err(fault) if fault.kind == FaultKind::NoScript || fault.is_redirect() => {
+            Err(fault)
+                if fault.kind == FaultKind::NoScript
+                    || fault.is_redirect()
+                    || fault.refuses_digests() =>
+            {
                 self.is_missing = false;
                 self.replied(&connection, Err(fault), read)
             }

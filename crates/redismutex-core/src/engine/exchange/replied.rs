@@ -26,6 +26,7 @@ impl<E: Env> Exchange<E> {
             }
             Ok(value) => {
                 self.node.works();
+                self.report_fallbacks(connection);
                 if value == Value::Int(0) && self.may_be_forgotten() {
                     self.write(connection.clone(), false);
                     return None;
@@ -61,6 +62,11 @@ impl<E: Env> Exchange<E> {
             return Some(self.unwanted());
         }
         match &*fault.code {
+            _ if self.digest_refused.is_none() && fault.refuses_digests() => {
+                self.digest_refused = Some(fault);
+                self.write(connection.clone(), true);
+                return None;
+            }
             "NOSCRIPT" => {
                 self.write(connection.clone(), true);
                 return None;
@@ -103,6 +109,22 @@ impl<E: Env> Exchange<E> {
             return self.try_next_dialect(connection, fault);
         }
         Some(self.fault(fault))
+    }
+
+    /// A request succeeded: reports what it had to do without.
+    fn report_fallbacks(&mut self, connection: &E::Connection) {
+        if let Some(refused) = self.digest_refused.take()
+            && self.dialect.script(&self.request).is_some()
+        {
+            self.node.adopt_source(&self.request.keys.lock, refused);
+        }
+        // The other dialects have a warning of their own.
+        if connection.server().is_none()
+            && self.dialect == Dialect::Scripts
+            && matches!(self.request.command, Command::Acquire { .. })
+        {
+            self.warn_of_unknown_history(Fault::not_sent("INFO is refused, or names no run_id"));
+        }
     }
 
     fn redirected(&mut self, connection: &Arc<E::Connection>, fault: &Fault) -> Option<Phase<E>> {

@@ -63,8 +63,12 @@ impl<E: Env> Node<E> {
                     // a new one begins.
                     let was_abandoned = std::mem::take(&mut it.is_abandoned);
                     let outcome = std::task::ready!(Pin::new(dial).poll(&mut shared));
+                    if outcome.as_ref().is_err_and(Fault::may_be_outage) {
+                        let begun = it.last_dial;
+                        state.down_since = state.down_since.or(begun);
+                    }
                     if was_abandoned && outcome.is_err() {
-                        it.dial = None;
+                        state.lane(lane).dial = None;
                         continue;
                     }
                     let replaced = self.dialled(&mut state, lane, outcome);
@@ -135,8 +139,10 @@ impl<E: Env> Node<E> {
                 it.failure = None;
                 it.last_opened = Some(self.env.now());
                 it.connection = Some(connection.clone());
-                if let (Some(eras), Some(run)) = (&self.eras, connection.server()) {
-                    eras.met(run, connection.settles());
+                let outage = state.down_since.take().map(|since| since.until(self.env.now()));
+                if let Some(eras) = &self.eras {
+                    eras.connected(connection.facts(), outage);
+                    eras.met(connection.server(), connection.settles());
                 }
                 state.has_connected = true;
                 state.takes_messages = connection.takes_messages();

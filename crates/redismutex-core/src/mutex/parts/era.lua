@@ -11,10 +11,10 @@
 --
 -- Reads `era_key`. Defines `history`, `left` (the ms for which the server settles) and `pause` (the
 -- name of the pause). `left` is nil if the era record belongs to another history. The script
--- compares them, because the client's knowledge may be older than the last failover. A replica
--- refuses the write that follows.
+-- compares them, because the client's knowledge may be older than the last failover.
 
-local era, info = pcall('GET', era_key), pcall('INFO', 'replication')
+--#include role.lua
+local era = pcall('GET', era_key)
 if type(era) ~= 'string' then era = '' end
 local history, left, pause = string.sub(era, 1, 40), nil, nil
 -- A user who may not run INFO relies on the record that other clients have written.

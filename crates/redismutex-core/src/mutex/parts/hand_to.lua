@@ -15,7 +15,7 @@ if window then
     -- It counts as alive by a clock that may have been set back since. Its entry stays in `seen`,
     -- so that its next poll knows that the lock was kept for it and that the lease begins then.
     handed = string.sub(named, 1, length)
-    call('SET', lock, handed, 'PX', math.min(left, tonumber(window)))
+    call('SET', lock, handed, 'PX', string.format('%.0f', math.min(left, tonumber(window))))
   end
 elseif channel then
   --#include listener.lua

@@ -6,9 +6,10 @@
 local function hint_first(left, led)
   -- No search for a second process goes deeper into the queue.
   local SEARCHED = 4000
+  left = string.format('%.0f', left)
   local told, from, size = nil, 0, 10
   while from < SEARCHED do
-    local waiters = pcall('ZRANGE', queue, from, from + size - 1)
+    local waiters = pcall('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', from + size - 1))
     -- In a slot that moves, a queue that was emptied just now is the new owner's to look at.
     if waiters.err then return end
     for _, waiter in ipairs(waiters) do

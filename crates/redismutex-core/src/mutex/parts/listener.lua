@@ -3,7 +3,9 @@
 
 --#include channel.lua
 local is_deserted = deserted and deserted[channel]
-if not is_deserted and pcall('PUBSUB', NUMSUB, channel)[2] == 0 then
+-- If PUBSUB is refused, PUBLISH counts the listeners: a hint without a lock wakes no waiter.
+if not is_deserted
+  and (pcall('PUBSUB', NUMSUB, channel)[2] or pcall(PUBLISH, channel, '0 0 0 0 0 ')) == 0 then
   deserted = deserted or {}
   is_deserted, deserted[channel] = true, true
   -- A living process may still be connected to a server that was demoted: replication carries this

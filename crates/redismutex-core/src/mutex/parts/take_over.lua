@@ -28,7 +28,7 @@ end
 -- The holder died: the first to ask runs the hand-off for everybody.
 local deserted
 while not holder do
-  local waiter = call('ZRANGE', queue, 0, 0)[1]
+  local waiter = call('ZRANGE', queue, '0', '0')[1]
   if not waiter or waiter == me then
     local set = pcall('SET', lock, token, 'PX', expiry)
     if set.err then return set end

@@ -1,0 +1,7 @@
+-- role.lua: refuses the request at a replica, which accepts writes with `replica-read-only no`.
+-- Defines `info`: the reply to INFO replication, or a table if scripts may not call it.
+
+local info = redis.pcall('INFO', 'replication')
+if type(info) == 'string' and string.find(info, 'role:slave', 1, true) then
+  return redis.error_reply('READONLY this server is a replica')
+end

@@ -1,0 +1,134 @@
+//! Servers that lack a command. Only a permanent refusal leads to a fallback, which is logged once.
+
+use crate::support::{Bench, Kind, ms, within};
+use crate::warnings::{self, assert_warned_once};
+use redismutex::Error;
+use redismutex::blocking::RedisMutex;
+use redismutex_core::protocol::settling::ERA;
+use redismutex_core::protocol::waiter_entry;
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use redismutex_testkit::{Proxy, Server};
+use std::time::{Duration, SystemTime};
+
+fn mutex(url: impl Into<String>) -> RedisMutex {
+    warnings::collect();
+    RedisMutex::builder(url).expiry(ms(1500)).block_time(ms(10_000)).build().unwrap()
+}
+
+/// The URL of a user who may do everything but `denied`.
+fn url_without(server: &Server, denied: &str) -> String {
+    server.admin().acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all", denied]);
+    format!("redis://app:secret@{}/0", server.address())
+}
+
+/// A server whose pause after a restart has just begun.
+fn settling_server() -> Server {
+    let server = Server::start();
+    let now_us = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
+    let record = format!("{} {} {now_us} 60000 1", server.history(), now_us + 60_000_000);
+    server.admin().cmd(&[b"SET", ERA, record.as_bytes()]);
+    server
+}
+
+#[test]
+fn passing_error_does_not_end_the_pause() {
+    const BUSY: &str = "BUSY Redis is busy running a script.";
+    let server = settling_server();
+    for (command, error) in [
+        ("INFO", BUSY),
+        ("GET", BUSY),
+        ("INFO", "ERR Connection timed out"),
+        ("GET", "upstream failure"),
+        ("EVAL", "ERR Script killed by user with SCRIPT KILL..."),
+        ("EVAL", "NOAUTH Authentication required."),
+        ("EVALSHA", "ERR Connection timed out"),
+        ("EVALSHA", "THROTTLED too many requests"),
+    ] {
+        let proxy = Proxy::start(server.address());
+        let refusal = Rule::when(Matcher::command(command)).first(1).then(Action::Refuse(error));
+        let (refusal, mutex) = (proxy.rule(refusal), mutex(proxy.url()));
+        let granted = |_| mutex.try_acquire("k").is_ok_and(|guard| guard.is_some());
+        assert!(!(0..2).any(granted), "granted after {command} met {error}");
+        assert_eq!(refusal.fired(), 1, "{command}");
+    }
+}
+
+#[test]
+fn user_without_info_is_warned_of_restarts() {
+    let server = Server::start();
+    let mutex = mutex(url_without(&server, "-info"));
+    for _ in 0..2 {
+        mutex.acquire("k").unwrap().release().unwrap();
+    }
+    assert_warned_once(server.port(), "twice");
+}
+
+#[test]
+fn user_without_info_waits_for_a_pause_that_others_began() {
+    let server = settling_server();
+    let tried = mutex(url_without(&server, "-info")).try_acquire("k");
+    assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
+}
+
+/// Redis Software and Redis Cloud answer INFO, but not inside scripts.
+#[test]
+fn acknowledgement_works_where_scripts_may_not_call_info() {
+    let server = Server::start();
+    let _replica = Server::replica_of(&server);
+    let proxy = Proxy::start(server.address());
+    // The user may not run INFO at all, so the proxy answers it outside of scripts.
+    let info = format!("role:master\r\nmaster_replid:{}\r\n", server.history());
+    proxy.rule(Rule::when(Matcher::command("INFO")).then(Action::Answer(info.leak())));
+    url_without(&server, "-info");
+    let mutex = mutex(format!("redis://app:secret@{}/0?acknowledged_by=1", proxy.address()));
+    for _ in 0..2 {
+        let mut guard = mutex.clone().with_expiry(ms(5000)).acquire("k").unwrap();
+        guard.extend(ms(6000)).unwrap();
+        guard.release().unwrap();
+    }
+    assert_warned_once(proxy.address().port(), "inside scripts");
+}
+
+#[test]
+fn lock_works_without_a_fence_where_scripts_may_not_call_time() {
+    let server = Server::start();
+    let mutex = mutex(url_without(&server, "-time"));
+    for _ in 0..2 {
+        let mut guard = mutex.acquire("k").unwrap();
+        assert_eq!(guard.fence(), None);
+        assert!(mutex.try_acquire("k").unwrap().is_none());
+        assert!(mutex.inspect("k").unwrap().holder.is_some());
+        guard.extend(ms(5000)).unwrap();
+        guard.release().unwrap();
+    }
+    assert_warned_once(server.port(), "TIME");
+    let error = mutex.once("k", Duration::from_secs(60)).err().unwrap();
+    assert!(error.to_string().contains("TIME"), "{error}");
+}
+
+#[test]
+fn dead_waiter_is_skipped_where_pubsub_is_refused() {
+    let bench = Bench::new(Kind::Blocking);
+    let mutex = mutex(url_without(&bench.server, "-pubsub"));
+    let guard = mutex.acquire("k").unwrap();
+    let dead = waiter_entry(Duration::from_secs(600), Ok("redismutex:dead"), 1, "dead", "");
+    bench.admin.cmd(&[&b"ZADD"[..], b"redismutex:{k}:queue", b"1", &dead]);
+    let alive = bench.direct().block(ms(10_000)).acquiring("k");
+    bench.queued("k", 2);
+    guard.release().unwrap();
+    assert_ne!(bench.admin.get("k").as_deref(), Some("dead"));
+    alive.end().0.unwrap().release().unwrap();
+}
+
+#[test]
+fn scripts_are_sent_in_full_where_evalsha_is_renamed() {
+    let server = Server::builder().without("EVALSHA").start();
+    let mutex = mutex(server.url()).with_expiry(ms(8000));
+    mutex.acquire("k").unwrap().release().unwrap();
+    let guard = mutex.acquire("k").unwrap();
+    assert!(guard.fence().is_some());
+    server.restart_empty();
+    assert!(within(ms(8000), || server.admin().exists("k")), "the lock is restored");
+    guard.release().unwrap();
+    assert_warned_once(server.port(), "EVALSHA");
+}

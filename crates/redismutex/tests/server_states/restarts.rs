@@ -1,0 +1,72 @@
+//! Clients that find their server down.
+
+use crate::support::{ms, within};
+use redismutex::blocking::RedisMutex;
+use redismutex::{Error, Loss};
+use redismutex_testkit::{Proxy, Server};
+
+/// Asserts that the next answer of the server is its pause.
+fn assert_waits(mutex: &RedisMutex) -> String {
+    let mut message = String::new();
+    let is_settling = || {
+        message = mutex.try_acquire("k").expect_err("the lock may be held").to_string();
+        message.contains("settling for")
+    };
+    assert!(within(ms(5000), is_settling), "{message}");
+    message
+}
+
+#[test]
+fn client_that_was_refused_waits_at_a_young_server() {
+    let server = Server::start();
+    server.kill9();
+    let mutex = RedisMutex::builder(server.url()).expiry(ms(30_000)).build().unwrap();
+    mutex.try_acquire("k").unwrap_err();
+    server.restart_empty();
+    assert_waits(&mutex);
+}
+
+#[test]
+fn client_that_was_refused_does_not_wait_at_a_server_that_kept_running() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    let uptime = || server.admin().info("server", "uptime_in_seconds").unwrap();
+    assert!(within(ms(5000), || uptime().parse::<u32>().unwrap() >= 3));
+    proxy.refuse();
+    let mutex = RedisMutex::builder(proxy.url()).expiry(ms(30_000)).build().unwrap();
+    mutex.try_acquire("k").unwrap_err();
+    proxy.heal();
+    mutex.acquire("k").unwrap().release().unwrap();
+}
+
+#[test]
+fn holder_blames_the_other_holder_and_not_the_outage() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    let mutex = RedisMutex::builder(proxy.url()).expiry(ms(6000)).connect().unwrap();
+    let guard = mutex.acquire("k").unwrap();
+    proxy.refuse();
+    assert!(within(ms(5000), || guard.lease().renewal_fault().is_some()));
+    server.admin().cmd(&["SET", "k", "other"]);
+    proxy.heal();
+    guard.lost();
+    assert_eq!(guard.lease().renewal_fault().map(|cause| cause.to_string()), None);
+    let outcome = guard.release();
+    assert!(matches!(outcome, Err(Error::Lost { loss: Loss::TakenAway, .. })), "{outcome:?}");
+}
+
+#[test]
+fn quorum_in_its_pause_says_so() {
+    let servers = [(); 3].map(|()| Server::start());
+    let builder = RedisMutex::builder(servers[0].url());
+    let mutex = builder.node(servers[1].url()).node(servers[2].url()).connect().unwrap();
+    mutex.acquire("k").unwrap().release().unwrap();
+    let has_met = |server: &Server| server.admin().exists("redismutex:{0}:era");
+    assert!(within(ms(5000), || {
+        drop(mutex.try_acquire("other"));
+        servers.iter().all(has_met)
+    }));
+    servers.iter().for_each(Server::restart_empty);
+    let message = assert_waits(&mutex);
+    assert!(message.contains("not granted yet") && !message.contains("answered"), "{message}");
+}

@@ -1,0 +1,56 @@
+//! The scripts in Lua 5.4, where no number may reach a command.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+use redismutex_core::protocol::{Command, Due, LockKeys, Request, Script};
+use redismutex_simulation::{Plan, traced, wrong_steps};
+use redismutex_testkit::{Simulated, with_lua54};
+use std::time::Duration;
+
+#[test]
+fn settling_takes_the_right_steps() {
+    assert_eq!(with_lua54(|| wrong_steps(None)), []);
+}
+
+#[test]
+fn runs_are_the_same_as_in_lua_5_1() {
+    for seed in 0..4 {
+        let run = || traced(&Plan::of(seed), 1_000);
+        let (expected, outcome) = (run(), with_lua54(run));
+        assert_eq!(outcome.verdict, None, "seed {seed}");
+        assert!(outcome.trace == expected.trace, "seed {seed}");
+    }
+}
+
+/// The simulation uses neither `once` nor `lock_only` with all of their verbs.
+#[test]
+fn single_requests_get_the_same_replies_as_in_lua_5_1() {
+    let (token, label, expiry) = (|| "me".into(), || "".into(), Duration::from_secs(100_000));
+    let (entry, window, ticket, giver) = (None, Duration::ZERO, 0, None);
+    let commands = [
+        Command::Acquire { token: token(), expiry, label: label(), entry, window, ticket, giver },
+        Command::Renew { token: token(), expiry },
+        Command::Extend { token: token(), expiry: expiry / 2 },
+        Command::OnceBegin { token: token(), label: label(), due: Due::every(expiry, 0), tries: 2 },
+        Command::OnceEnd { token: token(), exit_code: Some(1) },
+        Command::OnceBegin { token: token(), label: label(), due: Due::every(expiry, 0), tries: 2 },
+        Command::OnceEnd { token: token(), exit_code: None },
+        Command::Inspect { most: 10 },
+        Command::Release { token: token(), entry: None },
+    ];
+    for fallback in [None, Some(Script::LockOnly)] {
+        let replies = || {
+            let mut server = Simulated::new();
+            server.set_time(1_000_000);
+            commands.clone().map(|command| {
+                let request = Request { keys: LockKeys::of(b"key").unwrap().into(), command };
+                let script = fallback.unwrap_or_else(|| request.script());
+                let keys: Vec<_> = request.keys_of(script).map(<[u8]>::to_vec).collect();
+                let args: Vec<_> = request.args_of(script).map(|arg| arg.to_bytes()).collect();
+                let script = server.load(script.source());
+                server.run(script, &keys, &args)
+            })
+        };
+        assert_eq!(with_lua54(replies), replies());
+    }
+}
