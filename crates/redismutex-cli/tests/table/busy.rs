@@ -18,7 +18,7 @@ fn a_wait_covers_a_server_that_is_not_back_yet() {
     let bench = Bench::new("back");
     bench.server.kill9();
     let file = bench.file("said");
-    let mut command = bench.run(&["-w", "60"], &["sh", "-c", "exit 3"]);
+    let mut command = bench.run(&["-w", "60", "--expiry", "2s"], &["sh", "-c", "exit 3"]);
     command.stderr(std::fs::File::create(&file).unwrap());
     let mut run = crate::support::Running(command.spawn().unwrap());
     assert!(eventually(|| read(&file).contains("refused")), "nobody is told what it waits for");
