@@ -667,7 +667,7 @@ mod enums {
             Error::BlockTimeExceeded { key, waited, .. } => is::<(Key, Duration)>((key, waited)),
             Error::Config { key, message, .. } => is::<(Option<Key>, String)>((key, message)),
             Error::Denied { key, cause, .. } | Error::Unavailable { key, cause, .. } => {
-                is::<(Option<Key>, Cause)>((key, cause))
+                is::<(Option<Key>, Cause)>((key, cause));
             }
             Error::Lost { key, loss, .. } => is::<(Key, Loss)>((key, loss)),
             _ => is([Error::Forked, Error::Interrupted]),
