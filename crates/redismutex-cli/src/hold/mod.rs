@@ -13,17 +13,19 @@ mod steps;
 pub(crate) use holder::step as holder_step;
 
 use crate::args::{HoldArgs, OnLost, RunArgs};
-use crate::exit::{Failure, OTHER};
+use crate::exit::{self, Failure, OTHER};
 use crate::identity::ourselves;
 use crate::run;
 use crate::run::guardian::family::{Member, is_known};
+use crate::signals::Signals;
 use nix::sys::signal::kill;
 use nix::unistd::{Pid, getsid};
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Write as _};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{ChildStdout, Stdio};
 use std::time::Duration;
 
 /// Tells the run in the background that it is that, and the number of the shell. Its command line
@@ -88,15 +90,19 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     // lock. After our end, the holder reads it.
     let (mut errors, theirs) = io::pipe()?;
     command.stdin(errors.try_clone()?).stderr(theirs);
+    let signals = Signals::catch()?;
     let mut run = command.spawn()?;
     // It keeps an end of the pipe open.
     drop(command);
     let relay = std::thread::spawn(move || io::copy(&mut errors, &mut io::stderr()));
-    let mut said = Vec::new();
-    if let Some(out) = run.stdout.take() {
-        // After an error the output has no end mark.
-        let _ = BufReader::new(out).read_until(END, &mut said);
-    }
+    let mut said = match read_output(run.stdout.take(), &signals)? {
+        Ok(said) => said,
+        // As from `timeout`. Dying without output would make `eval` succeed without the lock.
+        Err(signal) => {
+            let _ = kill(Pid::from_raw(run.id().cast_signed()), holder::GIVE_BACK);
+            return Ok(exit::of_signal(signal));
+        }
+    };
     let is_held = said.pop() == Some(END);
     if is_held {
         if let Err(error) = io::stdout().write_all(&said) {
@@ -120,6 +126,28 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     let status = run.wait()?;
     let _ = relay.join();
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(OTHER))
+}
+
+/// Reads the holder's output up to its end mark, or returns the signal that came first.
+fn read_output(out: Option<ChildStdout>, signals: &Signals) -> io::Result<Result<Vec<u8>, i32>> {
+    let (done, closed_when_done) = UnixStream::pair()?;
+    let reader = std::thread::spawn(move || {
+        let mut said = Vec::new();
+        // After an error the output has no end mark.
+        let _ = out.map(|out| BufReader::new(out).read_until(END, &mut said));
+        drop(closed_when_done);
+        said
+    });
+    loop {
+        signals.wait(Some(&done), None);
+        if let Some(signal) = signals.ending() {
+            return Ok(Err(signal));
+        }
+        if reader.is_finished() {
+            return Ok(Ok(reader.join().unwrap_or_default()));
+        }
+        std::thread::yield_now();
+    }
 }
 
 /// Refuses a process whose end would be the end of the whole system: if the lock is lost, all that

@@ -1,7 +1,9 @@
 //! `hold` holds the lock for the shell that evaluates its output, however that shell calls it.
 
 use crate::longer::{installed, script, shells};
-use crate::support::{Bench, eventually, output, start};
+use crate::support::{Bench, eventually, output, read, start};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -20,7 +22,7 @@ const WRAPPED: [(&str, &str); 7] = [
 fn with_each_wrapper(check: fn(&Bench, crate::support::Running, &str)) {
     let test = |shell: &str, take: &str| {
         let bench = Bench::new("wrapped");
-        let wait = "sh -c 'until test -e $D/go; do sleep 0.05; done' < /dev/null";
+        let wait = "sh -c 'while test -d $D && ! test -e $D/go; do sleep 0.05; done'";
         let text = format!("{take} || exit; touch $D/up; {wait} & wait; echo went on");
         let mut command = script(&bench, shell, &text);
         command.env("D", bench.dir.path());
@@ -57,6 +59,24 @@ fn hold_behind_a_wrapper_ends_the_shell_after_a_loss() {
         }
         shell.end(None).code(143).stdout_is("");
     });
+}
+
+#[test]
+fn hold_that_a_signal_ends_fails_in_the_script_and_leaves_the_queue() {
+    let bench = Bench::new("timeout");
+    let _held = bench.hold(&[]);
+    let text =
+        "eval \"$(sh -c 'echo $$ > $D/pid; exec redismutex hold $K')\" || exit; echo went on";
+    let mut command = script(&bench, "sh", text);
+    command.env("D", bench.dir.path());
+    let mut shell = start(command);
+    let inspect = || output(bench.program(&["inspect", "--json", &bench.key])).stdout;
+    assert!(eventually(|| inspect().contains(r#""waiting":1"#)));
+    // As `timeout` does when its time is over.
+    let hold = Pid::from_raw(read(&bench.file("pid")).trim().parse().unwrap());
+    kill(hold, Signal::SIGTERM).unwrap();
+    shell.end(None).code(143).stdout_is("");
+    assert!(eventually(|| inspect().contains(r#""waiting":0"#)));
 }
 
 #[test]
