@@ -2,6 +2,7 @@
 
 use super::{Command, ServerArgs, examples};
 use crate::{exit, server};
+use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 use std::ffi::OsString;
@@ -39,7 +40,7 @@ impl Cli {
             if is_hold && error.use_stderr() {
                 crate::hold::fail(exit::USAGE);
             }
-            error.exit()
+            without_passwords(error).exit()
         });
         let mut command = read.whole();
         if has_default_expiry {
@@ -71,6 +72,21 @@ impl Cli {
         own.fill_from(server);
         command
     }
+}
+
+/// clap repeats an argument that it does not understand, which may be a misplaced URL.
+fn without_passwords(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidSubcommand, ContextKind::InvalidArg, ContextKind::InvalidValue]
+    {
+        if let Some(ContextValue::String(text)) = error.get(kind)
+            && (text.contains(':') && text.contains('@')
+                || text.to_lowercase().contains("password="))
+        {
+            error.insert(kind, ContextValue::String("(hidden: it may hold a password)".into()));
+            error.remove(ContextKind::Suggested);
+        }
+    }
+    error
 }
 
 fn has_default_expiry(matches: &ArgMatches) -> bool {

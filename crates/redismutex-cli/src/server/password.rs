@@ -1,6 +1,7 @@
 //! --password-file: read for each connection, so that the password can be rotated.
 
 use crate::exit::Failure;
+use crate::local::warn;
 use nix::unistd::{AccessFlags, access};
 use redismutex::Error;
 use redismutex::blocking::Builder;
@@ -11,7 +12,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _, Read};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, Once, PoisonError};
 
 /// The size limit of the file. Access tokens take a few KiB.
 const MAX_BYTES: usize = 64 * 1024;
@@ -21,7 +22,11 @@ const PIPE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 /// Makes `builder` log in with the password in `file`.
 pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failure> {
     let name = describe_file("--password-file", file);
-    check(file).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
+    let content = peek(file).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
+    if content.is_some_and(|it| it.is_empty()) {
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| warn(&format!("{name} is empty: logging in without a password")));
+    }
     let (file, probe, accepted) = (file.to_owned(), builder.clone(), Mutex::new(None));
     Ok(builder.credentials(move || {
         let line = read(&file).map_err(|error| format!("{name}: {error}"))?;
@@ -32,7 +37,7 @@ pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failur
 
 /// Finds a bad file before the first connection. Pipes and terminals give their content only once,
 /// so they are not read here.
-fn check(file: &Path) -> io::Result<()> {
+fn peek(file: &Path) -> io::Result<Option<String>> {
     access(file, AccessFlags::R_OK)?;
     let kind = file.metadata()?.file_type();
     if kind.is_dir() {
@@ -41,10 +46,10 @@ fn check(file: &Path) -> io::Result<()> {
     if kind.is_file() || kind.is_char_device() {
         let file = File::open(file)?;
         if !file.is_terminal() {
-            decode(file)?;
+            return decode(file).map(Some);
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// The content of the file, without line breaks at its end.

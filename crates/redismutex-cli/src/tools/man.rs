@@ -11,6 +11,11 @@ use std::io::{self, Write};
 const VARIABLES: &[(&str, &str)] = &[
     ("REDISMUTEX_URL", "the server, where there is no --url"),
     ("REDIS_URL", "the server, where there is no REDISMUTEX_URL either"),
+    (
+        "REDISMUTEX_URL_WITHHELD",
+        "set for commands and hooks instead of a REDISMUTEX_URL with a password; REDIS_URL then \
+         counts only if it names the same server",
+    ),
     ("NO_COLOR", "if set, no colours and no line that changes in its place"),
     (
         "REDISMUTEX_LOCAL_DIR",

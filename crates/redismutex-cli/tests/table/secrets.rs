@@ -72,6 +72,14 @@ fn text_that_is_no_url_is_not_echoed() {
 }
 
 #[test]
+fn misplaced_url_is_not_echoed() {
+    let url = "redis://:S3cret@127.0.0.1:1";
+    for words in [&[url][..], &["inspect", "k", url], &["run", "-w", url, "k", "true"]] {
+        without_secret(output(program(words))).code(2);
+    }
+}
+
+#[test]
 fn quotes_around_a_url_are_ignored() {
     let servers = [Server::start(), Server::start()];
     let [a, b] = servers.each_ref().map(|server| format!("{}?longest_lease=2", server.url()));
@@ -101,6 +109,7 @@ fn password_file_is_read_however_it_was_saved() {
     run(&server, &utf16(u16::to_le_bytes)).code(0);
     run(&server, &utf16(u16::to_be_bytes)).code(0);
     without_secret(run(&server, b"S3cret\xe4")).code(2).stderr_has("UTF-8");
+    run(&server, b"\n").code(70).stderr_has("password is empty");
     // The blank may be part of the password.
     run(&protected("S3cret ").0, b"S3cret \n").code(0);
 }
