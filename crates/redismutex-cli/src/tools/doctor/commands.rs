@@ -20,13 +20,13 @@ const PROBES: [(&str, &[&str], &str); 4] = [
     (
         "TIME inside scripts",
         &["EVAL", "return redis.call('TIME')", "0"],
-        "locks have no queue and no fence, and `once` does not work",
+        "locks have no queue, no fence and no pause after a failover, and `once` does not work",
     ),
     (
         "INFO inside scripts",
         &["EVAL", HISTORY, "0"],
         "a restart or a failover goes unnoticed, so a lock that the server forgot may be granted \
-         twice, and acknowledged_by does not work",
+         twice; acknowledged_by only counts replicas",
     ),
     (
         "PUBSUB inside scripts",
