@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union, cast, overload
 
 from ._configured import check_settings
 from ._core_types import Key
+from ._frameworks import connect, log_skip, logger, without_frames
 from ._late import is_coroutine_function, late_function, late_result
 from ._settings import (
     DEFAULT_BLOCK_TIME,
@@ -20,9 +22,9 @@ from ._settings import (
     Way,
     count,
 )
-from .errors import BlockTimeExceedError, MutexConfigError, MutexLockError
+from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError
 from .mutex import RedisMutex
-from .periods import Zone, when
+from .periods import Done, Zone, when
 
 __all__ = ["once", "with_redismutex"]
 
@@ -44,8 +46,8 @@ class with_redismutex:
     says it in `generate_key`. The other settings are those of `RedisMutex`.
 
     `on_busy` says what to do if the lock is busy: `"raise"` the error; `"skip"` the call, which
-    then returns `None`; or `"retry"`, for a Celery task with `bind=True`: the task is put off by
-    its own `retry`.
+    then logs a warning and returns `None`; or `"retry"`, for a Celery task with `bind=True`: the
+    task is put off by its own `retry`.
     """
 
     def __init__(
@@ -112,14 +114,20 @@ class with_redismutex:
 
         @functools.wraps(function)
         def locked(*args: Any, **kwargs: Any) -> Any:
-            guard = None
+            guard = holder = None
+            mutex, key = current.locate(self._key_for(args, kwargs))
             try:
                 try:
-                    guard = self._acquire(current.mutex(), self._key_for(args, kwargs))
+                    guard = self._acquire(mutex, key)
                 except (MutexLockError, BlockTimeExceedError) as busy:
-                    return self._busy(busy, args)
+                    self._raise_unless_skipped(busy, args)
+                    with contextlib.suppress(MutexError):
+                        holder = mutex.holder(key)
+                    return log_skip(_name(function), busy.key, holder)
+                except MutexError as error:
+                    raise without_frames(error) from error.__cause__
                 if not guard:
-                    return None
+                    return _log_done(function, key, guard)
                 with guard:
                     return _complete(function, function(*args, **kwargs))
             finally:
@@ -136,12 +144,19 @@ class with_redismutex:
 
         @functools.wraps(function)
         async def locked(*args: Any, **kwargs: Any) -> Any:
+            holder = None
+            mutex, key = current.locate(self._key_for(args, kwargs))
             try:
-                guard = await self._acquire(current.mutex(), self._key_for(args, kwargs))
+                guard = await self._acquire(mutex, key)
             except (MutexLockError, BlockTimeExceedError) as busy:
-                return self._busy(busy, args)
+                self._raise_unless_skipped(busy, args)
+                with contextlib.suppress(MutexError):
+                    holder = await mutex.holder(key)
+                return log_skip(_name(function), busy.key, holder)
+            except MutexError as error:
+                raise without_frames(error) from error.__cause__
             if not guard:
-                return None
+                return _log_done(function, key, guard)
             async with guard:
                 return _complete(function, await function(*args, **kwargs))
 
@@ -161,7 +176,7 @@ class with_redismutex:
             raise MutexConfigError("there is no key: give one to with_redismutex, or override generate_key")
         return key
 
-    def _busy(self, busy: Exception, args: tuple[Any, ...]) -> None:
+    def _raise_unless_skipped(self, busy: Exception, args: tuple[Any, ...]) -> None:
         if self.on_busy == "raise":
             raise busy
         if self.on_busy == "retry":
@@ -202,6 +217,11 @@ class once(with_redismutex):
         prefix: str = "",
         label: str = "",
         on_lost: OnLost = "raise",
+        delay: Seconds = DEFAULT_DELAY,
+        transport: Way = "auto",
+        longest_lease: Optional[Seconds] = None,
+        after_restart: Optional[AfterRestart] = None,
+        acknowledged_by: Optional[int] = None,
     ) -> None:
         super().__init__(
             conn,
@@ -213,6 +233,11 @@ class once(with_redismutex):
             prefix=prefix,
             label=label,
             on_lost=on_lost,
+            delay=delay,
+            transport=transport,
+            longest_lease=longest_lease,
+            after_restart=after_restart,
+            acknowledged_by=acknowledged_by,
         )
         when("every", every, cron, tz, max_late)
         self.every = every
@@ -247,13 +272,29 @@ class _Current:
         self._kind = kind
         self._made: tuple[Any, Any] = (None, None)
 
-    def mutex(self) -> Any:
+    def locate(self, key: Key) -> tuple[Any, Key]:
+        """The mutex and the key to lock."""
+        # Django's error page and Sentry leave out this frame, whose `conn` may hold a password.
+        __traceback_hide__ = True
         conn = self._decorator.conn
+        if hasattr(type(conn), "_locate_lock"):
+            # A Django cache, which names the key and chooses its shard.
+            conn, key = conn._locate_lock(key)
         # Read once: another thread may be at it too.
         made = self._made
         if made[0] is not conn or made[1] is None:
-            made = self._made = (conn, self._kind(conn, **self._decorator._settings))
-        return made[1]
+            made = self._made = (conn, connect(self._kind, conn, self._decorator._settings))
+        return made[1], key
+
+
+def _name(function: Any) -> str:
+    # Not the repr of a partial, which shows its arguments.
+    return str(getattr(function, "__qualname__", type(function).__name__))
+
+
+def _log_done(function: Any, key: Key, done: Done) -> None:
+    """No warning: on all hosts but one, this is the expected outcome."""
+    logger.info("skipped %s: %r had its run of this period, by %r", _name(function), key, done.last.label)
 
 
 def _complete(function: Any, result: Any) -> Any:

@@ -1,0 +1,31 @@
+"""A decorator that skips a call says so in the log."""
+
+from __future__ import annotations
+
+import logging
+
+from redismutex import RedisMutex, once, with_redismutex
+
+
+def work():
+    return "done"
+
+
+async def async_work():
+    return "done"
+
+
+async def test_skip_logs_key_and_holder(server, key, caplog):
+    skipping = with_redismutex(server.url, key, blocking=False, on_busy="skip")
+    with RedisMutex(server.url, label="web-3").acquire(key):
+        assert skipping(work)() is None
+        assert await skipping(async_work)() is None
+    assert caplog.messages == [f"skipped {name}: {key!r} is held by 'web-3'" for name in ("work", "async_work")]
+
+
+def test_once_logs_who_had_the_run(conn, key, caplog, transport):
+    report = once(conn, key, every=10**6, label="web-3", transport=transport)(work)
+    assert report() == "done"
+    with caplog.at_level(logging.INFO, "redismutex"):
+        assert report() is None
+    assert f"skipped work: {key!r} had its run of this period, by 'web-3'" in caplog.messages
