@@ -6,32 +6,45 @@ def import_feed(feed_id): ...
 
 from __future__ import annotations
 
+import contextlib
+import difflib
 import hashlib
 import inspect
+import re
+from collections.abc import Mapping
 from typing import Any, Callable, Optional, Union
 
+from celery.app import utils as celery_utils
 from celery.app.task import Task
+from celery.exceptions import Ignore, Reject
 from kombu.utils.json import dumps
 
+from . import _core
+from ._frameworks import connect, log_skip, logger, renewing
 from ._settings import OnBusy
-from .errors import BlockTimeExceedError, MutexConfigError, MutexLockError, MutexUnavailableError
-from .guard import Guard
+from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError, MutexUnavailableError
+from .guard import Guard, Holder
 from .mutex import RedisMutex
 
 __all__ = ["MutexTask"]
 
-# A worker that was killed keeps the others out for no longer than this.
-_EXPIRY_SECONDS = 30.0
+_OPTIONS = ("mutex_conn", "mutex_key", "mutex_on_busy", "mutex_settings")
 # Beyond this, arguments are told apart by a digest.
 _LONGEST_TEXT = 200
+# How often a delivery that waits for its predecessor checks who holds the lock.
+_POLL_SECONDS = 1.0
+
+# `celery report`, `celery inspect conf` and Flower print every setting that this does not match.
+celery_utils.HIDDEN_SETTINGS = re.compile(f"{celery_utils.HIDDEN_SETTINGS.pattern}|MUTEX_CONN", re.IGNORECASE)
 
 
 class MutexTask(Task):  # type: ignore[misc]
     """A task whose body runs under a lock, which is renewed until it ends.
 
-    A worker that was killed leaves its lock to expire. If the task is delivered again after that
-    (`acks_late`, `reject_on_worker_lost`), the new worker waits for the lease to end instead of
-    taking the lock for busy.
+    A delivery does not take the lock for busy while its predecessor holds it, but waits: a retry
+    for the attempt that sent it, a task for the task that sent it, and a redelivery (`acks_late`,
+    `reject_on_worker_lost`) for the lease of the worker that was killed. A duplicate that arrives
+    while the first delivery runs waits too, and is ignored if that one finishes.
 
     `mutex_conn`: client or URL of the lock's server. Unless set, `app.conf.mutex_conn`.
 
@@ -39,11 +52,12 @@ class MutexTask(Task):  # type: ignore[misc]
     task's name and arguments.
 
     `mutex_on_busy`: what to do if the lock is busy: `"raise"` a `MutexLockError`; `"skip"` the
-    task, which then returns `None`; or `"retry"` it later, by the task's `default_retry_delay` and
-    `max_retries`, also if the server does not answer. `autoretry_for` is about the body alone.
+    task, which then logs a warning and returns `None`; or `"retry"` it later, by the task's
+    `default_retry_delay` and `max_retries`, also if the server does not answer. `autoretry_for` is
+    about the body alone.
 
-    `mutex_settings`: settings of `RedisMutex`, such as `{"expiry": 60, "block_time": 5, "blocking":
-    True}`.
+    `mutex_settings`: settings of `RedisMutex`, such as `{"expiry": 60, "block_time": 5}`. The task
+    waits for a busy lock only if they have `block_time` or `blocking`.
     """
 
     abstract = True
@@ -56,49 +70,62 @@ class MutexTask(Task):  # type: ignore[misc]
 
     @classmethod
     def on_bound(cls, app: Any) -> None:
+        for name in dir(cls):
+            # Celery makes an attribute of any option, also of a misspelt one.
+            meant = difflib.get_close_matches(name, _OPTIONS, 1, 0.9) if name.startswith("mut") else []
+            if meant and name not in _OPTIONS:
+                raise MutexConfigError(f"{cls.name} has the option {name}: did you mean {meant[0]}?")
         if cls.mutex_on_busy not in ("raise", "skip", "retry"):
             raise MutexConfigError(f"mutex_on_busy is 'raise', 'skip' or 'retry', not {cls.mutex_on_busy!r}")
+        # A subclass may compute them in a property.
+        if isinstance(cls.mutex_settings, Mapping):
+            _settings(cls.mutex_settings)
         if callable(cls.mutex_key):
             # An option of the task, not a method: it gets the arguments alone.
             cls.mutex_key = staticmethod(cls.mutex_key)
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        mutex, key = self._mutex(), self._key(args, kwargs)
+        delivery = _Delivery(self, self._mutex(), self._key(args, kwargs))
         try:
-            guard = self._acquired(mutex, key)
+            guard = delivery.acquire()
         except (MutexLockError, BlockTimeExceedError) as busy:
-            return self._busy(busy)
+            if self.mutex_on_busy == "retry":
+                raise self.retry(exc=busy) from busy
+            if self.mutex_on_busy == "raise":
+                raise
+            log_skip(delivery.name, busy.key, delivery.holder)
+            return None
         except MutexUnavailableError as away:
             if self.mutex_on_busy == "retry":
                 raise self.retry(exc=away) from away
             raise
-        # Kept until the next call has acquired its lock: they share the connection.
-        self._last_mutex = mutex
+        finally:
+            # Kept until the next call has asked for its lock: they share the connection.
+            self._last_mutex = delivery.mutex
         with guard:
             # Called by a worker, the task has a request already, which the inherited method would
             # hide.
             run = super().__call__ if self.request.called_directly else self.run
-            return run(*args, **kwargs)
-
-    def _acquired(self, mutex: RedisMutex, key: str) -> Guard:
-        try:
-            return mutex.acquire(key)
-        except (MutexLockError, BlockTimeExceedError):
-            inherited = self._inherited(mutex, key)
-            if inherited is None:
+            try:
+                result = run(*args, **kwargs)
+            except (Ignore, Reject):
+                # After `replace` and a requeue, the same id comes again and has to run.
                 raise
-            return inherited
+            except Exception:
+                delivery.mark_finished(guard)
+                raise
+            delivery.mark_finished(guard)
+            return result
 
-    def _mutex(self) -> RedisMutex:
-        conn = self.mutex_conn or self.app.conf.get("mutex_conn")
-        if conn is None:
+    def _mutex(self) -> _TaggedMutex:
+        if self._conn() is None:
             raise MutexConfigError(f"{self.name} has no server for its lock: set mutex_conn or app.conf.mutex_conn")
-        own = {"blocking": False, "renew": True, "expiry": _EXPIRY_SECONDS, "label": self._label()}
-        return RedisMutex(conn, **{**own, **self.mutex_settings})
+        settings = {"label": _log_name(self), **_settings(self.mutex_settings)}
+        mutex: _TaggedMutex = connect(_TaggedMutex, self._conn(), settings)
+        return mutex
 
-    def _label(self) -> str:
-        """As Celery's log names it. Delivered again, a task has the same."""
-        return f"{self.name}[{self.request.id}]"
+    def _conn(self) -> Any:
+        return self.mutex_conn or self.app.conf.get("mutex_conn")
 
     def _key(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         if callable(self.mutex_key):
@@ -114,19 +141,111 @@ class MutexTask(Task):  # type: ignore[misc]
             raise MutexConfigError(f"no key can be made of the arguments of {self.name}: set mutex_key") from error
         return f"{self.name}:{text if len(text) <= _LONGEST_TEXT else hashlib.sha256(text.encode()).hexdigest()}"
 
-    def _inherited(self, mutex: RedisMutex, key: str) -> Optional[Guard]:
-        """The lock that an earlier delivery of this very task left behind; `None` if that is still
-        at work, or the lock is another's."""
-        holder = mutex.holder(key)
-        if self.request.id is None or holder is None or holder.label != self._label() or holder.remaining is None:
-            return None
-        try:
-            return mutex.acquire(key, blocking=True, block_time=holder.remaining + 1)
-        except BlockTimeExceedError:
-            return None
 
-    def _busy(self, busy: Exception) -> None:
-        if self.mutex_on_busy == "retry":
-            raise self.retry(exc=busy)
-        if self.mutex_on_busy == "raise":
-            raise busy
+class _TaggedMutex(RedisMutex):
+    """Appends the task's identity to each owner token. Unlike the label, the token is not the
+    user's to set, and is stored on servers without scripts too."""
+
+    _tag = ""
+
+    def generate_unique_id(self) -> str:
+        return super().generate_unique_id() + self._tag
+
+
+class _Delivery:
+    """One call of a task, and its relation to the holder of the lock."""
+
+    def __init__(self, task: MutexTask, mutex: _TaggedMutex, key: str) -> None:
+        request = task.request
+        self.mutex = mutex
+        self.name = _log_name(task)
+        #: The last holder that was seen, for the log.
+        self.holder: Optional[Holder] = None
+        self._key = key
+        # Only a worker's outermost call may wait: any other would wait for its own caller.
+        self._from_broker = not (request.called_directly or request.is_eager or request.get("_mutex_called"))
+        if not self._from_broker:
+            return
+        request._mutex_called = True
+        # With "retry", a task that finds its sender at work is put off, which blocks no worker.
+        ids = [request.id] if task.mutex_on_busy == "retry" else [request.id, request.parent_id]
+        self._predecessors = [f":{_digest(one)}:" for one in ids if one is not None]
+        self._tag = mutex._tag = f":{_digest(request.id)}:{request.retries}"
+        self._marker = f"redismutex-finished{self._tag}"
+        # A task that sends itself under its own id is new work each time.
+        self._has_duplicates = bool(request.retries) or request.parent_id != request.id
+
+    def acquire(self) -> Guard:
+        """Raises `Ignore` for a duplicate, and the errors of `RedisMutex.acquire`."""
+        guard = self.mutex.try_acquire(self._key)
+        if guard is not None:
+            return guard
+        guard = self._wait_for_predecessor()
+        try:
+            # No predecessor is left, so a refusal from here on means that the lock is busy.
+            guard = guard or self.mutex.acquire(self._key)
+        except (MutexLockError, BlockTimeExceedError):
+            self._ignore_if_finished()
+            raise
+        try:
+            self._ignore_if_finished()
+        except BaseException:
+            with contextlib.suppress(MutexError):
+                guard.release()
+            raise
+        return guard
+
+    def mark_finished(self, guard: Guard) -> None:
+        """Leaves a key by which a waiting duplicate tells a finished run from a killed worker.
+
+        It expires before the lease: if the worker is killed now, before Celery has stored the
+        result, the redelivery runs."""
+        expiry = guard.remaining() * 0.75
+        if not self._from_broker or expiry < _core.SHORTEST_EXPIRY:
+            return
+        try:
+            marker = self.mutex.try_acquire(self._marker, expiry=expiry)
+        except MutexError as error:
+            logger.warning("a duplicate of %s would run again: %s", self.name, error)
+            return
+        if marker is not None:
+            marker.leak()
+
+    def _wait_for_predecessor(self) -> Optional[Guard]:
+        """The lock, if a predecessor has handed it over."""
+        while True:
+            self.holder = holder = self.mutex.holder(self._key)
+            if not self._from_broker:
+                return None
+            if holder is not None and not holder.value.endswith(self._tag):
+                # The marker may expire during the wait for this holder.
+                self._ignore_if_finished()
+            if holder is None or not self._is_predecessor(holder):
+                return None
+            with contextlib.suppress(BlockTimeExceedError):
+                return self.mutex.acquire(self._key, blocking=True, block_time=_POLL_SECONDS)
+
+    def _is_predecessor(self, holder: Holder) -> bool:
+        if ":" not in holder.value:
+            # Earlier releases write no tag, only their default label.
+            return holder.label == self.name
+        return any(tag in holder.value for tag in self._predecessors)
+
+    def _ignore_if_finished(self) -> None:
+        if self._from_broker and self._has_duplicates and self.mutex.locked(self._marker):
+            logger.warning("skipped %s: %r was held by a duplicate, which has finished", self.name, self._key)
+            # A return value would replace the first delivery's result, and continue its chain.
+            raise Ignore
+
+
+def _settings(settings: Mapping[str, Any]) -> dict[str, Any]:
+    return renewing({"blocking": settings.get("block_time", 0) != 0, **settings})
+
+
+def _log_name(task: MutexTask) -> str:
+    """As Celery's log names the task."""
+    return f"{task.name}[{task.request.id}]"
+
+
+def _digest(task_id: object) -> str:
+    return hashlib.sha256(str(task_id).encode()).hexdigest()[:32]

@@ -1,0 +1,172 @@
+"""Retries, duplicates and redeliveries of a `MutexTask`, in a real worker, 40 ms from the locks."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+import uuid
+
+import celery
+import pytest
+
+from celery_worker import Worker
+from conftest import eventually
+from latency import LatencyProxy
+from redismutex import MutexConfigError, RedisMutex
+from redismutex.celery import MutexTask
+
+TASKS = """
+SKIP = dict(bind=True, base=MutexTask, mutex_on_busy="skip", mutex_key=lambda name, *_: name)
+
+@app.task(**SKIP)
+def retries(self, name):
+    conn.rpush(f"{name}:runs", 1)
+    if self.request.retries < 8:
+        try:
+            raise self.retry(countdown=0, max_retries=8)
+        finally:
+            # Some of the attempts release the lock between two requests of the next one.
+            time.sleep(0.01 * self.request.retries)
+    return "done"
+
+@app.task(**SKIP)
+def sends_itself(self, name, left):
+    conn.rpush(f"{name}:runs", left)
+    if left:
+        self.delay(name, left - 1)
+        time.sleep(0.2)
+
+@app.task(**SKIP)
+def replaces_itself(self, name, left):
+    if left:
+        return self.replace(self.s(name, left - 1))
+    return "done"
+
+@app.task(**SKIP)
+def calls_itself(self, name, left):
+    return self(name, left - 1) if left else "inner"
+
+@app.task(**SKIP, mutex_settings={"label": "x", "expiry": 5}, acks_late=True, reject_on_worker_lost=True)
+def dies_once(self, name):
+    if conn.rpush(f"{name}:runs", 1) == 1:
+        os.kill(os.getpid(), signal.SIGKILL)
+    return "done"
+
+@app.task(**SKIP)
+def waits(self, name):
+    conn.rpush(f"{name}:runs", 1)
+    conn.blpop(f"{name}:go", 4)
+    return "done"
+"""
+
+
+@pytest.fixture(scope="module")
+def worker(server, tmp_path_factory):
+    with LatencyProxy(server.port) as proxy:
+        with Worker(tmp_path_factory.mktemp("celery"), TASKS, server.port, proxy.url, processes=2) as worker:
+            yield worker
+
+
+def test_retry_without_countdown_is_not_skipped(worker, conn, key):
+    assert worker.send("retries", key).get(timeout=40) == "done"
+    assert conn.llen(f"{key}:runs") == 9
+
+
+def test_task_that_sends_itself_is_not_skipped(worker, conn, key):
+    worker.send("sends_itself", key, 2)
+    eventually(lambda: conn.lrange(f"{key}:runs", 0, -1) == [b"2", b"1", b"0"], 20)
+
+
+def test_task_that_replaces_itself_is_no_duplicate(worker, key):
+    assert worker.send("replaces_itself", key, 2).get(timeout=40) == "done"
+
+
+def test_task_that_calls_itself_does_not_wait_for_itself(worker, key):
+    assert worker.send("calls_itself", key, 1).get(timeout=40) is None
+
+
+def test_redelivery_runs_whatever_the_label(worker, key):
+    assert worker.send("dies_once", key).get(timeout=60) == "done"
+
+
+def test_duplicate_of_a_running_delivery_is_skipped_and_keeps_its_result(worker, conn, key):
+    task_id = str(uuid.uuid4())
+    result = worker.send("waits", key, task_id=task_id)
+    eventually(lambda: conn.llen(f"{key}:runs"), 40)
+    worker.send("waits", key, task_id=task_id)
+    eventually(lambda: conn.exists(f"redismutex:{{{key}}}:queue"), 20)
+    conn.rpush(f"{key}:go", 1, 1)
+    assert result.get(timeout=20) == "done"
+    eventually(lambda: f"skipped tasks.waits[{task_id}]: {key!r} was held by a duplicate" in worker.log(), 10)
+    assert conn.llen(f"{key}:runs") == 1
+    # Once it has ended, the id may be used again.
+    eventually(lambda: not conn.exists(key))
+    worker.send("waits", key, task_id=task_id)
+    eventually(lambda: conn.llen(f"{key}:runs") == 2, 20)
+
+
+def test_skip_logs_one_line_with_key_and_holder(worker, conn, key):
+    with RedisMutex(conn, label="web-3", renew=True).acquire(key):
+        result = worker.send("waits", key)
+        assert result.get(timeout=40) is None
+    assert worker.log().count(f"skipped tasks.waits[{result.id}]: {key!r} is held by 'web-3'") == 1
+
+
+def body():
+    return "done"
+
+
+def task_with(**options):
+    app = celery.Celery("here", broker="memory://", set_as_current=False)
+    return app.task(body, base=MutexTask, lazy=False, shared=False, **options)
+
+
+@pytest.mark.parametrize("block_time", [20, None])
+def test_block_time_in_the_settings_makes_the_task_wait(conn, key, block_time):
+    task = task_with(mutex_conn=conn, mutex_key=key, mutex_settings={"block_time": block_time})
+    conn.set(key, "somebody", px=400)
+    started = time.monotonic()
+    assert task() == "done"
+    assert time.monotonic() - started > 0.1
+
+
+def test_default_expiry_fits_longest_lease(conn, key):
+    task = task_with(mutex_conn=conn, mutex_key=key, mutex_settings={"longest_lease": 10})
+    task.run = lambda: conn.pttl(key)
+    assert 0 < task() <= 10000
+
+
+@pytest.mark.parametrize(
+    ("options", "error", "named"),
+    [
+        ({"mutex_settings": {"expirry": 3}}, TypeError, "expirry"),
+        ({"mutex_settings": {"expiry": -1}}, MutexConfigError, "expiry"),
+        ({"mutex_setings": {"expiry": 3}}, MutexConfigError, "mutex_settings"),
+        ({"mutex_onbusy": "skip"}, MutexConfigError, "mutex_on_busy"),
+    ],
+)
+def test_bad_setting_fails_when_the_task_is_defined(options, error, named):
+    with pytest.raises(error, match=named):
+        task_with(**options)
+
+
+@pytest.mark.parametrize("url", ["redis://:{}@127.0.0.1:{}/1", "reddis://:{}@127.0.0.1:{}/1"])
+def test_no_password_in_a_result(own_server, key, url):
+    server = own_server("--requirepass", "another")
+    password = uuid.uuid4().hex
+    result = task_with(mutex_conn=url.format(password, server.port), mutex_key=key).apply()
+    assert result.failed()
+    assert password not in f"{result.result!r} {result.result.args} {result.traceback}"
+
+
+def test_no_password_in_celery_report(tmp_path):
+    (tmp_path / "tasks.py").write_text(
+        "import celery, redismutex.celery\n"
+        "app = celery.Celery(broker='memory://')\n"
+        "app.conf.mutex_conn = 'redis://:S3cret@127.0.0.1/1'\n"
+    )
+    command = [sys.executable, "-m", "celery", "-A", "tasks", "report"]
+    report = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
+    assert "mutex_conn" in report
+    assert "S3cret" not in report
