@@ -6,24 +6,49 @@ start_in_one_process(scheduler, "redis://localhost:6379/1")
 
 from __future__ import annotations
 
+import asyncio
 import atexit
+import concurrent.futures.thread
+import contextlib
 import logging
+import sys
 import threading
-from typing import Any
+import traceback
+import warnings
+from datetime import datetime, timezone
+from functools import partial
+from typing import Any, Optional
 
-from apscheduler.events import EVENT_SCHEDULER_SHUTDOWN, EVENT_SCHEDULER_STARTED
-from apscheduler.schedulers import SchedulerNotRunningError
+import apscheduler
 
-from .errors import BlockTimeExceedError, MutexError
+if hasattr(apscheduler, "AsyncScheduler"):
+    raise ImportError(
+        "redismutex.apscheduler supports APScheduler 3 only: install 'apscheduler<4'. "
+        "Schedulers of APScheduler 4 coordinate through a shared data store, without a lock"
+    )
+
+from apscheduler.events import EVENT_JOBSTORE_ADDED, EVENT_SCHEDULER_SHUTDOWN, EVENT_SCHEDULER_STARTED
+from apscheduler.executors.asyncio import AsyncIOExecutor
+from apscheduler.jobstores.memory import MemoryJobStore
+from apscheduler.schedulers import SchedulerAlreadyRunningError, SchedulerNotRunningError
+from apscheduler.schedulers.base import STATE_RUNNING
+from apscheduler.schedulers.blocking import BlockingScheduler
+
+from ._frameworks import connect, renewing
+from ._patches import greenlets
+from ._watermark import Watermark
+from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError
+from .guard import Guard
 from .mutex import RedisMutex
 
 __all__ = ["start_in_one_process"]
 
 logger: logging.Logger = logging.getLogger("redismutex")
 
-_EXPIRY_SECONDS = 30.0
-# How long an end of the scheduler may go unnoticed by a thread that waits for the lock.
+# How often a standby reads the watermark, and notices the end of its scheduler.
 _POLL_SECONDS = 1.0
+# How often the leader looks at the job stores: within the default `misfire_grace_time` of 1 s.
+_WAKEUP_SECONDS = 0.25
 _RETRY_SECONDS = 5.0
 # How long the end of the process waits for the lock to be given back.
 _LONGEST_END_SECONDS = 2.0
@@ -32,38 +57,89 @@ _LONGEST_END_SECONDS = 2.0
 def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apscheduler", **settings: Any) -> None:
     """Starts the scheduler, but lets it run jobs only while this process has the lock of `key`.
 
-    Call it in each worker in the place of `scheduler.start()`, after any fork (gunicorn: in
-    `post_fork`). The other workers wait, and one of them takes over when the first one ends; if
-    that was killed, when its lease has ended. `settings` are those of `RedisMutex`.
+    Call it in each worker in the place of `scheduler.start()`, after any fork and monkey patching
+    (gunicorn: in `post_worker_init`). The other workers wait, and one of them takes over when the
+    first one and its running jobs have ended; if that was killed, when its lease has ended. No fire
+    time runs twice. `settings` are those of `RedisMutex`, except `blocking` and `block_time`.
     """
-    own = {"renew": True, "expiry": _EXPIRY_SECONDS, "on_lost": "log"}
-    mutex = RedisMutex(redis_conn, **{**own, **settings})
-    candidate = _Candidate(scheduler, mutex, key)
-    scheduler.add_listener(lambda _: candidate.start(), EVENT_SCHEDULER_STARTED)
-    scheduler.add_listener(lambda _: candidate.end(), EVENT_SCHEDULER_SHUTDOWN)
+    if scheduler.running:
+        raise SchedulerAlreadyRunningError
+    if _gunicorn_will_patch():
+        raise MutexConfigError(
+            "gunicorn has not monkey-patched this worker yet, and that would break the scheduler's threads: "
+            "call start_in_one_process in post_worker_init instead of post_fork"
+        )
+    for name in ("blocking", "block_time"):
+        if name in settings:
+            del settings[name]
+            warnings.warn(f"{name} has no effect: a standby waits for as long as its scheduler runs", stacklevel=2)
+    settings = renewing({"on_lost": "log", **settings})
+    mutex = connect(RedisMutex, redis_conn, settings)
+    candidate = _Candidate(scheduler, mutex, key, Watermark(redis_conn, key, settings))
+    scheduler.add_listener(
+        candidate.on_event, EVENT_SCHEDULER_STARTED | EVENT_SCHEDULER_SHUTDOWN | EVENT_JOBSTORE_ADDED
+    )
     atexit.register(candidate.end)
     scheduler.start(paused=True)
+
+
+def _gunicorn_will_patch() -> bool:
+    """Whether the caller is the `post_fork` hook of a gevent or eventlet worker."""
+    if greenlets() or not any(f"gunicorn.workers.{name}" in sys.modules for name in ("ggevent", "geventlet")):
+        return False
+    return any(frame.f_code.co_name == "spawn_worker" for frame, _ in traceback.walk_stack(None))
 
 
 class _Candidate(threading.Thread):
     """Waits for the lock, and lets the scheduler run for as long as it is held."""
 
-    def __init__(self, scheduler: Any, mutex: RedisMutex, key: str) -> None:
+    def __init__(self, scheduler: Any, mutex: RedisMutex, key: str, watermark: Watermark) -> None:
         super().__init__(name="redismutex-scheduler", daemon=True)
         self._scheduler = scheduler
         self._mutex = mutex
         self._key = key
+        self._watermark = watermark
+        self._poll = min(_POLL_SECONDS, watermark.lifetime / 4)
         self._ended = threading.Event()
+        # The lock, while jobs may start.
+        self._guard: Optional[Guard] = None
+
+    def on_event(self, event: Any) -> None:
+        if event.code == EVENT_SCHEDULER_SHUTDOWN:
+            self.end()
+        elif self._ended.is_set():
+            # The scheduler is being started again.
+            self._scheduler.remove_listener(self.on_event)
+            vars(self._scheduler).pop("shutdown", None)
+            for store in self._scheduler._jobstores.values():
+                vars(store).pop("get_due_jobs", None)
+        elif self._scheduler.running:
+            for store in list(self._scheduler._jobstores.values()):
+                store.get_due_jobs = partial(self._claim_due_jobs, store)
+            if event.code == EVENT_SCHEDULER_STARTED:
+                for executor in self._scheduler._executors.values():
+                    if isinstance(executor, AsyncIOExecutor):
+                        executor.shutdown = partial(_shut_down_asyncio, executor)
+                self._scheduler.shutdown = self._shut_down
+                self.start()
+
+    def _shut_down(self, *args: Any, **kwargs: Any) -> None:
+        """Replaces `scheduler.shutdown`, which would make a pass fail that has claimed its jobs."""
+        with self._scheduler._jobstores_lock:
+            self._ended.set()
+        type(self._scheduler).shutdown(self._scheduler, *args, **kwargs)
 
     def end(self) -> None:
         self._ended.set()
-        if self.is_alive():
+        if self.is_alive() and not self._has_running_jobs():
             self.join(_LONGEST_END_SECONDS)
 
     def run(self) -> None:
-        while not self._ended.is_set():
+        while not self._is_ending():
             try:
-                self._run_jobs()
+                self._drop_fired()
+                with self._mutex.acquire(self._key, blocking=True, block_time=self._poll) as guard:
+                    self._lead(guard)
             except BlockTimeExceedError:
                 continue
             except SchedulerNotRunningError:
@@ -71,12 +147,103 @@ class _Candidate(threading.Thread):
                 return
             except MutexError as error:
                 logger.warning("no process may be running the jobs of %r: %s", self._key, error)
-                self._ended.wait(_RETRY_SECONDS)
+                self._ended.wait(min(_RETRY_SECONDS, self._watermark.lifetime / 4))
 
-    def _run_jobs(self) -> None:
-        with self._mutex.acquire(self._key, blocking=True, block_time=_POLL_SECONDS) as guard:
-            logger.info("this process runs the jobs of %r", self._key)
+    def _lead(self, guard: Guard) -> None:
+        self._drop_fired()
+        if self._is_ending():
+            return
+        logger.info("this process runs the jobs of %r", self._key)
+        self._guard = guard
+        try:
             self._scheduler.resume()
-            while not self._ended.is_set() and not guard.lost.is_set():
-                self._ended.wait(0.1)
-            self._scheduler.pause()
+            while not self._ended.wait(_WAKEUP_SECONDS) and guard.is_valid() and not self._is_ending():
+                self._watermark.keep_current()
+                # Other processes add jobs to a shared store without waking this scheduler.
+                self._scheduler.wakeup()
+        finally:
+            with contextlib.suppress(SchedulerNotRunningError):
+                self._scheduler.pause()
+            # The scheduler holds this while it submits jobs.
+            with self._scheduler._jobstores_lock:
+                self._guard = None
+            while self._has_running_jobs() and not guard.lost.wait(0.05):
+                pass
+
+    def _is_ending(self) -> bool:
+        # Once the interpreter exits, thread pools refuse jobs, and `atexit` comes only after the
+        # running ones.
+        exits = concurrent.futures.thread._shutdown and isinstance(self._scheduler, BlockingScheduler)
+        return self._ended.is_set() or exits or not self._scheduler.running or _has_closed_loop(self._scheduler)
+
+    def _has_running_jobs(self) -> bool:
+        executors = [one for one in list(self._scheduler._executors.values()) if not _has_closed_loop(one)]
+        return any(any(list(executor._instances.values())) for executor in executors)
+
+    def _claim_due_jobs(self, store: Any, now: datetime) -> list[Any]:
+        """Replaces `store.get_due_jobs`: records that the jobs fire before the scheduler submits
+        them. After an exception, the scheduler logs it and asks again."""
+        # A scheduler makes one more pass after `shutdown`, even if it was paused.
+        if self._scheduler.state != STATE_RUNNING or self._is_ending():
+            return []
+        jobs: list[Any] = type(store).get_due_jobs(store, now)
+        if jobs:
+            self._check_lock()
+            if isinstance(store, MemoryJobStore):
+                self._watermark.write(now.timestamp())
+            else:
+                jobs = [job for job in jobs if _advance_stored(store, job, now)]
+            # Still held, so the next leader reads what was written.
+            self._check_lock()
+        return jobs
+
+    def _check_lock(self) -> None:
+        if self._guard is None or not self._guard.is_valid():
+            raise LockLost(f"this process does not hold {self._key!r}", self._key)
+
+    def _drop_fired(self) -> None:
+        """Moves the jobs in this process's memory past the fire times that a leader has had."""
+        self._watermark.read()
+        with self._scheduler._jobstores_lock:
+            for store in self._scheduler._jobstores.values():
+                for job in list(store.get_all_jobs()) if isinstance(store, MemoryJobStore) else []:
+                    # With jitter, the leader may have drawn an earlier time for the same run.
+                    jitter = getattr(job.trigger, "jitter", None) or 0
+                    until = datetime.fromtimestamp(self._watermark.value + jitter, timezone.utc)
+                    if job.next_run_time is not None and job.next_run_time <= until:
+                        following = _fire_time_after(job, until)
+                        job.remove() if following is None else job.modify(next_run_time=following)
+
+
+def _fire_time_after(job: Any, until: datetime) -> Optional[datetime]:
+    fire_time: Optional[datetime] = job.next_run_time
+    while fire_time is not None and fire_time <= until:
+        fire_time = job.trigger.get_next_fire_time(fire_time, until)
+    return fire_time
+
+
+def _advance_stored(store: Any, job: Any, now: datetime) -> bool:
+    """Stores the job's next fire time. APScheduler does so only after it has submitted the job,
+    which a leader that is killed in between would leave to run again."""
+    due = job.next_run_time
+    job.next_run_time = _fire_time_after(job, now)
+    try:
+        store.update_job(job)
+    except Exception as error:
+        logger.warning("job %r is not started, because its store was not updated: %s", job.id, error)
+        return False
+    finally:
+        job.next_run_time = due
+    return True
+
+
+def _shut_down_asyncio(executor: Any, wait: bool = True) -> None:
+    """Cancels coroutines only. Cancelling a job in a thread counts it as ended while it runs on."""
+    executor._pending_futures = {one for one in executor._pending_futures if isinstance(one, asyncio.Task)}
+    type(executor).shutdown(executor, wait)
+
+
+def _has_closed_loop(owner: Any) -> bool:
+    """Whether the asyncio loop of a scheduler or an executor was closed."""
+    loop = getattr(owner, "_eventloop", None)
+    return loop is not None and bool(loop.is_closed())

@@ -1,0 +1,203 @@
+"""What a scheduler runs after it takes over. Each scheduler stands for one process."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+import threading
+import time
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from apscheduler.jobstores.redis import RedisJobStore
+from apscheduler.schedulers.asyncio import AsyncIOScheduler
+from apscheduler.schedulers.background import BackgroundScheduler
+
+from conftest import eventually, free_port
+from redismutex import RedisMutex
+from redismutex.apscheduler import start_in_one_process
+
+RUNS = []
+
+
+def record(name):
+    RUNS.append(name)
+
+
+def in_seconds(seconds):
+    return datetime.now(timezone.utc) + timedelta(seconds=seconds)
+
+
+@pytest.fixture
+def start(conn, key):
+    started = []
+    RUNS.clear()
+
+    def start(label, *jobs, store=None, scheduler=None, **settings):
+        scheduler = scheduler or BackgroundScheduler(
+            timezone=timezone.utc,
+            job_defaults={"misfire_grace_time": 3600},
+            jobstores={"default": store} if store else {},
+        )
+        for job in jobs:
+            scheduler.add_job(record, args=[label], **job)
+        start_in_one_process(scheduler, conn, key, label=label, **settings)
+        started.append(scheduler)
+        return scheduler
+
+    yield start
+    for scheduler in reversed(started):
+        if scheduler.running:
+            scheduler.shutdown()
+
+
+@pytest.fixture
+def leader(conn, key):
+    mutex = RedisMutex(conn)
+    return lambda: getattr(mutex.holder(key), "label", None)
+
+
+@pytest.fixture
+def store(server, key):
+    return lambda: RedisJobStore(1, f"{key}:jobs", f"{key}:times", host="127.0.0.1", port=server.port)
+
+
+def settle(scheduler):
+    """Returns when the scheduler has run all that is due."""
+    done = threading.Event()
+    eventually(lambda: scheduler.state == 1, 20)
+    scheduler.add_job(done.set, "date", run_date=in_seconds(0.2))
+    assert done.wait(20)
+
+
+@pytest.mark.parametrize("trigger", ["date", "interval", "cron"])
+def test_fire_time_of_the_leader_does_not_run_again(start, leader, transport, trigger):
+    at = in_seconds(2).replace(microsecond=0)
+    job = {
+        "date": {"run_date": at},
+        "interval": {"days": 1, "start_date": at},
+        "cron": {"hour": at.hour, "minute": at.minute, "second": at.second},
+    }[trigger] | {"trigger": trigger}
+    first = start("first", job, transport=transport)
+    eventually(lambda: leader() == "first")
+    second = start("second", job, transport=transport)
+    eventually(lambda: RUNS, 20)
+    first.shutdown()
+    settle(second)
+    assert RUNS == ["first"]
+
+
+def test_standby_that_starts_after_the_record_expired_does_not_run_it_again(start, conn, key):
+    job = {"trigger": "date", "run_date": in_seconds(0)}
+    first = start("first", job, expiry=1.5)
+    eventually(lambda: RUNS and not conn.exists(f"{key}:fired:0", f"{key}:fired:1"), 20)
+    second = start("second", job, expiry=1.5)
+    eventually(lambda: not second.get_jobs())
+    first.shutdown()
+    settle(second)
+    assert RUNS == ["first"]
+
+
+def test_fire_time_without_a_leader_runs_late(start, conn, key):
+    # The lease of a leader that was killed.
+    conn.set(key, "somebody", px=1000)
+    settle(start("second", {"trigger": "date", "run_date": in_seconds(0.3)}))
+    assert RUNS == ["second"]
+
+
+def test_lock_is_kept_until_running_jobs_have_ended(start, leader):
+    began, may_end = threading.Event(), threading.Event()
+    first = start("first")
+    first.add_job(lambda: began.set() or may_end.wait(20))
+    assert began.wait(20)
+    start("second")
+    first.shutdown(wait=False)
+    time.sleep(0.7)
+    holder = leader()
+    may_end.set()
+    assert holder == "first"
+    eventually(lambda: leader() == "second")
+
+
+async def test_asyncio_scheduler_keeps_the_lock_for_a_job_in_a_thread(start, leader):
+    began, may_end = threading.Event(), threading.Event()
+    first = start("first", scheduler=AsyncIOScheduler(timezone=timezone.utc))
+    first.add_job(lambda: began.set() or may_end.wait(20), misfire_grace_time=None)
+    assert await asyncio.to_thread(began.wait, 20)
+    first.shutdown(wait=False)
+    await asyncio.sleep(0.7)
+    holder = leader()
+    may_end.set()
+    assert holder == "first"
+    await asyncio.to_thread(eventually, lambda: leader() is None)
+
+
+def test_leader_runs_what_a_standby_adds_to_a_shared_store(start, leader, store):
+    start("first", store=store())
+    eventually(lambda: leader() == "first")
+    second = start("second", store=store())
+    time.sleep(0.3)
+    second.add_job(record, args=["added"])
+    eventually(lambda: RUNS and not second.get_jobs())
+    assert RUNS == ["added"]
+
+
+def test_standby_that_ends_leaves_due_jobs_in_a_shared_store(start, store, conn, key):
+    conn.set(key, "somebody", px=20000)
+    start("standby", {"trigger": "date"}, store=store()).shutdown()
+    assert conn.zcard(f"{key}:times") == 1
+
+
+def test_scheduler_can_be_started_again(start, leader):
+    scheduler = start("first")
+    scheduler.shutdown()
+    scheduler.remove_executor("default")
+    settle(start("again", scheduler=scheduler))
+    assert leader() == "again"
+
+
+def test_settings_are_checked_at_the_call(start):
+    with pytest.raises(TypeError, match="expirry"):
+        start("first", expirry=3)
+    with pytest.warns(UserWarning, match="block_time has no effect"):
+        start("first", block_time=3)
+
+
+GUNICORN = """
+def {hook}:
+    import os, redis
+    from apscheduler.schedulers.background import BackgroundScheduler
+    from redismutex.apscheduler import start_in_one_process
+
+    conn = redis.from_url({url!r})
+    scheduler = BackgroundScheduler()
+    scheduler.add_job(lambda: conn.rpush("{key}:ran", os.getpid()), "interval", seconds=0.1)
+    start_in_one_process(scheduler, conn, {key!r})
+"""
+
+
+def gunicorn(place, hook, url, key):
+    (place / "conf.py").write_text(GUNICORN.format(hook=hook, url=url, key=key))
+    command = [sys.executable, "-m", "gunicorn", "-c", "conf.py", "-k", "gevent", "-w", "2"]
+    command += ["-b", f"127.0.0.1:{free_port()}", "--no-control-socket", "wsgiref.simple_server:demo_app"]
+    with (place / "log").open("w") as log:
+        return subprocess.Popen(command, cwd=place, stderr=log)
+
+
+def test_gunicorn_with_gevent(server, conn, key, tmp_path):
+    with gunicorn(tmp_path, "post_worker_init(worker)", server.url, key) as process:
+        try:
+            eventually(lambda: conn.llen(f"{key}:ran") >= 10, 40)
+            assert len(set(conn.lrange(f"{key}:ran", 0, -1))) == 1
+        finally:
+            process.terminate()
+    assert not conn.exists(key)
+
+
+def test_gunicorn_with_gevent_in_post_fork_names_the_right_hook(server, key, tmp_path):
+    with gunicorn(tmp_path, "post_fork(server, worker)", server.url, key) as process:
+        try:
+            eventually(lambda: "post_worker_init" in (tmp_path / "log").read_text(), 20)
+        finally:
+            process.terminate()
