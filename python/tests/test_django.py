@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import signal
 import subprocess
 import sys
 import time
@@ -26,6 +28,11 @@ settings.configure(
     CACHES={
         "default": cache("django.core.cache.backends.redis.RedisCache"),
         "other": cache("django_redis.cache.RedisCache"),
+        "shards": cache(
+            "django_redis.cache.RedisCache",
+            LOCATION=[os.environ["TEST_URL"][:-1] + database for database in "34"],
+            OPTIONS={"CLIENT_CLASS": "django_redis.client.ShardClient"},
+        ),
         "memory": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
     },
 )
@@ -34,7 +41,7 @@ if __name__ == "__main__":
     execute_from_command_line(sys.argv)
 """
 JOB = """
-import sys, time
+import signal, sys, time
 from django.core.cache import caches
 from django.core.management import BaseCommand, CommandError
 
@@ -42,8 +49,11 @@ class Command(BaseCommand):
     def add_arguments(self, parser):
         parser.add_argument("seconds", type=float)
         parser.add_argument("--fail", action="store_true")
+        parser.add_argument("--ignore-term", action="store_true")
 
-    def handle(self, *_, seconds, fail, **__):
+    def handle(self, *_, seconds, fail, ignore_term, **__):
+        if ignore_term:
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)
         print("works", flush=True)
         time.sleep(seconds)
         if fail:
@@ -164,3 +174,110 @@ def test_command_tells_of_a_lost_lock(project: Project, conn: redis.StrictRedis,
     _, err = process.communicate(timeout=100)
     assert process.returncode == 79
     assert "without its lock" in err
+
+
+@pytest.mark.parametrize("more", [[], ["--ignore-term"]])
+def test_command_is_stopped_when_the_lock_is_lost(project, conn, key, more):
+    with project.begin("with_redismutex", "--expiry", "2", key, "job", "25", *more) as process:
+        assert process.stdout.readline() == "works\n"
+        conn.delete(f"app:1:{key}")
+        _, err = process.communicate(timeout=20)
+    assert process.returncode == 79
+    assert "without its lock" in err
+    assert "Traceback" not in err
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_command_releases_the_lock_on_a_signal(project, conn, key, number):
+    with project.begin("with_redismutex", key, "job", "25") as process:
+        assert process.stdout.readline() == "works\n"
+        process.send_signal(number)
+        assert process.communicate(timeout=20) == ("", "")
+    assert process.returncode == -number
+    assert not conn.exists(f"app:1:{key}")
+
+
+def test_command_with_the_server_down_says_so_in_one_line(own_server, tmp_path, key):
+    server = own_server()
+    server.kill()
+    code, out, err = Project(tmp_path, server.url).run("with_redismutex", "-n", key, "job", "0")
+    assert (code, out) == (69, "")
+    assert re.fullmatch(r"CommandError: job was not run: .*\n", err)
+
+
+def test_decorator_takes_the_lock_of_cache_lock_on_the_shard_of_the_key(project, key):
+    script = f"""
+import asyncio
+from django.core.cache import caches
+from redismutex import MutexConfigError, RedisMutex, with_redismutex
+from redismutex.django import cache_client, cache_lock, with_cache_lock
+
+async def awaited(name):
+    return name
+
+skip = dict(blocking=False, on_busy="skip")
+for using, theirs in (("default", "other"), ("other", "other"), ("shards", "shards")):
+    decorator = with_cache_lock(lambda name: name, using=using, **skip)
+    functions = [decorator(lambda name: name), lambda name: asyncio.run(decorator(awaited)(name))]
+    if using == "shards":
+        functions.append(with_redismutex(cache_client(using), lambda name: name, **skip)(lambda name: name))
+    for name in (f"{key}:{{number}}" for number in range(12)):
+        with cache_lock(name, using=using):
+            assert not caches[theirs].lock(name).acquire(blocking=False)
+            assert all(function(name) is None for function in functions)
+        assert all(function(name) == name for function in functions)
+try:
+    RedisMutex(cache_client("shards"))
+except MutexConfigError as error:
+    print(error)
+"""
+    assert "use cache_lock or with_cache_lock" in project.script(script)
+
+
+def test_cache_client_warns_once_that_its_keys_differ(project, key):
+    script = f"""
+import logging, sys
+from redismutex import RedisMutex, with_redismutex
+from redismutex.django import cache_client
+
+logging.basicConfig(stream=sys.stdout)
+for client in (cache_client(), cache_client(), cache_client("other", raw_keys=True)):
+    assert with_redismutex(client, {key!r})(lambda: client.exists({key!r}))()
+"""
+    (line,) = project.script(script).splitlines()
+    assert "does not exclude cache_lock('report'), whose key is 'app:1:report'" in line
+
+
+def test_no_password_on_the_error_page(own_server, tmp_path):
+    server = own_server("--requirepass", "another")
+    script = """
+import os, sys
+from django.conf import settings
+from django.views.debug import ExceptionReporter
+from redismutex import with_redismutex
+from redismutex.django import cache_client, cache_lock, with_cache_lock
+
+settings.DEBUG, settings.SECRET_KEY = True, "test"
+calls = [lambda: cache_lock("key"), lambda: cache_lock("key", transport="client")]
+for decorator in (
+    with_cache_lock("key"),
+    with_cache_lock("key", using="other", transport="client"),
+    with_redismutex(cache_client(), "key"),
+    with_redismutex(os.environ["TEST_URL"], "key"),
+    with_redismutex(os.environ["TEST_URL"] + "?nonsense=1", "key"),
+    with_redismutex("x" + os.environ["TEST_URL"], "key"),
+):
+    calls.append(decorator(print))
+
+def frames(call):
+    try:
+        call()
+    except Exception:
+        return ExceptionReporter(None, *sys.exc_info()).get_traceback_data()["frames"]
+
+for number, call in enumerate(calls):
+    for frame in frames(call):
+        print(number, frame["function"], frame["exc_cause"], frame["vars"])
+"""
+    page = Project(tmp_path, server.url.replace("//", "//:S3cret@")).script(script)
+    assert [line for line in page.splitlines() if "S3cret" in line] == []

@@ -12,41 +12,122 @@ command under a lock.
 
 from __future__ import annotations
 
-from typing import Any, Optional
+from functools import cache
+from typing import Any, Callable, Optional, Union
 
 from django.core.cache import caches
 from django.utils.functional import SimpleLazyObject
 
-from ..errors import MutexConfigError
+from .._core_types import Key
+from .._frameworks import connect, logger, without_frames
+from ..decorators import with_redismutex
+from ..errors import MutexConfigError, MutexError
 from ..guard import Guard
 from ..mutex import RedisMutex
 
-__all__ = ["cache_client", "cache_lock"]
+__all__ = ["cache_client", "cache_lock", "with_cache_lock"]
 
 
 def cache_lock(key: str, *, using: str = "default", version: Optional[int] = None, **settings: Any) -> Guard:
     """Acquires the lock of `key` in the cache `using`: `with cache_lock(key):`.
 
     It excludes the `cache.lock(key)` of django-redis. `settings` are those of `RedisMutex`. For a
-    whole function there is `with_redismutex(cache_client(), key)`.
+    whole function there is `with_cache_lock`. `cache.clear()` deletes the locks of its database.
     """
-    name = caches[using].make_key(key, version=version)
-    return RedisMutex(cache_client(using), **settings).acquire(name)
+    # Django's error page leaves out this frame: the repr of a client may show its password.
+    __traceback_hide__ = True
+    client, name = _Cache(using, version)._locate_lock(key)
+    mutex: RedisMutex = connect(RedisMutex, client, settings)
+    try:
+        return mutex.acquire(name)
+    except MutexError as error:
+        raise without_frames(error) from error.__cause__
 
 
-def cache_client(using: str = "default") -> Any:
+class with_cache_lock(with_redismutex):
+    """Runs the decorated function under the lock that `cache_lock(key)` takes.
+
+    `key` and `settings` are those of `with_redismutex`.
+    """
+
+    def __init__(
+        self,
+        key: Union[str, Callable[..., Key], None] = None,
+        *,
+        using: str = "default",
+        version: Optional[int] = None,
+        **settings: Any,
+    ) -> None:
+        super().__init__(_Cache(using, version), key, **settings)
+
+
+def cache_client(using: str = "default", *, raw_keys: bool = False) -> Any:
     """The client of a cache, for `RedisMutex` and `with_redismutex`; looked up when it is first
-    needed."""
-    return SimpleLazyObject(lambda: _client(using))
+    needed.
+
+    Its keys lack the cache's prefix and version, so they are other locks than those of
+    `cache_lock`. The log warns of that once, unless `raw_keys=True` says that it is intended.
+    """
+    return _LazyClient(using, raw_keys)
+
+
+class _Cache:
+    """Maps a key to its server and its name there, as the cache does."""
+
+    def __init__(self, using: str, version: Optional[int] = None) -> None:
+        self._using = using
+        self._version = version
+
+    def _locate_lock(self, key: Key) -> tuple[Any, Key]:
+        name = caches[self._using].make_key(key, version=self._version)
+        if _is_sharded(self._using):
+            return caches[self._using].client.get_server(name), name
+        return _client(self._using), name
+
+
+class _LazyClient(SimpleLazyObject):  # type: ignore[misc]
+    def __init__(self, using: str, raw_keys: bool) -> None:
+        def resolve() -> Any:
+            client = _client(using)
+            if not raw_keys and caches[using].make_key("key") != "key":
+                _warn_of_raw_keys(using)
+            return client
+
+        super().__init__(resolve)
+        # An assignment would go to the client.
+        self.__dict__["_using"] = using
+
+    def _locate_lock(self, key: Key) -> tuple[Any, Key]:
+        """A sharded cache has no single client, so a decorator takes the lock of `cache_lock`."""
+        return _Cache(self._using)._locate_lock(key) if _is_sharded(self._using) else (self, key)
+
+
+@cache
+def _warn_of_raw_keys(using: str) -> None:
+    logger.warning(
+        "a lock on 'report' through cache_client(%r) does not exclude cache_lock('report'), whose key is %r: "
+        "use with_cache_lock or cache_lock, or pass raw_keys=True if they are meant to differ",
+        using,
+        caches[using].make_key("report"),
+    )
+
+
+def _is_sharded(using: str) -> bool:
+    """Whether the cache has the `ShardClient` of django-redis or django-valkey."""
+    return hasattr(getattr(caches[using], "client", None), "get_server_name")
 
 
 def _client(using: str) -> Any:
-    cache = caches[using]
+    backend = caches[using]
+    if _is_sharded(using):
+        raise MutexConfigError(
+            f"the cache {using!r} is sharded and has no single client: use cache_lock or with_cache_lock"
+        )
     # Of django-redis and django-valkey; of Django's own RedisCache, which has no public way to it.
     for attribute in ("client", "_cache"):
-        get_client = getattr(getattr(cache, attribute, None), "get_client", None)
+        get_client = getattr(getattr(backend, attribute, None), "get_client", None)
         if callable(get_client):
             return get_client(write=True)
     raise MutexConfigError(
-        f"the cache {using!r} is a {type(cache).__name__}: a lock for several processes needs Redis or Valkey"
+        f"the cache {using!r} is a {type(backend).__name__}: a lock for several processes needs Redis or Valkey"
     )

@@ -4,17 +4,26 @@ time."""
 from __future__ import annotations
 
 import argparse
+import contextlib
+import os
+import signal
 import sys
+import threading
+from collections.abc import Iterator
 from typing import Any
 
+from django.core.cache import InvalidCacheBackendError
 from django.core.management import ManagementUtility
 from django.core.management.base import BaseCommand, CommandError
 
-from redismutex import BlockTimeExceedError, LockLost
+from redismutex import BlockTimeExceedError, Guard, LockLost, MutexError, MutexUnavailableError
 from redismutex.django import cache_lock
 
 # As the command line has them.
 _EXPIRY_SECONDS = 30.0
+_KILL_AFTER_SECONDS = 5.0
+_EXIT_UNAVAILABLE = 69
+_EXIT_ERROR = 70
 _EXIT_LOST = 79
 
 
@@ -39,17 +48,78 @@ class Command(BaseCommand):  # type: ignore[misc]
             raise CommandError("which command? manage.py with_redismutex KEY COMMAND [ARGUMENTS]")
         # None waits for as long as it takes.
         block_time = 0.0 if options["nonblock"] else options["wait"]
+        with _unwind_on_signals():
+            try:
+                guard = cache_lock(
+                    key, using=options["using"], block_time=block_time, expiry=options["expiry"], renew=True
+                )
+            except BlockTimeExceedError:
+                if options["quiet_busy"]:
+                    return
+                raise CommandError(f"{key!r} is held by someone else") from None
+            except (MutexError, InvalidCacheBackendError) as error:
+                code = _EXIT_UNAVAILABLE if isinstance(error, MutexUnavailableError) else _EXIT_ERROR
+                raise CommandError(f"{words[0]} was not run: {error}", returncode=code) from None
+            _run(guard, words)
+
+
+class _Terminated(SystemExit):
+    """Raised in the command by a signal that would have ended the process with the lock held."""
+
+    def __init__(self, number: int) -> None:
+        super().__init__(128 + number)
+        self.number = number
+
+
+def _run(guard: Guard, words: list[str]) -> None:
+    lost = f"{words[0]} was left without its lock: {guard.key!r} was lost"
+    ended = threading.Event()
+    # A caller of call_command in another thread does not own the process.
+    if threading.current_thread() is threading.main_thread():
+        threading.Thread(target=_stop_on_loss, args=(guard, ended, lost), daemon=True).start()
+    try:
+        # Not call_command: what it is given is words, and it may end as manage.py does.
+        ManagementUtility([sys.argv[0], *words]).execute()
+    finally:
+        ended.set()
         try:
-            guard = cache_lock(
-                key, using=options["using"], block_time=block_time, expiry=options["expiry"], renew=True
-            )
-        except BlockTimeExceedError:
-            if options["quiet_busy"]:
-                return
-            raise CommandError(f"{key!r} is held by someone else") from None
-        try:
-            with guard:
-                # Not call_command: what it is given is words, and it may end as manage.py does.
-                ManagementUtility([sys.argv[0], *words]).execute()
-        except LockLost as lost:
-            raise CommandError(f"{words[0]} ran on without its lock: {lost}", returncode=_EXIT_LOST) from lost
+            guard.release()
+        except LockLost:
+            raise CommandError(lost, returncode=_EXIT_LOST) from None
+        except MutexError as error:
+            # The command's exit code stands.
+            sys.stderr.write(f"the lock was not released, and will expire: {error}\n")
+
+
+def _stop_on_loss(guard: Guard, ended: threading.Event, message: str) -> None:
+    """As `redismutex run`: TERM, which the command may handle, and then the end of the process."""
+    if not guard.lost.wait() or ended.is_set():
+        return
+    # To the main thread, so that it interrupts a system call there.
+    signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+    if not ended.wait(_KILL_AFTER_SECONDS):
+        os.write(2, f"{message}, and TERM did not stop it\n".encode())
+        os._exit(_EXIT_LOST)
+
+
+@contextlib.contextmanager
+def _unwind_on_signals() -> Iterator[None]:
+    """Lets TERM and HUP unwind the block before they end the process."""
+
+    def terminate(number: int, _: object) -> None:
+        signal.signal(number, signal.SIG_DFL)
+        raise _Terminated(number)
+
+    numbers = (signal.SIGTERM, signal.SIGHUP) if threading.current_thread() is threading.main_thread() else ()
+    handled = [number for number in numbers if signal.getsignal(number) is signal.SIG_DFL]
+    for number in handled:
+        signal.signal(number, terminate)
+    try:
+        yield
+    except _Terminated as terminated:
+        # A service manager takes an end by TERM for a clean stop, and exit code 143 for a failure.
+        signal.raise_signal(terminated.number)
+        raise
+    finally:
+        for number in handled:
+            signal.signal(number, signal.SIG_DFL)
