@@ -54,6 +54,7 @@ cargo xtask <command>
     --topology NAME         sentinel, cluster or quorum: servers fail over, die and stop, too
   failovers               real failovers, compared with how other libraries lock
     --count N               that many (default 30)
+  frameworks              1 000 jobs of Celery and of APScheduler, with kill -9 and latency
   scoreboard              what other lock libraries do when things go wrong: docs/scoreboard.md
   simulate                every kind of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
@@ -147,6 +148,7 @@ fn dispatch(command: &str, mut args: Args) -> Result {
                 [("seed", seed), ("seeds", seeds), ("from", from), ("failovers", failovers)];
             slow::simulate(&options, weather)
         }
+        "frameworks" => args.end().and_then(|()| python::frameworks()),
         "scoreboard" => args.end().and_then(|()| python::scoreboard()),
         "mutants" => {
             args.end()?;

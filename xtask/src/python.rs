@@ -29,11 +29,23 @@ const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/
                           python/tests/test_keys_and_functions.py \
                           python/tests/test_mixed_fleet.py python/tests/test_threads.py";
 
+/// A version that the package refuses, and the test of its message.
+const APSCHEDULER_4: &str = "apscheduler==4.0.0a6";
+const WITH_APSCHEDULER_4: &str = "pytest -q python/tests/test_apscheduler_version.py";
+
 /// Runs the package's tests.
 pub(crate) fn test() -> Result {
     let venv = Venv::with_package()?;
     venv.run(TESTS)?;
-    OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(client))
+    venv.test_with(APSCHEDULER_4, WITH_APSCHEDULER_4)?;
+    OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(client, WITH_OLDER))
+}
+
+/// Runs the gate's tests of Celery and APScheduler under faults with 1 000 jobs each.
+pub(crate) fn frameworks() -> Result {
+    let mut pytest =
+        Venv::with_package()?.command("pytest -q -s python/tests/test_frameworks_under_faults.py");
+    run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000"))
 }
 
 /// Runs the linters and the type checker.
@@ -129,16 +141,16 @@ impl Venv {
         run::run(&mut self.command(line))
     }
 
-    /// Tests with another client, kept beside the environment and put before what is in it.
-    fn test_with(&self, client: &str) -> Result {
-        let place = root().join("target/clients").join(client);
-        if !place.join("redis").exists() {
+    /// Tests with another version of a package, kept beside the environment and put before it.
+    fn test_with(&self, package: &str, line: &str) -> Result {
+        let place = root().join("target/clients").join(package);
+        if !place.exists() {
             let mut pip = self.program("pip");
             pip.args(["install", "--quiet", "--disable-pip-version-check", "--target"]);
-            run::run(pip.arg(&place).arg(client))?;
+            run::run(pip.arg(&place).arg(package))?;
         }
-        println!("  {WITH_OLDER}, with {client}");
-        run::run(self.command(WITH_OLDER).env("PYTHONPATH", &place))
+        println!("  {line}, with {package}");
+        run::run(self.command(line).env("PYTHONPATH", &place))
     }
 
     fn command(&self, line: &str) -> std::process::Command {
