@@ -53,6 +53,25 @@ def dies_once(self, name):
         os.kill(os.getpid(), signal.SIGKILL)
     return "done"
 
+from redismutex import with_redismutex
+
+@app.task(bind=True)
+@with_redismutex(conn, lambda _, name: name, blocking=False, on_busy="skip")
+def decorated_retries(self, name):
+    if not self.request.retries:
+        try:
+            raise self.retry(countdown=0)
+        finally:
+            time.sleep(1)
+    return "done"
+
+@app.task(acks_late=True, reject_on_worker_lost=True)
+@with_redismutex(conn, lambda name: name, blocking=False, on_busy="skip", expiry=4)
+def decorated_dies_once(name):
+    if conn.rpush(f"{name}:runs", 1) == 1:
+        os.kill(os.getpid(), signal.SIGKILL)
+    return "done"
+
 @app.task(**SKIP)
 def waits(self, name):
     conn.rpush(f"{name}:runs", 1)
@@ -88,6 +107,11 @@ def test_task_that_calls_itself_does_not_wait_for_itself(worker, key):
 
 def test_redelivery_runs_whatever_the_label(worker, key):
     assert worker.send("dies_once", key).get(timeout=60) == "done"
+
+
+@pytest.mark.parametrize("task", ["decorated_retries", "decorated_dies_once"])
+def test_decorator_does_not_skip_a_retry_or_a_redelivery(worker, key, task):
+    assert worker.send(task, key).get(timeout=60) == "done"
 
 
 def test_duplicate_of_a_running_delivery_is_skipped_and_keeps_its_result(worker, conn, key):

@@ -23,6 +23,13 @@ async def test_skip_logs_key_and_holder(server, key, caplog):
     assert caplog.messages == [f"skipped {name}: {key!r} is held by 'web-3'" for name in ("work", "async_work")]
 
 
+def test_once_logs_one_line_for_a_missed_run(conn, key, caplog):
+    caplog.set_level(logging.INFO, "redismutex")
+    assert once(conn, key, cron="0 3 29 2 *", max_late=1)(work)() is None
+    (message,) = caplog.messages
+    assert "max_late" in message
+
+
 def test_once_logs_who_had_the_run(conn, key, caplog, transport):
     report = once(conn, key, every=10**6, label="web-3", transport=transport)(work)
     assert report() == "done"

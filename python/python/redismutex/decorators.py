@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union, cast,
 
 from ._configured import check_settings
 from ._core_types import Key
-from ._frameworks import connect, log_skip, logger, without_frames
+from ._frameworks import connect, is_repeated_task, log_skip, logger, without_frames
 from ._late import is_coroutine_function, late_function, late_result
 from ._settings import (
     DEFAULT_BLOCK_TIME,
@@ -21,6 +21,7 @@ from ._settings import (
     Seconds,
     Way,
     count,
+    seconds,
 )
 from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError
 from .mutex import RedisMutex
@@ -118,7 +119,11 @@ class with_redismutex:
             mutex, key = current.locate(self._key_for(args, kwargs))
             try:
                 try:
-                    guard = self._acquire(mutex, key)
+                    if self.on_busy == "skip" and is_repeated_task(function):
+                        # Outlasts the lease of a worker that was killed.
+                        guard = mutex.acquire(key, blocking=True, block_time=_past_expiry(mutex))
+                    else:
+                        guard = self._acquire(mutex, key)
                 except (MutexLockError, BlockTimeExceedError) as busy:
                     self._raise_unless_skipped(busy, args)
                     with contextlib.suppress(MutexError):
@@ -287,14 +292,23 @@ class _Current:
         return made[1], key
 
 
+def _past_expiry(mutex: RedisMutex) -> Optional[float]:
+    """A `block_time` beyond one lease, and no shorter than that of a mutex that waits."""
+    block_time = mutex.block_time if mutex.blocking else 0
+    if block_time is None:
+        return None
+    return max(seconds("block_time", block_time), seconds("expiry", mutex.expiry) + 1)
+
+
 def _name(function: Any) -> str:
     # Not the repr of a partial, which shows its arguments.
     return str(getattr(function, "__qualname__", type(function).__name__))
 
 
 def _log_done(function: Any, key: Key, done: Done) -> None:
-    """No warning: on all hosts but one, this is the expected outcome."""
-    logger.info("skipped %s: %r had its run of this period, by %r", _name(function), key, done.last.label)
+    # No warning: on all hosts but one, this is expected. The mutex has logged a missed run.
+    if not done.missed:
+        logger.info("skipped %s: %r had its run of this period, by %r", _name(function), key, done.last.label)
 
 
 def _complete(function: Any, result: Any) -> Any:
