@@ -138,6 +138,18 @@ def conn(server: Server) -> Iterator[redis.StrictRedis]:
 
 
 @pytest.fixture
+def quiet_server(own_server: Callable[..., Server]) -> Server:
+    """For tests that count a server's requests or connections. On the shared server, earlier tests
+    still release in the background what they cancelled or threw away."""
+    return own_server()
+
+
+@pytest.fixture
+def quiet_conn(quiet_server: Server) -> redis.StrictRedis:
+    return quiet_server.client()
+
+
+@pytest.fixture
 def mutex(conn: redis.StrictRedis, transport: str) -> redismutex.RedisMutex:
     return redismutex.RedisMutex(conn, delay=0.1, transport=transport)
 
@@ -159,7 +171,7 @@ def leftovers(conn: Any, key: str) -> list[Any]:
 
 
 def requests(conn: Any) -> int:
-    """How many scripts the server has been asked to run."""
+    """How many scripts the server has been asked to run, by anybody: use `quiet_conn`."""
     return int(conn.info("commandstats").get("cmdstat_evalsha", {"calls": 0})["calls"])
 
 

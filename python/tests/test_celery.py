@@ -154,7 +154,8 @@ def test_task_is_retried_while_the_server_is_away(key: str) -> None:
     assert len(tried) == 3
 
 
-def test_calls_of_a_task_share_a_connection(server: Server, conn: redis.StrictRedis, key: str) -> None:
+def test_calls_of_a_task_share_a_connection(quiet_server: Server, quiet_conn: redis.StrictRedis, key: str) -> None:
+    server, conn = quiet_server, quiet_conn
     app = celery.Celery("shared", broker="memory://")
     app.conf.mutex_conn = server.url
 

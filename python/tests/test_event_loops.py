@@ -58,10 +58,10 @@ def test_an_unawaited_acquisition_is_noticed(server: Server, key: str) -> None:
         gc.collect()
 
 
-async def test_one_connection_for_many_tasks(server: Server, conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(server.url, block_time=20, expiry=20)
+async def test_one_connection_for_many_tasks(quiet_server: Server, quiet_conn: redis.StrictRedis, key: str) -> None:
+    mutex = RedisMutex(quiet_server.url, block_time=20, expiry=20)
     guard = await mutex.acquire(key)
-    before = len(conn.client_list())
+    before = len(quiet_conn.client_list())
 
     async def work() -> None:
         async with mutex.acquire(key):
@@ -69,12 +69,12 @@ async def test_one_connection_for_many_tasks(server: Server, conn: redis.StrictR
 
     waiting = [asyncio.ensure_future(work()) for _ in range(64)]
     # Each looks at its place once more when it has queued.
-    await asyncio.to_thread(eventually, lambda: conn.zcard(f"redismutex:{{{key}}}:queue") == 64, 30)
-    await asyncio.to_thread(eventually, lambda: rests(conn), 15)
-    assert len(conn.client_list()) <= before
+    await asyncio.to_thread(eventually, lambda: quiet_conn.zcard(f"redismutex:{{{key}}}:queue") == 64, 30)
+    await asyncio.to_thread(eventually, lambda: rests(quiet_conn), 15)
+    assert len(quiet_conn.client_list()) <= before
     await guard.release()
     await asyncio.wait_for(asyncio.gather(*waiting), 5)
-    assert leftovers(conn, key) == []
+    assert leftovers(quiet_conn, key) == []
 
 
 async def test_after_a_full_socket_the_loop_rests(server: Server, key: str) -> None:

@@ -308,13 +308,13 @@ def test_times_may_be_numbers_of_any_kind(conn: redis.StrictRedis, key: str, len
         assert 20 < guard.remaining() < 20.5
 
 
-def test_delay_of_zero_does_not_spin(conn: redis.StrictRedis, key: str) -> None:
-    conn.set(key, "somebody", px=9000)
-    mutex = RedisMutex(conn, block_time=0.2, delay=0, transport="client")
-    before = requests(conn)
+def test_delay_of_zero_does_not_spin(quiet_conn: redis.StrictRedis, key: str) -> None:
+    quiet_conn.set(key, "somebody", px=9000)
+    mutex = RedisMutex(quiet_conn, block_time=0.2, delay=0, transport="client")
+    before = requests(quiet_conn)
     with pytest.raises(BlockTimeExceedError):
         mutex.acquire_lock(key)
-    assert requests(conn) - before < 300
+    assert requests(quiet_conn) - before < 300
 
 
 def test_rules_for_waiting_do_not_hold_without_waiting(conn: redis.StrictRedis, key: str) -> None:

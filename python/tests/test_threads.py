@@ -77,11 +77,11 @@ def test_a_guard_goes_from_thread_to_thread(conn: redis.StrictRedis, key: str, t
 
 
 def test_64_waiting_threads_use_one_connection_and_do_not_poll(
-    server: Server, conn: redis.StrictRedis, key: str
+    quiet_server: Server, quiet_conn: redis.StrictRedis, key: str
 ) -> None:
-    mutex = RedisMutex(server.url, block_time=20, expiry=20)
+    mutex = RedisMutex(quiet_server.url, block_time=20, expiry=20)
     guard = mutex.acquire(key)
-    before = len(conn.client_list())
+    before = len(quiet_conn.client_list())
 
     def work() -> None:
         with mutex.acquire(key):
@@ -90,24 +90,24 @@ def test_64_waiting_threads_use_one_connection_and_do_not_poll(
     threads = [threading.Thread(target=work) for _ in range(64)]
     for thread in threads:
         thread.start()
-    eventually(lambda: conn.zcard(f"redismutex:{{{key}}}:queue") == 64, 30)
+    eventually(lambda: quiet_conn.zcard(f"redismutex:{{{key}}}:queue") == 64, 30)
     # Each looks at its place once more when it has queued.
-    eventually(lambda: rests(conn), 15)
-    assert len(conn.client_list()) <= before
+    eventually(lambda: rests(quiet_conn), 15)
+    assert len(quiet_conn.client_list()) <= before
     guard.release()
     for thread in threads:
         thread.join(10)
-    assert leftovers(conn, key) == []
+    assert leftovers(quiet_conn, key) == []
 
 
-def test_mutexes_of_one_client_share_a_connection(conn: redis.StrictRedis, key: str) -> None:
-    mutexes = [RedisMutex(conn) for _ in range(5)]
+def test_mutexes_of_one_client_share_a_connection(quiet_conn: redis.StrictRedis, key: str) -> None:
+    mutexes = [RedisMutex(quiet_conn) for _ in range(5)]
     with mutexes[0].acquire_lock(key):
-        before = len(conn.client_list())
+        before = len(quiet_conn.client_list())
         for number, mutex in enumerate(mutexes[1:]):
             with mutex.acquire_lock(f"{key}:{number}"):
                 pass
-        assert len(conn.client_list()) <= before
+        assert len(quiet_conn.client_list()) <= before
 
 
 def test_others_run_while_one_waits(conn: redis.StrictRedis, key: str) -> None:
