@@ -11,6 +11,7 @@ use pyo3::prelude::*;
 use redismutex::{Inspection, clock};
 use redismutex_core::engine::lock;
 use redismutex_core::external;
+use redismutex_core::machine::Subscription;
 use std::sync::Mutex;
 
 /// The clock that leases are measured by, in nanoseconds.
@@ -57,6 +58,17 @@ impl Acquisition {
     /// The lock may be free: the next step is a request.
     fn look(&self) {
         lock(&self.0).look(clock::now());
+    }
+
+    /// Sends requests without a queue entry until `join_queue` is called.
+    fn defer_queue(&self) {
+        lock(&self.0).subscribed(clock::now(), Subscription::NoQueue);
+    }
+
+    /// Queues as a waiter that is woken on `channel`, or as one that polls.
+    fn join_queue(&self, channel: Option<&str>) {
+        let stands = channel.map(|channel| Subscription::Stands(channel.into()));
+        lock(&self.0).subscribed(clock::now(), stands.unwrap_or(Subscription::Impossible));
     }
 
     fn without_scripts(&self) {

@@ -223,7 +223,7 @@ def test_missing_key_is_refused_before_the_server_is_asked(conn: redis.StrictRed
 
     with pytest.raises(ValueError, match="generate_key"):
         keyless()
-    for key in (None, True, 7.5, ["a"]):
+    for key in (None, True, object()):
         with pytest.raises(TypeError, match="key"):
             RedisMutex(conn).acquire_lock(key)  # type: ignore[arg-type]
 
@@ -250,7 +250,8 @@ def test_prefix_goes_before_the_key(conn: redis.StrictRedis, key: str) -> None:
         assert mutex.key == f"lock:{key}"
 
 
-def test_lock_costs_two_requests(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
+def test_lock_costs_two_requests(quiet_conn: redis.StrictRedis, key: str, transport: str) -> None:
+    conn, mutex = quiet_conn, RedisMutex(quiet_conn, transport=transport)
     with mutex.acquire_lock(key):
         pass
     before = requests(conn)

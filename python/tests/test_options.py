@@ -36,14 +36,15 @@ def test_options_hold_for_one_call(mutex: RedisMutex, conn: redis.StrictRedis, k
     acquire = getattr(mutex, way)
     with acquire(key, block_time=60, expiry=2):
         assert 1000 < conn.pttl(key) <= 2000
-        begin = time.monotonic()
-        with pytest.raises(BlockTimeExceedError):
-            mutex.acquire(key, block_time=0.3)
-        assert 0.3 <= time.monotonic() - begin < 2
-        with pytest.raises(BlockTimeExceedError):
-            mutex.acquire(key, block_time=0)
-        with pytest.raises(MutexLockError):
-            mutex.acquire(key, blocking=False)
+    conn.set(key, "somebody", px=9000)
+    begin = time.monotonic()
+    with pytest.raises(BlockTimeExceedError):
+        acquire(key, block_time=0.3)
+    assert 0.3 <= time.monotonic() - begin < 2
+    with pytest.raises(BlockTimeExceedError):
+        acquire(key, block_time=0)
+    with pytest.raises(MutexLockError):
+        acquire(key, blocking=False)
     assert (mutex.block_time, mutex.expiry, mutex.blocking) == (5, 7, True)
     mutex.blocking = False
     conn.set(key, "somebody", px=300)
@@ -288,14 +289,14 @@ def test_a_number_is_a_key(mutex: RedisMutex, conn: redis.StrictRedis, number: i
         assert mutex.key == f"user:{number}"
 
 
-def test_a_wait_through_the_client_costs_few_requests(conn: redis.StrictRedis, key: str) -> None:
-    conn.set(key, "somebody", px=9000)
-    mutex = RedisMutex(conn, delay=0.5, transport="client")
-    before = requests(conn)
+def test_a_wait_through_the_client_costs_few_requests(quiet_conn: redis.StrictRedis, key: str) -> None:
+    quiet_conn.set(key, "somebody", px=9000)
+    mutex = RedisMutex(quiet_conn, delay=0.5, transport="client")
+    before = requests(quiet_conn)
     with pytest.raises(BlockTimeExceedError):
         mutex.acquire(key, block_time=3)
     # Two for each second, and some more when it enters the queue.
-    assert 5 < requests(conn) - before < 50
+    assert 4 < requests(quiet_conn) - before < 50
 
 
 def test_a_block_time_for_one_call_means_to_wait(conn: redis.StrictRedis, key: str) -> None:

@@ -87,6 +87,10 @@ def test_type_checker_finds_misspelt_settings_and_values(tmp_path: Path) -> None
         "def report(day: int) -> str: return 'done'\n"
         "report(1).upper()\n"
         "report('one')\n"
+        "import uuid\n"
+        "held: RedisMutex = RedisMutex('redis://h').acquire_lock(uuid.uuid4())\n"
+        "async def hold() -> aio.RedisMutex: return await aio.RedisMutex('redis://h').acquire_lock('k')\n"
+        "RedisMutex('redis://h').expirry = 3\n"
     )
     config = ["--config-file", str(ROOT / "python/pyproject.toml"), "--cache-dir", str(tmp_path / "cache")]
     checked = subprocess.run(
@@ -97,7 +101,7 @@ def test_type_checker_finds_misspelt_settings_and_values(tmp_path: Path) -> None
         cwd=tmp_path,
     )
     wrong = [line.split(":")[1] for line in checked.stdout.splitlines() if "error:" in line]
-    assert wrong == ["3", "4", "5", "7", "8", "13", "14"], checked.stdout + checked.stderr
+    assert wrong == ["3", "4", "5", "7", "8", "13", "14", "18"], checked.stdout + checked.stderr
 
 
 @pytest.mark.timeout(300)

@@ -313,7 +313,7 @@ def test_no_password_is_shown(url: str, kind: Any) -> None:
         assert "1" in shown or "nowhere" in shown
     except TypeError as error:
         shown = str(error)
-        assert "127.0.0.1" in shown
+        assert "redis://" in shown
     assert "secret" not in shown
 
 

@@ -112,11 +112,10 @@ class ClientTransport(Transport):
 
     async def _run(self, key: Name, value: str, wanted: _dialect.Wanted, settings: NativeSettings) -> Any:
         """Drives `wanted` to its end and returns the lock, or the other result that it may have."""
-        place, result = TaskPlace(self._dialect.client, key), None
+        place, result = TaskPlace(self._dialect.client, key, value), None
         loop = asyncio.get_running_loop()
         try:
-            pause = min(settings["delay"], settings["block_time"])
-            result = await drive(_dialect.acquire(self._dialect, wanted, place, pause))
+            result = await drive(_dialect.acquire(self._dialect, wanted, place, settings))
         except GeneratorExit:
             # Nothing may be awaited.
             _clean_up_later(loop, self._dialect, key, wanted.cleanup)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Optional, TypeVar, cast
 from . import _log
 from ._core_types import AwaitedGrant, Key
 from ._exit import after_block
+from ._flow import enter_block
 from ._settings import OnLost, Seconds, seconds
 from .errors import LockLost, MutexError
 from .guard import Holding
@@ -115,6 +116,7 @@ class Guard(Holding):
     async def __aenter__(self) -> Self:
         self._check_block()
         self._entered = True
+        enter_block(self)
         return self
 
     async def __aexit__(

@@ -38,7 +38,14 @@ class AwaitedView(View[Guard]):
         return self
 
 
-class HeldMutex(AwaitedView, Handle["RedisMutex", Guard]):
+# To type checkers a `HeldMutex` is a `RedisMutex`: `Handle` passes every attribute on to one.
+if TYPE_CHECKING:
+    _Mutex = RedisMutex
+else:
+    _Mutex = AwaitedView
+
+
+class HeldMutex(Handle["RedisMutex", Guard], _Mutex):
     """What `await mutex.acquire_lock(key)` gives: the mutex, with one lock in hand.
 
     It has everything that the mutex has, and `key`, `value`, `release_lock()` and the others are

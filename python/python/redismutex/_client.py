@@ -16,6 +16,7 @@ from ._client_grant import Grant, Transport, Work
 from ._core_types import Name, NativeSettings
 from ._dialect import Dialect, Todo
 from ._line import ThreadPlace, ring, server_of
+from ._listener import Listener, listener_of
 from .errors import BlockTimeExceedError, MutexError, MutexUnavailableError
 
 T = TypeVar("T")
@@ -58,10 +59,11 @@ class ClientTransport(Transport):
         """Drives `wanted` to its end and returns the lock, or the other result that it may have. A
         signal handler may raise an exception at any moment: until the lock is in the hands of the
         caller, `wanted` can release it."""
-        place = ThreadPlace(self._dialect.client, key)
+        place = ThreadPlace(self._dialect.client, key, value)
         try:
-            pause = min(settings["delay"], settings["block_time"])
-            result = drive(_dialect.acquire(self._dialect, wanted, place, pause))
+            result = drive(
+                _dialect.acquire(self._dialect, wanted, place, settings, self._listener(wanted, settings))
+            )
             place.leave(isinstance(result, _core.Grant))
             if isinstance(result, _core.Grant):
                 return ClientGrant(self._dialect, result, key, value, settings["renew"])
@@ -71,6 +73,11 @@ class ClientTransport(Transport):
             place.leave(False)
             self._clean_up(wanted, error)
             raise
+
+    def _listener(self, wanted: _dialect.Wanted, settings: NativeSettings) -> Optional[Listener]:
+        dialect = self._dialect
+        queues = settings["block_time"] and dialect.has_queue and isinstance(wanted, _core.Acquisition)
+        return listener_of(dialect.client) if queues and dialect.can_subscribe else None
 
     def _clean_up(self, wanted: _dialect.Wanted, error: Optional[BaseException]) -> None:
         cleanup = wanted.cleanup()

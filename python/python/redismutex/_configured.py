@@ -5,11 +5,13 @@ from __future__ import annotations
 
 import logging
 import uuid
-from typing import Any, Optional, TypeVar, Union
+import weakref
+from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, cast
 
 from . import _log, _server, _threads
-from ._core_types import Failover, Key, Name, NativeSettings, Server
+from ._core_types import Failover, Key, KeyLike, Name, NativeSettings, Server, as_bytes, key_name
 from ._failover import failover, refuse_through_client
+from ._line import pool_of
 from ._settings import (
     AS_SET,
     DEFAULT_BLOCK_TIME,
@@ -22,12 +24,11 @@ from ._settings import (
     Settings,
     Way,
 )
+from ._typos import warn_if_ignored
 from ._watch import watch
 from .errors import MutexConfigError
 
 G = TypeVar("G", bound=_log.Told)
-
-logger = logging.getLogger("redismutex")
 
 _WAYS = ("auto", "native", "client")
 
@@ -103,6 +104,8 @@ class Configured(Settings):
         self._redis = redis_conn
         self._wanted: Way = transport
         self._last_id: Optional[str] = None
+        # The guards whose `key` includes a prefix.
+        self._prefixed: set[weakref.ref[Any]] = set()
         self._choose()
         super().__init__(
             blocking=blocking,
@@ -119,6 +122,14 @@ class Configured(Settings):
 
     _server: Optional[Server]
     _way: str
+
+    # Hidden from type checkers, which would otherwise accept any attribute.
+    if not TYPE_CHECKING:
+
+        def __setattr__(self, name: str, value: Any) -> None:
+            if name[:1] != "_" and not hasattr(type(self), name) and name not in vars(self):
+                warn_if_ignored(self, name)
+            super().__setattr__(name, value)
 
     @property
     def redis(self) -> Any:
@@ -175,21 +186,32 @@ class Configured(Settings):
             return None
         token = own()
         if not isinstance(token, str) or not token:
-            raise TypeError(f"generate_unique_id has to return a str that is not empty, not {token!r}")
+            raise TypeError(
+                f"generate_unique_id has to return a str that is not empty, not this {type(token).__name__}"
+            )
         if token == self._last_id:
             raise MutexConfigError("generate_unique_id returned the same twice: then everybody owns the lock")
         self._last_id = token
         return token
 
-    def _named(self, key: Key) -> Name:
+    def _named(self, key: KeyLike) -> Name:
         """What the lock is called in Redis."""
-        if isinstance(key, str):
-            return self._prefix + key if self._prefix else key
-        if isinstance(key, bytes):
-            return self._prefix.encode() + key
-        if isinstance(key, int) and not isinstance(key, bool):
-            return f"{self._prefix}{key}"
-        raise TypeError(f"a key is str, bytes or int, not {key!r}")
+        name = key_name(key)
+        if not self._prefix:
+            return name
+        return self._prefix + name if isinstance(name, str) else self._prefix.encode() + name
+
+    def _looked_up(self, key: KeyLike) -> Name:
+        """As `_named`, but the `key` of one of this mutex's guards has its prefix already. That is
+        told by identity: an equal string may be another key that begins like the prefix."""
+        guards = (reference() for reference in list(self._prefixed))
+        return key_name(key) if any(guard and guard.key is key for guard in guards) else self._named(key)
+
+    def _adoptable(self, key: KeyLike) -> list[Name]:
+        """The names that `adopt` tries in turn. `guard.key` has the prefix already, and the owner
+        token stands under one of the names at most."""
+        has_prefix = self._prefix and as_bytes(key_name(key)).startswith(as_bytes(self._prefix))
+        return [key_name(key), self._named(key)] if has_prefix else [self._named(key)]
 
     def _for_one_call(
         self,
@@ -210,23 +232,25 @@ class Configured(Settings):
         """Tells the log of a lock, asked for at `since`, and from now on of its renewal, if it is
         renewed."""
         _log.acquired(guard, since)
+        if self._prefix:
+            self._prefixed.add(weakref.ref(guard, self._prefixed.discard))
         if self._renew or renews:
             guard._lease = watch(guard, self._longest_hold())
         return guard
 
-    def _shown(self, key: Key, name: Name) -> Key:
+    def _shown(self, key: KeyLike, name: Name) -> Key:
         """What `mutex.key` says: the key as it was given, or the name in Redis where there is a
         prefix."""
-        return name if self._prefix else key
+        return name if self._prefix else cast(Key, key)
 
     def __getstate__(self) -> dict[str, Any]:
         """Settings and the client, but no lock and no connection of our own."""
         return {name: value for name, value in vars(self).items() if name not in self._NOT_COPIED}
 
-    _NOT_COPIED = frozenset({"_sockets", "_server", "_way", "_held", "_ready", "_base", "_stacks"})
+    _NOT_COPIED = frozenset({"_sockets", "_server", "_way", "_held", "_ready", "_base", "_stacks", "_prefixed"})
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state)
+        vars(self).update(state, _prefixed=set())
         self._choose()
         self._begin()
 
@@ -290,7 +314,13 @@ def _reached(connection: Any, transport: Way) -> Union[Server, _server.Unknown]:
         if transport == "client":
             raise MutexConfigError("transport='client' needs a client, not a URL")
         return _server.of_url(connection)
-    if isinstance(connection, (str, type)) or not _server.is_client(connection):
+    if isinstance(connection, str):
+        # Not echoed: a connection string of another form may hold a password anywhere.
+        raise TypeError(
+            "a redis or valkey client or a URL is needed, but this text does not begin with redis://, rediss://, "
+            "unix:// or another known scheme: write it as 'redis://:password@host:6379/0', without quotes or blanks"
+        )
+    if isinstance(connection, type) or not _server.is_client(connection):
         raise TypeError(
             "a redis or valkey client or a URL like 'redis://localhost:6379/0' is needed, "
             f"not {_server.shown(connection) or f'an empty {type(connection).__name__}'}"
@@ -302,5 +332,5 @@ def _reached(connection: Any, transport: Way) -> Union[Server, _server.Unknown]:
     if isinstance(found, _server.Unknown):
         if transport == "native":
             raise MutexConfigError(f"transport='native' does not work with this client: {found.reason}")
-        logger.info("locks go through the client: %s", found.reason)
+        _log.once(pool_of(connection), f"locks go through the client: {found.reason}", logging.INFO)
     return found

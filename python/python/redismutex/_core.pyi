@@ -313,12 +313,17 @@ class Acquisition:
         """`giver`: takes over the lock that stands under this owner token, and none else."""
 
     def step(self, is_first: bool) -> _Step:
-        """Done with a `Grant`. `is_first`: nobody in this process has waited for this lock for
-        longer."""
+        """Done with a `Grant`. `is_first` is ignored."""
 
     def answered(self, reply: Any) -> None: ...
     def look(self) -> None:
         """The lock may be free: the next step is a request."""
+
+    def defer_queue(self) -> None:
+        """Sends requests without a queue entry until `join_queue` is called."""
+
+    def join_queue(self, channel: str | None) -> None:
+        """Queues as a waiter that is woken on `channel`, or as one that polls."""
 
     def without_scripts(self) -> None:
         """The server runs no scripts after all. To be told before the reply that goes with it."""

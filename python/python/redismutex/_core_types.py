@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Optional, Protocol, TypedDict, Union
+from typing import TYPE_CHECKING, Any, Callable, Optional, Protocol, TypedDict, Union
+
+if TYPE_CHECKING:
+    from enum import Enum
+    from pathlib import PurePath
+    from uuid import UUID
 
 # What a user may call a lock, and what it is called in Redis.
 Key = Union[str, bytes, int]
 Name = Union[str, bytes]
+# What is accepted as a key. At run time any object will do whose `str()` is the same everywhere.
+KeyLike = Union[Key, float, "UUID", "PurePath", "Enum", tuple[Any, ...]]
 # value, seconds left, fence, label, since (seconds since 1970)
 HolderParts = tuple[str, Optional[float], Optional[int], Optional[str], Optional[float]]
 # due, started, ended (seconds since 1970), exit code, tries, label, whether it goes on
@@ -20,7 +27,25 @@ Who = tuple[Optional[str], Optional[str]]
 
 def as_bytes(key: Key) -> bytes:
     """As the server knows it."""
-    return key if isinstance(key, bytes) else str(key).encode()
+    name = key_name(key)
+    return name if isinstance(name, bytes) else name.encode(errors="surrogatepass")
+
+
+def key_name(key: object) -> Name:
+    """The name of a key without its prefix: `str(key)` for objects, as 1.0.0 wrote them."""
+    if isinstance(key, (str, bytes)):
+        return key
+    if isinstance(key, (bytearray, memoryview)):
+        return bytes(key)
+    name = f"{key}" if isinstance(key, int) else str(key)
+    # None and booleans are mistakes. An address or a set's order differs from process to process,
+    # and each would lock a key of its own.
+    if key is None or isinstance(key, (bool, set, frozenset)) or " at 0x" in name:
+        raise TypeError(
+            "a key is str, bytes, a number, or an object whose str() is the same in every process, "
+            f"such as a UUID; not {type(key).__name__}"
+        )
+    return name
 
 
 class NativeSettings(TypedDict):

@@ -11,13 +11,21 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any, Callable, Optional, Protocol, Union
 
-from . import _core, _overrides
-from ._core_types import HolderParts, Name
-from ._line import Place, ring
+from . import _core, _log, _overrides
+from ._core_types import HolderParts, Name, NativeSettings
+from ._line import Place, pool_of, ring
+from ._listener import Listener
 from .errors import MutexConfigError
 
 Todo = Union[Callable[[], Any], float]
 
+# A waiter whose subscription takes longer polls instead.
+_SUBSCRIBE_TIMEOUT_SECONDS = 1.0
+_CLIENT_ERRORS = (
+    "ConnectionError", "TimeoutError", "OSError",
+    "RedisError", "ValkeyError", "RedisClusterException", "ValkeyClusterException",
+)  # fmt: skip
+_NO_QUEUE = "waiters are not served in order, and fencing tokens may be missing"
 # The code that begins a server's error; the clients make a class of it and cut it off.
 _CODES = {
     "NoScriptError": "NOSCRIPT",
@@ -42,18 +50,24 @@ def _code(error: BaseException) -> Optional[str]:
 
 def _fault(error: Exception) -> Optional[_core.Fault]:
     """What an exception of a client means; `None`: it is not about the server."""
+    # A pipeline repeats the command that failed, and with it the owner token.
+    text = re.sub(r"(?s)^Command # \d+ \(.*\) of pipeline caused error: ", "", str(error))
     code = _code(error)
     if code is not None:
-        return _core.Fault.of_server(f"{code} {error}")
+        return _core.Fault.of_server(f"{code} {text}")
     names = {cls.__name__ for cls in type(error).__mro__}
-    if names & {"ConnectionError", "TimeoutError", "OSError", "RedisClusterException", "ValkeyClusterException"}:
-        return _core.Fault.unknown(f"{type(error).__name__}: {error}")
-    if names.isdisjoint(("RedisError", "ValkeyError")):
+    if "InvalidResponse" in names:
+        # The text quotes the bytes that did not parse. The client has closed the connection.
+        return _core.Fault.unknown("the server's reply is not RESP")
+    if "ResponseError" in names:
+        # The clients cut off the code ERR, and leave those that they have no class for. Redis 6
+        # names the place instead where a script met the error.
+        has_code = re.match(r"[A-Z]+ |@user_script:", text)
+        return _core.Fault.of_server(text if has_code else f"ERR {text}")
+    if names.isdisjoint(_CLIENT_ERRORS) or "DataError" in names:
         return None
-    # The clients cut off the code ERR, and leave those that they have no class for. Redis 6 names
-    # the place instead where a script met the error.
-    has_code = re.match(r"[A-Z]+ |@user_script:", str(error))
-    return _core.Fault.of_server(str(error) if has_code else f"ERR {error}")
+    # No server has refused anything, so this is no reason to do without scripts.
+    return _core.Fault.unknown(f"{type(error).__name__}: {text}")
 
 
 def _forget_frames(error: Exception) -> None:
@@ -79,8 +93,13 @@ class Dialect:
     def __init__(self, client: Any) -> None:
         self.client: Any = client
         self._is_mocked = _overrides.is_mocked(client)
+        self._replaced = frozenset() if self._is_mocked else _overrides.replaced(client)
         # A test that answers for SET does not answer for scripts.
-        self._known = _core.Dialect(not self._is_mocked)
+        self._known = _core.Dialect(not (self._is_mocked or self._replaced))
+        #: Whether a connection made from the client's pool reaches the server of its commands.
+        self.can_subscribe = _overrides.is_plain(client)
+        if self._replaced:
+            _log.once(pool_of(client), f"{_NO_QUEUE}: the client's set was replaced, and locks are taken by it")
 
     @property
     def has_queue(self) -> bool:
@@ -90,10 +109,13 @@ class Dialect:
     def ask(self, request: _core.Request, is_heard: bool = True) -> Generator[Todo, Any, _core.Exchange]:
         """Runs a request; returns what knows the reply. `is_heard`: whether anybody hears of an
         exception that is not about the server."""
-        exchange = _core.Exchange(self._known, request)
+        exchange, had_queue, was_refused = _core.Exchange(self._known, request), self.has_queue, False
         while (task := exchange.step()) is not None:
             try:
-                if isinstance(task, _core.Run):
+                if was_refused:
+                    # What stands in for SET has the last word: there may be no server behind it.
+                    reply: Any = 0 if isinstance(task, _core.Change) else -1
+                elif isinstance(task, _core.Run):
                     reply = yield partial(self._run, task)
                 elif isinstance(task, _core.Change):
                     reply = yield from self._change(task)
@@ -102,6 +124,7 @@ class Dialect:
                     if task[0] == b"SET":
                         # A mock answers with another one.
                         reply = bool(reply)
+                        was_refused = not reply and bool(self._replaced)
             except Exception as error:
                 reply = _fault(error)
                 if reply is None:
@@ -110,6 +133,8 @@ class Dialect:
                     reply = _core.Fault.unknown(f"{type(error).__name__}: {error}")
                 _forget_frames(error)
             exchange.answered(reply)
+        if had_queue and not self.has_queue:
+            _log.once(pool_of(self.client), f"{_NO_QUEUE}: the server refuses the scripts or their keys")
         return exchange
 
     def _run(self, script: _core.Run) -> Any:
@@ -124,9 +149,12 @@ class Dialect:
         client, (command, key, *more) = self.client, words
         if command == b"SET":
             token, _, expiry, _ = more
+            if self._replaced and int(expiry) % 1000 == 0:
+                # The arguments of 1.0.0, for which the replacement may have been written.
+                return client.set(_text(key), _text(token), nx=True, ex=int(expiry) // 1000)
             return client.set(key, token, px=int(expiry), nx=True)
         if command == b"GET":
-            return client.get(key)
+            return client.get(_text(key) if self._replaced else key)
         # What a mock answers for SET it need not answer for others.
         return -1 if self._is_mocked else client.pttl(key)
 
@@ -137,6 +165,8 @@ class Dialect:
                 return 0
             yield partial(self.client.delete, change.lock)
             return 1
+        if self._replaced - {"set"}:
+            return (yield from self._change_by_replacements(change))
         pipe = self.client.pipeline(transaction=True)
         try:
             while True:
@@ -160,6 +190,25 @@ class Dialect:
         finally:
             yield pipe.reset
 
+    def _change_by_replacements(self, change: _core.Change) -> Generator[Todo, Any, int]:
+        """GET, then the change, as 1.0.0 did: a transaction would bypass the replaced methods."""
+        key = _text(change.lock)
+        holder = yield partial(self.client.get, key)
+        if holder not in (change.token, _text(change.token)):
+            return 0
+        if change.words[0] == b"DEL":
+            yield partial(self.client.delete, key)
+            return 1
+        lasts = change.unless_lasting
+        if lasts is not None and (yield partial(self.client.pttl, key)) >= lasts:
+            return 1
+        return 1 if (yield partial(self.client.execute_command, *change.words)) else 0
+
+
+def _text(word: bytes) -> Union[str, bytes]:
+    """`word` as a str, if no client's encoding can change it."""
+    return word.decode() if word.isascii() else word
+
 
 def run(dialect: Dialect, operation: Operation, is_heard: bool = True) -> Generator[Todo, Any, Any]:
     """Does what `operation` says until it is over; returns what came of it. `is_heard`: as in
@@ -174,29 +223,59 @@ def run(dialect: Dialect, operation: Operation, is_heard: bool = True) -> Genera
             operation.answered((yield from dialect.ask(step, is_heard)))
 
 
-def acquire(dialect: Dialect, wanted: Wanted, place: Place, pause: float) -> Generator[Todo, Any, Any]:
-    """Acquires, and returns what `wanted` is done with. `pause`: how long to stand behind others of
-    this process before asking; 0: not at all."""
-    asked = False
-    if pause and place.others_wait():
+def acquire(
+    dialect: Dialect, wanted: Wanted, place: Place, settings: NativeSettings, listener: Optional[Listener] = None
+) -> Generator[Todo, Any, Any]:
+    """Acquires, and returns what `wanted` is done with. Without a `listener` the waiter polls."""
+    pause = min(settings["delay"], settings["block_time"])
+    if pause:
+        is_behind = place.others_wait()
+        # Before the first request: a message or a release may come before its reply.
         place.join()
-        yield lambda: place.wait(pause)
+        if is_behind and not dialect.has_queue:
+            # Without the server's queue, only the line of this process keeps an order.
+            yield partial(place.wait, pause)
+    is_deferred = False
+    if listener is not None and isinstance(wanted, _core.Acquisition):
+        # A lock that is never busy costs no subscription.
+        is_deferred = not listener.use()
+        if is_deferred:
+            wanted.defer_queue()
+        else:
+            wanted.join_queue(listener.channel)
     while True:
-        step = wanted.step(place.is_first())
+        step = wanted.step(True)
         if isinstance(step, _core.Done):
             return step.value
-        if asked:
-            # Before it waits or asks again: a release in between would ring for nobody.
-            place.join()
-        if isinstance(step, float):
-            if (yield partial(place.wait, step)):
-                wanted.look()
+        if not isinstance(step, float):
+            reply = yield from dialect.ask(step)
+            if not dialect.has_queue and isinstance(wanted, _core.Acquisition):
+                wanted.without_scripts()
+                listener = None
+            wanted.answered(reply)
             continue
-        asked = True
-        reply = yield from dialect.ask(step)
-        if not dialect.has_queue and isinstance(wanted, _core.Acquisition):
-            wanted.without_scripts()
-        wanted.answered(reply)
+        place.join()
+        if is_deferred and listener is not None and isinstance(wanted, _core.Acquisition):
+            is_deferred = False
+            listener = yield from _subscribe(dialect, listener, place, settings["block_time"])
+            wanted.join_queue(None if listener is None else listener.channel)
+        elif listener is not None and not listener.is_subscribed and pause < step:
+            # No message can come until the listener has reconnected.
+            yield partial(place.wait, pause)
+            wanted.look()
+        elif (yield partial(place.wait, step)):
+            wanted.look()
+
+
+def _subscribe(
+    dialect: Dialect, listener: Listener, place: Place, block_time: float
+) -> Generator[Todo, Any, Optional[Listener]]:
+    """Returns `listener` once its subscription stands; `None` if that fails or takes too long."""
+    until = _log.now() + min(_SUBSCRIBE_TIMEOUT_SECONDS, block_time / 2)
+    listener.start(dialect.client)
+    while listener.is_connecting and (left := until - _log.now()) > 0:
+        yield partial(place.wait, left)
+    return listener if listener.use() else None
 
 
 def holder(dialect: Dialect, key: Name) -> Generator[Todo, Any, Optional[HolderParts]]:

@@ -6,15 +6,13 @@ nothing."""
 from __future__ import annotations
 
 import os
-import sys
 import threading
 import weakref
-from contextvars import ContextVar
-from typing import Any, Generic, Optional, Protocol, TypeVar
+from typing import Generic, Optional, Protocol, TypeVar
 
 from . import _core
 from ._core_types import Key, as_bytes
-from ._threads import runner
+from ._flow import enter_block, known_flow, self_wait_error
 from .errors import MutexLockError, MutexUnlockError
 
 
@@ -32,58 +30,20 @@ class Held(Protocol):
 G = TypeVar("G", bound=Held)
 
 
-class Flow:
-    """Code that runs one step after the other: a thread, a task of asyncio, or one call of many in
-    a thread of a pool.
-
-    A pool's thread may begin to serve a second request while the first still holds a lock: a
-    generator that was entered there is resumed in whatever thread is free. Each such call has a
-    context of its own."""
-
-    __slots__ = ("_runner", "_task")
-
-    def __init__(self) -> None:
-        self._runner = runner()
-        self._task = _task()
-
-    def is_here(self) -> bool:
-        return self._runner == runner() and self._task == _task()
-
-
-def _task() -> Optional[weakref.ref[Any]]:
-    """The task that runs here. Weakly: its context has the flow."""
-    # A program that has not imported it has no tasks, and need not wait for the import.
-    current_task = getattr(sys.modules.get("asyncio.tasks"), "current_task", None)
-    try:
-        task = current_task and current_task()
-    except RuntimeError:
-        # No event loop runs in this thread.
-        return None
-    return None if task is None else weakref.ref(task)
-
-
-_flow: ContextVar[Optional[Flow]] = ContextVar("redismutex_flow", default=None)
-
-
-def known_flow() -> Optional[Flow]:
-    """The flow that this code belongs to, where it has tried to acquire a lock before."""
-    flow = _flow.get()
-    # A context is copied to other threads and to new tasks; the flow stays where it is.
-    return flow if flow is not None and flow.is_here() else None
-
-
-def this_flow() -> Flow:
-    flow = known_flow()
-    if flow is None:
-        flow = Flow()
-        _flow.set(flow)
-    return flow
-
-
 class Hold(Generic[G]):
     """One lock that `acquire_lock` has acquired."""
 
-    __slots__ = ("__weakref__", "_stack", "entered", "flow", "followed", "guard", "is_kept")
+    __slots__ = (
+        "__weakref__",
+        "_stack",
+        "asked_at",
+        "entered",
+        "flow",
+        "followed",
+        "guard",
+        "is_contested",
+        "is_kept",
+    )
 
     def __init__(self, guard: G, stack: Stack[G], flow: object) -> None:
         self.guard: G = guard
@@ -95,6 +55,10 @@ class Hold(Generic[G]):
         self.is_kept: bool = True
         #: Whether another acquisition began after it, successful or not.
         self.followed: bool = False
+        #: When the acquisition began, by `_core.now`.
+        self.asked_at: int = 0
+        #: Whether an `acquire_lock` of the same mutex has failed since it was granted.
+        self.is_contested: bool = False
         # Weakly: a lock that is acquired and forgotten is given back when its thread has ended.
         self._stack: weakref.ref[Stack[G]] = stack.reference
 
@@ -103,6 +67,7 @@ class Hold(Generic[G]):
             raise MutexLockError("nothing is locked for this block: write `with mutex.acquire_lock(key):`")
         self.entered = True
         self.is_kept = False
+        enter_block(self.guard)
         stack = self._stack()
         if stack is not None:
             stack.leave_to_block(self)
@@ -113,12 +78,13 @@ class Hold(Generic[G]):
         stack = self._stack()
         if stack is not None:
             stack.remove(self)
+            stack.last_release = (self.flow, _core.now()) if self.flow is known_flow() else (None, 0)
 
 
 class Stack(Generic[G]):
     """What one thread or task holds."""
 
-    __slots__ = ("__weakref__", "_holds", "left", "reference")
+    __slots__ = ("__weakref__", "_holds", "last_release", "left", "reference")
 
     def __init__(self) -> None:
         # What was acquired, also what only others know. Kept is what was thrown away before a
@@ -127,6 +93,8 @@ class Stack(Generic[G]):
         self._holds: dict[weakref.ref[Hold[G]], Optional[Hold[G]]] = {}
         #: Of the blocks that were entered by `with mutex:`, innermost last.
         self.left: list[Hold[G]] = []
+        #: The flow that last released a lock of its own, and when.
+        self.last_release: tuple[object, int] = (None, 0)
         self.reference: weakref.ref[Stack[G]] = weakref.ref(self)
 
     def add(self, hold: Hold[G]) -> _core.Unentered:
@@ -191,7 +159,7 @@ class Stack(Generic[G]):
             if hold.flow is not flow or as_bytes(hold.guard.key) != name:
                 continue
             if hold.guard.is_valid():
-                raise MutexLockError(f"{key!r} is held by this mutex in this thread or task already", key)
+                raise self_wait_error(key, waits=False)
             if not hold.entered:
                 # It expired unreleased: nothing is left of it to lose, and there is no block to be
                 # told so.
@@ -230,10 +198,40 @@ class Stack(Generic[G]):
 
 
 class PerThread(Generic[G]):
-    """The stack of the current thread, or greenlet."""
+    """The stack of each thread, or greenlet."""
 
     def __init__(self) -> None:
         self._local = threading.local()
+        # The holds of all threads, each with the process that acquired it.
+        self._holds: dict[weakref.ref[Hold[G]], int] = {}
+
+    def add(self, hold: Hold[G], asked_at: int) -> None:
+        hold.asked_at = asked_at
+        # `dict.pop` as the callback: Python code there would swallow a signal handler's exception.
+        self._holds[weakref.ref(hold, self._holds.pop)] = os.getpid()
+
+    def note_failure(self) -> None:
+        """An `acquire_lock` failed. The `release_lock()` in its `finally` must not release the
+        lock of another thread."""
+        for hold in self._unreleased():
+            hold.is_contested = True
+
+    def to_release(self) -> Hold[G]:
+        """The innermost lock of the calling flow. If that has none, the only lock of the mutex:
+        1.0.0 let one thread acquire and another one release."""
+        stack, flow = self.mine(), known_flow()
+        holds = self._unreleased() if stack.innermost(flow) is None else []
+        if len(holds) == 1 and not (holds[0].entered or holds[0].is_contested):
+            releaser, released_at = stack.last_release
+            # A second release by the previous holder must not hit a thread that waited for it.
+            if releaser is not flow or released_at < holds[0].asked_at:
+                holds[0].forget()
+                return holds[0]
+        return stack.to_release(flow)
+
+    def _unreleased(self) -> list[Hold[G]]:
+        holds = [reference() for reference, process in self._holds.copy().items() if process == os.getpid()]
+        return [hold for hold in holds if hold is not None and not hold.guard._done]
 
     def mine(self) -> Stack[G]:
         local = self._local

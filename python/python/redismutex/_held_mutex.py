@@ -61,6 +61,13 @@ class Handle(View[G], Generic[M, G]):
         if not self._hold.guard._done:
             self._take().leak()
 
+    if not TYPE_CHECKING:
+
+        @property
+        def __class__(self) -> type:
+            """For `isinstance`: in 1.0.0, `acquire_lock` returned the mutex itself."""
+            return type(self._mutex)
+
     def __getattr__(self, name: str) -> Any:
         if name.startswith("__") or name in OWN:
             raise AttributeError(name)
@@ -70,7 +77,7 @@ class Handle(View[G], Generic[M, G]):
         setattr(self._mutex, name, value)
 
     def __dir__(self) -> Iterable[str]:
-        return sorted({*super().__dir__(), *dir(self._mutex)})
+        return sorted({*dir(type(self)), *dir(self._mutex)})
 
     def __reduce__(self) -> NoReturn:
         self._hold.guard.__reduce__()
@@ -103,7 +110,14 @@ class BlockingView(View[Guard]):
         return self
 
 
-class HeldMutex(_core.Block, BlockingView, Handle["RedisMutex", Guard]):
+# To type checkers a `HeldMutex` is a `RedisMutex`: `Handle` passes every attribute on to one.
+if TYPE_CHECKING:
+    _Mutex = RedisMutex
+else:
+    _Mutex = BlockingView
+
+
+class HeldMutex(_core.Block, Handle["RedisMutex", Guard], _Mutex):
     """What `RedisMutex.acquire_lock` returns: the mutex, with one lock in hand.
 
     It has everything that the mutex has, and `key`, `value`, `release_lock()` and the others are

@@ -59,6 +59,15 @@ def renamed_for(client: Any) -> Any:
     return written.client
 
 
+def sends_set(client: Any) -> bool:
+    """Whether the client's `set` sends a command, and does not answer by itself."""
+    try:
+        _written(client, _PROBE)
+    except _Unclear:
+        return False
+    return True
+
+
 def _encoding(client: Any) -> Optional[Callable[[Name], bytes]]:
     """How the client writes text; `None`: as UTF-8."""
     pool = getattr(client, "connection_pool", None)

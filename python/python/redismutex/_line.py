@@ -1,7 +1,7 @@
 """Who waits in this process for the same lock through the same client, in order.
 
-A client that polls is told nothing by the server. But a release in the same process can tell the
-first in line, which then asks at once: the lock is not idle until somebody's next poll."""
+A release in the same process rings the first in line, and `_listener` rings the waiter that a
+message names. The waiter then asks at once, so the lock is not idle until its next poll."""
 
 from __future__ import annotations
 
@@ -19,18 +19,16 @@ Lock = tuple[int, bytes]
 class Place:
     """One waiter. It may stand in line or not yet."""
 
-    def __init__(self, client: Any, key: Name) -> None:
+    def __init__(self, client: Any, key: Name, token: str) -> None:
+        self.token = token.encode()
         # Kept, so that no other object has its number meanwhile.
-        self._pool = _pool(client)
+        self._pool = pool_of(client)
         self._lock = (id(self._pool), as_bytes(key))
         self._lines = lines()
         self._joined = False
 
     def others_wait(self) -> bool:
         return not self._joined and self._lines.has(self._lock)
-
-    def is_first(self) -> bool:
-        return self._joined and self._lines.first(self._lock) is self
 
     def join(self) -> None:
         """Goes to the end of the line, once."""
@@ -87,6 +85,9 @@ class Lines:
     def has(self, lock: Lock) -> bool:
         return lock in self._lines
 
+    def has_pool(self, pool: int) -> bool:
+        return any(lock[0] == pool for lock in list(self._lines))
+
     def first(self, lock: Lock) -> object:
         with self._guard:
             line = self._lines.get(lock)
@@ -111,6 +112,20 @@ class Lines:
                 return
             self.leave(lock, first)
 
+    def ring_waiter(self, lock: Lock, token: bytes) -> None:
+        """Rings the waiter with this owner token; with an empty token, all waiters of the lock."""
+        with self._guard:
+            line = list(self._lines.get(lock, ()))
+        for place in line:
+            if not token or place.token == token:
+                place.ring()
+
+    def ring_pool(self, pool: int) -> None:
+        """Rings the waiters of all locks of a connection pool."""
+        for lock in list(self._lines):
+            if lock[0] == pool:
+                self.ring_waiter(lock, b"")
+
 
 lines = OncePerKind(Lines)
 
@@ -124,8 +139,8 @@ def ring(client: Any, key: Name) -> None:
 def server_of(client: Any) -> int:
     """A number that clients of one server share if they share their connections, while they
     live."""
-    return id(_pool(client))
+    return id(pool_of(client))
 
 
-def _pool(client: Any) -> Any:
+def pool_of(client: Any) -> Any:
     return getattr(client, "connection_pool", None) or client

@@ -7,6 +7,7 @@ Knows what an operator wants to be told. Must not write an owner token: it can r
 from __future__ import annotations
 
 import logging
+import weakref
 from typing import Any, Optional, Protocol
 
 from . import _core
@@ -46,6 +47,21 @@ class Told(Protocol):
     @property
     def fence(self) -> Optional[int]: ...
     def remaining(self) -> float: ...
+
+
+_logged: weakref.WeakKeyDictionary[Any, set[str]] = weakref.WeakKeyDictionary()
+
+
+def once(owner: object, message: str, level: int = logging.WARNING) -> None:
+    """Logs a fallback once for each connection pool or client: a mutex may be made for each call."""
+    try:
+        logged = _logged.setdefault(owner, set())
+    except TypeError:
+        # A wrapper that cannot be hashed or weakly referenced.
+        logged = _logged.setdefault(type(owner), set())
+    if message not in logged:
+        logged.add(message)
+        logger.log(level, "%s", message)
 
 
 def acquired(guard: Told, since: float) -> None:

@@ -92,9 +92,20 @@ class Loop:
 _loops: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, Loop] = weakref.WeakKeyDictionary()
 
 
+def running() -> asyncio.AbstractEventLoop:
+    """The running asyncio loop, or an error that names the remedy."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        raise RuntimeError(
+            "redismutex.aio needs a running asyncio event loop; trio and curio are not supported. There, run "
+            "the blocking redismutex.RedisMutex in a thread: `await trio.to_thread.run_sync(mutex.acquire, key)`"
+        ) from None
+
+
 def current() -> Loop:
     """The running loop's."""
-    loop = asyncio.get_running_loop()
+    loop = running()
     ours = _loops.get(loop)
     if ours is None:
         ours = _loops[loop] = Loop(loop)

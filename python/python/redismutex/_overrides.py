@@ -10,7 +10,7 @@ from types import MethodType
 from typing import Any, Optional
 
 from . import _patches, _proxies, _several
-from ._keys import Names, library_class, names_of, renamed_for, sharing
+from ._keys import Names, library_class, names_of, renamed_for, sends_set, sharing
 from .errors import MutexConfigError
 
 _CLIENTS = {
@@ -49,7 +49,7 @@ def seen(connection: Any) -> Seen:
     changed = _changed(client)
     if changed is None:
         return Seen(client, names_of(client, False), _single(client))
-    goes_by = None if _is_mocked(client) else renamed_for(client)
+    goes_by = None if _is_mocked(client) or _is_patched(client, "set") else renamed_for(client)
     if goes_by is None:
         return Seen(client, names_of(client, False), changed)
     # A wrapper may rename the keys of some commands only, and a lock has several keys: so we do it,
@@ -77,6 +77,34 @@ def through(connection: Any) -> Seen:
 def is_mocked(connection: Any) -> bool:
     """Whether a test answers for the server in the commands by which 1.0.0 locked."""
     return _is_mocked(_proxies.behind(connection))
+
+
+def replaced(connection: Any) -> frozenset[str]:
+    """Which of `set`, `get` and `delete` are functions of the user's, if `set` is one and may
+    decide who gets a lock. A subclass whose `set` only passes the command on decides nothing."""
+    client = _proxies.behind(connection)
+    base = library_class(client)
+    if base is None or _foreign(client, ("set",), _library(base)) is None:
+        return frozenset()
+    if not _is_patched(client, "set") and sends_set(client):
+        return frozenset()
+    return frozenset(method for method in ("set", "get", "delete") if _foreign(client, (method,), _library(base)))
+
+
+def is_plain(client: Any) -> bool:
+    """Whether it is a client of one server whose methods, pool and connections are its library's."""
+    return not _answers_itself(client) and not _several.is_cluster(client) and _changed(client) is None
+
+
+def _is_patched(client: Any, method: str) -> bool:
+    """Whether `method` was replaced on the client itself or on its library's class."""
+    base = library_class(client)
+    if base is None:
+        return False
+    return (
+        _foreign(client if method in getattr(client, "__dict__", {}) else base, (method,), _library(base))
+        is not None
+    )
 
 
 def _changed(client: Any) -> Optional[str]:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import weakref
 from types import TracebackType
-from typing import Any, Optional, TypeVar, Union
+from typing import Any, Optional, TypeVar, Union, cast
 
 from . import _aio_way, _log, _loop, _threads
 from ._aio_client import ClientGrant, ClientTransport
@@ -14,11 +15,12 @@ from ._aio_held import AwaitedView, HeldMutex
 from ._aio_native import NativeGrant, NativeTransport
 from ._aio_turn import Turn
 from ._configured import Configured, checked_value
-from ._core_types import Key, Name, NativeSettings
+from ._core_types import Key, KeyLike, Name, NativeSettings
 from ._exit import after_block
+from ._flow import enclosing_tokens, self_wait_error
 from ._held import Hold, Stack
 from ._settings import AS_SET, AsSet, Seconds, count
-from .errors import MutexError, MutexLockError, _Forked
+from .errors import LockLost, MutexError, MutexLockError, _Forked
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
 
@@ -54,7 +56,7 @@ class RedisMutex(AwaitedView, Configured):
 
     def acquire_lock(
         self,
-        mutex_key: Key,
+        mutex_key: KeyLike,
         *,
         block_time: Union[Seconds, AsSet, None] = AS_SET,
         expiry: Union[Seconds, AsSet] = AS_SET,
@@ -110,7 +112,7 @@ class RedisMutex(AwaitedView, Configured):
 
     def acquire(
         self,
-        key: Key,
+        key: KeyLike,
         *,
         block_time: Union[Seconds, AsSet, None] = AS_SET,
         expiry: Union[Seconds, AsSet] = AS_SET,
@@ -123,7 +125,7 @@ class RedisMutex(AwaitedView, Configured):
         """
         return Acquisition(self._acquire(key, block_time, expiry, blocking))
 
-    async def try_acquire(self, key: Key, *, expiry: Union[Seconds, AsSet] = AS_SET) -> Optional[Guard]:
+    async def try_acquire(self, key: KeyLike, *, expiry: Union[Seconds, AsSet] = AS_SET) -> Optional[Guard]:
         """Acquires the lock of `key` if it is free: `None` if it is busy. `expiry`: how long the
         lock lasts, in seconds, for this call only."""
         name, token, since = self._named(key), self._token(), _log.now()
@@ -133,7 +135,7 @@ class RedisMutex(AwaitedView, Configured):
 
     async def once(
         self,
-        key: Key,
+        key: KeyLike,
         period: Optional[Seconds] = None,
         *,
         cron: Optional[str] = None,
@@ -153,39 +155,46 @@ class RedisMutex(AwaitedView, Configured):
         settings: NativeSettings = {**self._native_settings(), "renew": True}
         begun = await self._transport().configured(settings).once(name, due, retries)
         if isinstance(begun, tuple):
-            return skipped(key, begun)
+            return skipped(self._shown(key, name), begun)
         return self._begun(Turn(self._shown(key, name), begun, self._on_lost), since, renews=True)
 
-    def adopt(self, key: Key, value: str) -> Acquisition[Guard]:
+    def adopt(self, key: KeyLike, value: str) -> Acquisition[Guard]:
         """Takes over a lock that is held, by its owner token: `await` it or enter it with `async
         with`; see `redismutex.RedisMutex.adopt`."""
         return Acquisition(self._adopt(key, checked_value(value)))
 
-    async def locked(self, key: Optional[Key] = None) -> bool:
+    async def locked(self, key: Optional[KeyLike] = None) -> bool:
         """Whether anybody holds the lock of `key`; without a key, of the one that this task
         holds."""
         return self.is_valid() if key is None else await self.holder(key) is not None
 
-    async def holder(self, key: Key) -> Optional[Holder]:
+    async def holder(self, key: KeyLike) -> Optional[Holder]:
         """Who holds the lock of `key`, for people and logs; `None` where nobody does."""
-        return Holder._of(await self._transport().holder(self._named(key)))
+        return Holder._of(await self._transport().holder(self._looked_up(key)))
 
-    async def release_by_force(self, key: Key) -> bool:
+    async def release_by_force(self, key: KeyLike) -> bool:
         """Releases the lock of `key`, no matter who holds it. Returns whether anybody held it. For
         emergencies."""
-        return await self._transport().release_by_force(self._named(key))
+        return await self._transport().release_by_force(self._looked_up(key))
 
     # --- within
 
-    async def _adopt(self, key: Key, value: str) -> Guard:
-        name, since = self._named(key), _log.now()
-        grant = await self._transport().adopt(name, value)
-        return self._guard(self._shown(key, name), grant, since)
+    async def _adopt(self, key: KeyLike, value: str) -> Guard:
+        since = _log.now()
+
+        async def adopt(name: Name) -> Guard:
+            return self._guard(self._shown(key, name), await self._transport().adopt(name, value), since)
+
+        *others, last = self._adoptable(key)
+        for name in others:
+            with contextlib.suppress(LockLost):
+                return await adopt(name)
+        return await adopt(last)
 
     async def _acquire_lock(
         self,
         stack: Stack[Guard],
-        key: Key,
+        key: KeyLike,
         block_time: Union[Seconds, AsSet, None],
         expiry: Union[Seconds, AsSet],
         blocking: Union[bool, AsSet],
@@ -197,21 +206,34 @@ class RedisMutex(AwaitedView, Configured):
 
     async def _acquire(
         self,
-        key: Key,
+        key: KeyLike,
         block_time: Union[Seconds, AsSet, None],
         expiry: Union[Seconds, AsSet],
         blocking: Union[bool, AsSet],
     ) -> Guard:
         name, token, since = self._named(key), self._token(), _log.now()
         waits, settings = self._for_one_call(block_time, expiry, blocking)
+        shown = self._shown(key, name)
+        if await self._is_inside_block_of(name):
+            raise self_wait_error(shown, waits)
         try:
             grant = await self._granted(name, token, waits, settings)
         except _Forked:
             self._ready = None
             grant = await self._granted(name, token, waits, settings)
         if grant is None:
-            raise MutexLockError(f"{key!r} is held by someone else", key)
-        return self._guard(self._shown(key, name), grant, since)
+            raise MutexLockError(f"{key!r} is held by someone else", cast(Key, key))
+        return self._guard(shown, grant, since)
+
+    async def _is_inside_block_of(self, name: Name) -> bool:
+        """Whether this task is in an `async with` block of this very lock, by whatever mutex."""
+        tokens = enclosing_tokens(name)
+        if tokens:
+            # A fault is left to the acquisition. A mock answers with something that is no reply.
+            with contextlib.suppress(MutexError, TypeError):
+                holder = await self._transport().holder(name)
+                return holder is not None and holder[0] in tokens
+        return False
 
     async def _granted(
         self, name: Name, token: Optional[str], waits: bool, settings: Optional[NativeSettings]
@@ -247,6 +269,7 @@ class RedisMutex(AwaitedView, Configured):
     def _mine(self) -> Stack[Guard]:
         task = _task()
         if task is None:
+            _loop.running()
             raise RuntimeError("there is no task here to hold a lock: use a guard, of acquire(key)")
         stack = self._stacks.get(task)
         if stack is None:

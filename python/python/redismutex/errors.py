@@ -34,7 +34,7 @@ class MutexError(Exception):
 
 
 class MutexLockError(MutexError):
-    """The lock was not acquired: it is busy and `blocking` is off, or this object holds it
+    """The lock was not acquired: it is busy and `blocking` is off, or the caller holds it
     already."""
 
 
@@ -90,6 +90,11 @@ def _unavailable(message: str, key: Optional[Key]) -> MutexUnavailableError:
     clients = [sys.modules.get(f"{client}.exceptions") for client in ("redis", "valkey")]
     also = [client.ConnectionError for client in clients if client is not None]
     return _unavailable_as(*also)(message, key)
+
+
+class _SelfWaitError(MutexLockError, BlockTimeExceedError):
+    """The caller holds the lock that it would wait for. Code that catches the timeout of that wait
+    catches this too."""
 
 
 class _Forked(MutexError):

@@ -9,6 +9,7 @@ from typing import Any, NoReturn, Optional
 from . import _core, _log
 from ._core_types import Grant, HolderParts, Key, LeaseView
 from ._exit import after_block
+from ._flow import enter_block
 from ._settings import OnLost, Seconds, seconds
 from ._watch import Lease
 from .errors import LockLost, MutexError, MutexLockError, MutexUnlockError
@@ -209,6 +210,7 @@ class Guard(_core.Block, Holding):
     def _enter(self) -> None:
         self._check_block()
         self._entered = True
+        enter_block(self)
 
     def _leave(self, error: Optional[BaseException]) -> None:
         """The end of a block, which may have raised `error`."""

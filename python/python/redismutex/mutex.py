@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union
 
-from . import _log, _native, _server, _threads
+from . import _core, _log, _native, _server, _threads
 from ._client import ClientTransport
 from ._configured import Configured as Configured
 from ._configured import checked_value
-from ._core_types import Grant, Key, Name, NativeSettings, Transport, TurnOver
+from ._core_types import Grant, Key, KeyLike, Name, NativeSettings, Transport, TurnOver
 from ._exit import after_block
+from ._flow import enclosing_tokens, known_flow, self_wait_error, this_flow
 from ._following import through_client
-from ._held import Hold, PerThread, known_flow, this_flow
+from ._held import Hold, PerThread
 from ._held_mutex import BlockingView, HeldMutex
 from ._settings import AS_SET, DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, AsSet, Seconds, count
-from .errors import MutexConfigError, MutexError, MutexLockError, _Forked
+from .errors import LockLost, MutexConfigError, MutexError, MutexLockError, _Forked
 from .guard import Guard, Holder, give_back
 from .periods import Done, Turn, Zone, skipped, when
 
@@ -60,7 +62,7 @@ class RedisMutex(BlockingView, Configured):
 
     def acquire_lock(
         self,
-        mutex_key: Key,
+        mutex_key: KeyLike,
         *,
         block_time: Union[Seconds, AsSet, None] = AS_SET,
         expiry: Union[Seconds, AsSet] = AS_SET,
@@ -74,25 +76,32 @@ class RedisMutex(BlockingView, Configured):
         seconds; `blocking`, whether to wait.
 
         Raises `BlockTimeExceedError` if it was busy for all of `block_time`, or `MutexLockError` at
-        once if `blocking` is off, or if this thread holds it by this mutex already."""
-        name, stack, flow = self._named(mutex_key), self._held.mine(), this_flow()
-        if stack.holds:
-            stack.begin(name, flow)
+        once if `blocking` is off, or if this thread would wait for itself."""
+        asked_at = _core.now()
 
         def held(guard: Guard) -> HeldMutex:
             hold = Hold(guard, stack, flow)
             try:
+                self._held.add(hold, asked_at)
                 return HeldMutex(self, hold, stack.add(hold))
             except BaseException:
                 hold.forget()
                 raise
 
-        return self._acquire(self._shown(mutex_key, name), name, block_time, expiry, blocking, held)
+        try:
+            name, stack, flow = self._named(mutex_key), self._held.mine(), this_flow()
+            if stack.holds:
+                stack.begin(name, flow)
+            return self._acquire(self._shown(mutex_key, name), name, block_time, expiry, blocking, held)
+        except BaseException:
+            self._held.note_failure()
+            raise
 
     def release_lock(self) -> RedisMutex:
-        """Releases what this thread acquired last. `MutexUnlockError` if that is nothing,
+        """Releases what this thread acquired last; if that is nothing, the one lock that the mutex
+        holds outside of a `with` block. `MutexUnlockError` if there is nothing to release,
         `LockLost` if it was no longer ours."""
-        self._held.mine().to_release(known_flow()).guard.release()
+        self._held.to_release().guard.release()
         return self
 
     def lock(self) -> RedisMutex:
@@ -138,7 +147,7 @@ class RedisMutex(BlockingView, Configured):
 
     def acquire(
         self,
-        key: Key,
+        key: KeyLike,
         *,
         block_time: Union[Seconds, AsSet, None] = AS_SET,
         expiry: Union[Seconds, AsSet] = AS_SET,
@@ -155,7 +164,7 @@ class RedisMutex(BlockingView, Configured):
         name = self._named(key)
         return self._acquire(self._shown(key, name), name, block_time, expiry, blocking, lambda guard: guard)
 
-    def try_acquire(self, key: Key, *, expiry: Union[Seconds, AsSet] = AS_SET) -> Optional[Guard]:
+    def try_acquire(self, key: KeyLike, *, expiry: Union[Seconds, AsSet] = AS_SET) -> Optional[Guard]:
         """Acquires the lock of `key` if it is free: `None` if it is busy. `expiry`: how long the
         lock lasts, in seconds, for this call only."""
         name, token, since = self._named(key), self._token(), _log.now()
@@ -168,7 +177,7 @@ class RedisMutex(BlockingView, Configured):
 
     def once(
         self,
-        key: Key,
+        key: KeyLike,
         period: Optional[Seconds] = None,
         *,
         cron: Optional[str] = None,
@@ -201,30 +210,38 @@ class RedisMutex(BlockingView, Configured):
 
         def turn(begun: Union[Grant, TurnOver]) -> Union[Turn, Done]:
             if isinstance(begun, tuple):
-                return skipped(key, begun)
+                return skipped(self._shown(key, name), begun)
             return self._begun(Turn(self._shown(key, name), begun, self._on_lost), since, renews=True)
 
         return self._granted(lambda ready: ready.once(name, due, retries), settings, turn)
 
-    def adopt(self, key: Key, value: str) -> Guard:
+    def adopt(self, key: KeyLike, value: str) -> Guard:
         """Takes over a lock that is held, by its owner token: one process acquires, another one
         releases.
 
         The holder hands over `guard.key` and `guard.value` and calls `guard.leak()`; from here on
         this guard renews the lock, if `renew` is on, and releases it. Its fence is a new one.
+        `key` may be given with or without the `prefix`.
 
         The lock gets another owner token, so a value can be adopted once: if a queue delivers a job
         twice, the second worker gets `LockLost`, as does a holder that goes on.
 
         Raises `LockLost` if the lock of `key` is no longer held under `value`."""
-        name, token, since = self._named(key), checked_value(value), _log.now()
+        token, since = checked_value(value), _log.now()
 
-        def guard(grant: Grant) -> Guard:
-            return self._guard(self._shown(key, name), grant, since)
+        def adopt(name: Name) -> Guard:
+            shown = self._shown(key, name)
+            return self._granted(
+                lambda ready: ready.adopt(name, token), None, lambda grant: self._guard(shown, grant, since)
+            )
 
-        return self._granted(lambda ready: ready.adopt(name, token), None, guard)
+        *others, last = self._adoptable(key)
+        for name in others:
+            with contextlib.suppress(LockLost):
+                return adopt(name)
+        return adopt(last)
 
-    def locked(self, key: Optional[Key] = None) -> bool:
+    def locked(self, key: Optional[KeyLike] = None) -> bool:
         """Whether anybody holds the lock of `key`; without a key, of the one that this thread
         holds. Out of date when you read it: to acquire a lock if it is free there is
         `try_acquire`."""
@@ -233,15 +250,15 @@ class RedisMutex(BlockingView, Configured):
             return guard is not None and guard.is_valid()
         return self.holder(key) is not None
 
-    def holder(self, key: Key) -> Optional[Holder]:
+    def holder(self, key: KeyLike) -> Optional[Holder]:
         """Who holds the lock of `key`, for people and logs; `None` where nobody does."""
-        name = self._named(key)
+        name = self._looked_up(key)
         return Holder._of(self._run(lambda ready: ready.holder(name)))
 
-    def release_by_force(self, key: Key) -> bool:
+    def release_by_force(self, key: KeyLike) -> bool:
         """Releases the lock of `key`, no matter who holds it; the next in line gets it. Tells
         whether anybody held it. For emergencies."""
-        name = self._named(key)
+        name = self._looked_up(key)
         return self._run(lambda ready: ready.release_by_force(name))
 
     # --- within
@@ -258,6 +275,8 @@ class RedisMutex(BlockingView, Configured):
         """What `made` makes of the guard."""
         token, since = self._token(), _log.now()
         waits, settings = self._for_one_call(block_time, expiry, blocking)
+        if self._is_inside_block_of(name):
+            raise self_wait_error(key, waits)
 
         def work(ready: Transport) -> Optional[Grant]:
             return ready.acquire(name, token) if waits else ready.try_acquire(name, token)
@@ -268,6 +287,16 @@ class RedisMutex(BlockingView, Configured):
             return made(self._guard(key, grant, since))
 
         return self._granted(work, settings, guard)
+
+    def _is_inside_block_of(self, name: Name) -> bool:
+        """Whether the caller is in a `with` block of this very lock, by whatever mutex object."""
+        tokens = enclosing_tokens(name)
+        if tokens:
+            # A fault is left to the acquisition. A mock answers with something that is no reply.
+            with contextlib.suppress(MutexError, TypeError):
+                holder = self._run(lambda ready: ready.holder(name))
+                return holder is not None and holder[0] in tokens
+        return False
 
     def _granted(
         self, work: Callable[[Transport], G], settings: Optional[NativeSettings], made: Callable[[G], T]

@@ -1,7 +1,7 @@
-//! An acquisition that polls: when to ask, when to join the server's queue, when to give up.
+//! An acquisition over the driver's client: when to ask, and when to give up.
 //!
-//! A lock that is handed to a sleeping waiter is idle until it wakes. So a waiter that polls stands
-//! in the queue only after it was refused for long, and sleeps little while it is there.
+//! A waiter joins the server's queue with its first request. A lock that is handed to a sleeping
+//! waiter is idle until it wakes, so a waiter without a subscription polls often near the front.
 
 use super::{Cleanup, Error, Grant, Reply, Step, answered, keys_of};
 use crate::engine::{Lease, NotAcquired};
@@ -13,11 +13,7 @@ use crate::{Instant, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A waiter that polls enters the server's queue when it has been the first of its process for this
-/// long, or for half of its block time: until then it takes its chances, as everybody did in 1.0.0.
-const QUEUE_AFTER: Duration = Duration::from_secs(2);
-/// In the queue it sleeps for this long for each waiter before it, for the lock may be kept for it
-/// meanwhile.
+/// A waiter that polls sleeps for this long for each waiter ahead of it.
 const SLEEP_PER_WAITER: Duration = Duration::from_millis(5);
 /// Or for this part of the time since the queue has last moved.
 const SLEEP_DIVISOR: u32 = 4;
@@ -50,9 +46,8 @@ pub struct Acquisition {
     started: Instant,
     /// When the request under way was handed out.
     asked: Option<Instant>,
-    /// Since when it is the first of its process that waits for this lock.
-    first_since: Option<Instant>,
-    queued: Option<Queued>,
+    subscription: Subscription,
+    queued: Queued,
     /// The last reply said that the lock is busy: no fault, after which the pauses are the rules'.
     was_refused: bool,
     /// When the server has certainly forgotten what was asked; `None`: nothing was.
@@ -63,7 +58,6 @@ pub struct Acquisition {
     granted: Option<Grant>,
     /// A reply was lost. Its request may arrive after any later one, over another connection.
     is_in_doubt: bool,
-    has_queue: bool,
 }
 
 impl Acquisition {
@@ -109,34 +103,49 @@ impl Acquisition {
         settings.check_values().map_err(|message| Error::Invalid { message })?;
         let (keys, token, label) = (keys_of(key)?, owner_token.into(), settings.label.clone());
         let requester = Requester { keys, token, label, id: 0, giver };
-        Ok(Self {
+        let queues = has_scripts && !settings.block_time.is_zero();
+        let mut acquisition = Self {
             machine: machine::Acquisition::new(requester.clone(), settings, now, None),
             requester,
             settings: settings.clone(),
             started: now,
             asked: None,
-            first_since: None,
-            queued: None,
+            subscription: if queues { Subscription::Impossible } else { Subscription::NoQueue },
+            queued: Queued { ahead: 0, since: now, asked: now },
             was_refused: false,
             forgotten_at: None,
             forgotten_before: None,
             granted: None,
             is_in_doubt: false,
-            has_queue: has_scripts,
-        })
+        };
+        acquisition.look(now);
+        Ok(acquisition)
     }
 
-    /// What to do now. `is_first`: nobody in this process has waited for this lock for longer.
+    /// Sets how this waiter learns of its turn. Without this call it queues and polls.
+    ///
+    /// With [`Subscription::Stands`] the driver calls [`look`](Self::look) for each message that
+    /// names this waiter, and whenever messages may have been lost. A driver that subscribes only
+    /// once the lock is busy begins with [`Subscription::NoQueue`]: the place in the queue still
+    /// counts from the first request.
+    ///
+    /// Has no effect once a queue entry was sent, because the server would keep both entries.
+    pub fn subscribed(&mut self, now: Instant, subscription: Subscription) {
+        let has_queued = self.forgotten_at.is_some() && self.machine.queue_entry().is_some();
+        if !has_queued && !self.settings.block_time.is_zero() {
+            self.subscription = subscription;
+            self.look(now);
+        }
+    }
+
+    /// What to do now. `_is_first` is ignored: the server's queue decides the order.
     ///
     /// # Errors
     /// Why the lock was not acquired. Call [`cleanup`](Self::cleanup) then.
-    pub fn step(&mut self, now: Instant, is_first: bool) -> Result<Step<Grant>, Error> {
-        self.first_since = is_first.then(|| self.first_since.unwrap_or(now));
+    pub fn step(&mut self, now: Instant, _is_first: bool) -> Result<Step<Grant>, Error> {
         loop {
             match self.machine.step(now) {
-                machine::Step::Subscribe(_) => {
-                    self.machine.subscribed(now, now, Ok(Subscription::NoQueue));
-                }
+                machine::Step::Subscribe(_) => self.look(now),
                 machine::Step::Ask(request, _) => {
                     self.is_in_doubt |= self.asked.replace(now).is_some();
                     let forgotten_at = now + self.settings.expiry + AFTER_LEASE;
@@ -144,12 +153,8 @@ impl Acquisition {
                     return Ok(Step::Ask(request));
                 }
                 machine::Step::Wait(until) => {
-                    if self.may_queue(now) {
-                        self.queue(now);
-                        continue;
-                    }
-                    let place = self.queued.as_ref().filter(|_| self.was_refused);
-                    let until = until.min(place.map_or(until, Queued::ask_at));
+                    let polls = self.was_refused && self.subscription == Subscription::Impossible;
+                    let until = if polls { until.min(self.queued.ask_at()) } else { until };
                     if until > now {
                         return Ok(Step::Wait(now.until(until)));
                     }
@@ -167,11 +172,7 @@ impl Acquisition {
 
     /// The lock may be free: the next step asks at once.
     pub fn look(&mut self, now: Instant) {
-        let place = match self.queued {
-            Some(_) => Subscription::Impossible,
-            None => Subscription::NoQueue,
-        };
-        self.machine.subscribed(now, now, Ok(place));
+        self.machine.subscribed(now, now, Ok(self.subscription.clone()));
     }
 
     /// What came of the request.
@@ -184,7 +185,8 @@ impl Acquisition {
             self.forgotten_at = self.forgotten_before;
         }
         self.was_refused = matches!(parsed, Ok(AcquireReply::Busy(_)));
-        if let (Some(queued), Ok(AcquireReply::Busy(busy))) = (&mut self.queued, &parsed) {
+        if let Ok(AcquireReply::Busy(busy)) = &parsed {
+            let queued = &mut self.queued;
             queued.asked = asked;
             if let Some(place) = busy.place.filter(|place| place.ahead != queued.ahead) {
                 (queued.ahead, queued.since) = (place.ahead, asked);
@@ -196,8 +198,8 @@ impl Acquisition {
     /// The server runs no scripts after all, hence there is no queue. To be told before the reply
     /// of the request that showed it.
     pub fn without_scripts(&mut self, now: Instant) {
-        self.has_queue = false;
-        if self.queued.take().is_some() {
+        if self.subscription != Subscription::NoQueue {
+            self.subscription = Subscription::NoQueue;
             self.look(now);
         }
     }
@@ -208,28 +210,19 @@ impl Acquisition {
         if let Some(grant) = &self.granted {
             return Some(grant.release(now).cleanup());
         }
-        let until = self.forgotten_at?;
+        let mut until = self.forgotten_at?;
         let Requester { keys, token, .. } = self.requester.clone();
         let is_in_doubt = self.is_in_doubt || self.asked.is_some();
         let doubt = if is_in_doubt { Doubt::Anywhere } else { Doubt::None };
         let entry = self.machine.queue_entry();
+        if entry.is_some() {
+            // A release may have handed the lock to this waiter since its last request.
+            until = until.max(now + self.machine.longest_lease());
+        } else if self.was_refused && !is_in_doubt {
+            return None;
+        }
         let pending = PendingRelease::new(keys, token, until);
         Some(Cleanup::new(PendingRelease { entry, doubt, ..pending }))
-    }
-
-    fn may_queue(&self, now: Instant) -> bool {
-        let patience = QUEUE_AFTER.min(self.settings.block_time / 2);
-        let is_due = self.first_since.is_some_and(|since| since + patience <= now);
-        self.has_queue && self.was_refused && self.queued.is_none() && is_due
-    }
-
-    /// Begins anew, as a waiter that the queue has never seen.
-    fn queue(&mut self, now: Instant) {
-        let give_up = self.started + self.settings.block_time;
-        let settings = Settings { block_time: now.until(give_up), ..self.settings.clone() };
-        self.machine = machine::Acquisition::new(self.requester.clone(), &settings, now, None);
-        self.queued = Some(Queued { ahead: 0, since: now, asked: now });
-        self.look(now);
     }
 
     fn grant(&self, granted: Granted, now: Instant) -> Grant {

@@ -2,7 +2,8 @@
 //! mean.
 //!
 //! For drivers that have a client already and cannot use the connections of `redismutex`. Such a
-//! driver polls, as nothing is pushed to it. Nothing in here does I/O or reads a clock.
+//! driver polls, unless it subscribes ([`Acquisition::subscribed`]). Nothing in here does I/O or
+//! reads a clock.
 //!
 //! Each operation has a method `step`, which says what to do next, and a method `answered`, which
 //! takes what came of a request. `now` is read from a clock that goes on while the machine sleeps,

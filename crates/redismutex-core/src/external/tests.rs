@@ -1,4 +1,5 @@
 use super::*;
+use crate::machine::Subscription;
 use crate::protocol::Script;
 use crate::{Fence, Settings};
 
@@ -62,7 +63,7 @@ fn refused_login_leaves_nothing_to_clean_up() {
 }
 
 #[test]
-fn busy_waiter_queues_late_and_gives_up_in_time() {
+fn busy_waiter_queues_at_once_and_gives_up_in_time() {
     let mut acquisition = acquisition(&Settings::default());
     let (mut now, mut queued_at) = (START, None);
     let failure = loop {
@@ -77,8 +78,25 @@ fn busy_waiter_queues_late_and_gives_up_in_time() {
         }
     };
     assert!(matches!(failure, Error::Busy { waited, .. } if waited >= SECOND * 5), "{failure}");
-    assert!(queued_at.is_some_and(|at| at >= START + SECOND * 2), "{queued_at:?}");
+    assert_eq!(queued_at, Some(START));
     assert!(acquisition.cleanup(now).is_some(), "its place in the queue is to be given back");
+}
+
+#[test]
+fn waiter_that_subscribes_late_keeps_the_place_of_its_first_request() {
+    let mut acquisition = acquisition(&Settings::default());
+    let mut asked = |subscription| {
+        acquisition.subscribed(START, subscription);
+        acquisition.look(START);
+        let Ok(Step::Ask(request)) = acquisition.step(START, true) else { panic!("no request") };
+        acquisition.answered(START, BUSY);
+        let Command::Acquire { entry, ticket, .. } = request.command else { panic!("no acquire") };
+        (entry, ticket)
+    };
+    assert_eq!(asked(Subscription::NoQueue), (None, 0));
+    let (entry, ticket) = asked(Subscription::Stands("redismutex:1f".into()));
+    assert!(entry.is_some() && ticket == 1_700_000_000_000_000);
+    assert_eq!(asked(Subscription::Impossible).0, entry, "a waiter has one entry");
 }
 
 #[test]

@@ -1,0 +1,41 @@
+"""Warns of an assignment to a mutex that looks like a setting and has no effect."""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from types import FrameType
+from typing import Optional
+
+_ASSIGNABLE = ("blocking", "block_time", "delay", "expiry", "renew", "max_hold", "prefix", "label", "on_lost")
+_CONSTRUCTOR_ONLY = ("longest_lease", "after_restart", "acknowledged_by")
+# difflib's ratio for one wrong letter in five.
+_SIMILARITY = 0.8
+
+
+def warn_if_ignored(mutex: object, name: str) -> None:
+    """Called before the new attribute `name` is set. It is only a warning, because programs may
+    keep attributes of their own on a mutex. What a subclass's methods assign is taken for those."""
+    frame, level = sys._getframe(1), 2
+    while frame.f_back is not None and frame.f_code.co_name == "__setattr__":
+        frame, level = frame.f_back, level + 1
+    problem = None if _is_method_of(frame, mutex) else _problem(name)
+    if problem is not None:
+        warnings.warn(f"assigning {name!r} has no effect on the mutex: {problem}", stacklevel=level)
+
+
+def _is_method_of(frame: FrameType, mutex: object) -> bool:
+    return frame.f_code.co_varnames[:1] == ("self",) and frame.f_locals.get("self") is mutex
+
+
+def _problem(name: str) -> Optional[str]:
+    from difflib import get_close_matches
+
+    for setting in get_close_matches(name.lower(), (*_ASSIGNABLE, *_CONSTRUCTOR_ONLY), 1, _SIMILARITY):
+        # `labels`, `renewed` and `expiry_ms` are words of their own.
+        if name == f"{setting}s" or (setting in name and len(name) > len(setting) + 1):
+            return None
+        return (
+            f"pass {setting}= to the constructor" if setting in _CONSTRUCTOR_ONLY else f"did you mean {setting!r}?"
+        )
+    return None

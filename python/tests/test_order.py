@@ -1,0 +1,133 @@
+"""Waiters that go through the user's client are served in the order of their first requests."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+import time
+
+import pytest
+import redis
+import redis.asyncio
+
+from conftest import eventually, leftovers, requests, run_script
+from redismutex import RedisMutex, aio
+from surroundings import PATCH
+
+
+class Subclassed(redis.StrictRedis):
+    """A client that may route commands anywhere, so its waiters poll."""
+
+    def execute_command(self, *words, **options):
+        return super().execute_command(*words, **options)
+
+
+def queued(conn, key):
+    return conn.zcard(f"redismutex:{{{key}}}:queue")
+
+
+def start_waiter(client, key, served, name):
+    def wait():
+        with RedisMutex(client, transport="client").acquire(key, block_time=20):
+            served.append(name)
+
+    thread = threading.Thread(target=wait)
+    thread.start()
+    return thread
+
+
+@pytest.mark.parametrize("kind", [redis.StrictRedis, Subclassed])
+def test_client_waiters_are_served_in_order(server, conn, key, kind):
+    holder, served, threads = RedisMutex(conn), [], []
+    guard = holder.acquire(key, expiry=30)
+    for number in range(4):
+        # Each has a pool of its own, as a process has.
+        client = kind(host="127.0.0.1", port=server.port, db=1)
+        threads.append(start_waiter(client, key, served, number))
+        eventually(lambda: queued(conn, key) == len(threads), 1.8)
+    guard.release()
+    with holder.acquire(key, block_time=20):
+        served.append("newcomer")
+    for thread in threads:
+        thread.join()
+    assert served == [0, 1, 2, 3, "newcomer"]
+    assert leftovers(conn, key) == []
+
+
+async def test_asyncio_client_waiters_are_served_in_order(server, conn, key):
+    guard, served, tasks = RedisMutex(conn).acquire(key, expiry=30), [], []
+
+    async def wait(number):
+        async with redis.asyncio.from_url(server.url) as client:
+            async with aio.RedisMutex(client, transport="client").acquire(key, block_time=20):
+                served.append(number)
+
+    for number in range(4):
+        tasks.append(asyncio.ensure_future(wait(number)))
+        await asyncio.to_thread(eventually, lambda: queued(conn, key) == len(tasks), 1.8)
+    guard.release()
+    await asyncio.gather(*tasks)
+    assert served == [0, 1, 2, 3]
+
+
+GEVENT = """
+import sys, time, gevent, redis
+from redismutex import RedisMutex
+# One connection in the pool: the subscription must not take it.
+pool = redis.BlockingConnectionPool.from_url(sys.argv[1], max_connections=1, decode_responses=True)
+with RedisMutex(redis.StrictRedis(connection_pool=pool), delay=30, block_time=30, expiry=30).acquire(b"\\xff"):
+    pass
+"""
+
+
+def test_gevent_waiter_gets_a_pushed_grant(own_server):
+    server = own_server()
+    conn, ran = server.client(), []
+    guard = RedisMutex(conn).acquire(b"\xff", expiry=60)
+    thread = threading.Thread(target=lambda: ran.append(run_script(PATCH["gevent"] + GEVENT, server.url)))
+    thread.start()
+    (entry,) = eventually(lambda: conn.zrange(b"redismutex:{\xff}:queue", 0, -1), 15)
+    assert entry.split()[3] in conn.pubsub_channels()
+    time.sleep(0.6)
+    before = requests(conn)
+    time.sleep(0.6)
+    assert requests(conn) - before <= 2
+    guard.release()
+    thread.join()
+    assert (ran[0].returncode, ran[0].stderr) == (0, "")
+
+
+def test_waiter_outlives_the_connection_of_its_subscription(own_server, key):
+    server = own_server()
+    conn, served = server.client(), []
+    guard = RedisMutex(conn).acquire(key, expiry=60)
+    thread = start_waiter(server.client(), key, served, "waiter")
+    eventually(lambda: queued(conn, key) and conn.pubsub_channels())
+    assert conn.client_kill_filter(_type="pubsub") >= 1
+    guard.release()
+    thread.join(10)
+    assert served == ["waiter"]
+
+
+def test_refused_subscription_keeps_the_order_and_is_logged_once(own_server, key, caplog):
+    server = own_server()
+    conn, served, threads = server.client(), [], []
+    conn.execute_command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-subscribe")
+    client = server.client(username="app", password="secret")
+    guard = RedisMutex(conn).acquire(key, expiry=30)
+    with caplog.at_level(logging.WARNING, "redismutex"):
+        for number in range(3):
+            threads.append(start_waiter(client, key, served, number))
+            eventually(lambda: queued(conn, key) == len(threads))
+        guard.release()
+        for thread in threads:
+            thread.join()
+    assert served == [0, 1, 2]
+    assert caplog.text.count("refuses SUBSCRIBE") == 1
+
+
+def test_free_lock_needs_no_subscription(own_server, key):
+    conn = own_server().client()
+    with RedisMutex(conn, transport="client").acquire(key):
+        assert conn.pubsub_channels() == []

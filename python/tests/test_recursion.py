@@ -1,0 +1,71 @@
+"""A thread or task that would wait for itself fails at once."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+import threading
+
+import pytest
+import redis
+
+from conftest import leftovers
+from redismutex import BlockTimeExceedError, MutexLockError, RedisMutex, aio, with_redismutex
+
+
+def test_recursive_function_fails_at_once(conn, key, transport):
+    @with_redismutex(conn, key, block_time=2, transport=transport)
+    def descend():
+        descend()
+
+    with pytest.raises(MutexLockError, match="wait for itself") as caught:
+        descend()
+    # Programs catch the timeout that such a wait ends in.
+    assert isinstance(pickle.loads(pickle.dumps(caught.value)), BlockTimeExceedError)
+    assert leftovers(conn, key) == []
+
+
+async def test_recursive_coroutine_fails_at_once(server, conn, key):
+    @with_redismutex(server.url, key, block_time=2)
+    async def descend():
+        await descend()
+
+    with pytest.raises(MutexLockError, match="wait for itself"):
+        await descend()
+    assert leftovers(conn, key) == []
+
+
+@pytest.mark.parametrize("outer", ["acquire", "acquire_lock"])
+@pytest.mark.parametrize("inner", ["acquire", "acquire_lock"])
+async def test_nested_blocks_fail_at_once(server, conn, key, outer, inner):
+    mutex = RedisMutex(conn, block_time=1)
+    with getattr(mutex, outer)(key) as held:
+        for other in (mutex, RedisMutex(server.url, block_time=1), RedisMutex(conn, blocking=False)):
+            with pytest.raises(MutexLockError, match="wait for itself"):
+                getattr(other, inner)(key.encode())
+        assert conn.get(key) == held.value.encode()
+    async with getattr(aio.RedisMutex(server.url), outer)(key):
+        with pytest.raises(MutexLockError, match="wait for itself"):
+            await getattr(aio.RedisMutex(server.url, block_time=1), inner)(key)
+
+
+def test_same_key_in_another_database_is_another_lock(server, conn, key):
+    other = redis.StrictRedis(host="127.0.0.1", port=server.port, db=2)
+    with RedisMutex(conn).acquire(key), RedisMutex(other).acquire(key):
+        assert conn.exists(key) and other.exists(key)
+
+
+def test_guard_outside_of_a_block_is_waited_for(mutex, key):
+    """Another thread may release it."""
+    threading.Timer(0.1, mutex.acquire(key).release).start()
+    with mutex.acquire(key) as guard:
+        assert guard.is_valid()
+
+
+async def test_task_started_in_a_block_waits_for_it(server, key):
+    mutex = aio.RedisMutex(server.url)
+    async with mutex.acquire(key):
+        waiter = asyncio.ensure_future(mutex.acquire(key))
+        await asyncio.sleep(0.05)
+        assert not waiter.done()
+    await (await waiter).release()
