@@ -23,6 +23,10 @@ const COLUMNS: &[Column] = &[
     ("batches", "safety", &["bursts::"]),
 ];
 
+/// The columns that Kvrocks can run. The others need Sentinels, or Redis's cluster bus, replication
+/// or ACL.
+const KVROCKS_COLUMNS: &[&str] = &["one server", "quorum"];
+
 /// The server that every test takes which does not ask for a particular one.
 const SERVER: &str = "REDISMUTEX_SERVER";
 
@@ -31,7 +35,8 @@ const SERVER: &str = "REDISMUTEX_SERVER";
 pub(crate) fn command() -> Result {
     let tests = built_tests()?;
     let mut servers: Vec<_> = on_path().into_iter().map(|it| ("on PATH", Ok(it))).collect();
-    servers.extend(Flavor::ALL.iter().map(|flavor| (flavor.name, fetch(flavor))));
+    let flavors = Flavor::ALL.iter().chain([&Flavor::KVROCKS]);
+    servers.extend(flavors.map(|flavor| (flavor.name, fetch(flavor))));
     let mut rows = table_line("tests that pass", COLUMNS.iter().map(|column| column.0));
     rows += &table_line("---", COLUMNS.iter().map(|_| "---"));
     let mut failures = Vec::new();
@@ -78,7 +83,11 @@ fn row(
     failures: &mut Vec<String>,
 ) -> Result<String> {
     let mut cells = Vec::new();
-    for (_, binary, prefixes) in COLUMNS {
+    for (heading, binary, prefixes) in COLUMNS {
+        if server.ends_with("kvrocks") && !KVROCKS_COLUMNS.contains(heading) {
+            cells.push("not run".to_owned());
+            continue;
+        }
         let mut test = program(&tests[*binary]);
         test.current_dir(root().join("crates/redismutex")).args(*prefixes).env(SERVER, server);
         let output = run::output(&mut test)?;

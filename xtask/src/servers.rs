@@ -70,5 +70,6 @@ pub(crate) fn fetch(flavor: &Flavor) -> Result<PathBuf> {
 /// this machine.
 pub(crate) fn version(binary: &std::path::Path) -> Result<String> {
     let line = run::quietly(run::program(binary).arg("--version"))?;
-    Ok(line.split(" sha=").next().unwrap_or_default().trim().to_owned())
+    let build = line.find(" sha=").or_else(|| line.find(" (commit"));
+    Ok(line[..build.unwrap_or(line.len())].trim().to_owned())
 }

@@ -74,7 +74,8 @@ impl Builder {
     }
 
     /// Makes it watch servers instead of being one.
-    pub(crate) fn sentinel(mut self) -> Self {
+    #[must_use]
+    pub fn sentinel(mut self) -> Self {
         self.options = &["--sentinel"];
         self
     }
@@ -124,7 +125,8 @@ impl Builder {
         let reserve = if self.cluster { Port::reserve_with_bus } else { Port::reserve };
         let port = self.tcp.then(reserve).transpose().map_err(failed)?;
         let number = port.as_ref().map_or(0, Port::number);
-        fs::write(dir.path().join(spawn::CONFIG), self.config(&dir, number)).map_err(failed)?;
+        let config = self.config(&dir, number, spawn::is_kvrocks(binary));
+        fs::write(dir.path().join(spawn::CONFIG), config).map_err(failed)?;
         let child = spawn::start(binary, self.options, dir.path())?;
         Ok(Server {
             process: Mutex::new(Some(child)),
@@ -137,17 +139,22 @@ impl Builder {
         })
     }
 
-    fn config(&self, dir: &TempDir, port: u16) -> String {
+    fn config(&self, dir: &TempDir, port: u16, is_kvrocks: bool) -> String {
         let dir = dir.path().display();
         let socket = spawn::SOCKET;
         let log = spawn::LOG;
         let mut text = format!(
             "bind 127.0.0.1\nport {port}\n\
              unixsocket {dir}/{socket}\nunixsocketperm 700\n\
-             dir {dir}\nlogfile {dir}/{log}\ndaemonize no\n\
-             save \"\"\nappendonly no\nmaxmemory-policy noeviction\n\
-             repl-diskless-sync-delay 0\nrepl-diskless-load on-empty-db\n"
+             dir {dir}\ndaemonize no\n"
         );
+        text += &match is_kvrocks {
+            true => "log-dir stdout\nworkers 2\n".to_owned(),
+            false => format!(
+                "logfile {dir}/{log}\nsave \"\"\nappendonly no\nmaxmemory-policy noeviction\n\
+                 repl-diskless-sync-delay 0\nrepl-diskless-load on-empty-db\n"
+            ),
+        };
         if self.persist {
             text.push_str("appendonly yes\nappendfsync always\n");
         }

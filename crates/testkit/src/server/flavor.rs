@@ -28,10 +28,13 @@ pub enum Flavor {
     /// Valkey 9.0: `REDISMUTEX_SERVER_VALKEY90`, else the downloaded program, which is not fetched
     /// unless asked for.
     Valkey90,
+    /// Kvrocks 2.14: `REDISMUTEX_SERVER_KVROCKS`, else the downloaded program, which is not fetched
+    /// unless asked for. It has no ACL, and is started as a single server only.
+    Kvrocks,
 }
 
 impl Flavor {
-    /// Every flavor that stands for one particular server.
+    /// Every flavor that stands for one particular version of Redis or Valkey.
     pub const PARTICULAR: [Self; 6] = [
         Self::Redis70,
         Self::Valkey91,
@@ -67,6 +70,7 @@ impl Flavor {
             Self::Redis88 => Some(("REDISMUTEX_SERVER_REDIS88", "redis-8.8/bin/redis-server")),
             Self::Redis72 => Some(("REDISMUTEX_SERVER_REDIS72", "redis-7.2/bin/redis-server")),
             Self::Valkey90 => Some(("REDISMUTEX_SERVER_VALKEY90", "valkey-9.0/bin/valkey-server")),
+            Self::Kvrocks => Some(("REDISMUTEX_SERVER_KVROCKS", "kvrocks-2.14/bin/kvrocks")),
         }
     }
 
@@ -111,6 +115,7 @@ impl fmt::Display for Flavor {
             Self::Redis88 => "Redis 8.8",
             Self::Redis72 => "Redis 7.2",
             Self::Valkey90 => "Valkey 9.0",
+            Self::Kvrocks => "Kvrocks 2.14",
         })
     }
 }

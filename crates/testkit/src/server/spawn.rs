@@ -31,6 +31,7 @@ pub(super) fn start(binary: &Path, options: &[&str], dir: &Path) -> Result<Child
         format!("{} {what}; its log ends:\n{}", binary.display(), log_tail(&dir.join(LOG)))
     };
     let mut command = bound_command(binary);
+    command.args(is_kvrocks(binary).then_some("-c"));
     command.arg(dir.join(CONFIG)).args(options).stdin(Stdio::null());
     // Mistakes in the configuration are told here, before the log is open.
     let early = fs::OpenOptions::new().create(true).append(true).open(dir.join(LOG));
@@ -46,6 +47,11 @@ pub(super) fn start(binary: &Path, options: &[&str], dir: &Path) -> Result<Child
             Err(failed(what))
         }
     }
+}
+
+/// Kvrocks has a command line and settings of its own.
+pub(super) fn is_kvrocks(binary: &Path) -> bool {
+    binary.ends_with("kvrocks")
 }
 
 fn wait_until_ready(child: &mut Child, socket: &Path) -> Result<(), String> {
