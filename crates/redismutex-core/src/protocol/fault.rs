@@ -83,6 +83,9 @@ impl Fault {
 
     /// The fault of a server's error reply.
     pub fn of_server(error: &str) -> Self {
+        // Kvrocks wraps WRONGTYPE. A fallback to SET NX would overwrite the key there.
+        let wrapped = error.trim_start_matches("ERR ").strip_prefix("Invalid argument: ");
+        let error = wrapped.filter(|inner| inner.starts_with("WRONGTYPE ")).unwrap_or(error);
         let (code, detail) =
             met_in_script(error).unwrap_or_else(|| error.split_once(' ').unwrap_or((error, "")));
         let kind = match code {
@@ -236,6 +239,14 @@ mod tests {
         for Fault { code, message, .. } in faults {
             assert!(code.len() < 40 && message.len() < 2100, "{} bytes", message.len());
             assert!(!format!("{code}{message}").contains(crate::text::steers_a_terminal));
+        }
+    }
+
+    #[test]
+    fn wrong_type_of_kvrocks_leads_to_no_fallback() {
+        for code in ["ERR ", ""] {
+            let fault = Fault::of_server(&format!("{code}Invalid argument: WRONGTYPE Operation"));
+            assert_eq!(fault.kind, FaultKind::WrongType);
         }
     }
 

@@ -20,6 +20,8 @@ local history, left, pause = string.sub(era, 1, 40), nil, nil
 -- A user who may not run INFO relies on the record that other clients have written.
 local is_current = type(info) ~= 'string'
   or (era ~= '' and string.find(info, 'master_replid:' .. history, 1, true))
+  -- Kvrocks has no replication id.
+  or not string.find(info, 'master_replid:', 1, true)
 -- Compared as text: all instants have sixteen digits.
 if is_current and now_us >= string.sub(era, 42, 57) then
   left = 0
