@@ -69,7 +69,7 @@ pub trait Env: Clone + 'static {
     /// The server's address without a password, for messages.
     fn address(&self) -> String;
     /// The environment for another server of the same cluster, named `host:port` as in a redirect.
-    /// An empty host or `?` means the host of this server.
+    /// An empty host means the host of this server; `?` is a host that cannot be reached.
     fn at(&self, address: &str) -> Self;
 }
 

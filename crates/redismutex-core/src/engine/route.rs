@@ -250,8 +250,8 @@ impl<E: Env> Route<E> {
         let Self::Cluster(cluster) = self else { return };
         match reply {
             Ok(reply) => cluster.learn(near, reply),
-            Err(fault) if fault.may_pass() => {}
-            Err(_) => lock(&cluster.state).is_partial = false,
+            Err(fault) if fault.is_about_the_way() => lock(&cluster.state).is_partial = false,
+            Err(_) => {}
         }
     }
 
@@ -263,6 +263,13 @@ impl<E: Env> Route<E> {
         address: &str,
     ) -> Arc<Node<E>> {
         if let Self::Cluster(cluster) = self {
+            // A redirect to the unknown endpoint `?` has no host, but the slot map may have one.
+            if address.starts_with("?:") {
+                let mapped = cluster.node(keys.slot());
+                if !Arc::ptr_eq(&mapped, near) {
+                    return mapped;
+                }
+            }
             cluster.set_owner(keys.slot(), near, address);
         }
         self.at(near, address)

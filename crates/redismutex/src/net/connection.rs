@@ -7,7 +7,7 @@
 use super::encode;
 use super::outgoing::{Expected, Outgoing};
 use super::read_turn::ReadTurn;
-use super::reading::Incoming;
+use super::reading::{Incoming, is_passing};
 use super::stream::Stream;
 use crate::sys::clock;
 use crate::sys::reactor::Source;
@@ -17,7 +17,7 @@ use redismutex_core::protocol::native::Words;
 use redismutex_core::protocol::{Fault, Request, Script};
 use rustix::event::PollFlags;
 use std::collections::{BTreeSet, VecDeque};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -268,7 +268,7 @@ impl engine::Connection for Connection {
             if encode::call(&mut outgoing.pending, script, request, how, may_hand_off) {
                 line.push_back(Expected::Ignored);
             }
-            line.push_back(Expected::One(slot));
+            line.push_back(Expected::Script(slot, script));
         }
         drop(line);
         self.send_pending(outgoing, is_urgent);
@@ -391,10 +391,6 @@ impl Source for Connection {
 
 fn closed() -> Fault {
     Fault::not_sent("the connection is closed")
-}
-
-pub(super) fn is_passing(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }
 
 #[cfg(test)]

@@ -9,8 +9,10 @@ use super::address::{Address, HostPort, Login, Place};
 use super::cell::Cell;
 use super::connection::Connection;
 use super::greeting::{self, HandshakeLevel};
+use super::identity::{Identity, Members};
 use super::sentinel::Sentinels;
 use super::stream::Stream;
+use super::warnings::Warnings;
 use crate::sys::clock;
 use crate::sys::pacing::Pacing;
 use crate::sys::reactor::Reactor;
@@ -18,7 +20,7 @@ use crate::sys::sleep::Sleep;
 use crate::sys::threads::Threads;
 use crate::sys::timer::Timer;
 use redismutex_core::engine::{Connection as _, Inbox, Opening, lock};
-use redismutex_core::protocol::Fault;
+use redismutex_core::protocol::{Fault, FaultKind};
 use socket2::SockAddr;
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -37,10 +39,17 @@ const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the handshake with one server may take.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 
+const NO_RESP3: &str = "the server does not speak RESP3: waiters poll";
+const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node: set \
+                                cluster-announce-hostname on it, or \
+                                cluster-preferred-endpoint-type ip";
+
 /// How the server is found.
 #[derive(Clone)]
 pub(crate) enum Target {
     Server(Arc<Address>),
+    /// A node of a cluster.
+    Node(Arc<Address>, Arc<Members>),
     /// The server that the Sentinels name.
     Sentinel(Arc<Sentinels>),
 }
@@ -48,7 +57,7 @@ pub(crate) enum Target {
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Server(address) => address.fmt(f),
+            Self::Server(address) | Self::Node(address, _) => address.fmt(f),
             Self::Sentinel(sentinels) => sentinels.fmt(f),
         }
     }
@@ -57,21 +66,29 @@ impl fmt::Display for Target {
 /// The connection, or why there is none.
 pub(super) type Outcome = Result<Arc<Connection>, Fault>;
 
+/// The server that an attempt to connect is for.
+struct Peer<'a> {
+    address: &'a Address,
+    login: &'a Login,
+    identity: Identity<'a>,
+}
+
 /// Connects to servers.
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(crate) reactor: Reactor,
     pub(crate) timer: Timer,
     pub(super) pacing: Arc<Pacing>,
+    pub(super) warnings: Arc<Warnings>,
     /// What the attempt to connect is waiting for.
     pub(crate) step: Arc<Mutex<String>>,
 }
 
 impl Connector {
-    pub(crate) fn new(threads: &Threads) -> Self {
+    pub(crate) fn new(threads: &Threads, warnings: Arc<Warnings>) -> Self {
         let Threads { reactor, timer, pacing, .. } = threads;
         let (reactor, timer, pacing) = (reactor.clone(), timer.clone(), pacing.clone());
-        Self { reactor, timer, pacing, step: Arc::default() }
+        Self { reactor, timer, pacing, warnings, step: Arc::default() }
     }
 
     pub(super) fn begins(&self, step: &str) {
@@ -79,26 +96,33 @@ impl Connector {
     }
 
     pub(super) async fn open(&self, target: &Target, opening: &Opening) -> Outcome {
-        let address = match target {
-            Target::Server(address) => address.clone(),
-            Target::Sentinel(sentinels) => Arc::new(sentinels.primary(self, opening.lane).await?),
+        let (address, identity) = match target {
+            Target::Server(address) => (address.clone(), Identity::Any),
+            Target::Node(address, members) => (address.clone(), Identity::Node(members)),
+            Target::Sentinel(sentinels) => {
+                let (address, ids) = sentinels.primary(self, opening.lane).await?;
+                (Arc::new(address), Identity::Primary(ids))
+            }
         };
+        if matches!(&address.place, Place::Tcp(HostPort { host, .. }) if host == "?") {
+            return Err(unreachable(&address, UNKNOWN_ENDPOINT));
+        }
         let login = self.login(&address).await?;
-        let places = self.places(&address).await?;
-        self.open_any(&places, &address, &login, opening).await
+        let peer = Peer { address: &address, login: &login, identity };
+        let opened = async { self.open_any(&self.places(&address).await?, &peer, opening).await };
+        opened.await.map_err(|fault| match peer.identity.origin(&address) {
+            Some(origin) if fault.kind == FaultKind::NotSent => {
+                Fault { message: format!("{fault} ({origin})"), ..fault }
+            }
+            _ => fault,
+        })
     }
 
     /// The first of `places` that grants locks.
-    async fn open_any(
-        &self,
-        places: &[SockAddr],
-        address: &Address,
-        login: &Login,
-        opening: &Opening,
-    ) -> Outcome {
+    async fn open_any(&self, places: &[SockAddr], peer: &Peer<'_>, opening: &Opening) -> Outcome {
         let mut refused: Option<Fault> = None;
         for place in places {
-            match self.open_at(place, address, login, opening).await {
+            match self.open_at(place, peer, opening).await {
                 Ok(connection) => return Ok(connection),
                 // A replica, or a server that refuses, says more than one that cannot be reached.
                 Err(fault) if refused.as_ref().is_none_or(|it| it.code.is_empty()) => {
@@ -107,44 +131,57 @@ impl Connector {
                 Err(_) => {}
             }
         }
-        Err(refused.unwrap_or_else(|| unreachable(address, "its name has no address")))
+        Err(refused.unwrap_or_else(|| unreachable(peer.address, "its name has no address")))
     }
 
-    async fn open_at(
-        &self,
-        place: &SockAddr,
-        address: &Address,
-        login: &Login,
-        opening: &Opening,
-    ) -> Outcome {
-        let mut manner = HandshakeLevel::Full;
+    /// Opens a connection with the fullest handshake that the server takes.
+    ///
+    /// Some proxies close the connection at a command that they do not know, but so does a server
+    /// that restarts. A handshake counts as refused only if it ends a connection on which the bare
+    /// handshake has just succeeded.
+    async fn open_at(&self, place: &SockAddr, peer: &Peer<'_>, opening: &Opening) -> Outcome {
+        use HandshakeLevel::{Bare, Full, Plain};
+        let Peer { address, identity, .. } = peer;
+        let mut attempts = [&[Full][..], &[Bare, Full], &[Bare, Plain], &[Bare]].into_iter();
+        let mut levels = attempts.next().unwrap_or_default();
         loop {
+            self.begins(&match identity.origin(address) {
+                Some(origin) => format!("connecting ({origin})"),
+                None => "connecting".to_owned(),
+            });
             let (connection, mut unfinished) = self.connect(place, address, &opening.inbox).await?;
             self.begins("the greeting");
-            let greeting = greeting::greet(&connection, address, login, opening, manner);
-            let outcome = match self.within(GREETING_TIMEOUT, greeting).await {
-                Some(outcome) => outcome,
-                None => {
-                    let why = format!("no greeting within {GREETING_TIMEOUT:?}");
-                    Err(greeting::Refused::Fault(Fault::not_sent(why)))
+            let mut level = Full;
+            let handshake = async {
+                for next in levels {
+                    level = *next;
+                    greeting::greet(&connection, address, peer.login, opening, level).await?;
                 }
+                identity.verify(&connection, address, &self.warnings).await
             };
-            match outcome {
-                Ok(()) => {
-                    unfinished.0 = None;
-                    connection.opened();
-                    return Ok(connection);
+            let silent = || Fault::not_sent(format!("no greeting within {GREETING_TIMEOUT:?}"));
+            let outcome = self.within(GREETING_TIMEOUT, handshake).await;
+            let Err(fault) = outcome.unwrap_or_else(|| Err(silent())) else {
+                if !connection.takes_messages() {
+                    self.warnings.once(NO_RESP3, address);
                 }
-                // A server that understood it all before is in trouble now.
-                Err(greeting::Refused::Closed(fault)) if opening.takes_messages => {
+                unfinished.0 = None;
+                connection.opened();
+                return Ok(connection);
+            };
+            // A server that took the full handshake before is in trouble now.
+            if opening.takes_messages {
+                return Err(fault.at(address));
+            }
+            let was_closed = connection.is_closed() && fault.kind == FaultKind::NotSent;
+            levels = match attempts.next() {
+                Some(next) if was_closed && level != Bare => next,
+                _ => {
+                    let scheme = identity.tls_scheme();
+                    let fault = greeting::suggest_tls(fault, &connection, address, scheme);
                     return Err(fault.at(address));
                 }
-                Err(greeting::Refused::Closed(fault)) => match manner.next() {
-                    Some(next) => manner = next,
-                    None => return Err(fault.at(address)),
-                },
-                Err(greeting::Refused::Fault(fault)) => return Err(fault.at(address)),
-            }
+            };
         }
     }
 

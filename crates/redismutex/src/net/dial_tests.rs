@@ -5,6 +5,33 @@ use redismutex_core::engine::Lane;
 use redismutex_testkit::Server;
 use std::net::TcpListener;
 
+fn opening() -> Opening {
+    let (channels, inbox) = (Vec::new(), Arc::default());
+    Opening { lane: Lane::Callers, channels, inbox, takes_messages: false, is_repeated: false }
+}
+
+#[test]
+fn each_weaker_guarantee_is_reported_once() {
+    let threads = Threads::shared().unwrap();
+    threads.start().unwrap();
+    let limited = Server::builder().without("HELLO").start();
+    for (server, expected) in [(Server::start(), &[][..]), (limited, &["RESP3"])] {
+        let (report, reported) = std::sync::mpsc::channel();
+        let warnings = Warnings::new(move |fault| report.send(fault.message).unwrap());
+        let connector = Connector::new(&threads, Arc::new(warnings));
+        let address = Address { place: Place::Unix(server.socket()), access: Default::default() };
+        let (target, opening) = (Target::Server(Arc::new(address)), opening());
+        for _ in 0..2 {
+            let until = clock::now() + Duration::from_secs(30);
+            let opened = park_until(until, connector.open(&target, &opening)).expect("it ends");
+            opened.unwrap().close("the test is over");
+        }
+        let reported: Vec<_> = reported.try_iter().collect();
+        assert_eq!(reported.len(), expected.len(), "{reported:?}");
+        assert!(reported.iter().zip(expected).all(|(it, word)| it.contains(word)), "{reported:?}");
+    }
+}
+
 /// A name with several addresses, as behind a failover that is told by DNS.
 #[test]
 fn every_address_is_tried_until_one_is_a_primary() {
@@ -17,14 +44,12 @@ fn every_address_is_tried_until_one_is_a_primary() {
     let places = places.map(SockAddr::from);
     let threads = Threads::shared().unwrap();
     threads.start().unwrap();
-    let connector = Connector::new(&threads);
+    let connector = Connector::new(&threads, Arc::new(Warnings::new(drop)));
     let address = Address { place: Place::Unix("unused".into()), access: Default::default() };
-    let (channels, inbox) = (Vec::new(), Arc::default());
-    let opening =
-        Opening { lane: Lane::Callers, channels, inbox, takes_messages: false, is_repeated: false };
-    let login = Login::default();
+    let (opening, login) = (opening(), Login::default());
+    let peer = Peer { address: &address, login: &login, identity: Identity::Any };
     let open = |places| {
-        let opening = connector.open_any(places, &address, &login, &opening);
+        let opening = connector.open_any(places, &peer, &opening);
         park_until(clock::now() + Duration::from_secs(30), opening).expect("it ends")
     };
     let refused = open(&places[..3]).err().expect("none of them grants locks");

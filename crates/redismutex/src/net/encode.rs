@@ -101,8 +101,8 @@ pub(super) fn reply(value: Resp<'_>) -> Result<Value, Fault> {
 
 /// A push: what the server sends without a request.
 pub(super) enum PushMessage {
-    /// Messages on a channel come in from now on.
-    Subscribed,
+    /// Messages on this channel come in from now on.
+    Subscribed(Vec<u8>),
     /// The server ended a subscription: it no longer has the slot of that channel.
     Unsubscribed(Vec<u8>),
     Message(Push),
@@ -112,9 +112,18 @@ pub(super) enum PushMessage {
     Other,
 }
 
+/// The channel of an array that has the form of a push.
+pub(super) fn channel_of<'a>(values: &[Resp<'a>]) -> Option<&'a [u8]> {
+    let [Resp::Text(kind), Resp::Text(channel), _] = values else { return None };
+    matches!(*kind, b"message" | b"smessage" | b"subscribe" | b"ssubscribe" | b"sunsubscribe")
+        .then_some(*channel)
+}
+
 pub(super) fn parse_push(values: &[Resp<'_>]) -> PushMessage {
     match values {
-        [Resp::Text(b"subscribe" | b"ssubscribe"), ..] => PushMessage::Subscribed,
+        [Resp::Text(b"subscribe" | b"ssubscribe"), Resp::Text(channel), ..] => {
+            PushMessage::Subscribed(channel.to_vec())
+        }
         [Resp::Text(b"sunsubscribe"), Resp::Text(channel), ..] => {
             PushMessage::Unsubscribed(channel.to_vec())
         }

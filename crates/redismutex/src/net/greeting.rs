@@ -10,19 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Why a server was not good enough.
-pub(super) enum Refused {
-    /// It closed the connection after our first command.
-    Closed(Fault),
-    Fault(Fault),
-}
-
-impl From<Fault> for Refused {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
-    }
-}
-
 /// How much the handshake asks. Some proxies close the connection at a command that they do not
 /// know; the next variant is for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,40 +22,23 @@ pub(super) enum HandshakeLevel {
     Bare,
 }
 
-impl HandshakeLevel {
-    pub(super) fn next(self) -> Option<Self> {
-        match self {
-            Self::Full => Some(Self::Plain),
-            Self::Plain => Some(Self::Bare),
-            Self::Bare => None,
-        }
-    }
-}
-
 /// Greets a server.
 pub(super) async fn greet(
     connection: &Arc<Connection>,
     address: &Address,
     login: &Login,
     opening: &Opening,
-    manner: HandshakeLevel,
-) -> Result<(), Refused> {
-    let is_plain = manner != HandshakeLevel::Full;
-    let Introduced { role, is_standalone, refused } =
-        introduce(connection, login, is_plain).await?;
+    level: HandshakeLevel,
+) -> Result<(), Fault> {
+    let is_plain = level != HandshakeLevel::Full;
+    let Introduced { role, is_standalone } = introduce(connection, login, is_plain).await?;
     let database = address.access.database.to_string();
     let select = (address.access.database != 0).then(|| connection.command(&["SELECT", &database]));
-    if manner == HandshakeLevel::Bare {
-        let again = refused.is_some().then(|| connection.command(&["PING"]));
+    if level == HandshakeLevel::Bare {
         if let Some(select) = select {
             sent(select).await?;
         }
-        // A server with too many clients says so before it closes.
-        let is_closed = match again {
-            Some(again) => again.await.0.is_err_and(|fault| fault.code.is_empty()),
-            None => false,
-        };
-        return if is_closed { Err(closed(refused).into()) } else { Ok(()) };
+        return Ok(());
     }
     let server = connection.command(&["INFO", "server"]);
     let may_be_replica = address.access.is_in_cluster;
@@ -97,28 +67,29 @@ pub(super) async fn greet(
     }
     identify(connection, server, history).await?;
     let asked_role = match asked_role {
-        Some(reply) => optional(sent(reply).await)?.and_then(|reply| text(reply.list()?.first()?)),
+        Some(reply) => optional(reply).await?.and_then(|reply| text(reply.list()?.first()?)),
         None => None,
     };
     match role.or(asked_role).as_deref() {
         Some("sentinel") => {
             let remedy = "it is a Sentinel: write redis+sentinel://host/service in the URL";
-            return Err(Fault::new(FaultKind::Misconfigured, remedy).into());
+            return Err(Fault::new(FaultKind::Misconfigured, remedy));
         }
         Some("master") | None => {}
         Some(_) if may_be_replica => {}
-        Some(_) => return Err(Fault::of_server("READONLY it says that it is a replica").into()),
+        Some(_) => return Err(Fault::of_server("READONLY it says that it is a replica")),
     }
     if let Some(client) = client {
+        // Batches only save time, so any error will do as a refusal.
         let client = sent(client).await.ok().and_then(|it| text(&it)).unwrap_or_default();
         lock(&connection.outgoing).takes_batches = is_direct(connection, &address.place, &client);
     }
     for subscription in subscriptions {
-        // Refused by now: then its waiters poll.
+        // If it is refused, the next waiter subscribes again.
         drop(sent(subscription).await);
     }
     match connection.is_closed() {
-        true => Err(Refused::Closed(closed(refused))),
+        true => Err(Fault::not_sent("it closed the connection")),
         false => Ok(()),
     }
 }
@@ -130,9 +101,7 @@ async fn identify(
     server: Reply,
     history: Option<[Reply; 3]>,
 ) -> Result<(), Fault> {
-    let info =
-        |reply| Ok::<_, Fault>(optional(reply)?.and_then(|it| text(&it)).unwrap_or_default());
-    let server = info(sent(server).await)?;
+    let server = optional_text(server).await?.unwrap_or_default();
     if let Some(run) = info_field(&server, "run_id:") {
         connection.server.get_or_init(|| run.to_owned());
     }
@@ -140,11 +109,11 @@ async fn identify(
     let uptime = number("uptime_in_seconds:");
     let mut facts = ServerFacts { uptime: uptime.map(Duration::from_secs), ..Default::default() };
     if let Some([replication, era, read_only]) = history {
-        let replication = info(sent(replication).await)?;
+        let replication = optional_text(replication).await?.unwrap_or_default();
         let history = info_field(&replication, "master_replid:").unwrap_or_default();
         let era = sent(era).await;
         facts.is_loading = era.as_ref().is_err_and(|fault| &*fault.code == "LOADING");
-        let era = if facts.is_loading { None } else { optional(era)? };
+        let era = if facts.is_loading { None } else { unless_refused(era)? };
         let settles = match (era, number("server_time_usec:").zip(uptime)) {
             (Some(Value::Bytes(era)), Some((now_us, uptime))) => {
                 settling::may_have_forgotten(&era, now_us, uptime, history)
@@ -156,28 +125,12 @@ async fn identify(
         // Managed servers refuse CONFIG in many words, and their replicas are read-only.
         let read_only = match sent(read_only).await {
             Err(fault) if &*fault.code == "BUSY" => return Err(fault),
-            reply => reply.ok().and_then(|reply| field(&reply, "slave-read-only")),
+            reply => reply.ok().and_then(|reply| text(field(&reply, "slave-read-only")?)),
         };
         facts.writes_as_replica = read_only.as_deref() == Some("no");
     }
     connection.facts.get_or_init(|| facts);
     Ok(())
-}
-
-/// The reply to a command that a server may lack; `None` if it does.
-///
-/// # Errors
-/// A failure that may pass. It says nothing about the command, so the greeting has to be repeated.
-fn optional(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
-    let Err(fault) = reply else { return Ok(reply.ok()) };
-    // The end of the greeting notices a closed connection. The other codes are about the key.
-    let is_absent = fault.is_about_the_way()
-        || matches!(&*fault.code, "" | "WRONGTYPE" | "MOVED" | "ASK" | "CLUSTERDOWN");
-    match fault.kind {
-        _ if is_absent => Ok(None),
-        FaultKind::Nonsense => Err(Fault { kind: FaultKind::Refusing, ..fault }),
-        _ => Err(fault),
-    }
 }
 
 /// Whether the server's reply to CLIENT INFO describes our own socket, so that no proxy is in
@@ -204,45 +157,52 @@ pub(super) struct Introduced {
     pub(super) role: Option<String>,
     /// It says that it is Redis or Valkey, and not part of a cluster.
     is_standalone: bool,
-    /// What it said against our first word.
-    refused: Option<Fault>,
 }
 
-/// A server that has too many clients says so, and closes.
-fn closed(refused: Option<Fault>) -> Fault {
-    let why = refused.map(|fault| format!(" ({fault})")).unwrap_or_default();
-    Fault::not_sent(format!("it closed the connection{why}"))
+/// Logs in. The error holds no password, though a proxy may quote the command that it rejects.
+pub(super) async fn introduce(
+    connection: &Connection,
+    login: &Login,
+    plainly: bool,
+) -> Result<Introduced, Fault> {
+    negotiate(connection, login, plainly).await.map_err(|mut fault| {
+        // A prefix, because a long token is quoted in part. A few letters occur in any text.
+        let password =
+            login.password.as_deref().filter(|it| it.len() > 3 && !fault.is_of_the_login());
+        let quoted = password.and_then(|it| fault.message.find(it.get(..8).unwrap_or(it)));
+        if let Some(start) = quoted {
+            fault.message.replace_range(start.., "***");
+        }
+        fault
+    })
 }
 
 /// HELLO switches to RESP3, which allows messages on the same connection, and returns the role. If
 /// it is refused, except for a wrong password, the login uses AUTH, and waiters poll.
-pub(super) async fn introduce(
-    connection: &Arc<Connection>,
+async fn negotiate(
+    connection: &Connection,
     login: &Login,
     plainly: bool,
-) -> Result<Introduced, Refused> {
+) -> Result<Introduced, Fault> {
     let auth = login.auth();
-    let mut refused = None;
     if !plainly {
         let mut hello = vec!["HELLO", "3"];
         if let Some((user, password)) = auth {
             hello.extend(["AUTH", user.unwrap_or("default"), password]);
         }
-        match connection.command(&hello).await.0 {
+        match log_in(connection, &hello).await {
             Ok(reply) => {
-                connection.takes_messages.store(true, Ordering::Release);
-                let [role, server, mode] = ["role", "server", "mode"].map(|it| field(&reply, it));
+                let is_resp3 = field(&reply, "proto").and_then(Value::int) == Some(3);
+                connection.takes_messages.store(is_resp3, Ordering::Release);
+                let [role, server, mode] =
+                    ["role", "server", "mode"].map(|name| field(&reply, name).and_then(text));
                 let is_standalone = matches!(server.as_deref(), Some("redis" | "valkey"))
                     && mode.as_deref() == Some("standalone");
-                return Ok(Introduced { role, is_standalone, refused: None });
+                return Ok(Introduced { role, is_standalone });
             }
-            Err(fault) if matches!(fault.kind, FaultKind::Unknown | FaultKind::NotSent) => {
-                return Err(Refused::Closed(Fault::not_sent(fault.message)));
-            }
-            Err(fault) if &*fault.code == "WRONGPASS" || fault.kind == FaultKind::Refusing => {
-                return Err(fault.into());
-            }
-            Err(fault) => refused = Some(fault),
+            // A proxy may know AUTH, and not the login inside HELLO.
+            Err(fault) if &*fault.code == "NOAUTH" => {}
+            Err(fault) => drop(unless_refused(Err(fault))?),
         }
     }
     let words = match auth {
@@ -250,33 +210,74 @@ pub(super) async fn introduce(
         Some((None, password)) => vec!["AUTH", password],
         Some((Some(user), password)) => vec!["AUTH", user, password],
     };
-    match sent(connection.command(&words)).await {
-        Ok(_) => Ok(Introduced { refused, ..Introduced::default() }),
-        Err(fault) if fault.kind == FaultKind::NotSent => {
-            Err(Refused::Closed(closed(refused.or(Some(fault)))))
-        }
-        // Not allowed to PING, or not known: that was only to see a reply.
-        Err(fault) if auth.is_none() && &*fault.code != "NOAUTH" => {
-            Ok(Introduced { refused: Some(fault), ..Introduced::default() })
-        }
-        Err(fault) => Err(fault.into()),
+    match log_in(connection, &words).await {
+        // PING may be refused: it was only sent to get a reply.
+        Err(fault) if auth.is_some() || matches!(&*fault.code, "" | "NOAUTH") => Err(fault),
+        _ => Ok(Introduced::default()),
     }
 }
 
-/// The reply to HELLO is a map.
-fn field(reply: &Value, name: &str) -> Option<String> {
-    let pairs = reply.list()?.chunks_exact(2);
-    pairs.filter(|pair| pair[0].bytes() == Some(name.as_bytes())).find_map(|pair| text(&pair[1]))
+/// Sends HELLO, AUTH or PING as the first command of a connection.
+async fn log_in(connection: &Connection, words: &[&str]) -> Result<Value, Fault> {
+    let fault = match sent(connection.command(words)).await {
+        Err(fault) if fault.kind == FaultKind::Nonsense => fault,
+        outcome => return outcome,
+    };
+    // A server with too many clients answers ERR as well, but then closes the connection.
+    match sent(connection.command(&["PING"])).await {
+        Err(closed) if closed.kind == FaultKind::NotSent => {
+            Err(Fault::not_sent(format!("it closed the connection ({fault})")))
+        }
+        _ => Err(fault),
+    }
 }
 
-fn text(value: &Value) -> Option<String> {
+/// Adds the remedy for a TLS port, which answers plain text with silence, an alert or a reset.
+pub(super) fn suggest_tls(fault: Fault, peer: &Connection, to: &Address, scheme: &str) -> Fault {
+    if peer.has_replied() || to.access.tls.is_some() || matches!(to.place, Place::Unix(_)) {
+        return fault;
+    }
+    let message = format!("{fault}; if this port expects TLS, write {scheme}:// in the URL");
+    Fault { message, ..fault }
+}
+
+/// The reply to HELLO is a map.
+fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
+    let mut pairs = reply.list()?.chunks_exact(2);
+    pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
+}
+
+pub(super) fn text(value: &Value) -> Option<String> {
     Some(String::from_utf8_lossy(value.bytes()?).into_owned())
 }
 
 /// Nothing that is said in the greeting has to be undone, so silence means that nothing was sent.
-async fn sent(reply: Reply) -> Result<Value, Fault> {
+pub(super) async fn sent(reply: Reply) -> Result<Value, Fault> {
     reply.await.0.map_err(|fault| match fault.kind {
         FaultKind::Unknown => Fault::not_sent(fault.message),
         _ => fault,
     })
+}
+
+/// The reply to a command that a server may lack; `None` if it does.
+///
+/// # Errors
+/// A failure that may pass. It says nothing about the command, so the greeting has to be repeated.
+pub(super) async fn optional(reply: Reply) -> Result<Option<Value>, Fault> {
+    unless_refused(sent(reply).await)
+}
+
+fn unless_refused(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
+    let Err(fault) = reply else { return Ok(reply.ok()) };
+    let is_about_the_key = matches!(&*fault.code, "WRONGTYPE" | "MOVED" | "ASK" | "CLUSTERDOWN");
+    match fault.kind {
+        _ if is_about_the_key || fault.is_about_the_way() => Ok(None),
+        FaultKind::Nonsense => Err(Fault { kind: FaultKind::Refusing, ..fault }),
+        _ => Err(fault),
+    }
+}
+
+/// [`optional`] for a command that returns text.
+pub(super) async fn optional_text(reply: Reply) -> Result<Option<String>, Fault> {
+    Ok(optional(reply).await?.as_ref().and_then(text))
 }

@@ -15,6 +15,7 @@ pub(crate) mod connection;
 pub(crate) mod dial;
 mod encode;
 mod greeting;
+pub(crate) mod identity;
 mod outgoing;
 #[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
 pub(crate) mod pem;
@@ -24,6 +25,7 @@ mod reading;
 mod resp;
 mod resp_scan;
 pub(crate) mod sentinel;
+mod sentinel_view;
 mod socket;
 mod stream;
 pub(crate) mod text_file;
@@ -34,3 +36,4 @@ pub(crate) mod tls_config;
 #[cfg(feature = "tls-rustls")]
 mod tls_verify;
 pub(crate) mod url;
+pub(crate) mod warnings;

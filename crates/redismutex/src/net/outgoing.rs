@@ -16,17 +16,42 @@ pub(super) enum Expected {
     /// It is discarded.
     Ignored,
     One(ReplySlot),
+    Script(ReplySlot, Script),
     /// To this channel. Answered by a message instead of a reply, unless it is refused.
     Subscription(ReplySlot, Arc<str>),
     Batch(Vec<ReplySlot>),
 }
 
 impl Expected {
+    /// Whether `reply` can be the reply to this request. RESP has no request ids, so its shape is
+    /// the only evidence that replies and requests are still in step.
+    pub(super) fn fits(&self, reply: &Value) -> bool {
+        match self {
+            Self::Ignored | Self::One(_) => true,
+            Self::Subscription(..) => false,
+            Self::Batch(_) | Self::Script(_, Script::OnceBegin) => {
+                reply.list().is_some_and(|values| values.iter().any(|it| it.int().is_some()))
+            }
+            // Without TIME there is no fencing token.
+            Self::Script(_, Script::LockOnly) if reply.bytes() == Some(b"OK") => true,
+            // A number, or a list that begins with one.
+            Self::Script(..) => {
+                reply.list().and_then(<[_]>::first).unwrap_or(reply).int().is_some()
+            }
+        }
+    }
+
+    pub(super) fn is_subscription_to(&self, channel: &[u8]) -> bool {
+        matches!(self, Self::Subscription(_, own) if own.as_bytes() == channel)
+    }
+
     /// Hands the reply to the callers that wait for it, and wakes them.
     pub(super) fn fill(self, reply: Result<Value, Fault>, read: Instant) {
         match self {
             Self::Ignored => {}
-            Self::One(slot) | Self::Subscription(slot, _) => slot.fill(reply, read),
+            Self::One(slot) | Self::Script(slot, _) | Self::Subscription(slot, _) => {
+                slot.fill(reply, read)
+            }
             Self::Batch(slots) => {
                 for (slot, reply) in slots.into_iter().zip(Batch::replies(&reply)) {
                     slot.fill(reply, read);
@@ -80,10 +105,11 @@ impl Outgoing {
         }
         let (batch, slots) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.slots));
         if slots.len() < MIN_LOCKS_IN_BATCH {
-            for (script, request) in batch.requests() {
+            for ((script, request), slot) in batch.requests().iter().zip(slots) {
                 encode::call(&mut self.pending, *script, request, How::ByDigest, false);
+                expected.push_back(Expected::Script(slot, *script));
             }
-            return expected.extend(slots.into_iter().map(Expected::One));
+            return;
         }
         let in_full = !std::mem::replace(&mut self.has_sent_batch_script, true);
         encode::batch(&mut self.pending, &batch, in_full);

@@ -1,6 +1,6 @@
 //! The reading half of a connection.
 
-use super::connection::{Connection, is_passing};
+use super::connection::Connection;
 use super::encode::{self, PushMessage};
 use super::outgoing::Expected;
 use super::resp::{Buffer, Value as Resp};
@@ -26,6 +26,9 @@ pub(super) struct Incoming {
     buffer: Buffer,
     /// How long a read may block at present.
     read_timeout: Duration,
+    has_replied: bool,
+    /// A value fitted no request. No reader may take another one before the connection is closed.
+    is_out_of_step: bool,
 }
 
 /// What was read, and for which request.
@@ -43,6 +46,11 @@ impl Connection {
     /// connection in which something went wrong is closed.
     pub(crate) fn read_ready(&self) -> io::Result<bool> {
         self.read(false)
+    }
+
+    /// Whether the peer has answered any request in RESP.
+    pub(super) fn has_replied(&self) -> bool {
+        lock(&self.incoming).has_replied
     }
 
     fn read(&self, may_block: bool) -> io::Result<bool> {
@@ -134,28 +142,56 @@ impl Connection {
     /// happens here, under one lock.
     fn next(&self) -> io::Result<Option<(Received, Instant)>> {
         let mut incoming = lock(&self.incoming);
+        if incoming.is_out_of_step {
+            return Err(out_of_step());
+        }
         let Some(value) = incoming.buffer.next()? else { return Ok(None) };
         // Each has an instant of its own: which was read first decides what a message is worth.
         let now = clock::now();
         let received = match value {
-            Resp::Push(values) => self.parse_push(encode::parse_push(&values)),
-            reply => {
-                let Some(expected) = lock(&self.expected).pop_front() else {
-                    let what = "a reply that nobody asked for";
-                    return Err(io::Error::new(ErrorKind::InvalidData, what));
-                };
-                Received::Reply(expected, encode::reply(reply))
+            Resp::Push(values) => self.match_push(encode::parse_push(&values)),
+            // Kvrocks sends messages as arrays, also in RESP3.
+            Resp::List(values)
+                if encode::channel_of(&values).is_some_and(|it| self.listens(it)) =>
+            {
+                self.match_push(encode::parse_push(&values))
             }
+            reply => self.match_reply(encode::reply(reply)),
         };
+        incoming.is_out_of_step = received.is_none();
+        let received = received.ok_or_else(out_of_step)?;
         if let Received::Reply(..) = received {
+            incoming.has_replied = true;
             self.last_reply.store(now.0, Ordering::Release);
         }
         Ok(Some((received, now)))
     }
 
-    fn parse_push(&self, parse_push: PushMessage) -> Received {
-        match parse_push {
-            PushMessage::Subscribed => self.subscribed(),
+    /// Whether the channel is subscribed to, or about to be.
+    fn listens(&self, channel: &[u8]) -> bool {
+        let is_pending = |it: &Expected| it.is_subscription_to(channel);
+        let is_subscribed = lock(&self.channels).contains(&*String::from_utf8_lossy(channel));
+        is_subscribed || lock(&self.expected).iter().any(is_pending)
+    }
+
+    /// Pairs a reply with the oldest request; `None` if it does not fit.
+    fn match_reply(&self, reply: Result<Value, Fault>) -> Option<Received> {
+        let mut expected = lock(&self.expected);
+        if reply.as_ref().is_ok_and(|value| !expected.front().is_some_and(|it| it.fits(value))) {
+            return None;
+        }
+        Some(Received::Reply(expected.pop_front()?, reply))
+    }
+
+    /// `None` for the confirmation of a subscription that is not the oldest request.
+    fn match_push(&self, push: PushMessage) -> Option<Received> {
+        Some(match push {
+            PushMessage::Subscribed(channel) => {
+                let mut expected = lock(&self.expected);
+                expected.front().filter(|it| it.is_subscription_to(&channel))?;
+                lock(&self.channels).insert(String::from_utf8_lossy(&channel).into());
+                Received::Reply(expected.pop_front()?, Ok(Value::Nil))
+            }
             PushMessage::Unsubscribed(channel) => {
                 lock(&self.channels).remove(&*String::from_utf8_lossy(&channel));
                 Received::Unsubscribed(channel)
@@ -163,16 +199,7 @@ impl Connection {
             PushMessage::Notice(text) => Received::Notice(text),
             PushMessage::Message(push) => Received::Message(push),
             PushMessage::Other => Received::Nothing,
-        }
-    }
-
-    fn subscribed(&self) -> Received {
-        let mut expected = lock(&self.expected);
-        let Some(Expected::Subscription(_, channel)) = expected.front() else {
-            return Received::Nothing;
-        };
-        lock(&self.channels).insert(channel.clone());
-        expected.pop_front().map_or(Received::Nothing, |it| Received::Reply(it, Ok(Value::Nil)))
+        })
     }
 
     /// Holds no lock: this wakes, and calls, code of others.
@@ -194,4 +221,13 @@ impl Connection {
             Received::Unsubscribed(channel) => self.inbox.unsubscribed(self.id(), &channel),
         }
     }
+}
+
+pub(super) fn is_passing(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
+}
+
+#[cold]
+fn out_of_step() -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, "the server sent a reply that fits no request")
 }

@@ -31,6 +31,9 @@ pub(super) const LONGEST_LINE: usize = 64 * 1024;
 /// No reply that we ask for comes near it.
 const LARGEST_REPLY_MIB: usize = 64;
 const LARGEST_REPLY_BYTES: usize = LARGEST_REPLY_MIB * 1024 * 1024;
+/// A value takes ten times more memory than its shortest encoding, so their number has a limit of
+/// its own. The largest reply that we ask for is CLUSTER SLOTS with 16 384 ranges.
+pub(super) const MOST_VALUES: usize = 1_000_000;
 /// No room is set aside for more values than these before they are there.
 const MOST_VALUES_AHEAD: usize = 64;
 
@@ -78,7 +81,7 @@ impl Buffer {
         if self.scan.is_some() && !self.is_worth_parsing()? {
             return Ok(None);
         }
-        let mut cursor = Cursor { rest: &self.bytes[self.begin..self.end] };
+        let mut cursor = Cursor { rest: &self.bytes[self.begin..self.end], announced: 0 };
         match cursor.value(0) {
             Ok(value) => {
                 self.begin = self.end - cursor.rest.len();
@@ -107,8 +110,7 @@ impl Buffer {
 
 #[cold]
 fn refusal(what: String) -> io::Error {
-    let message = format!("the reply is not RESP: {what} (is another service on this port?)");
-    io::Error::new(ErrorKind::InvalidData, message)
+    io::Error::new(ErrorKind::InvalidData, what)
 }
 
 pub(super) fn within_limit(bytes: usize) -> Result<(), String> {
@@ -129,18 +131,22 @@ pub(super) enum Stop {
     Nonsense(String),
 }
 
-fn nonsense(what: impl Into<String>) -> Stop {
-    Stop::Nonsense(what.into())
+/// `what` never quotes the input: it may hold an owner token or an echoed password.
+#[cold]
+fn nonsense(what: &str) -> Stop {
+    Stop::Nonsense(format!("the reply is not RESP: {what} (is another service on this port?)"))
 }
 
 struct Cursor<'a> {
     rest: &'a [u8],
+    /// The sum of the lengths of all lists so far.
+    announced: usize,
 }
 
 impl<'a> Cursor<'a> {
     fn value(&mut self, depth: u32) -> Result<Value<'a>, Stop> {
         if depth > MAX_DEPTH {
-            return Err(nonsense(format!("lists in lists, more than {MAX_DEPTH} deep")));
+            return Err(nonsense(&format!("lists in lists, more than {MAX_DEPTH} deep")));
         }
         let line = self.line()?;
         let Some((&kind, line)) = line.split_first() else {
@@ -150,8 +156,8 @@ impl<'a> Cursor<'a> {
             b'+' | b',' | b'(' => Value::Text(line),
             b'-' => Value::Error(line),
             b':' => Value::Int(number(line)?),
-            b'_' => Value::Nil,
-            b'#' => Value::Int((line == b"t").into()),
+            b'_' if line.is_empty() => Value::Nil,
+            b'#' if matches!(line, b"t" | b"f") => Value::Int((line == b"t").into()),
             b'$' => self.text(line)?.map_or(Value::Nil, Value::Text),
             b'!' => self.text(line)?.map_or(Value::Nil, Value::Error),
             // Three letters and a colon say of what kind it is.
@@ -166,21 +172,20 @@ impl<'a> Cursor<'a> {
                 self.list(line, 2, depth)?;
                 self.value(depth + 1)?
             }
-            _ => {
-                let line: String = String::from_utf8_lossy(line).chars().take(40).collect();
-                return Err(nonsense(format!("{:?}", char::from(kind).to_string() + &line)));
-            }
+            b'H' if line.starts_with(b"TTP/") => return Err(nonsense("it is HTTP")),
+            _ => return Err(nonsense("a value of an unknown type")),
         })
     }
 
     fn line(&mut self) -> Result<&'a [u8], Stop> {
-        let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') else {
+        let Some(end) = self.rest.iter().take(LONGEST_LINE + 1).position(|byte| *byte == b'\n')
+        else {
             let endless = self.rest.len() > LONGEST_LINE;
             return Err(if endless { nonsense("a line without end") } else { Stop::NotYet });
         };
         let line = &self.rest[..end];
         self.rest = &self.rest[end + 1..];
-        Ok(line.strip_suffix(b"\r").unwrap_or(line))
+        line.strip_suffix(b"\r").ok_or_else(|| nonsense("a line that does not end with CRLF"))
     }
 
     /// A text of the length in `line`; `None` where that is -1.
@@ -209,6 +214,11 @@ impl<'a> Cursor<'a> {
             return Ok(None);
         };
         let count = length.saturating_mul(each);
+        self.announced = self.announced.saturating_add(count);
+        if self.announced > MOST_VALUES {
+            let what = format!("a reply of {} values, the limit is {MOST_VALUES}", self.announced);
+            return Err(Stop::Nonsense(what));
+        }
         let mut values = Vec::with_capacity(count.min(MOST_VALUES_AHEAD));
         for _ in 0..count {
             values.push(self.value(depth + 1)?);
@@ -219,18 +229,19 @@ impl<'a> Cursor<'a> {
 
 fn number(line: &[u8]) -> Result<i64, Stop> {
     let number = std::str::from_utf8(line).ok().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| nonsense(format!("{:?} for a number", String::from_utf8_lossy(line))))
+    number.ok_or_else(|| nonsense("a malformed number"))
 }
 
 pub(super) fn length(line: &[u8]) -> Result<Option<usize>, Stop> {
     match number(line)? {
         -1 => Ok(None),
-        length => usize::try_from(length)
-            .map(Some)
-            .map_err(|_| nonsense(format!("{length} for a length"))),
+        length => usize::try_from(length).map(Some).map_err(|_| nonsense("a negative length")),
     }
 }
 
+#[cfg(test)]
+#[path = "resp_property_tests.rs"]
+mod property_tests;
 #[cfg(test)]
 #[path = "resp_tests.rs"]
 mod tests;

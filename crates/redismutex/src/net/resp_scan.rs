@@ -2,7 +2,7 @@
 //!
 //! Knows lengths only. Nonsense is left to the parser, which names it.
 
-use super::resp::{LONGEST_LINE, length, within_limit};
+use super::resp::{LONGEST_LINE, MOST_VALUES, length, within_limit};
 
 /// The place in a value at which scanning stopped, counted from the value's first byte.
 pub(super) struct Scan {
@@ -14,11 +14,13 @@ pub(super) struct Scan {
     behind_text: bool,
     /// Values still to come.
     missing: usize,
+    /// The sum of the lengths of all lists so far.
+    announced: usize,
 }
 
 impl Default for Scan {
     fn default() -> Self {
-        Self { at: 0, searched: 0, behind_text: false, missing: 1 }
+        Self { at: 0, searched: 0, behind_text: false, missing: 1, announced: 0 }
     }
 }
 
@@ -42,8 +44,8 @@ impl Scan {
             };
             let end = self.searched + end;
             (self.at, self.searched) = (self.at + end + 1, 0);
-            let line = rest[..end].strip_suffix(b"\r").unwrap_or(&rest[..end]);
-            if !self.pass(line) {
+            let line = rest[..end].strip_suffix(b"\r").filter(|_| end <= LONGEST_LINE);
+            if !line.is_some_and(|line| self.pass(line)) {
                 return true;
             }
         }
@@ -73,7 +75,11 @@ impl Scan {
                 self.behind_text = true;
             }
             Ok(Some(count)) => {
-                self.missing = self.missing.saturating_add(count.saturating_mul(each));
+                self.announced = self.announced.saturating_add(count.saturating_mul(each));
+                if self.announced > MOST_VALUES {
+                    return false;
+                }
+                self.missing += count * each;
             }
             Err(_) => return false,
         }

@@ -157,7 +157,7 @@ fn every_kind_of_value_is_known() {
 #[test]
 fn a_server_of_another_kind_is_found_out_by_its_first_line() {
     let error = read(b"HTTP/1.1 400 Bad Request\r\n").unwrap_err();
-    assert!(error.to_string().contains("HTTP/1.1 400"), "{error}");
+    assert!(error.to_string().contains("it is HTTP"), "{error}");
 }
 
 #[test]
@@ -222,8 +222,8 @@ fn reply_beyond_the_limit_is_refused() {
         assert!(error.to_string().contains("64 MiB"), "{error}");
     }
     let mut buffer = Buffer::default();
-    feed(&mut buffer, b"*99999999\r\n");
-    let (piece, mut fed) = (b":1\r\n".repeat(1 << 18), 0);
+    feed(&mut buffer, b"*99999\r\n");
+    let (piece, mut fed) = ([b"$1048576\r\n", &*vec![b'x'; 1 << 20], b"\r\n"].concat(), 0);
     let error = loop {
         assert!(fed <= LARGEST_REPLY_BYTES + piece.len(), "more is kept than the limit");
         feed(&mut buffer, &piece);

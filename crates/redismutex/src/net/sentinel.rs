@@ -4,10 +4,11 @@ use super::address::{Access, Address, HostPort, Login, Place};
 use super::cell::Cell;
 use super::connection::Connection;
 use super::dial::{Connector, Unfinished};
-use super::greeting;
+use super::greeting::{self, optional, optional_text, sent, text};
+use super::identity::PrimaryIds;
+use super::sentinel_view::{Answer, Peer, Primary, View};
 use crate::sys::clock;
 use crate::sys::sleep::Sleep;
-use redismutex_core::Instant;
 use redismutex_core::engine::{Connection as _, Inbox, Lane, lock};
 use redismutex_core::protocol::{Fault, FaultKind, Value};
 use std::collections::HashMap;
@@ -25,12 +26,8 @@ const LAST_SENTINELS_TIMEOUT: Duration = Duration::from_millis(100);
 /// The pause before a Sentinel that went away is asked again for news.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
-/// A primary that a Sentinel named just now is not asked for again.
-const PRIMARY_FRESH_FOR: Duration = Duration::from_secs(1);
-/// For this long, answers with an older epoch are ignored, and after it unless most Sentinels
-/// agree: epochs begin anew where all Sentinels are set up anew. Longer than the ten seconds for
-/// which a former primary may still answer as if it had the locks.
-const OLD_EPOCH_IGNORED_FOR: Duration = Duration::from_secs(30);
+const NO_NOTICES: &str = "a Sentinel refuses RESP3 or SUBSCRIBE: it is polled, and a failover is \
+                          noticed up to a second later";
 
 type Listening = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -38,71 +35,57 @@ type Listening = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// out, if one did.
 pub(crate) type OnSwitch = Arc<dyn Fn(Option<Lane>) + Send + Sync>;
 
-/// What a Sentinel says about a service.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Named {
-    /// Grows with every failover.
-    epoch: u64,
-    primary: HostPort,
-}
-
-/// The newest that any Sentinel has said.
-#[derive(Clone)]
-struct Newest {
-    named: Named,
-    at: Instant,
-    /// It was asked because it told of a new primary.
-    is_news: bool,
-}
-
 /// The Sentinels of one service.
 pub(crate) struct Sentinels {
-    /// Those that the user named.
-    seeds: Vec<HostPort>,
-    /// The same, and those that they know.
-    hosts: Mutex<Vec<HostPort>>,
+    view: Mutex<View>,
     service: String,
     login: Login,
     /// How the servers of the service are talked to.
     access: Access,
-    newest: Mutex<Option<Newest>>,
     on_switch: OnceLock<OnSwitch>,
 }
 
 impl Sentinels {
     pub(crate) fn new(seeds: Vec<HostPort>, service: String, login: Login, access: Access) -> Self {
-        let hosts = Mutex::new(seeds.clone());
-        let (newest, on_switch) = (Mutex::default(), OnceLock::new());
-        Self { seeds, hosts, service, login, access, newest, on_switch }
+        let view = Mutex::new(View::new(seeds));
+        Self { view, service, login, access, on_switch: OnceLock::new() }
     }
 
-    /// The address of the primary, for an attempt to connect in `lane`.
+    /// The address and the identity of the primary, for an attempt to connect in `lane`.
     pub(super) async fn primary(
         &self,
         connector: &Connector,
         lane: Lane,
-    ) -> Result<Address, Fault> {
-        let newest = lock(&self.newest).clone();
-        let primary = match newest {
-            Some(it) if it.is_news && clock::now() < it.at + PRIMARY_FRESH_FOR => it.named.primary,
-            _ => self.ask_all(connector, lane).await?,
+    ) -> Result<(Address, PrimaryIds), Fault> {
+        let announced = lock(&self.view).just_announced(clock::now());
+        let Primary { host, run_ids, .. } = match announced {
+            Some(primary) => primary,
+            None => self.ask_all(connector, lane).await?,
         };
-        Ok(Address { place: Place::Tcp(primary), access: self.access.clone() })
+        let ids = PrimaryIds { run_ids, sentinel_ids: lock(&self.view).sentinel_ids() };
+        Ok((Address { place: Place::Tcp(host), access: self.access.clone() }, ids))
     }
 
-    async fn ask_all(&self, connector: &Connector, lane: Lane) -> Result<HostPort, Fault> {
-        let hosts = lock(&self.hosts).clone();
-        let asked: Vec<_> = hosts.iter().map(|host| Box::pin(self.ask(connector, host))).collect();
-        let (mut named, mut faults) = (Vec::new(), Vec::new());
-        for answer in all_soon(connector, asked).await {
+    async fn ask_all(&self, connector: &Connector, lane: Lane) -> Result<Primary, Fault> {
+        let hosts = lock(&self.view).hosts();
+        // The Sentinel that disagrees may be the slowest.
+        let is_disputed = lock(&self.view).is_disputed();
+        let patience = if is_disputed { ANSWER_TIMEOUT } else { LAST_SENTINELS_TIMEOUT };
+        connector.begins("asking the Sentinels");
+        let ask = |host: HostPort| async move {
+            let (sentinel, _open) = self.open(connector, &host).await?;
+            self.ask(connector, &sentinel, &host).await
+        };
+        let asked: Vec<_> = hosts.into_iter().map(ask).map(Box::pin).collect();
+        let (mut answers, mut faults) = (Vec::new(), Vec::new());
+        for answer in all_soon(connector, asked, patience).await {
             match answer {
-                Ok(answer) => named.push(answer),
+                Ok(answer) => answers.push(answer),
                 Err(fault) => faults.push(fault),
             }
         }
-        let is_majority = named.len() > hosts.len() / 2;
-        if let Some(named) = newest_of(named) {
-            return Ok(self.learned(named, is_majority, Some(lane)));
+        if let Some(outcome) = self.update(Some(lane), |view| view.decide(answers, clock::now())) {
+            return outcome;
         }
         let says = faults.iter().map(|fault| &*fault.message).collect::<Vec<_>>().join("; ");
         let kind = match faults.first() {
@@ -112,84 +95,67 @@ impl Sentinels {
         Err(Fault::new(kind, format!("no Sentinel names a primary: {says}")))
     }
 
-    /// Records an answer and returns the primary of the newest one. `is_majority`: no newer one is
-    /// known to most Sentinels. `finder`: the lane of the attempt to connect; `None`: one Sentinel
-    /// has announced a new primary.
-    fn learned(&self, named: Named, is_majority: bool, finder: Option<Lane>) -> HostPort {
-        let (now, is_news) = (clock::now(), finder.is_none());
-        let mut newest = lock(&self.newest);
-        let before = newest.take();
-        let (primary, is_new) = match before {
-            // One that was cut off from the others may name a former primary for long.
-            Some(known)
-                if named.epoch < known.named.epoch
-                    && !(is_majority && known.at + OLD_EPOCH_IGNORED_FOR <= now) =>
-            {
-                let primary = known.named.primary.clone();
-                *newest = Some(known);
-                (primary, false)
-            }
-            known => {
-                let is_new = known.is_some_and(|known| known.named.primary != named.primary);
-                let primary = named.primary.clone();
-                *newest = Some(Newest { named, at: now, is_news: is_news && is_new });
-                (primary, is_new)
-            }
-        };
-        drop(newest);
-        if is_new && let Some(on_switch) = self.on_switch.get() {
+    /// Changes the view, and calls `on_switch` if the primary has to be left. `finder`: the lane of
+    /// the attempt to connect; `None` for a listener.
+    fn update<T>(&self, finder: Option<Lane>, change: impl FnOnce(&mut View) -> T) -> T {
+        let mut view = lock(&self.view);
+        let (value, must_reconnect) = (change(&mut view), view.take_must_reconnect());
+        drop(view);
+        if must_reconnect && let Some(on_switch) = self.on_switch.get() {
             on_switch(finder);
         }
-        primary
+        value
     }
 
-    /// Asks one Sentinel for the primary, and for the other Sentinels.
-    async fn ask(&self, connector: &Connector, host: &HostPort) -> Result<Named, Fault> {
-        let (sentinel, _open) = self.open(connector, host).await?;
-        let others = sentinel.command(&["SENTINEL", "SENTINELS", &self.service]);
-        let asked = async { (self.named_by(&sentinel, host).await, others.await.0) };
-        let (named, others) =
-            connector.within(ANSWER_TIMEOUT, asked).await.ok_or_else(|| silent(host))?;
-        if let Ok(others) = others {
-            self.met(host, others.list().unwrap_or_default().iter().filter_map(host_in));
-        }
-        named
-    }
-
-    /// `host` reported these other Sentinels. Those that none reports any more are removed.
-    fn met(&self, host: &HostPort, others: impl Iterator<Item = HostPort>) {
-        let mut known = self.seeds.clone();
-        for other in std::iter::once(host.clone()).chain(others) {
-            if !known.contains(&other) {
-                known.push(other);
-            }
-        }
-        *lock(&self.hosts) = known;
-    }
-
-    async fn named_by(&self, sentinel: &Connection, host: &HostPort) -> Result<Named, Fault> {
-        // In this order: an epoch that is newer than the address would keep a former primary in
-        // office.
-        let state = sentinel.command(&["SENTINEL", "MASTER", &self.service]);
-        let primary = sentinel.command(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.service]);
-        let primary = primary.await.0.map_err(|fault| met_at(host, fault))?;
-        let state = state.await.0.unwrap_or(Value::Nil);
-        let epoch = fields_of(&state).get(&b"config-epoch"[..]).and_then(|epoch| epoch.count());
-        let named = match primary.list() {
-            Some([name, port]) => {
-                text(name).zip(port.count().and_then(|port| port.try_into().ok()))
-            }
-            _ => None,
-        };
+    /// The answer of one Sentinel, if it is trusted.
+    async fn ask(
+        &self,
+        connector: &Connector,
+        sentinel: &Connection,
+        host: &HostPort,
+    ) -> Result<Answer, Fault> {
+        let answer = connector.within(ANSWER_TIMEOUT, self.query(sentinel, host)).await;
+        let answer = answer.ok_or_else(|| silent(host))?.map_err(|fault| met_at(host, fault))?;
         let service = &self.service;
-        match named {
-            Some((host, port)) => {
-                Ok(Named { epoch: epoch.unwrap_or(0), primary: HostPort { host, port } })
-            }
-            None => {
-                Err(Fault::not_sent(format!("the Sentinel at {host} knows no service {service:?}")))
-            }
-        }
+        let why = match answer {
+            Some(answer) if lock(&self.view).trusts(&answer) => return Ok(answer),
+            Some(_) => "is not the one that the others announced".to_owned(),
+            None => format!("knows no service {service:?}"),
+        };
+        Err(Fault::not_sent(format!("the Sentinel at {host} {why}")))
+    }
+
+    /// `None` if the Sentinel does not know the service.
+    async fn query(&self, sentinel: &Connection, host: &HostPort) -> Result<Option<Answer>, Fault> {
+        // In one write, so that no failover comes between the epoch and the address. And in this
+        // order: an epoch that is newer than the address would keep a former primary in office.
+        let (id, [state, address, peers]) = sentinel.together(|| {
+            let about_service = |what| sentinel.command(&["SENTINEL", what, &self.service]);
+            let id = sentinel.command(&["SENTINEL", "MYID"]);
+            (id, ["MASTER", "GET-MASTER-ADDR-BY-NAME", "SENTINELS"].map(about_service))
+        });
+        let address = sent(address).await?;
+        let Some([name, port]) = address.list() else { return Ok(None) };
+        let Some(address) = host_port(name, port) else { return Ok(None) };
+        let state = optional(state).await?.unwrap_or(Value::Nil);
+        let epoch = fields_of(&state).get(&b"config-epoch"[..]).and_then(|epoch| epoch.count());
+        // During a failover, SENTINEL MASTER still describes the former primary.
+        let run_id = peer_in(&state).filter(|it| it.host == address).and_then(|it| it.id);
+        let peers = optional(peers).await?.unwrap_or(Value::Nil);
+        Ok(Some(Answer {
+            from: Peer { host: host.clone(), id: optional_text(id).await? },
+            primary: Primary {
+                epoch: epoch.unwrap_or(0),
+                host: address,
+                run_ids: run_id.into_iter().collect(),
+            },
+            peers: peers.list().unwrap_or_default().iter().filter_map(peer_in).collect(),
+        }))
+    }
+
+    fn address_of(&self, sentinel: &HostPort) -> Address {
+        let access = self.access.for_sentinels(self.login.clone());
+        Address { place: Place::Tcp(sentinel.clone()), access }
     }
 
     async fn open(
@@ -197,8 +163,7 @@ impl Sentinels {
         connector: &Connector,
         host: &HostPort,
     ) -> Result<(Arc<Connection>, Unfinished), Fault> {
-        let access = self.access.for_sentinels(self.login.clone());
-        let address = Address { place: Place::Tcp(host.clone()), access };
+        let address = self.address_of(host);
         let opening = async {
             let mut why =
                 Fault::not_sent(format!("the name of the Sentinel at {host} has no address"));
@@ -214,7 +179,9 @@ impl Sentinels {
                 };
                 match greeting::introduce(&sentinel, &address.access.login, false).await {
                     Ok(_) => return Ok((sentinel, open)),
-                    Err(greeting::Refused::Closed(fault) | greeting::Refused::Fault(fault)) => {
+                    Err(fault) => {
+                        let scheme = "rediss+sentinel";
+                        let fault = greeting::suggest_tls(fault, &sentinel, &address, scheme);
                         why = met_at(host, fault);
                     }
                 }
@@ -233,7 +200,7 @@ impl Sentinels {
         poll_fn::<(), _>(|cx| {
             // Further Sentinels become known when somebody connects.
             while Pin::new(&mut sleep).poll(cx).is_ready() {
-                let hosts = lock(&self.hosts).clone();
+                let hosts = lock(&self.view).hosts();
                 listening.retain(|(host, _)| hosts.contains(host));
                 for host in hosts {
                     if !listening.iter().any(|(known, _)| *known == host) {
@@ -260,30 +227,29 @@ impl Sentinels {
                 told.put(());
             }
         });
-        let subscribed = sentinel.subscribe("+switch-master").await.0;
+        let subscribe = async {
+            match sentinel.takes_messages() {
+                true => optional(sentinel.subscribe("+switch-master")).await,
+                false => Ok(None),
+            }
+        };
+        let Some(Ok(subscribed)) = connector.within(ANSWER_TIMEOUT, subscribe).await else {
+            return;
+        };
+        if subscribed.is_none() {
+            connector.warnings.once(NO_NOTICES, &self.address_of(&host));
+        }
         // Also at first: it may have happened while nobody listened.
         let mut is_told = true;
         while !sentinel.is_closed() {
-            if is_told {
-                let asked = connector.within(ANSWER_TIMEOUT, self.named_by(&sentinel, &host)).await;
-                match asked {
-                    Some(Ok(named)) => drop(self.learned(named, false, None)),
-                    _ => return,
-                }
-            }
-            if subscribed.is_err() {
-                return;
+            if is_told || subscribed.is_none() {
+                let Ok(answer) = self.ask(&connector, &sentinel, &host).await else { return };
+                self.update(None, |view| view.notice(answer, clock::now()));
             }
             is_told =
                 connector.within(RECONNECT_PAUSE, poll_fn(|cx| news.poll(cx))).await.is_some();
         }
     }
-}
-
-/// The newest answer; of equally new ones the most frequent.
-fn newest_of(named: Vec<Named>) -> Option<Named> {
-    let votes = |it: &Named| named.iter().filter(|other| *other == it).count();
-    named.iter().max_by_key(|it| (it.epoch, votes(it))).cloned()
 }
 
 fn silent(host: &HostPort) -> Fault {
@@ -299,31 +265,33 @@ fn met_at(host: &HostPort, fault: Fault) -> Fault {
     fault
 }
 
-fn text(value: &Value) -> Option<String> {
-    Some(String::from_utf8_lossy(value.bytes()?).into_owned())
-}
-
 /// Names and values, which stand in turn in a Sentinel's reply.
 fn fields_of(reply: &Value) -> HashMap<&[u8], &Value> {
     let pairs = reply.list().unwrap_or_default().chunks_exact(2);
     pairs.filter_map(|pair| Some((pair[0].bytes()?, &pair[1]))).collect()
 }
 
-/// The place of a Sentinel in a reply to SENTINEL SENTINELS.
-fn host_in(sentinel: &Value) -> Option<HostPort> {
-    let fields = fields_of(sentinel);
-    let host = text(fields.get(&b"ip"[..])?)?;
-    Some(HostPort { host, port: fields.get(&b"port"[..])?.count()?.try_into().ok()? })
+fn host_port(host: &Value, port: &Value) -> Option<HostPort> {
+    Some(HostPort { host: text(host)?, port: port.count()?.try_into().ok()? })
 }
 
-/// What the futures give, side by side: all of it, or what is there a moment after the first that
+/// The address and the id in a reply to SENTINEL MASTER, or in an entry of SENTINEL SENTINELS.
+fn peer_in(entry: &Value) -> Option<Peer> {
+    let fields = fields_of(entry);
+    let field = |name: &str| fields.get(name.as_bytes()).copied();
+    let id = field("runid").and_then(text).filter(|id| !id.is_empty());
+    Some(Peer { host: host_port(field("ip")?, field("port")?)?, id })
+}
+
+/// What the futures give, side by side: all of it, or what is there `patience` after the first that
 /// succeeded.
 async fn all_soon<T, E>(
     connector: &Connector,
     mut futures: Vec<Pin<Box<impl Future<Output = Result<T, E>>>>>,
+    patience: Duration,
 ) -> Vec<Result<T, E>> {
     let mut done = Vec::new();
-    let mut patience: Option<Sleep> = None;
+    let mut sleep: Option<Sleep> = None;
     poll_fn(|cx| {
         futures.retain_mut(|future| match future.as_mut().poll(cx) {
             Poll::Ready(value) => {
@@ -338,9 +306,9 @@ async fn all_soon<T, E>(
         if !done.iter().any(Result::is_ok) {
             return Poll::Pending;
         }
-        let until = clock::now() + LAST_SENTINELS_TIMEOUT;
-        let patience = patience.get_or_insert_with(|| Sleep::new(until, connector.timer.clone()));
-        Pin::new(patience).poll(cx)
+        let until = clock::now() + patience;
+        let sleep = sleep.get_or_insert_with(|| Sleep::new(until, connector.timer.clone()));
+        Pin::new(sleep).poll(cx)
     })
     .await;
     done
@@ -352,7 +320,3 @@ impl fmt::Display for Sentinels {
         write!(f, "the primary of {:?}", self.service)
     }
 }
-
-#[cfg(test)]
-#[path = "sentinel_tests.rs"]
-mod tests;

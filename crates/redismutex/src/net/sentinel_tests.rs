@@ -1,50 +1,91 @@
 use super::*;
 
-fn named(epoch: u64, port: u16) -> Named {
-    Named { epoch, primary: HostPort { host: "a".into(), port } }
+const START: Instant = Instant(0);
+
+fn host(port: u16) -> HostPort {
+    HostPort { host: "a".into(), port }
 }
 
-fn sentinels() -> Sentinels {
-    Sentinels::new(Vec::new(), "locks".into(), Login::default(), Access::default())
+fn peer(port: u16) -> Peer {
+    Peer { host: host(port), id: Some(port.to_string()) }
+}
+
+/// The answer of one of the Sentinels 1, 2 and 3.
+fn answer(from: u16, epoch: u64, primary: u16) -> Answer {
+    let peers = (1..=3).filter(|port| *port != from).map(peer).collect();
+    let primary = Primary { epoch, host: host(primary), run_ids: Vec::new() };
+    Answer { from: peer(from), primary, peers }
+}
+
+/// The port of the primary; `None` if the Sentinels disagree.
+fn decide(view: &mut View, answers: &[Answer], now: Instant) -> Option<u16> {
+    view.decide(answers.to_vec(), now).expect("a trusted answer").ok().map(|it| it.host.port)
+}
+
+/// A view in which the primary is 10, in epoch 1.
+fn view_of(seeds: &[u16]) -> View {
+    let mut view = View::new(seeds.iter().copied().map(host).collect());
+    assert_eq!(decide(&mut view, &[answer(1, 1, 10)], START), Some(10));
+    view
 }
 
 #[test]
 fn newest_answer_counts_more_than_many_old_ones() {
-    assert_eq!(newest_of(vec![named(1, 1), named(2, 2), named(1, 1)]), Some(named(2, 2)));
-    assert_eq!(newest_of(vec![named(0, 1), named(0, 2), named(0, 2)]), Some(named(0, 2)));
-    assert_eq!(newest_of(Vec::new()), None);
+    let answers = [answer(1, 1, 10), answer(2, 2, 20), answer(3, 1, 10)];
+    assert_eq!(decide(&mut view_of(&[1]), &answers, START), Some(20));
+    assert!(view_of(&[1]).decide(Vec::new(), START).is_none());
+}
+
+#[test]
+fn seeds_decide_within_an_epoch_and_must_agree() {
+    let answers = [answer(1, 1, 10), answer(2, 1, 20), answer(3, 1, 20)];
+    assert_eq!(decide(&mut view_of(&[1]), &answers, START), Some(10));
+    let mut view = view_of(&[1, 2, 3]);
+    assert_eq!(decide(&mut view, &answers, START), None);
+    assert!(view.take_must_reconnect());
+    assert_eq!(decide(&mut view, &answers[1..2], START), None, "the first may be silent");
+    assert!(!view.take_must_reconnect());
+    assert_eq!(decide(&mut view, &answers[1..2], START + OLD_EPOCH_IGNORED_FOR), Some(20));
 }
 
 #[test]
 fn sentinel_that_knows_less_does_not_bring_back_the_old() {
-    let sentinels = sentinels();
-    let finder = Some(Lane::Callers);
-    assert_eq!(sentinels.learned(named(1, 1), true, finder).port, 1);
-    assert_eq!(sentinels.learned(named(2, 2), false, None).port, 2);
-    assert_eq!(sentinels.learned(named(1, 1), true, finder).port, 2);
-    lock(&sentinels.newest).as_mut().unwrap().at = Instant(0);
-    assert_eq!(sentinels.learned(named(1, 1), false, None).port, 2, "it was cut off");
-    assert_eq!(sentinels.learned(named(1, 1), true, finder).port, 1, "all were set up anew");
-    assert_eq!(sentinels.learned(named(3, 1), false, None).port, 1);
+    let (mut view, later) = (view_of(&[1]), START + OLD_EPOCH_IGNORED_FOR);
+    let old = [answer(1, 1, 10), answer(2, 1, 10)];
+    view.notice(answer(2, 2, 20), START);
+    assert_eq!(decide(&mut view, &old, START), Some(20));
+    assert_eq!(decide(&mut view, &old[..1], later), Some(20), "it was cut off");
+    assert_eq!(decide(&mut view, &old, later), Some(10), "all were set up anew");
 }
 
 #[test]
-fn sentinels_that_nobody_knows_any_more_are_forgotten() {
-    let host = |port| HostPort { host: "a".into(), port };
-    let sentinels =
-        Sentinels::new(vec![host(1)], "locks".into(), Login::default(), Access::default());
-    sentinels.met(&host(1), [host(2), host(3)].into_iter());
-    sentinels.met(&host(2), [host(1), host(4)].into_iter());
-    assert_eq!(*lock(&sentinels.hosts), [1, 2, 4].map(host));
+fn seed_that_lost_its_configuration_gets_time_to_catch_up() {
+    let answers = [Answer { peers: Vec::new(), ..answer(1, 0, 5) }, answer(2, 1, 10)];
+    assert_eq!(decide(&mut view_of(&[1]), &answers, START + OLD_EPOCH_IGNORED_FOR), Some(10));
+}
+
+#[test]
+fn sentinel_that_the_seeds_no_longer_list_is_forgotten() {
+    let mut view = view_of(&[1]);
+    let answers = [Answer { peers: vec![peer(2), peer(4)], ..answer(1, 1, 10) }, answer(3, 9, 90)];
+    assert_eq!(decide(&mut view, &answers, START), Some(10));
+    assert_eq!(view.hosts(), [1, 2, 4].map(host));
+}
+
+#[test]
+fn learned_sentinel_needs_its_id_and_a_known_peer() {
+    let view = view_of(&[1]);
+    assert!(view.trusts(&answer(2, 9, 90)));
+    assert!(!view.trusts(&Answer { from: Peer { host: host(2), ..peer(7) }, ..answer(2, 9, 90) }));
+    assert!(!view.trusts(&Answer { peers: vec![peer(7)], ..answer(2, 9, 90) }));
 }
 
 #[test]
 fn one_failover_is_told_once() {
-    let (sentinels, told) = (sentinels(), Arc::new(Mutex::new(0)));
-    let count = told.clone();
-    let _ = sentinels.on_switch.set(Arc::new(move |_| *lock(&count) += 1));
-    for (epoch, port) in [(1, 1), (1, 1), (2, 2), (2, 2), (1, 1), (2, 2)] {
-        sentinels.learned(named(epoch, port), false, None);
-    }
-    assert_eq!(*lock(&told), 1);
+    let mut view = view_of(&[1]);
+    let told = [(1, 10), (2, 20), (2, 20), (1, 10), (2, 20)].map(|(epoch, primary)| {
+        view.notice(answer(2, epoch, primary), START);
+        view.take_must_reconnect()
+    });
+    assert_eq!(told, [false, true, false, false, false]);
 }

@@ -36,7 +36,6 @@ impl Connector {
         let socket = Socket::new(place.domain(), Type::STREAM, None).map_err(fail)?;
         socket.set_nonblocking(true).map_err(fail)?;
         let dialling = Arc::new(Dialling { socket, waker: Mutex::default() });
-        self.begins("connecting");
         let connected = self.within(CONNECT_TIMEOUT, self.connected(&dialling, place)).await;
         let slow = || unreachable(address, format!("no answer within {CONNECT_TIMEOUT:?}"));
         connected.ok_or_else(slow)?.map_err(fail)?;

@@ -5,6 +5,7 @@ use super::token::Tokens;
 use crate::net::address::{Address, Place, Topology};
 use crate::net::connection::Connection;
 use crate::net::dial::Target;
+use crate::net::identity::Members;
 use crate::net::sentinel::Sentinels;
 use crate::sys::reactor::TaskId;
 use crate::sys::threads::Threads;
@@ -76,9 +77,10 @@ impl Core {
                     route
                 }
                 Topology::Cluster { hosts, access } => {
+                    let members = Arc::new(Members::new(hosts.clone()));
                     let seed = |host| {
                         let (place, access) = (Place::Tcp(host), access.clone());
-                        os(Target::Server(Arc::new(Address { place, access })))
+                        os(Target::Node(Arc::new(Address { place, access }), members.clone()))
                     };
                     let seeds = hosts.into_iter().map(seed).collect();
                     Route::cluster(seeds, inbox.clone(), deployment)

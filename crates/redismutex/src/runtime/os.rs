@@ -5,6 +5,7 @@ use crate::net::address::{Address, HostPort, Place};
 use crate::net::attempt::{Attach, Dial};
 use crate::net::connection::{Connection, ReadBy};
 use crate::net::dial::{Connector, Target};
+use crate::net::warnings::Warnings;
 use crate::sys::clock;
 use crate::sys::process::Origin;
 use crate::sys::sleep::Sleep;
@@ -12,6 +13,7 @@ use crate::sys::threads::Threads;
 use crate::sys::timer::{Alarm, Entry, Timer};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Env, Event, Lane, Lease, Opening, What, lock};
+use redismutex_core::protocol::Key;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 
@@ -56,15 +58,21 @@ struct Inner {
     threads: Arc<Threads>,
     target: Target,
     reader: Reader,
+    /// Shared by the nodes of a cluster.
+    warnings: Arc<Warnings>,
 }
 
 impl Os {
     pub(crate) fn new(threads: Arc<Threads>, target: Target, reader: Reader) -> Self {
-        Self(Arc::new(Inner { threads, target, reader }))
+        let warnings = Arc::new(Warnings::new(|fault| {
+            let (key, label) = (Key::new(b""), "".into());
+            telemetry::report(Event { key, label, what: What::Degraded(fault) });
+        }));
+        Self(Arc::new(Inner { threads, target, reader, warnings }))
     }
 
     pub(crate) fn connector(&self) -> Connector {
-        Connector::new(&self.0.threads)
+        Connector::new(&self.0.threads, self.0.warnings.clone())
     }
 
     pub(crate) fn threads(&self) -> &Threads {
@@ -157,16 +165,20 @@ impl Env for Os {
     }
 
     fn at(&self, address: &str) -> Self {
-        let Inner { threads, target, reader } = &*self.0;
-        let (Target::Server(near), Some((host, port))) = (target, address.rsplit_once(':')) else {
+        let Inner { threads, target, reader, warnings } = &*self.0;
+        let (Target::Node(near, members), Some((host, port))) = (target, address.rsplit_once(':'))
+        else {
             return self.clone();
         };
         let Place::Tcp(here) = &near.place else { return self.clone() };
-        // A server that does not know its own name leaves it out.
-        let host = if matches!(host, "" | "?") { here.host.clone() } else { host.to_owned() };
+        // A server that does not know its own name leaves it out. `?` may be any host, so it stays,
+        // and connecting to it fails.
+        let host = if host.is_empty() { here.host.clone() } else { host.to_owned() };
         let place = Place::Tcp(HostPort { host, port: port.parse().unwrap_or(here.port) });
         let there = Address { place, access: near.access.clone() };
-        Self::new(threads.clone(), Target::Server(Arc::new(there)), reader.clone())
+        let target = Target::Node(Arc::new(there), members.clone());
+        let (threads, reader, warnings) = (threads.clone(), reader.clone(), warnings.clone());
+        Self(Arc::new(Inner { threads, target, reader, warnings }))
     }
 }
 

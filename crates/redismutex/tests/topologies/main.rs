@@ -9,11 +9,13 @@
 mod cluster;
 mod contention;
 mod costs;
+mod identity;
 mod managed;
 mod moving;
 mod quorum;
 mod sentinel;
 mod votes;
+mod wire;
 
 use redismutex::blocking::{Builder, Guard, RedisMutex};
 use redismutex_testkit::Server;

@@ -134,9 +134,7 @@ impl<E: Env> Cluster<E> {
         let Some(ranges) = reply.list() else { return };
         let range = |range: &Value| {
             let [first, last, primary, ..] = range.list()? else { return None };
-            let [host, port, ..] = primary.list()? else { return None };
-            let host = String::from_utf8_lossy(host.bytes().unwrap_or_default()).into_owned();
-            let env = near.env().at(&format!("{host}:{}", port.count()?));
+            let env = near.env().at(&address_of(primary)?);
             Some((first.count()?.try_into().ok()?, last.count()?.try_into().ok()?, env))
         };
         let ranges: Vec<(u16, u16, E)> = ranges.iter().filter_map(range).collect();
@@ -167,17 +165,34 @@ impl<E: Env> Cluster<E> {
         let mut state = lock(&self.state);
         // Another server may know who took over; it answers for every slot of the one that is gone.
         state.next_seed = state.next_seed.wrapping_add(1);
-        let others: Vec<_> =
-            state.nodes.keys().filter(|known| **known != address).cloned().collect();
         let known = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
         if let Some((first, (last, owner))) = known.map(|(first, it)| (*first, it.clone()))
             && owner == address
         {
             state.is_partial = true;
-            match others.get(state.next_seed % others.len().max(1)) {
-                Some(other) => state.slots.insert(first, (last, other.clone())),
+            // The seeds take their turn: every learned address may be gone.
+            let learned = state.nodes.values().map(|node| node.env());
+            let all: BTreeMap<_, _> =
+                learned.chain(&self.seeds).map(|env| (env.address(), env.clone())).collect();
+            let mut in_turn = all.iter().cycle().skip(state.next_seed % all.len()).take(all.len());
+            match in_turn.find(|(other, _)| **other != address) {
+                Some((other, env)) => {
+                    self.known(&mut state, env.clone());
+                    state.slots.insert(first, (last, other.clone()))
+                }
                 None => state.slots.remove(&first),
             };
         }
     }
+}
+
+/// `host:port` of a node in a reply to CLUSTER SLOTS. A node that is to announce a hostname and has
+/// none announces `?`, and its IP address in the metadata.
+fn address_of(node: &Value) -> Option<String> {
+    let [endpoint, port, rest @ ..] = node.list()? else { return None };
+    let mut metadata = rest.get(1).and_then(Value::list).unwrap_or_default().chunks_exact(2);
+    let ip = metadata.find(|pair| pair[0].bytes() == Some(b"ip")).map(|pair| &pair[1]);
+    let host = ip.filter(|_| endpoint.bytes() == Some(b"?")).unwrap_or(endpoint);
+    let host = String::from_utf8_lossy(host.bytes().unwrap_or_default());
+    Some(format!("{host}:{}", port.count()?))
 }

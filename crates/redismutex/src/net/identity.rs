@@ -1,0 +1,194 @@
+//! Checks that a learned address leads to the server that it was announced for.
+//!
+//! Addresses change hands, as those of pods do, and mean different hosts on the two sides of a NAT.
+//! The hosts of the URL define which deployment is meant.
+
+use super::address::{Address, HostPort, Place};
+use super::connection::Connection;
+use super::greeting::optional_text;
+use super::warnings::Warnings;
+use redismutex_core::engine::{Connection as _, lock};
+use redismutex_core::protocol::Fault;
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another cluster at an \
+                           announced address is not noticed and may grant a lock twice";
+
+/// What the server at an address has to be.
+pub(super) enum Identity<'a> {
+    /// Any server: the URL names the address.
+    Any,
+    /// The primary that the Sentinels name.
+    Primary(PrimaryIds),
+    /// A node of this cluster.
+    Node(&'a Members),
+}
+
+impl Identity<'_> {
+    pub(super) async fn verify(
+        &self,
+        connection: &Connection,
+        address: &Address,
+        warnings: &Warnings,
+    ) -> Result<(), Fault> {
+        match (self, connection.server()) {
+            (Self::Node(members), _) => members.verify(connection, address, warnings).await,
+            (Self::Primary(ids), Some(run_id)) => ids.verify(connection, run_id).await,
+            // The engine warns of a server that refuses INFO.
+            _ => Ok(()),
+        }
+    }
+
+    /// The scheme of a URL that encrypts the connection to this server.
+    pub(super) fn tls_scheme(&self) -> &'static str {
+        match self {
+            Self::Any => "rediss",
+            Self::Primary(_) => "rediss+sentinel",
+            Self::Node(_) => "rediss+cluster",
+        }
+    }
+
+    /// Who announced the address, and the settings that change it; `None` if the URL names it.
+    pub(super) fn origin(&self, address: &Address) -> Option<&'static str> {
+        match self {
+            Self::Primary(_) => Some(
+                "the Sentinels announce this address; behind NAT or port mapping, correct it in \
+                 `sentinel monitor`, replica-announce-ip and replica-announce-port",
+            ),
+            Self::Node(members) if members.seed_at(address).is_none() => Some(
+                "the cluster announces this address; behind NAT or port mapping, set \
+                 cluster-announce-ip and cluster-announce-port",
+            ),
+            _ => None,
+        }
+    }
+}
+
+/// What identifies a primary that Sentinels monitor.
+pub(super) struct PrimaryIds {
+    /// Its run id according to each Sentinel. Empty from a failover until their next INFO.
+    pub(super) run_ids: Vec<String>,
+    pub(super) sentinel_ids: Vec<String>,
+}
+
+impl PrimaryIds {
+    async fn verify(&self, connection: &Connection, run_id: &str) -> Result<(), Fault> {
+        if self.run_ids.is_empty() || self.run_ids.iter().any(|id| id == run_id) {
+            return Ok(());
+        }
+        // A restart changes the run id. A Sentinel reads the new one up to ten seconds later, too
+        // late for holders to restore their locks, but it reconnects within a second and names the
+        // connection after its own id.
+        let clients = connection.command(&["CLIENT", "LIST", "TYPE", "pubsub"]);
+        let clients = optional_text(clients).await?.unwrap_or_default();
+        let mut prefixes = self.sentinel_ids.iter().filter_map(|id| id.get(..8));
+        if prefixes.any(|prefix| clients.contains(&format!(" name=sentinel-{prefix}-"))) {
+            return Ok(());
+        }
+        Err(Fault::not_sent(
+            "its run id is not the one that the Sentinels know: it has just restarted, or is \
+             another server than their primary",
+        ))
+    }
+}
+
+/// The nodes of a cluster.
+pub(crate) struct Members {
+    seeds: Vec<HostPort>,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// The node ids in the last reply to CLUSTER NODES from a member.
+    ids: BTreeSet<String>,
+    /// The seeds that were members when they were last connected to.
+    seeds: Vec<HostPort>,
+}
+
+impl Members {
+    pub(crate) fn new(seeds: Vec<HostPort>) -> Self {
+        Self { seeds, known: Mutex::default() }
+    }
+
+    fn seed_at(&self, address: &Address) -> Option<&HostPort> {
+        self.seeds.iter().find(|seed| matches!(&address.place, Place::Tcp(host) if host == *seed))
+    }
+
+    async fn verify(
+        &self,
+        connection: &Connection,
+        address: &Address,
+        warnings: &Warnings,
+    ) -> Result<(), Fault> {
+        let nodes = optional_text(connection.command(&["CLUSTER", "NODES"])).await?;
+        let seed = self.seed_at(address);
+        if !self.admit(nodes.as_deref().unwrap_or_default(), seed) {
+            return Err(Fault::not_sent(match seed {
+                Some(_) => "it is not in the same cluster as the other hosts of the URL",
+                None => "the server there is not a node of this cluster",
+            }));
+        }
+        if nodes.is_none() {
+            warnings.once(NO_NODE_IDS, address);
+        }
+        Ok(())
+    }
+
+    /// Whether the server that answered CLUSTER NODES with `nodes` is a member.
+    ///
+    /// It has to list another known node. Its own id would not do: a new node has one that is not
+    /// known yet, and a node keeps its id when it is reset and joins another cluster.
+    /// Another cluster takes over only when no seed is left in the known one.
+    fn admit(&self, nodes: &str, seed: Option<&HostPort>) -> bool {
+        // <id> <address> <flags> <primary> <ping> <pong> <epoch> <link> <slots>...
+        let nodes: Vec<Vec<_>> = nodes.lines().map(|line| line.split(' ').collect()).collect();
+        let has_slots = nodes.iter().any(|node| node.len() > 8);
+        let Known { ids, seeds } = &mut *lock(&self.known);
+        let is_known = |node: &Vec<&str>| {
+            let is_itself = node.get(2).is_some_and(|flags| flags.contains("myself"));
+            ids.contains(node[0]) && (!is_itself || ids.len() == 1)
+        };
+        seeds.retain(|other| Some(other) != seed);
+        // A seed that was reset knows no slots: it grants nothing, and replaces no cluster.
+        let is_reset = !nodes.is_empty() && !has_slots;
+        let is_member = ids.is_empty()
+            || nodes.iter().any(is_known)
+            || (seed.is_some() && (seeds.is_empty() || is_reset));
+        if is_member && has_slots {
+            *ids = nodes.iter().map(|node| node[0].to_owned()).collect();
+            seeds.extend(seed.cloned());
+        }
+        is_member
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The reply to CLUSTER NODES from the first of these nodes.
+    fn nodes(ids: &[&str]) -> String {
+        let flags = |id| if id == ids[0] { "myself,master" } else { "master" };
+        ids.iter().map(|id| format!("{id} h:1@2 {} - 0 0 1 connected 7\n", flags(*id))).collect()
+    }
+
+    #[test]
+    fn node_is_a_member_if_it_lists_another_member() {
+        let members = Members::new(Vec::new());
+        let seeds = [1, 2].map(|port| HostPort { host: "h".into(), port });
+        let [one, two] = seeds.each_ref().map(Some);
+        assert!(members.admit(&nodes(&["a"]), one));
+        assert!(members.admit(&nodes(&["a"]), None), "the only node, by another address");
+        assert!(members.admit(&nodes(&["b", "a"]), None), "a new node");
+        assert!(!members.admit(&nodes(&["x", "y"]), None));
+        assert!(!members.admit(&nodes(&["b", "x"]), None), "it moved to another cluster");
+        assert!(!members.admit("", None), "it refuses CLUSTER NODES");
+        assert!(members.admit("z h:1@2 myself,master - 0 0 0 connected\n", two));
+        assert!(members.admit(&nodes(&["a", "b"]), None), "a reset seed changes nothing");
+        assert!(!members.admit(&nodes(&["x", "y"]), two), "the seeds disagree");
+        assert!(members.admit(&nodes(&["x", "y"]), one));
+        assert!(!members.admit(&nodes(&["a", "b"]), None), "the seed decides");
+    }
+}

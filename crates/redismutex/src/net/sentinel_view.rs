@@ -1,0 +1,215 @@
+//! Which Sentinels are trusted, and which primary follows from their answers. No I/O.
+
+use super::address::HostPort;
+use redismutex_core::Instant;
+use redismutex_core::protocol::Fault;
+use std::time::Duration;
+
+/// A primary that a Sentinel announced this recently is used without asking again.
+const PRIMARY_FRESH_FOR: Duration = Duration::from_secs(1);
+/// For this long, answers with an older epoch are ignored, and after it unless most Sentinels
+/// agree: epochs begin anew where all Sentinels are set up anew. Longer than the ten seconds for
+/// which a former primary may still answer as if it had the locks.
+const OLD_EPOCH_IGNORED_FOR: Duration = Duration::from_secs(30);
+
+/// The primary according to one or several Sentinels.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Primary {
+    /// Grows with every failover.
+    pub(super) epoch: u64,
+    pub(super) host: HostPort,
+    pub(super) run_ids: Vec<String>,
+}
+
+impl Primary {
+    /// Sentinels may monitor one server under different addresses.
+    fn is_same_server(&self, other: &Self) -> bool {
+        self.host == other.host || self.run_ids.iter().any(|id| other.run_ids.contains(id))
+    }
+}
+
+/// A Sentinel. The id is `None` if it refuses SENTINEL MYID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Peer {
+    pub(super) host: HostPort,
+    pub(super) id: Option<String>,
+}
+
+/// What one Sentinel says about the service.
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    pub(super) from: Peer,
+    pub(super) primary: Primary,
+    /// The other Sentinels that it knows.
+    pub(super) peers: Vec<Peer>,
+}
+
+struct Current {
+    primary: Primary,
+    confirmed_at: Instant,
+    /// It comes from the announcement of a failover.
+    is_announced: bool,
+}
+
+/// What is known about a service.
+pub(super) struct View {
+    /// The hosts of the URL.
+    seeds: Vec<HostPort>,
+    /// The Sentinels that answered last, and those that they listed.
+    peers: Vec<Peer>,
+    current: Option<Current>,
+    /// Since when Sentinels have named different primaries in one epoch.
+    disputed_since: Option<Instant>,
+    /// Connections to the primary have to be closed: it was replaced, or is disputed.
+    must_reconnect: bool,
+}
+
+impl View {
+    pub(super) fn new(seeds: Vec<HostPort>) -> Self {
+        let peers = Vec::new();
+        Self { seeds, peers, current: None, disputed_since: None, must_reconnect: false }
+    }
+
+    /// The Sentinels to ask.
+    pub(super) fn hosts(&self) -> Vec<HostPort> {
+        let mut hosts = Vec::new();
+        for host in self.seeds.iter().chain(self.peers.iter().map(|peer| &peer.host)) {
+            if !hosts.contains(host) {
+                hosts.push(host.clone());
+            }
+        }
+        hosts
+    }
+
+    pub(super) fn sentinel_ids(&self) -> Vec<String> {
+        self.peers.iter().filter_map(|peer| peer.id.clone()).collect()
+    }
+
+    pub(super) fn is_disputed(&self) -> bool {
+        self.disputed_since.is_some()
+    }
+
+    pub(super) fn take_must_reconnect(&mut self) -> bool {
+        std::mem::take(&mut self.must_reconnect)
+    }
+
+    /// The new primary, if a failover was announced just now.
+    pub(super) fn just_announced(&self, now: Instant) -> Option<Primary> {
+        let current = self.current.as_ref().filter(|_| !self.is_disputed())?;
+        let is_fresh = current.is_announced && now < current.confirmed_at + PRIMARY_FRESH_FOR;
+        is_fresh.then(|| current.primary.clone())
+    }
+
+    fn is_from_seed(&self, answer: &Answer) -> bool {
+        self.seeds.contains(&answer.from.host)
+    }
+
+    /// A learned Sentinel must have the id that it was listed with. It must also list a Sentinel
+    /// that we know, because it keeps its id when it is moved to another installation.
+    pub(super) fn trusts(&self, answer: &Answer) -> bool {
+        let Peer { host, id } = &answer.from;
+        let is_listed = |peer: &Peer| peer.host == *host && (id.is_none() || peer.id == *id);
+        let is_known = |other: &Peer| self.peers.iter().any(|peer| peer.id == other.id);
+        self.is_from_seed(answer)
+            || (self.peers.iter().any(is_listed) && answer.peers.iter().any(is_known))
+    }
+
+    /// Takes in what one Sentinel says on the connection that listens to it.
+    pub(super) fn notice(&mut self, answer: Answer, now: Instant) {
+        match &self.current {
+            _ if !self.trusts(&answer) => {}
+            Some(known) if answer.primary.epoch < known.primary.epoch => {}
+            Some(known) if answer.primary.epoch == known.primary.epoch => {
+                if self.is_from_seed(&answer) && !answer.primary.is_same_server(&known.primary) {
+                    self.dispute(now);
+                }
+            }
+            _ => self.accept(answer.primary, now, true),
+        }
+    }
+
+    /// The primary that follows from asking all Sentinels; `None` without a trusted answer.
+    pub(super) fn decide(
+        &mut self,
+        mut answers: Vec<Answer>,
+        now: Instant,
+    ) -> Option<Result<Primary, Fault>> {
+        self.update_peers(&mut answers, now);
+        let is_majority = answers.len() > self.hosts().len() / 2;
+        // The newest epoch counts, and within it the hosts of the URL.
+        let rank = |answer: &Answer| (answer.primary.epoch, self.is_from_seed(answer));
+        let best = answers.iter().map(rank).max()?;
+        answers.retain(|answer| rank(answer) == best);
+        let votes =
+            |it: &&Answer| answers.iter().filter(|a| a.primary.host == it.primary.host).count();
+        let chosen = answers.iter().max_by_key(votes)?;
+        let mut primary = chosen.primary.clone();
+        primary.run_ids = answers.iter().flat_map(|it| it.primary.run_ids.clone()).collect();
+
+        let names = |it: &Answer| format!("{} names {}", it.from.host, it.primary.host);
+        let dissenter = answers.iter().find(|it| !it.primary.is_same_server(&chosen.primary));
+        let mut dissent = dissenter.map(names);
+        if let Some(Current { primary: known, confirmed_at, .. }) = &self.current {
+            // A Sentinel that was cut off from the others may name a former primary for long.
+            let may_go_back = is_majority && *confirmed_at + OLD_EPOCH_IGNORED_FOR <= now;
+            if primary.epoch < known.epoch && !may_go_back {
+                return Some(Ok(known.clone()));
+            }
+            // The Sentinel that named the known primary may merely be silent.
+            let has_waited =
+                self.disputed_since.is_some_and(|it| it + OLD_EPOCH_IGNORED_FOR <= now);
+            let differs = primary.epoch == known.epoch && !primary.is_same_server(known);
+            if differs && !is_majority && !has_waited {
+                dissent.get_or_insert_with(|| format!("another one named {}", known.host));
+            }
+        }
+        let Some(dissent) = dissent else {
+            self.accept(primary.clone(), now, false);
+            return Some(Ok(primary));
+        };
+        self.dispute(now);
+        Some(Err(Fault::not_sent(format!(
+            "the Sentinels disagree about the primary in epoch {}: {}, {dissent}; name Sentinels \
+             of one installation in the URL, or correct the wrong one with SENTINEL REMOVE and \
+             SENTINEL MONITOR",
+            primary.epoch,
+            names(chosen),
+        ))))
+    }
+
+    /// Replaces the peers by those that the seeds list, or that the others list if no seed
+    /// answered. Removes the answers of Sentinels that are no longer among them.
+    fn update_peers(&mut self, answers: &mut Vec<Answer>, now: Instant) {
+        answers.retain(|answer| self.trusts(answer));
+        if answers.is_empty() {
+            return;
+        }
+        let has_seed = answers.iter().any(|answer| self.is_from_seed(answer));
+        let sources = answers.iter().filter(|answer| self.is_from_seed(answer) == has_seed);
+        self.peers = sources.flat_map(|it| it.peers.iter().chain([&it.from])).cloned().collect();
+        let count = answers.len();
+        answers.retain(|answer| self.trusts(answer));
+        // A seed that restarted with its initial configuration lists no peers and names an old
+        // primary. It gets time to catch up.
+        if let Some(current) = self.current.as_mut().filter(|_| answers.len() < count) {
+            (current.confirmed_at, current.is_announced) = (now, false);
+        }
+    }
+
+    fn accept(&mut self, primary: Primary, now: Instant, is_notice: bool) {
+        let is_new = self.current.as_ref().is_some_and(|it| !it.primary.is_same_server(&primary));
+        let is_announced = is_notice && is_new;
+        self.current = Some(Current { primary, confirmed_at: now, is_announced });
+        self.disputed_since = None;
+        self.must_reconnect |= is_new;
+    }
+
+    fn dispute(&mut self, now: Instant) {
+        self.must_reconnect |= !self.is_disputed();
+        self.disputed_since.get_or_insert(now);
+    }
+}
+
+#[cfg(test)]
+#[path = "sentinel_tests.rs"]
+mod tests;

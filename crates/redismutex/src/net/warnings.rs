@@ -1,0 +1,26 @@
+//! Warnings about guarantees that a server is too limited to give.
+
+use super::address::Address;
+use redismutex_core::engine::lock;
+use redismutex_core::protocol::Fault;
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+/// Reports each warning once, however often a mutex reconnects.
+pub(crate) struct Warnings {
+    report: Box<dyn Fn(Fault) + Send + Sync>,
+    reported: Mutex<BTreeSet<&'static str>>,
+}
+
+impl Warnings {
+    pub(crate) fn new(report: impl Fn(Fault) + Send + Sync + 'static) -> Self {
+        Self { report: Box::new(report), reported: Mutex::default() }
+    }
+
+    pub(super) fn once(&self, warning: &'static str, address: &Address) {
+        let is_new = lock(&self.reported).insert(warning);
+        if is_new {
+            (self.report)(Fault::not_sent(warning).at(address));
+        }
+    }
+}
