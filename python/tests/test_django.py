@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from conftest import Server, eventually
+from conftest import ROOT, Server, eventually
 from redismutex import RedisMutex
 
 MANAGE = """
@@ -246,6 +246,21 @@ for client in (cache_client(), cache_client(), cache_client("other", raw_keys=Tr
 """
     (line,) = project.script(script).splitlines()
     assert "does not exclude cache_lock('report'), whose key is 'app:1:report'" in line
+
+
+def test_cache_of_the_readme_keeps_its_locks_through_a_clear(own_server):
+    readme = (ROOT / "python/README.md").read_text()
+    caches = re.search(r"^CACHES = .*?^}$", readme, re.MULTILINE | re.DOTALL)[0]
+    script = f"""
+{caches.replace("localhost:6379", f"127.0.0.1:{own_server().port}")}
+from django.conf import settings
+settings.configure(CACHES=CACHES)
+from django.core.cache import cache
+from redismutex.django import cache_lock
+with cache_lock("report", using="locks"):
+    cache.clear()
+"""
+    subprocess.run([sys.executable, "-c", script], check=True)
 
 
 def test_no_password_on_the_error_page(own_server, tmp_path):
