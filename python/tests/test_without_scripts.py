@@ -98,8 +98,10 @@ class Refusing(redis.StrictRedis):
 
     error = ""
 
-    def evalsha(self, *_: Any, **__: Any) -> Any:
-        raise redis.ResponseError(self.error)
+    def execute_command(self, *words: Any, **options: Any) -> Any:
+        if words[0] in ("EVAL", "EVALSHA"):
+            raise redis.ResponseError(self.error)
+        return super().execute_command(*words, **options)
 
 
 @pytest.mark.parametrize(
@@ -110,6 +112,15 @@ def test_lock_works_whatever_words_refuse_scripts(conn: redis.StrictRedis, key: 
     client.error = error
     with RedisMutex(client).acquire_lock(key) as mutex:
         assert conn.exists(key) and mutex.fence is None
+
+
+def test_scripts_are_sent_in_full_where_evalsha_is_refused(own_server: Callable[..., Server], key: str) -> None:
+    server = own_server()
+    server.client().execute_command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-evalsha")
+    with RedisMutex(server.client(username="app", password="secret"), transport="client").acquire_lock(
+        key
+    ) as mutex:
+        assert mutex.fence is not None
 
 
 def test_error_within_a_script_is_known_by_its_code(conn: redis.StrictRedis, key: str) -> None:
