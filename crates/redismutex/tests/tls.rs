@@ -107,6 +107,13 @@ async fn a_certificate_of_nobody_we_trust_is_refused_and_explained() {
 }
 
 #[test]
+fn plain_url_for_the_tls_port_is_told_the_scheme() {
+    let Some(server) = Encrypted::start() else { return };
+    let error = blocking::RedisMutex::connect(server.url().replace("rediss", "redis")).unwrap_err();
+    assert!(error.to_string().contains("write rediss://"), "{error}");
+}
+
+#[test]
 fn wrong_certificates_are_refused_when_built() {
     let (authority, _, _) = certificates();
     let build = |url: &str, pem: &str| {

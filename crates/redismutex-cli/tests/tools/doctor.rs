@@ -42,6 +42,18 @@ fn eviction_under_a_memory_limit_needs_a_remedy() {
 }
 
 #[test]
+fn sentinels_that_name_different_primaries_fail_the_check() {
+    let primaries = [Server::start(), Server::start()];
+    let [one, other] = primaries.each_ref().map(|primary| {
+        let monitor = format!("monitor locks 127.0.0.1 {} 1", primary.port());
+        Server::builder().sentinel().arg("sentinel", monitor).start()
+    });
+    let url = format!("redis+sentinel://{},{}/locks", one.address(), other.address());
+    let came = call(&url, &["doctor"]);
+    assert!(came.code != 0 && format!("{came:?}").contains("Sentinels disagree"), "{came:?}");
+}
+
+#[test]
 fn an_append_only_file_is_persistence() {
     let server = Server::start();
     server.admin().config_set("appendonly", "yes");

@@ -23,6 +23,8 @@ use std::time::Duration;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// After the first answer, the others are waited for this long: the newest news may be theirs.
 const LAST_SENTINELS_TIMEOUT: Duration = Duration::from_millis(100);
+/// The same for the first attempt, when no listener would notice a disagreement before a grant.
+const FIRST_SENTINELS_TIMEOUT: Duration = Duration::from_millis(400);
 /// The pause before a Sentinel that went away is asked again for news.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -68,9 +70,12 @@ impl Sentinels {
 
     async fn ask_all(&self, connector: &Connector, lane: Lane) -> Result<Primary, Fault> {
         let hosts = lock(&self.view).hosts();
-        // The Sentinel that disagrees may be the slowest.
-        let is_disputed = lock(&self.view).is_disputed();
-        let patience = if is_disputed { ANSWER_TIMEOUT } else { LAST_SENTINELS_TIMEOUT };
+        let patience = match &*lock(&self.view) {
+            // The Sentinel that disagrees may be the slowest.
+            view if view.is_disputed() => ANSWER_TIMEOUT,
+            view if view.is_new() => FIRST_SENTINELS_TIMEOUT,
+            _ => LAST_SENTINELS_TIMEOUT,
+        };
         connector.begins("asking the Sentinels");
         let ask = |host: HostPort| async move {
             let (sentinel, _open) = self.open(connector, &host).await?;

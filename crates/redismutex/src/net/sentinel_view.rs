@@ -85,6 +85,11 @@ impl View {
         self.peers.iter().filter_map(|peer| peer.id.clone()).collect()
     }
 
+    /// Whether no attempt to connect has had an answer yet.
+    pub(super) fn is_new(&self) -> bool {
+        self.peers.is_empty()
+    }
+
     pub(super) fn is_disputed(&self) -> bool {
         self.disputed_since.is_some()
     }

@@ -119,7 +119,7 @@ fn slow_sentinel_that_disagrees_is_heard() {
     let primaries = [Server::start(), Server::start()];
     let sentinels = primaries.each_ref().map(|it| sentinel_of(it.address()).start());
     let slow = Proxy::start(sentinels[1].address());
-    slow.delay_all(ms(100));
+    slow.delay_all(ms(250));
     let mutex = builder(&[url(&[sentinels[0].address(), slow.address()])]).build().unwrap();
     eventually("the mutex refuses", || {
         mutex.inspect("key").is_err_and(|error| error.to_string().contains("disagree"))
