@@ -50,7 +50,7 @@ impl Expected {
         match self {
             Self::Ignored => {}
             Self::One(slot) | Self::Script(slot, _) | Self::Subscription(slot, _) => {
-                slot.fill(reply, read)
+                slot.fill(reply, read);
             }
             Self::Batch(slots) => {
                 for (slot, reply) in slots.into_iter().zip(Batch::replies(&reply)) {
