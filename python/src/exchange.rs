@@ -28,6 +28,11 @@ impl Dialect {
     fn has_queue(&self) -> bool {
         self.0.has_queue()
     }
+
+    /// Returns a new fallback once: what it costs, and what the server said.
+    fn take_warning(&self) -> Option<String> {
+        self.0.take_warning().map(|warning| warning.to_string())
+    }
 }
 
 /// A script to be run.

@@ -140,7 +140,7 @@ def conn(server: Server) -> Iterator[redis.StrictRedis]:
 @pytest.fixture
 def quiet_server(own_server: Callable[..., Server]) -> Server:
     """For tests that count a server's requests or connections. On the shared server, earlier tests
-    still release in the background what they cancelled or threw away."""
+    still release in the background: an interrupted request is released until its lease ends."""
     return own_server()
 
 

@@ -60,4 +60,4 @@ def test_weaker_guarantees_are_logged_once(own_server, key, caplog):
         for _ in range(3):
             RedisMutex(client).acquire(key).release()
     assert caplog.text.count("locks go through the client") == 1
-    assert caplog.text.count("refuses the scripts") == 1
+    assert caplog.text.count("get no fence") == 1

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import subprocess
+import sys
 import threading
 import time
 
@@ -131,3 +133,27 @@ def test_free_lock_needs_no_subscription(own_server, key):
     conn = own_server().client()
     with RedisMutex(conn, transport="client").acquire(key):
         assert conn.pubsub_channels() == []
+
+
+FORKING = """
+import os, sys, threading, time, redis
+from redismutex import RedisMutex
+conn, key = redis.from_url(sys.argv[1]), sys.argv[2]
+mutex = RedisMutex(conn, transport="client")
+threading.Thread(target=mutex.acquire, args=(key,), kwargs={"block_time": 20}).start()
+while not conn.exists("redismutex:{%s}:queue" % key):
+    time.sleep(0.01)
+if os.fork() == 0:
+    conn.set("child", "started")
+    conn.blpop("end", 20)
+os._exit(0)
+"""
+
+
+def test_forked_child_does_not_keep_the_subscription_of_its_dead_parent(quiet_server, quiet_conn, key):
+    quiet_conn.set(key, "somebody", px=30000)
+    subprocess.run([sys.executable, "-c", FORKING, quiet_server.url, key], check=True, timeout=20)
+    try:
+        eventually(lambda: quiet_conn.exists("child") and not quiet_conn.pubsub_channels())
+    finally:
+        quiet_conn.rpush("end", "now")

@@ -161,7 +161,12 @@ def without_scripts(monkeypatch: pytest.MonkeyPatch) -> None:
         raise redis.ResponseError("unknown command 'evalsha'")
 
     for cls in (redis.client.Redis, redis.asyncio.client.Redis):
+
+        def refusing(self: Any, *words: Any, _execute: Any = cls.execute_command, **options: Any) -> Any:
+            return unknown(self) if words[0] == "EVAL" else _execute(self, *words, **options)
+
         monkeypatch.setattr(cls, "evalsha", unknown)
+        monkeypatch.setattr(cls, "execute_command", refusing)
 
 
 @pytest.mark.parametrize("lua", [True, False])

@@ -231,6 +231,9 @@ class Dialect:
     def has_queue(self) -> bool:
         """Whether waiters can stand in the server's queue."""
 
+    def take_warning(self) -> str | None:
+        """Returns a new fallback once: what it costs, and what the server said."""
+
 @final
 class Run:
     """A script to be run."""

@@ -25,7 +25,6 @@ _CLIENT_ERRORS = (
     "ConnectionError", "TimeoutError", "OSError",
     "RedisError", "ValkeyError", "RedisClusterException", "ValkeyClusterException",
 )  # fmt: skip
-_NO_QUEUE = "waiters are not served in order, and fencing tokens may be missing"
 # The code that begins a server's error; the clients make a class of it and cut it off.
 _CODES = {
     "NoScriptError": "NOSCRIPT",
@@ -99,7 +98,7 @@ class Dialect:
         #: Whether a connection made from the client's pool reaches the server of its commands.
         self.can_subscribe = _overrides.is_plain(client)
         if self._replaced:
-            _log.once(pool_of(client), f"{_NO_QUEUE}: the client's set was replaced, and locks are taken by it")
+            _log.once(pool_of(client), "the client's set was replaced: waiters have no order and get no fence")
 
     @property
     def has_queue(self) -> bool:
@@ -109,7 +108,7 @@ class Dialect:
     def ask(self, request: _core.Request, is_heard: bool = True) -> Generator[Todo, Any, _core.Exchange]:
         """Runs a request; returns what knows the reply. `is_heard`: whether anybody hears of an
         exception that is not about the server."""
-        exchange, had_queue, was_refused = _core.Exchange(self._known, request), self.has_queue, False
+        exchange, was_refused = _core.Exchange(self._known, request), False
         while (task := exchange.step()) is not None:
             try:
                 if was_refused:
@@ -133,8 +132,10 @@ class Dialect:
                     reply = _core.Fault.unknown(f"{type(error).__name__}: {error}")
                 _forget_frames(error)
             exchange.answered(reply)
-        if had_queue and not self.has_queue:
-            _log.once(pool_of(self.client), f"{_NO_QUEUE}: the server refuses the scripts or their keys")
+        if warning := self._known.take_warning():
+            # The server's words may name the key, and would then be logged for each one.
+            cost = warning.partition(":")[0]
+            _log.once(pool_of(self.client), f"the server refuses some commands: {warning}", topic=cost)
         return exchange
 
     def _run(self, script: _core.Run) -> Any:

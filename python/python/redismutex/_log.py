@@ -52,15 +52,17 @@ class Told(Protocol):
 _logged: weakref.WeakKeyDictionary[Any, set[str]] = weakref.WeakKeyDictionary()
 
 
-def once(owner: object, message: str, level: int = logging.WARNING) -> None:
-    """Logs a fallback once for each connection pool or client: a mutex may be made for each call."""
+def once(owner: object, message: str, level: int = logging.WARNING, topic: str = "") -> None:
+    """Logs a fallback once for each connection pool or client: a mutex may be made for each call.
+    Messages with the same `topic` count as one."""
+    topic = topic or message
     try:
         logged = _logged.setdefault(owner, set())
     except TypeError:
         # A wrapper that cannot be hashed or weakly referenced.
         logged = _logged.setdefault(type(owner), set())
-    if message not in logged:
-        logged.add(message)
+    if topic not in logged:
+        logged.add(topic)
         logger.log(level, "%s", message)
 
 
