@@ -69,3 +69,14 @@ async def test_task_started_in_a_block_waits_for_it(server, key):
         await asyncio.sleep(0.05)
         assert not waiter.done()
     await (await waiter).release()
+
+
+async def test_run_inside_its_own_lock_fails_at_once(server, mutex, key):
+    with mutex.acquire(key), pytest.raises(MutexLockError, match="wait for itself"):
+        mutex.once(key, 3600)
+    with mutex.once(key, 86400 * 365):
+        assert not mutex.once(key, 86400 * 365)
+    awaited = aio.RedisMutex(server.url)
+    async with awaited.acquire(key + "2"):
+        with pytest.raises(MutexLockError, match="wait for itself"):
+            await awaited.once(key + "2", 3600)

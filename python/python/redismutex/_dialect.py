@@ -96,7 +96,7 @@ class Dialect:
         # A test that answers for SET does not answer for scripts.
         self._known = _core.Dialect(not (self._is_mocked or self._replaced))
         #: Whether a connection made from the client's pool reaches the server of its commands.
-        self.can_subscribe = _overrides.is_plain(client)
+        self.can_subscribe: bool = _overrides.is_plain(client)
         if self._replaced:
             _log.once(pool_of(client), "the client's set was replaced: waiters have no order and get no fence")
 

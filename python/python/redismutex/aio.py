@@ -20,7 +20,7 @@ from ._exit import after_block
 from ._flow import enclosing_tokens, self_wait_error
 from ._held import Hold, Stack
 from ._settings import AS_SET, AsSet, Seconds, count
-from .errors import LockLost, MutexError, MutexLockError, _Forked
+from .errors import BlockTimeExceedError, LockLost, MutexError, MutexLockError, _Forked
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
 
@@ -153,7 +153,16 @@ class RedisMutex(AwaitedView, Configured):
         name, since, due = self._named(key), _log.now(), when("period", period, cron, tz, max_late)
         count("retries", retries)
         settings: NativeSettings = {**self._native_settings(), "renew": True}
-        begun = await self._transport().configured(settings).once(name, due, retries)
+        is_nested = await self._is_inside_block_of(name)
+        if is_nested:
+            # It may still learn that the run had its turn.
+            settings["block_time"] = 0.0
+        try:
+            begun = await self._transport().configured(settings).once(name, due, retries)
+        except BlockTimeExceedError:
+            if is_nested:
+                raise self_wait_error(self._shown(key, name), waits=True) from None
+            raise
         if isinstance(begun, tuple):
             return skipped(self._shown(key, name), begun)
         return self._begun(Turn(self._shown(key, name), begun, self._on_lost), since, renews=True)

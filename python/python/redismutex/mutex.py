@@ -17,7 +17,7 @@ from ._following import through_client
 from ._held import Hold, PerThread
 from ._held_mutex import BlockingView, HeldMutex
 from ._settings import AS_SET, DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, AsSet, Seconds, count
-from .errors import LockLost, MutexConfigError, MutexError, MutexLockError, _Forked
+from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexLockError, _Forked
 from .guard import Guard, Holder, give_back
 from .periods import Done, Turn, Zone, skipped, when
 
@@ -213,7 +213,16 @@ class RedisMutex(BlockingView, Configured):
                 return skipped(self._shown(key, name), begun)
             return self._begun(Turn(self._shown(key, name), begun, self._on_lost), since, renews=True)
 
-        return self._granted(lambda ready: ready.once(name, due, retries), settings, turn)
+        is_nested = self._is_inside_block_of(name)
+        if is_nested:
+            # It may still learn that the run had its turn.
+            settings["block_time"] = 0.0
+        try:
+            return self._granted(lambda ready: ready.once(name, due, retries), settings, turn)
+        except BlockTimeExceedError:
+            if is_nested:
+                raise self_wait_error(self._shown(key, name), waits=True) from None
+            raise
 
     def adopt(self, key: KeyLike, value: str) -> Guard:
         """Takes over a lock that is held, by its owner token: one process acquires, another one
