@@ -4,6 +4,7 @@
 
 mod args;
 mod exit;
+mod fallbacks;
 mod hold;
 mod identity;
 mod local;
@@ -30,6 +31,9 @@ fn dispatch(command: Command) -> u8 {
     // The background process of `hold` parses the same line again.
     if let Some(warning) = command.key_warning().filter(|_| !hold::is_background()) {
         report::warn(&warning, command.has_json_errors());
+    }
+    if matches!(command, Command::Run(_) | Command::Once(_) | Command::Lead(_) | Command::Hold(_)) {
+        fallbacks::print_warnings(command.has_json_errors());
     }
     let outcome = match command {
         Command::Run(args) => return run::run(&args),

@@ -11,6 +11,7 @@ mod busy;
 mod corners;
 mod ends;
 mod environment;
+mod fallbacks;
 mod guardian;
 mod hold_lost;
 mod hold_shells;

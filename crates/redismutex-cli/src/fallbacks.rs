@@ -1,0 +1,62 @@
+//! Prints the library's warnings about commands that the server refuses, and what that costs.
+
+use crate::report;
+use std::fmt;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Metadata, Subscriber, span};
+
+/// The message of the library's event. [`report`] already covers its other warnings.
+const MESSAGE: &str = "the server refuses some commands";
+
+/// Prints them to standard error from now on.
+pub(crate) fn print_warnings(json: bool) {
+    let _ = tracing::subscriber::set_global_default(Printer { json });
+}
+
+struct Printer {
+    json: bool,
+}
+
+#[derive(Default)]
+struct Fields {
+    message: String,
+    fault: String,
+}
+
+impl Visit for Fields {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "fault" {
+            value.clone_into(&mut self.fault);
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        if field.name() == "message" {
+            self.message = format!("{value:?}");
+        }
+    }
+}
+
+impl Subscriber for Printer {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.is_event() && *metadata.level() == Level::WARN
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        if fields.message == MESSAGE {
+            report::warn(&fields.fault, self.json);
+        }
+    }
+
+    // No span is enabled.
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
