@@ -32,8 +32,8 @@ pub(crate) struct OnceArgs {
     /// else the variable CRON_TZ, else UTC]
     #[arg(long, value_name = "ZONE")]
     tz: Option<String>,
-    /// Skip a run that no host has started this long after its time [default: no limit, but --repeat
-    /// --cron skips times before its own start]
+    /// Skip a run that no host has started this long after its time [default: no limit, but
+    /// --repeat --cron skips times before its own start]
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
     pub(crate) max_late: Option<Duration>,
     /// When the command fails or its host dies, let this many more hosts try it in the same period.

@@ -183,9 +183,9 @@ pub(super) fn is_prompt(shell: Member) -> bool {
     words.all(|word| word.starts_with(b"-")) && input.starts_with("/dev/pts")
 }
 
-/// The process that called `hold`. `$(…)` runs us in a copy of a shell that ends at once: it has the
-/// same command line, and our output. A copy for `( … )` has another output, and takes the lock for
-/// itself.
+/// The process that called `hold`. `$(…)` runs us in a copy of a shell that ends at once: it has
+/// the same command line, and our output. A copy for `( … )` has another output, and takes the lock
+/// for itself.
 pub(super) fn shell() -> i32 {
     let line = |pid: i32| fs::read(format!("/proc/{pid}/cmdline")).ok();
     let output = |pid: i32| fs::read_link(format!("/proc/{pid}/fd/1")).ok();

@@ -62,8 +62,8 @@ impl<'a> Hooks<'a> {
         )
     }
 
-    /// Runs `--on-failure` for a command that was not found. Returns `failure`, or the exit code for
-    /// a signal that ended the hook.
+    /// Runs `--on-failure` for a command that was not found. Returns `failure`, or the exit code
+    /// for a signal that ended the hook.
     pub(super) fn not_found(
         args: &'a RunArgs,
         failure: Failure,
