@@ -56,6 +56,8 @@ mod _core {
     #[pymodule_export]
     use super::reply::Fault;
     #[pymodule_export]
+    use super::server::{unquote_url, url_address};
+    #[pymodule_export]
     use super::step::{Done, Request};
 
     #[pymodule_init]

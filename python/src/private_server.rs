@@ -32,4 +32,15 @@ impl PrivateServer {
     fn directory(own: Option<OsString>, user: u32) -> OsString {
         agreed::directory(own, user).into()
     }
+
+    /// Where earlier releases kept it, by the values of `XDG_RUNTIME_DIR` and `TMPDIR`.
+    #[staticmethod]
+    fn former_directories(
+        runtime_dir: Option<OsString>,
+        temp_dir: Option<OsString>,
+        user: u32,
+    ) -> Vec<OsString> {
+        let directories = agreed::former_directories(runtime_dir, temp_dir, user);
+        directories.into_iter().map(Into::into).collect()
+    }
 }

@@ -1,13 +1,27 @@
 //! Where the server is, who we are there and how a mutex behaves, as Python says it.
 
 use crate::convert::Seconds;
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use redismutex::unstable::{self, UrlSummary};
 use std::sync::Arc;
 
 type Who = (Option<String>, Option<String>);
 type Ask = dyn Fn() -> Result<Who, String> + Send + Sync;
 /// A certificate chain and its key, PEM.
 type Client = (Vec<u8>, Vec<u8>);
+
+/// A URL without its logins and parameters. Raises `ValueError`, which repeats nothing of it.
+#[pyfunction]
+pub(crate) fn url_address(url: &str) -> PyResult<String> {
+    UrlSummary::parse(url).map(|url| url.address).map_err(PyValueError::new_err)
+}
+
+/// A URL without the white space and quotes around it.
+#[pyfunction]
+pub(crate) fn unquote_url(url: &str) -> &str {
+    unstable::unquote_url(url)
+}
 
 /// How to reach one server.
 #[derive(FromPyObject)]

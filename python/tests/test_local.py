@@ -165,3 +165,17 @@ def test_a_directory_of_others_is_refused(place: Path) -> None:
     with pytest.raises(MutexConfigError, match="700"):
         redismutex.local_server()
     place.chmod(0o700)
+
+
+def test_server_in_the_former_directory_is_warned_of(local_place, monkeypatch, caplog) -> None:
+    redismutex.local_server()
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(local_place.parent))
+    redismutex.local_server()
+    assert not caplog.text, "it is the same server"
+    with monkeypatch.context() as patched:
+        patched.setenv("REDISMUTEX_LOCAL_DIR", str(local_place.parent / "new"))
+        try:
+            redismutex.local_server()
+        finally:
+            redismutex.stop_local_server(force=True)
+    assert f"earlier release runs in {local_place}" in caplog.text

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 import subprocess
 import sys
@@ -11,9 +12,10 @@ from typing import Any
 
 import pytest
 import redis
+import redis.asyncio
 
-from conftest import Server, free_port
-from redismutex import MutexUnavailableError, RedisMutex
+from conftest import Server, eventually, free_port, server_binary
+from redismutex import MutexError, MutexUnavailableError, RedisMutex, aio
 
 # Before a server, for not all of them are built with TLS. It asks for certificates.
 PROXY = """
@@ -55,8 +57,11 @@ class Encrypted:
         self._command = [sys.executable, "-c", PROXY, str(self.port), str(server.port), str(place)]
         self.start()
 
-    def start(self) -> None:
+    def start(self, *reissue: str) -> None:
+        """`reissue`: an openssl command that replaces one of the new certificates."""
         self._certify()
+        if reissue:
+            self._openssl(*reissue)
         self._process = subprocess.Popen(self._command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         assert self._process.stdout is not None
         assert self._process.stdout.readline() == b"ready\n"
@@ -144,3 +149,75 @@ def test_renewed_certificates_are_read_at_the_next_connection(encrypted: Encrypt
     encrypted.end()
     encrypted.start()
     mutex.acquire_lock(key).release_lock()
+
+
+SIGN = "x509 -req -in server.csr -CA ca.pem -CAkey ca.key -days 2"
+# What OpenSSL accepts and rustls does not, and the settings of the client.
+ONLY_FOR_OPENSSL = {
+    # OpenSSL 3.2 and later write version 3 here, without a subjectAltName.
+    "version 1": (f"{SIGN} -out server.pem", {"ssl_check_hostname": False}),
+    "common name": (f"{SIGN} -out server.pem -subj /CN=localhost -extfile plain", {"ssl_check_hostname": True}),
+    "P-521 key": (
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:secp521r1 -nodes -keyout client.key -out client.pem "
+        "-subj /CN=client -CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE",
+        {},
+    ),
+}
+
+
+@pytest.mark.parametrize("kind", ONLY_FOR_OPENSSL)
+async def test_certificates_that_only_the_client_accepts(
+    encrypted: Encrypted, conn: redis.StrictRedis, key: str, kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Python 3.13 refuses version 1 while it sets this flag.
+    monkeypatch.setattr(ssl, "VERIFY_X509_STRICT", ssl.VERIFY_DEFAULT)
+    command, settings = ONLY_FOR_OPENSSL[kind]
+    (encrypted.place / "plain").write_text("basicConstraints=CA:FALSE\nauthorityKeyIdentifier=keyid\n")
+    encrypted.end()
+    encrypted.start(*command.split())
+    settings = {**settings, **encrypted.files()}
+    client = encrypted.client("localhost", **settings)
+    assert client.ping()
+    mutex = RedisMutex(client, block_time=1)
+    for _ in range(2):
+        with mutex.acquire_lock(key):
+            assert conn.exists(key)
+    if kind != "version 1":  # See above: it may be version 3, which needs no fallback.
+        assert mutex.transport == RedisMutex(client).transport == "client"
+        with pytest.raises(MutexError, match=r"subjectAltName|P-256"):
+            RedisMutex(client, block_time=0, transport="native").acquire_lock(key)
+    async with redis.asyncio.Redis(host="localhost", port=encrypted.port, db=1, ssl=True, **settings) as awaited:
+        async with aio.RedisMutex(awaited, block_time=1).acquire_lock(key):
+            assert conn.exists(key)
+
+
+def test_self_signed_certificate_as_the_authority(encrypted: Encrypted, key: str) -> None:
+    command = "req -x509 -key server.key -out server.pem -subj /CN=server -addext subjectAltName=IP:127.0.0.1"
+    encrypted.end()
+    encrypted.start(*command.split())
+    files = {**encrypted.files(), "ssl_ca_certs": str(encrypted.place / "server.pem")}
+    mutex = RedisMutex(encrypted.client(**files), block_time=1)
+    mutex.acquire_lock(key).release_lock()
+    assert mutex.transport == "native"
+
+
+def test_plain_sentinel_with_an_encrypted_primary(encrypted: Encrypted, key: str) -> None:
+    port, config = free_port(), encrypted.place / "sentinel.conf"
+    # This Sentinel speaks no TLS itself, so it must not give up on the primary.
+    config.write_text(
+        f"port {port}\nbind 127.0.0.1\nsentinel monitor it 127.0.0.1 {encrypted.port} 1\n"
+        "sentinel down-after-milliseconds it 600000\n"
+    )
+    sentinel = redis.Sentinel([("127.0.0.1", port)])
+    with subprocess.Popen([server_binary(), str(config), "--sentinel"], stdout=subprocess.DEVNULL) as process:
+        try:
+            eventually(lambda: listens(port))
+            mutex = RedisMutex(sentinel.master_for("it", ssl=True, **encrypted.files()), transport="native")
+            assert mutex.holder(key) is None
+        finally:
+            process.kill()
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, cast
 
 from . import _log, _server, _threads
 from ._core_types import Failover, Key, KeyLike, Name, NativeSettings, Server, as_bytes, key_name
-from ._failover import failover, refuse_through_client
+from ._failover import UNSET, failover, refuse_through_client
 from ._line import pool_of
 from ._settings import (
     AS_SET,
@@ -151,8 +151,8 @@ class Configured(Settings):
     def transport(self) -> str:
         """How the server is reached: `"native"`, by a connection of our own, or `"client"`, through
         the client. Chosen when the mutex is made, and again if gevent or eventlet patch the sockets
-        after that."""
-        if self._sockets is not _threads.sockets():
+        after that, or if only the client's TLS library turns out to accept the certificates."""
+        if self._sockets is not _threads.sockets() or _server.has_fallen_back(self._server):
             try:
                 self._choose()
             except MutexConfigError:
@@ -298,14 +298,14 @@ def _check_transport(transport: Way) -> None:
 
 def _choose(connection: Any, transport: Way, failover: Failover) -> tuple[Optional[Server], str]:
     """The server where it is reached by a connection of our own, and the way there."""
-    found = _reached(connection, transport)
+    found = _reached(connection, transport, falls_back=transport == "auto" and failover == UNSET)
     if isinstance(found, _server.Unknown):
         refuse_through_client(failover, found.reason)
         return None, "client"
     return {**found, "failover": failover}, "native"
 
 
-def _reached(connection: Any, transport: Way) -> Union[Server, _server.Unknown]:
+def _reached(connection: Any, transport: Way, falls_back: bool) -> Union[Server, _server.Unknown]:
     if _server.is_several(connection):
         if transport == "client":
             raise MutexConfigError("transport='client' needs one client, not several")
@@ -315,11 +315,8 @@ def _reached(connection: Any, transport: Way) -> Union[Server, _server.Unknown]:
             raise MutexConfigError("transport='client' needs a client, not a URL")
         return _server.of_url(connection)
     if isinstance(connection, str):
-        # Not echoed: a connection string of another form may hold a password anywhere.
-        raise TypeError(
-            "a redis or valkey client or a URL is needed, but this text does not begin with redis://, rediss://, "
-            "unix:// or another known scheme: write it as 'redis://:password@host:6379/0', without quotes or blanks"
-        )
+        # `shown` repeats nothing of text that is no URL: it gives the cause and the remedy.
+        raise TypeError(f"a redis or valkey client or a URL is needed {_server.shown(connection)}")
     if isinstance(connection, type) or not _server.is_client(connection):
         raise TypeError(
             "a redis or valkey client or a URL like 'redis://localhost:6379/0' is needed, "
@@ -328,7 +325,7 @@ def _reached(connection: Any, transport: Way) -> Union[Server, _server.Unknown]:
     _server.refuse_replica(connection)
     if transport == "client":
         return _server.Unknown("transport is 'client'")
-    found = _server.of_client(connection)
+    found = _server.of_client(connection, falls_back)
     if isinstance(found, _server.Unknown):
         if transport == "native":
             raise MutexConfigError(f"transport='native' does not work with this client: {found.reason}")

@@ -447,3 +447,10 @@ class PrivateServer:
 
     @staticmethod
     def directory(own: str | None, user: int) -> str: ...
+    @staticmethod
+    def former_directories(runtime_dir: str | None, temp_dir: str | None, user: int) -> list[str]: ...
+
+def url_address(url: str) -> str:
+    """A URL without its logins and parameters. Raises `ValueError`, which repeats nothing of it."""
+
+def unquote_url(url: str) -> str: ...

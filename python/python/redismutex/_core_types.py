@@ -80,6 +80,8 @@ class Server(TypedDict):
     names: Optional[Callable[[Union[str, bytes]], bytes]]
     # The client as it was given, where it stands for another one in another context.
     proxy: Any
+    # The client to go through if only its TLS library accepts the certificates.
+    fallback: Any
 
 
 class LeaseView(Protocol):

@@ -16,8 +16,9 @@ from . import _core, _server
 from ._client import ClientTransport
 from ._core_types import Failover, NativeSettings, Server
 from ._end import before_end
-from ._failover import refuse_through_client
+from ._failover import UNSET, refuse_through_client
 from ._following import ByContext, renaming, through_client
+from ._tls_fallback import TlsFallback
 
 # A signal handler may acquire a lock while its thread is in here.
 _lock = threading.RLock()
@@ -32,6 +33,15 @@ def mutex_for(server: Server, owner: Optional[object], settings: NativeSettings)
     it is used. `settings`: those of the first mutex that uses it."""
     if server["proxy"] is not None:
         return ByContext(server["proxy"], partial(_way_to, server["failover"]))
+    client = server["fallback"]
+    if client is not None and not _server.is_async_client(client):
+        native: Server = {**server, "fallback": None}
+        return TlsFallback(
+            client,
+            lambda settings: mutex_for(native, owner, settings).configured(settings),
+            lambda settings: renaming(ClientTransport(client, settings), server["names"]),
+            settings,
+        )
     return renaming(_connected(server, owner, settings), server["names"])
 
 
@@ -41,7 +51,7 @@ def owner_of(client: Any) -> Optional[object]:
 
 
 def _way_to(failover: Failover, client: Any, settings: NativeSettings) -> Any:
-    found = _server.of_client(client)
+    found = _server.of_client(client, falls_back=failover == UNSET)
     if isinstance(found, _server.Unknown):
         refuse_through_client(failover, found.reason)
         return through_client(ClientTransport, client, settings)

@@ -6,14 +6,13 @@ understood is left to the user's own client: a guess might reach another server,
 
 from __future__ import annotations
 
-import re
 import ssl
 import sys
 from dataclasses import dataclass
 from typing import Any, Optional, Union
-from urllib.parse import quote, quote_plus, urlencode, urlsplit
+from urllib.parse import quote, quote_plus, urlencode
 
-from . import _overrides, _patches, _proxies, _several
+from . import _core, _overrides, _patches, _proxies, _several, _tls_fallback
 from ._core_types import Server, Who
 from ._failover import UNSET
 from ._patches import greenlets
@@ -22,6 +21,7 @@ from .errors import MutexConfigError
 __all__ = [
     "Unknown",
     "greenlets",
+    "has_fallen_back",
     "identity",
     "is_async_client",
     "is_client",
@@ -38,7 +38,7 @@ _SCHEMES = {
     f"{server}{kind}"
     for server in ("redis", "rediss", "valkey", "valkeys")
     for kind in ("", "+sentinel", "+cluster")
-} | {"redis+unix", "valkey+unix", "unix"}
+} | {"redis+unix", "valkey+unix", "unix", "sentinel"}
 _FAMILIES = ("redis", "redis.asyncio", "valkey", "valkey.asyncio")
 _PLAIN = {f"{family}.connection.Connection" for family in _FAMILIES}
 _UNIX = {f"{family}.connection.UnixDomainSocketConnection" for family in _FAMILIES}
@@ -73,8 +73,16 @@ class Unknown:
     reason: str
 
 
+class _Secret(str):
+    """Text that may hold a password. Error reports show the `repr` of local variables."""
+
+    def __repr__(self) -> str:
+        return "'***'"
+
+
 def is_url(connection: object) -> bool:
-    return isinstance(connection, str) and urlsplit(connection).scheme in _SCHEMES
+    # Not by `urlsplit`, whose errors repeat the login.
+    return isinstance(connection, str) and _core.unquote_url(connection).partition(":")[0].lower() in _SCHEMES
 
 
 def is_several(connection: object) -> bool:
@@ -88,8 +96,10 @@ def shown(connection: object) -> str:
         return " and ".join(shown(one) for one in connection)
     if not isinstance(connection, str):
         return f"the class {_name(connection)}" if isinstance(connection, type) else _name(type(connection))
-    # A password may have an @ and a slash in it: rather too little is shown than too much.
-    return re.sub(r"([?&][^=&]*pass[^=&]*=)[^&]*", r"\1***", re.sub(r"^(\w[^/@]*://)?.*@", r"\1***@", connection))
+    try:
+        return _core.url_address(connection)
+    except ValueError as error:
+        return f"({error})"
 
 
 def is_client(connection: object) -> bool:
@@ -112,8 +122,6 @@ def of_url(url: str) -> Server:
         raise MutexConfigError(
             f"{patched}, and a URL would go past it: give a client of redis-py or valkey-py instead"
         )
-    if url.startswith("unix:"):
-        url = "redis+" + url
     return _server(url)
 
 
@@ -130,11 +138,12 @@ def of_several(connections: Any) -> Server:
         login = (("username", server["username"]), ("password", server["password"]))
         words = "&".join(f"{name}={quote_plus(value)}" for name, value in login if value)
         urls.append(f"{server['url']}{'&' if '?' in server['url'] else '?'}{words}" if words else server["url"])
-    return {**_server(urls[0]), "others": urls[1:]}
+    return {**_server(urls[0]), "others": [_Secret(url) for url in urls[1:]]}
 
 
-def of_client(connection: Any) -> Union[Server, Unknown]:
-    """The server of a client, where nothing about it is unclear."""
+def of_client(connection: Any, falls_back: bool = False) -> Union[Server, Unknown]:
+    """The server of a client, where nothing about it is unclear. `falls_back`: whether locks may go
+    through the client if only its TLS library accepts the certificates."""
     seen = _overrides.seen(connection)
     unclear = _patches.sockets() or seen.unclear
     if unclear:
@@ -146,9 +155,20 @@ def of_client(connection: Any) -> Union[Server, Unknown]:
         place = _several.of_sentinels(pool, _NEUTRAL)
         found = _of_pool(pool) if place is None else _of_place(place, type(pool).__module__)
     if not isinstance(found, Unknown):
+        if found["url"].startswith("rediss"):
+            refusal = _tls_fallback.refusal(seen.client)
+            if refusal and falls_back:
+                return Unknown(refusal)
+            found["fallback"] = seen.client if falls_back else None
         found["names"] = seen.names
         found["proxy"] = connection if _proxies.depends_on_context(connection) else None
     return found
+
+
+def has_fallen_back(server: Optional[Server]) -> bool:
+    """Whether the locks of this server turned out to need the client's own TLS library."""
+    client = server and server["fallback"]
+    return client is not None and _tls_fallback.refusal(client) is not None
 
 
 def _of_pool(pool: Any) -> Union[Server, Unknown]:
@@ -193,7 +213,8 @@ def _of_place(place: Union[_several.Place, str], module: str) -> Union[Server, U
 def _identify(server: Server, kwargs: dict[str, Any]) -> None:
     username, password = map(_word, (kwargs.get("username"), kwargs.get("password")))
     # A user without a password is still that user, and not the default one.
-    server["username"], server["password"] = username or None, password or ("" if username else None)
+    server["username"] = username or None
+    server["password"] = _Secret(password or "") if username or password else None
     if kwargs.get("credential_provider") is not None:
         server["credentials"] = Credentials(kwargs["credential_provider"])
 
@@ -248,7 +269,7 @@ def _encrypt(server: Server, kwargs: dict[str, Any]) -> Optional[str]:
     # As names of files, which are read at each connection: certificates are renewed while a process
     # runs.
     told.update({name: kwargs[name] for name in ("ssl_certfile", "ssl_keyfile") if kwargs.get(name)})
-    server["url"] += ("&" if "?" in server["url"] else "?") + urlencode(told)
+    server["url"] = _Secret(server["url"] + ("&" if "?" in server["url"] else "?") + urlencode(told))
     return None
 
 
@@ -269,12 +290,19 @@ def _roots(kwargs: dict[str, Any]) -> bytes:
 
 def identity(server: Server) -> tuple[tuple[str, str], ...]:
     """Equal for all that are reached in the same way."""
-    return tuple((name, repr(value)) for name, value in sorted(server.items()) if name not in ("names", "proxy"))
+    plain = {
+        **server,
+        "url": str(server["url"]),
+        "others": [str(url) for url in server["others"]],
+        "password": server["password"] and str(server["password"]),
+    }
+    names = sorted(plain.keys() - {"names", "proxy", "fallback"})
+    return tuple((name, _Secret(repr(plain[name]))) for name in names)
 
 
 def _server(url: str) -> Server:
     return {
-        "url": url,
+        "url": _Secret(url),
         "others": [],
         "username": None,
         "password": None,
@@ -284,6 +312,7 @@ def _server(url: str) -> Server:
         "failover": UNSET,
         "names": None,
         "proxy": None,
+        "fallback": None,
     }
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import Any, Optional, Union
-from urllib.parse import quote, quote_plus
+from urllib.parse import quote, urlencode
 
 _FAMILIES = ("redis", "redis.asyncio", "valkey", "valkey.asyncio")
 _SENTINEL_POOLS = {f"{family}.sentinel.SentinelConnectionPool" for family in _FAMILIES}
@@ -16,7 +16,8 @@ _CLUSTERS = {f"{family}.cluster.{name}" for family in _FAMILIES for name in ("Re
 _OF_SENTINELS = {"host", "port", "username", "password", "db"}
 
 
-@dataclass(frozen=True)
+# Without a `repr`: the URL and the settings hold passwords.
+@dataclass(frozen=True, repr=False)
 class Place:
     """What a URL says behind `redis` or `rediss`, and how to connect there."""
 
@@ -59,16 +60,19 @@ def of_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Place, str]]:
     odd = sorted({key for kwargs in asked for key, value in kwargs.items() if value} - neutral - _OF_SENTINELS)
     if odd:
         return f"its Sentinels have been given {', '.join(odd)}"
+    if any("SSL" in sentinel.connection_pool.connection_class.__name__ for sentinel in manager.sentinels):
+        return "its Sentinels have TLS settings of their own"
     logins = {(kwargs.get("username"), kwargs.get("password")) for kwargs in asked}
     if len(logins) != 1:
         return "its Sentinels have several passwords"
-    words = zip(("sentinel_username", "sentinel_password"), logins.pop())
-    login = "&".join(f"{name}={quote_plus(value)}" for name, value in words if value)
+    encrypted = "SSL" in pool.connection_class.__name__
+    words = dict(zip(("sentinel_username", "sentinel_password"), logins.pop()), sentinel_ssl=encrypted and "false")
+    query = urlencode({name: value for name, value in words.items() if value})
     settings = {key: value for key, value in pool.connection_kwargs.items() if key != "connection_pool"}
     hosts = ",".join(host_port(kwargs["host"], kwargs["port"]) for kwargs in asked)
     service, database = quote(str(pool.service_name), safe=""), int(settings.get("db") or 0)
-    url = f"+sentinel://{hosts}/{service}/{database}" + (f"?{login}" if login else "")
-    return Place(url, settings, "SSL" in pool.connection_class.__name__)
+    url = f"+sentinel://{hosts}/{service}/{database}" + (f"?{query}" if query else "")
+    return Place(url, settings, encrypted)
 
 
 def host_port(host: Any, port: Any) -> str:

@@ -24,7 +24,7 @@ from typing import Callable, Optional
 from urllib.parse import quote
 
 from ._core import PrivateServer
-from ._log import now
+from ._log import logger, now
 from .errors import MutexConfigError, MutexError, MutexUnavailableError
 
 __all__ = ["local_server", "stop_local_server"]
@@ -42,6 +42,8 @@ umask 077
 for limit in d f n t v; do ulimit -S -$limit "$(ulimit -H -$limit)"; done 2>/dev/null
 "$@" &
 """
+# The directories of former servers that were logged.
+_warned: set[Path] = set()
 
 
 def local_server() -> str:
@@ -55,6 +57,7 @@ def local_server() -> str:
     place = _directory()
     path = place / PrivateServer.SOCKET
     _check_length(path)
+    _warn_of_former_servers(place)
     with _locked(place):
         if not _answers(path):
             _refuse_another(place)
@@ -81,6 +84,21 @@ def stop_local_server(*, force: bool = False) -> bool:
             server.sendall(b"SHUTDOWN NOSAVE\r\n")
         _until(lambda: not _answers(path), "the server does not end")
     return True
+
+
+def _warn_of_former_servers(place: Path) -> None:
+    variables = os.environ.get("XDG_RUNTIME_DIR"), os.environ.get("TMPDIR")
+    for former in map(Path, PrivateServer.former_directories(*variables, os.getuid())):
+        if (
+            former not in _warned
+            and former.resolve() != place.resolve()
+            and _answers(former / PrivateServer.SOCKET)
+        ):
+            _warned.add(former)
+            logger.warning(
+                f"the private server of an earlier release runs in {former}, and its locks do not exclude ours. "
+                f"Set {PrivateServer.VARIABLE}={former} to share it; with that, stop_local_server() ends it"
+            )
 
 
 def _directory() -> Path:
