@@ -174,7 +174,9 @@ impl LockKeys {
 
 /// The era record of a slot: since when its server is in which history.
 pub fn era_of(slot: u16) -> Vec<u8> {
-    ["redismutex:{", itoa::Buffer::new().format(number_in_slot(slot)), "}:era"].concat().into()
+    // Outside of a cluster only this slot is used: it must not cost the table of all slots.
+    let number = if slot == hashed_slot(b"0") { 0 } else { number_in_slot(slot) };
+    ["redismutex:{", itoa::Buffer::new().format(number), "}:era"].concat().into()
 }
 
 /// What a companion's name begins with. [`LockKeys::key_of_grant_record`] is the way back.
