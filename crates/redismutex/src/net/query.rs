@@ -85,8 +85,7 @@ pub(super) struct Query {
 pub(super) fn parse(words: &str) -> Result<Query, String> {
     let mut query = Query::default();
     let (mut chain, mut key, mut check_name) = (None, None, None);
-    let mut login_told = false;
-    for word in words.split('&').filter(|word| !word.is_empty()) {
+    for (word, position) in words.split('&').filter(|word| !word.is_empty()).zip(1..) {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         let text = || decoded(name, &value.replace('+', " "));
         let file = || text().map(|path| Some(Pem::file(name, path)));
@@ -172,9 +171,8 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
                 return Err(format!("{name} is not supported: write the prefix into each key"));
             }
             name if IGNORED.contains(&name) => {}
-            name => return Err(unknown(name, login_told || value.trim_matches('=').is_empty())),
+            _ => return Err(unknown(position)),
         }
-        login_told |= name.contains("pass") || name.contains("user");
     }
     if check_name == Some(false) && query.tls.checks == Checks::All {
         query.tls.checks = Checks::AuthorityOnly;
@@ -187,16 +185,13 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
     Ok(query)
 }
 
-fn unknown(name: &str, may_be_secret: bool) -> String {
-    let plain = |sign: char| sign.is_ascii_alphanumeric() || "_-.".contains(sign);
-    if may_be_secret || name.len() > 32 || !name.chars().all(plain) {
-        return "one of its parameters is not understood (in a user or a password, write & as %26)"
-            .into();
-    }
+/// Names the parameter by its position: its name may be a piece of a password.
+fn unknown(position: usize) -> String {
     format!(
-        "its parameter {name} is not understood: leave it out (understood are db, username, password, \
-         ssl_cert_reqs, ssl_check_hostname, ssl_ca_certs, ssl_certfile, ssl_keyfile, ssl_server_name, \
-         sentinel_username, sentinel_password, sentinel_ssl, longest_lease, after_restart and acknowledged_by)"
+        "its parameter number {position} is unknown: leave it out, or write & as %26 in a password \
+         (known are db, username, password, ssl_cert_reqs, ssl_check_hostname, ssl_ca_certs, \
+         ssl_certfile, ssl_keyfile, ssl_server_name, sentinel_username, sentinel_password, \
+         sentinel_ssl, longest_lease, after_restart and acknowledged_by)"
     )
 }
 

@@ -142,7 +142,7 @@ fn refused_url_is_named_with_the_remedy() {
         ("redis://h#insecure", "rediss://"),
         ("redis://h?ssl_ca_certs=/x", "rediss://"),
         ("redis://h?ssl=true", "rediss://"),
-        ("redis://h?lock_timeout=1", "lock_timeout"),
+        ("redis://h?lock_timeout=1", "parameter number 1"),
         ("redis://h?encoding=latin-1", "utf-8"),
         ("redis://h?keyPrefix=app", "each key"),
         ("unix://run/s", "slash"),
@@ -192,6 +192,12 @@ fn credentials_callback_keeps_the_user_of_the_url() {
     assert_eq!(who(&access.login().unwrap()), "me/new");
     access.credentials = Some(std::sync::Arc::new(|| Ok((Some("you".into()), None))));
     assert_eq!(who(&access.login().unwrap()), "you/");
+}
+
+#[test]
+fn unknown_parameter_is_named_by_its_position() {
+    let why = refused(&format!("redis://h?db=1&password{SECRET}=x"));
+    assert!(why.contains("parameter number 2") && !why.contains(SECRET), "{why}");
 }
 
 #[test]
@@ -309,7 +315,7 @@ proptest! {
         for url in split_urls(&text) {
             match Topology::parse(&url) {
                 Ok(mut read) => prop_assert!(size(&mut read) <= 64 + 6 * url.len(), "{}", url),
-                Err(why) => prop_assert!(why.len() < 400, "{}", why),
+                Err(why) => prop_assert!(why.len() < 450, "{}", why),
             }
         }
     }
