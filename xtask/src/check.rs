@@ -47,7 +47,7 @@ fn tools() -> Vec<Command> {
         "fmt --all --check",
         "clippy --quiet --workspace --all-targets -- -D warnings",
         "clippy --quiet -p redismutex --no-default-features -- -D warnings",
-        "clippy --quiet -p redismutex -p redismutex-cli -p xtask --all-features -- -D warnings",
+        "clippy --quiet -p redismutex -p redismutex-cli -p redismutex-fuzz -p xtask --all-features -- -D warnings",
         // The command line's pages would overwrite the library's: both are called `redismutex`.
         "doc --quiet --no-deps --workspace --exclude redismutex-cli --all-features",
     ];

@@ -63,6 +63,8 @@ cargo xtask <command>
     --from N                the first of them (default 0)
     --seed N                one run again, with all that happened in it
   mutants                 mistakes made on purpose: each must break a promise
+  fuzz                    the parsers, under a memory limit (needs cargo-fuzz)
+    --seconds N             for that long (default 300)
 
   pictures                draw docs/images/ with the program's own code
     --check                 only tell whether they are up to date
@@ -150,6 +152,11 @@ fn dispatch(command: &str, mut args: Args) -> Result {
         }
         "frameworks" => args.end().and_then(|()| python::frameworks()),
         "scoreboard" => args.end().and_then(|()| python::scoreboard()),
+        "fuzz" => {
+            let seconds = args.option("--seconds")?.unwrap_or(300);
+            args.end()?;
+            slow::fuzz(seconds)
+        }
         "mutants" => {
             args.end()?;
             slow::mutants()

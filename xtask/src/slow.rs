@@ -121,3 +121,23 @@ fn simulation() -> std::process::Command {
 /// Optimizing across crates takes longer than it saves here.
 const QUICK_BUILD: [(&str, &str); 2] =
     [("CARGO_PROFILE_RELEASE_LTO", "false"), ("CARGO_PROFILE_RELEASE_INCREMENTAL", "true")];
+
+/// Fuzzes the parsers for `seconds`, under a memory limit. The corpus stays in `target/fuzz`.
+pub(crate) fn fuzz(seconds: u64) -> Result {
+    if run::on_path("cargo-fuzz").is_none() {
+        return Err("needs another tool: cargo install cargo-fuzz".to_owned());
+    }
+    let corpus = root().join("target/fuzz/corpus");
+    std::fs::create_dir_all(&corpus).map_err(|error| format!("{}: {error}", corpus.display()))?;
+    let mut fuzz = cargo();
+    // The parsers have no unsafe code, and without a sanitizer a stable compiler will do.
+    fuzz.args([
+        "fuzz",
+        "run",
+        "--sanitizer=none",
+        "--features=harness,libfuzzer-sys/link_libfuzzer",
+    ]);
+    fuzz.args(["--target-dir=target/fuzz", "parsers"]).arg(corpus).envs(QUICK_BUILD);
+    fuzz.args(["--", "-dict=fuzz/parsers.dict", "-rss_limit_mb=256", "-max_len=8192"]);
+    run::run(fuzz.arg(format!("-max_total_time={seconds}")))
+}

@@ -18,10 +18,11 @@ pub(crate) fn on_path() -> Option<PathBuf> {
 
 /// What the tests use, and the package that has it: the column "Redis 7.0", hosts with networks and
 /// clocks of their own, the shells that `hold` supports, the Lua of other servers.
-const TOOLS: [(&str, &str); 6] = [
+const TOOLS: &[(&str, &str)] = &[
     ("redis-server", "redis-server"),
     ("ip", "iproute2"),
     ("faketime", "faketime"),
+    ("nutcracker", "nutcracker"),
     ("zsh", "zsh"),
     ("fish", "fish"),
     ("lua5.4", "lua5.4"),
