@@ -1,7 +1,7 @@
 //! Runs the workspace's test binaries side by side.
 //!
-//! `cargo test` runs one binary at a time, and each ends with a few tests that only wait for a lease
-//! or a failover. Overlapping the binaries hides those waits.
+//! `cargo test` runs one binary at a time, and each ends with a few tests that only wait for a
+//! lease or a failover. Overlapping the binaries hides those waits.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

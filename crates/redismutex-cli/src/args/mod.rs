@@ -18,6 +18,7 @@ pub(crate) use server::ServerArgs;
 use crate::{exit, text};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
+use redismutex::unstable::UrlSummary;
 use redismutex_core::parse_duration;
 use std::ffi::OsString;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -265,8 +266,12 @@ pub(crate) struct PicturesArgs {
 }
 
 fn key_parser() -> impl TypedValueParser<Value = OsString> {
-    OsStringValueParser::new()
-        .try_map(|key| if key.is_empty() { Err("name the thing to be locked") } else { Ok(key) })
+    OsStringValueParser::new().try_map(|key| match UrlSummary::parse(&key.to_string_lossy()) {
+        _ if key.is_empty() => Err("name the thing to be locked"),
+        // `ls` would show the password to everybody.
+        Ok(url) if url.has_password => Err("this is a server's URL: put it into REDISMUTEX_URL"),
+        _ => Ok(key),
+    })
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, String> {

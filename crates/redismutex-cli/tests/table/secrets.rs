@@ -77,6 +77,8 @@ fn misplaced_url_is_not_echoed() {
     for words in [&[url][..], &["inspect", "k", url], &["run", "-w", url, "k", "true"]] {
         without_secret(output(program(words))).code(2);
     }
+    let server = Server::start();
+    without_secret(with_url(&server.url(), &["run", url, "true"])).code(2);
 }
 
 #[test]

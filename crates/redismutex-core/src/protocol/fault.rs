@@ -201,7 +201,9 @@ fn remedy(code: &str, detail: &str) -> Option<&'static str> {
             "allow this user +@scripting, or +set +get with DELIFEQ or DELEX, on the lock's key and on the keys \
              that begin with redismutex:{<that key>"
         }
-        "NOAUTH" | "WRONGPASS" => "put the right user and password into the URL",
+        "NOAUTH" | "WRONGPASS" => {
+            "check the password file, or the login in the URL: USER:PASSWORD@ or :PASSWORD@"
+        }
         "OOM" => "raise the server's maxmemory: without room it can grant no lock",
         "MISCONF" => "the server cannot save to disk and refuses writes: mend its persistence",
         "NOREPLICAS" => "the server has too few replicas for min-replicas-to-write",

@@ -159,7 +159,14 @@ impl Connector {
                 }
                 identity.verify(&connection, address, &self.warnings).await
             };
-            let silent = || Fault::not_sent(format!("no greeting within {GREETING_TIMEOUT:?}"));
+            let hint =
+                address.access.tls.as_ref().map(|_| " (if this port has no TLS, write redis://)");
+            let silent = || {
+                Fault::not_sent(format!(
+                    "no greeting within {GREETING_TIMEOUT:?}{}",
+                    hint.unwrap_or_default()
+                ))
+            };
             let outcome = self.within(GREETING_TIMEOUT, handshake).await;
             let Err(fault) = outcome.unwrap_or_else(|| Err(silent())) else {
                 if !connection.takes_messages() {

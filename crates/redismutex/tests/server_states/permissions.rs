@@ -196,7 +196,7 @@ fn wrong_password_is_told_at_once(kind: Kind) {
     bench.admin.acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all"]);
     let url = format!("redis://app:wrong@{}/0", bench.server.address());
     let message = refusal(&Mutex::new(kind, url), "k");
-    assert!(message.contains("password into the URL"), "{message}");
+    assert!(message.contains("login in the URL"), "{message}");
     assert!(!message.contains("wrong@"), "the password is nobody's business: {message}");
 }
 
@@ -204,7 +204,7 @@ fn missing_password_is_told_at_once(kind: Kind) {
     let bench = Bench::new(kind);
     bench.admin.config_set("requirepass", "secret");
     let message = refusal(&bench.direct(), "k");
-    assert!(message.contains("password into the URL"), "{message}");
+    assert!(message.contains("login in the URL"), "{message}");
 }
 
 fn password_that_is_made_right_is_taken(kind: Kind) {

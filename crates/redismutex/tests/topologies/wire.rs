@@ -191,3 +191,10 @@ fn password_that_a_server_echoes_is_not_shown() {
         assert!(!error.contains("3cret"), "{error}");
     }
 }
+
+#[test]
+fn tls_url_for_a_plain_port_names_redis() {
+    let server = Server::start();
+    let error = error_of(&format!("rediss://{}#insecure", server.address()));
+    assert!(error.contains("redis://"), "{error}");
+}
