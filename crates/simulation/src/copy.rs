@@ -24,7 +24,8 @@ pub fn is_mutant(number: usize) -> bool {
 pub fn write_copy(to: &Path) -> io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
-    let members = r#"members = ["bench", "crates/*", "python", "xtask"]"#;
+    let members = manifest.lines().find(|line| line.starts_with("members = "));
+    let members = members.ok_or_else(|| io::Error::other("Cargo.toml lists no members"))?;
     write(&to.join("Cargo.toml"), &manifest.replace(members, r#"members = ["crates/*"]"#))?;
     write(&to.join("Cargo.lock"), &fs::read_to_string(root.join("Cargo.lock"))?)?;
     for name in ["redismutex-core", "testkit", "simulation"] {

@@ -99,6 +99,7 @@ fn the_guide_names_no_option_that_is_not_there() {
         "COPY --from",
         "--init",
         "kubectl",
+        "docker run",
         "--shared",
         "--command",
     ];

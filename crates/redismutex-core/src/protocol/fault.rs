@@ -161,7 +161,9 @@ impl Fault {
 
     /// Whether an attempt to connect may have failed because no server was running.
     pub(crate) fn may_be_outage(&self) -> bool {
-        self.code.is_empty() && !self.mentions(&["max number of clients", "the credentials"])
+        let other_causes =
+            ["max number of clients", "the credentials", "certificate", "fatal alert"];
+        self.code.is_empty() && !self.mentions(&other_causes)
     }
 
     fn mentions(&self, words: &[&str]) -> bool {

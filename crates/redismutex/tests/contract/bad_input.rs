@@ -35,10 +35,15 @@ pub(crate) async fn another_type_under_the_key(setting: &Setting) {
 
 #[tokio::test]
 async fn urls_and_settings_that_cannot_be() {
-    for url in ["", "localhost", "http://localhost:6379", "redis://localhost:99999"] {
+    for (url, remedy) in [
+        ("", "redis://"),
+        ("localhost", "redis://"),
+        ("http://localhost:6379", "redis://"),
+        ("redis://localhost:99999", "1 to 65535"),
+    ] {
         let error = RedisMutex::connect(url).await.unwrap_err();
         assert!(
-            matches!(&error, Error::Config { .. }) && error.to_string().contains("redis://"),
+            matches!(&error, Error::Config { .. }) && error.to_string().contains(remedy),
             "{url}: {error}"
         );
     }
@@ -75,7 +80,7 @@ async fn refusing_servers_and_invalid_urls_are_named() {
     }
     for url in ["redis://", "redis://localhost/zero"] {
         let text = RedisMutex::connect(url).await.unwrap_err().to_string();
-        assert!(text.contains(url) && text.contains("redis://host:6379/0"), "{text}");
+        assert!(!text.contains("zero") && text.contains("redis://host:6379/0"), "{text}");
     }
 }
 
