@@ -4,6 +4,7 @@
 //! process tree does not show which ancestor is. So the output ends with a command that the shell
 //! runs. It connects to the holder, which then watches the parent of its peer.
 
+use super::backup::Backup;
 use super::holder::VALUE;
 use super::steps::Steps;
 use crate::exit::{Failure, LOST};
@@ -38,10 +39,21 @@ impl Shell {
 #[derive(Default)]
 pub(super) struct Watched {
     pub(super) shells: Vec<Shell>,
+    /// `None` once the holder has ended in order.
+    pub(super) backup: Option<Backup>,
     /// A shell has evaluated the output.
     pub(super) is_attached: bool,
     /// The holder is ending, so no shell may attach.
     pub(super) is_closed: bool,
+}
+
+impl Watched {
+    /// Tells the backup of a change to `shells`.
+    pub(super) fn back_up(&mut self) {
+        if let Some(backup) = &mut self.backup {
+            backup.watch(&self.shells);
+        }
+    }
 }
 
 pub(super) fn lock(watched: &Mutex<Watched>) -> MutexGuard<'_, Watched> {
@@ -85,6 +97,7 @@ fn accept(mut stream: &UnixStream, watched: &Mutex<Watched>) -> Option<()> {
     if watched.shells.iter().all(|it| it.process != shell.process) {
         watched.shells.push(shell);
     }
+    watched.back_up();
     watched.is_attached = true;
     stream.write_all(ACCEPTED.as_bytes()).ok()
 }

@@ -2,6 +2,7 @@
 //! it of a loss.
 
 use super::attach::{self, ATTACH, Shell, Watched};
+use super::backup::{self, BACKUP, Backup};
 use super::{END, HOLDER, KILL_AFTER, script};
 use crate::run::guardian::family::{Family, Member, all, is_known};
 use crate::signals::{Signals, mask_of};
@@ -10,10 +11,10 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid, getpgrp};
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
-use std::io::{self, BufRead as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::parent_id;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 /// What `ps` shows, and what `release --value` looks for.
@@ -33,19 +34,29 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a further step may work without the lock.
 const STEP: Duration = Duration::from_millis(10);
 /// How long the run may take to find out why the lock was lost.
-const REASON: Duration = Duration::from_secs(1);
+const REASON: Duration = Duration::from_secs(2);
+/// The reason if the run gives none.
+const NO_REASON: &str = "redismutex: the lock was lost: a background process of `hold` was killed \
+                         or stopped, or the server does not answer\n";
 
-/// Does its work if this process was started as a holder, or to attach to one; `None`: it was not.
+/// Does its work if this process was started as a holder, as its backup, or to attach to one;
+/// `None`: it was not.
 pub(crate) fn step() -> Option<u8> {
     let mut words = std::env::args_os().skip(1);
     let subcommand = words.next()?;
     let outcome = if subcommand == ATTACH {
         attach::attach()
+    } else if subcommand == BACKUP {
+        backup::run()
     } else if subcommand == HOLDER {
         let shell: i32 = words.next()?.to_str()?.parse().ok()?;
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_name(NAME);
-        hold(shell, words.next().is_some_and(|word| word == ATTACH))
+        let watched = Arc::default();
+        let outcome = hold(shell, words.next().is_some_and(|word| word == ATTACH), &watched);
+        // The thread that accepts shells keeps `watched` from being dropped.
+        attach::lock(&watched).backup = None;
+        outcome
     } else {
         return None;
     };
@@ -54,10 +65,16 @@ pub(crate) fn step() -> Option<u8> {
 
 /// `shell`: 0 holds the lock until it is released. `may_attach`: `shell` is only the parent of
 /// `hold`, and the shell that evaluates the output will attach.
-fn hold(shell: i32, may_attach: bool) -> Result<(), crate::exit::Failure> {
+fn hold(
+    shell: i32,
+    may_attach: bool,
+    watched: &Arc<Mutex<Watched>>,
+) -> Result<(), crate::exit::Failure> {
     let signals = Signals::catch_all()?;
     let shells = Vec::from_iter((shell > 0).then(|| Shell::of(shell)).flatten());
-    let watched = Arc::new(Mutex::new(Watched { shells, ..Watched::default() }));
+    let backup = (shell > 0).then(Backup::start).transpose()?;
+    *attach::lock(watched) = Watched { shells, backup, ..Watched::default() };
+    attach::lock(watched).back_up();
     let mut code = Vec::new();
     for name in VARIABLES {
         code.extend(script::export(name, std::env::var_os(name).unwrap_or_default().as_bytes()));
@@ -74,16 +91,24 @@ fn hold(shell: i32, may_attach: bool) -> Result<(), crate::exit::Failure> {
     let began = Instant::now();
     loop {
         let pending = signals.pending();
-        let mut watched = attach::lock(&watched);
+        let mut watched = attach::lock(watched);
         let is_awaited = may_attach && !watched.is_attached && began.elapsed() < ATTACH_TIMEOUT;
         let has_ended = shell > 0 && !is_awaited && !watched.shells.iter().any(is_at_work);
         let is_given_back = pending.contains(&SIGUSR1);
         watched.is_closed = has_ended || is_given_back || pending.contains(&SIGTERM);
         if watched.is_closed {
             if !has_ended && !is_given_back {
+                // A `release` in a trap of the shell must not find the holder and wait for its end.
+                #[cfg(target_os = "linux")]
+                let _ = nix::sys::prctl::set_name(c"lock-lost");
                 end_all(&watched.shells);
             }
             return Ok(());
+        }
+        for shell in &mut watched.shells {
+            if let Some(steps) = &mut shell.steps {
+                steps.record(shell.process);
+            }
         }
         drop(watched);
         signals.wait(None, Some(SHELL_POLL_INTERVAL));
@@ -96,7 +121,7 @@ fn is_at_work(shell: &Shell) -> bool {
 }
 
 /// The lock is lost: ends the work of all shells at the same time.
-fn end_all(shells: &[Shell]) {
+pub(super) fn end_all(shells: &[Shell]) {
     // A subshell ends with the shell that started it, and must not get TERM twice.
     let is_nested = |shell: &&Shell| {
         let parent = Member::parent_of(shell.process.pid());
@@ -157,7 +182,7 @@ fn end_work(shell: Member) {
         let _ = group.map(|group| family.adopt(group, &before));
     };
     work.end(KILL_AFTER, steps, last);
-    let give_up_at = Instant::now() + REASON;
+    let give_up_at = Instant::now() + REASON + SHELL_POLL_INTERVAL;
     while !reason.is_finished() && Instant::now() < give_up_at {
         std::thread::sleep(SHELL_POLL_INTERVAL);
     }
@@ -165,8 +190,16 @@ fn end_work(shell: Member) {
 
 /// Hands on what the run says of the loss: our standard input is its standard error.
 fn tell_reason(mut errors: fs::File) -> io::Result<()> {
-    let mut line = String::new();
-    io::stdin().lock().read_line(&mut line)?;
+    // Every shell is told the same line.
+    static LINE: OnceLock<String> = OnceLock::new();
+    let line = LINE.get_or_init(|| {
+        let (sender, receiver) = mpsc::channel();
+        std::thread::spawn(move || sender.send(io::stdin().lines().next()));
+        match receiver.recv_timeout(REASON) {
+            Ok(Some(Ok(line))) => line + "\n",
+            _ => NO_REASON.to_owned(),
+        }
+    });
     errors.write_all(line.as_bytes())
 }
 

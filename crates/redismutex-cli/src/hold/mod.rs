@@ -5,6 +5,7 @@
 //! not know how a lock is kept.
 
 mod attach;
+mod backup;
 mod holder;
 pub(crate) mod release;
 mod script;
@@ -57,9 +58,9 @@ pub(crate) fn is_background() -> bool {
 }
 
 /// Prints a command that fails: `eval` of nothing would succeed, and the script would go on without
-/// the lock.
+/// the lock. fish has no subshells, so it cannot be `(exit N)`.
 pub(crate) fn fail(code: u8) {
-    let _ = writeln!(io::stdout(), "(exit {code})");
+    let _ = writeln!(io::stdout(), "/bin/sh -c 'exit {code}'");
 }
 
 /// Starts the run, and prints what the holder says.

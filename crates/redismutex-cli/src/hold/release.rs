@@ -2,19 +2,21 @@
 
 use super::holder::{GIVE_BACK, HOLDERS, NAME};
 use crate::exit::{Failure, LOST, UNAVAILABLE};
-use crate::run::guardian::family::is_known;
 use crate::run::program::OUTER;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use redismutex::Error;
 use redismutex::blocking::{Guard, RedisMutex};
 use std::fs;
+use std::io;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 /// How long the holder may take: its server answers within this time, or not at all.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+const NO_ANSWER: &str = "the holder does not give the lock back";
 const OTHER_TOKEN: &str = "--value: this shell holds the lock, but with another token. Each `hold` \
                            sets REDISMUTEX_VALUE anew: leave --value out";
 
@@ -27,6 +29,38 @@ pub(crate) fn check_held() -> Result<(), Failure> {
              --force to release the lock of any holder",
         )),
     }
+}
+
+/// Asks the local holder of `value`, or of one of this shell's tokens, to release the lock. The
+/// holder knows its server, so none is needed here. Returns `false` if there is no such holder.
+pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Failure> {
+    let held = std::env::var(OUTER).unwrap_or_default();
+    let holder = match value {
+        Some(value) => find(key, value),
+        None => held.rsplit(' ').find_map(|value| find(key, value)),
+    };
+    let Some(holder) = holder else { return Ok(false) };
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || {
+        // The holder's standard input is the standard error of the background run, and ends when
+        // that has released the lock and exited.
+        let errors = fs::File::open(format!("/proc/{holder}/fd/0"));
+        let _ = kill(holder, GIVE_BACK);
+        sender.send(errors.and_then(io::read_to_string))
+    });
+    let said = receiver.recv_timeout(HOLDER_TIMEOUT);
+    // An error: the holder has ended meanwhile, and the server knows the rest.
+    let Ok(said) = said.map_err(|_| Failure::new(UNAVAILABLE, NO_ANSWER))? else {
+        return Ok(false);
+    };
+    for message in said.lines().filter_map(|line| line.strip_prefix("redismutex: ")) {
+        for (start, code) in [("the lock was lost", LOST), ("not released", UNAVAILABLE)] {
+            if message.starts_with(start) {
+                return Err(Failure::new(code, message));
+            }
+        }
+    }
+    Ok(true)
 }
 
 /// Gives back the lock of `key` that `hold` took for this shell.
@@ -54,11 +88,8 @@ fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
 /// or that has ended, is not asked.
 pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8, Failure> {
     let is_held = || mutex.holder(key).map(|it| it.is_some_and(|holder| holder.value == value));
-    let holder = match is_known() {
-        true => find(key, value),
-        // Its number may be another's once the lock is lost.
-        false => told(value).filter(|_| is_held().unwrap_or(false)),
-    };
+    // Its number may be another's once the lock is lost.
+    let holder = told(value).filter(|_| is_held().unwrap_or(false));
     let Some(holder) = holder else {
         // It is empty where the shell has lost the variable.
         return match !value.is_empty() && release_of(mutex, key, value)? {
@@ -71,7 +102,7 @@ pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8,
     let give_up_at = Instant::now() + HOLDER_TIMEOUT;
     while is_held()? {
         if Instant::now() >= give_up_at {
-            return Err(Failure::new(UNAVAILABLE, "the holder does not give the lock back"));
+            return Err(Failure::new(UNAVAILABLE, NO_ANSWER));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -21,6 +21,9 @@ pub(super) struct Steps {
     /// no other process.
     stack: Option<String>,
     shell: Marks,
+    /// The child that the shell was waiting for at the last poll. It is a step whatever its
+    /// environment, session and standard input.
+    foreground: Option<Member>,
 }
 
 /// What a shell does to a process that it starts with `&`.
@@ -39,13 +42,34 @@ impl Steps {
         let is_copy = |it: &Member| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
         let (stack, marks) = (stack(shell).filter(|_| is_first), Marks::of(shell));
-        (!is_prompt(shell)).then_some(Self { session, token, stack, shell: marks })
+        (!is_prompt(shell)).then_some(Self {
+            session,
+            token,
+            stack,
+            shell: marks,
+            foreground: None,
+        })
+    }
+
+    /// Records the foreground step: the youngest child of a shell that sleeps.
+    pub(super) fn record(&mut self, shell: Member) {
+        let read = |what: &str| fs::read_to_string(format!("/proc/{}/{what}", shell.pid()));
+        let is_asleep = || read("status").is_ok_and(|status| status.contains("\nState:\tS"));
+        let was_asleep = is_asleep();
+        // Oldest first, and with zombies: a step that has just ended still hides an older `&` job.
+        let children = read(&format!("task/{}/children", shell.pid())).unwrap_or_default();
+        if was_asleep && is_asleep() {
+            let youngest = children.split_whitespace().last().and_then(|pid| pid.parse().ok());
+            let is_step = |it: &Member| self.shell.ignores_keys || !Marks::of(*it).ignores_keys;
+            self.foreground = youngest.and_then(Member::of).filter(is_step);
+        }
     }
 
     /// Those that still run. What was started with `&` is not among them, as far as that shows: it
     /// is meant to stay.
     pub(super) fn left(&self) -> Family {
-        Family::of(of_session(self.session).filter(|it| self.is_step(*it)))
+        let is_other_step = |it: &Member| Some(*it) != self.foreground && self.is_step(*it);
+        Family::of(of_session(self.session).filter(is_other_step).chain(self.foreground))
     }
 
     fn is_step(&self, process: Member) -> bool {

@@ -84,7 +84,9 @@ impl<'a> Loss<'a> {
     /// How long before the end of the lease the command is told.
     pub(super) fn margin(&self) -> Duration {
         let longest = self.args.max_hold.unwrap_or(Duration::MAX).min(self.args.expiry);
-        (longest / MARGIN_DIVISOR).min(LONGEST_MARGIN)
+        // The TERM of `hold` passes through two processes, the guardian and the holder.
+        let hops = if crate::hold::is_background() { 2 } else { 1 };
+        (longest / MARGIN_DIVISOR * hops).min(LONGEST_MARGIN)
     }
 
     /// How late we look at the lease only if we were stopped.

@@ -4,7 +4,7 @@ use super::output::Output;
 use super::words::{holder_name, key_text};
 use crate::args::ReleaseArgs;
 use crate::exit::{BUSY, Failure, OTHER};
-use crate::hold::release::release_of;
+use crate::hold::release::{release_local, release_of};
 use crate::server::connect;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -15,6 +15,9 @@ const NOT_RELEASED: u8 = BUSY;
 /// Releases the lock, once the person has agreed: of the holder that was shown, and of no other.
 pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
+    if (!args.force || args.value.is_some()) && release_local(key, args.value.as_deref())? {
+        return Ok(0);
+    }
     if !args.force && args.value.is_none() {
         crate::hold::release::check_held()?;
         return crate::hold::release::release_own(&connect(&args.server)?, key);

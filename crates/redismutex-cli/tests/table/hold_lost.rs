@@ -166,10 +166,12 @@ fn hold_refuses_the_first_process_of_the_system() {
                 setsid --wait redismutex hold --pid 1 $K; echo $?; \
                 redismutex run -n $K echo free";
     let said = output(in_container(&bench, text)).code(0);
-    let said = said.stdout_is("(exit 2)\n2\n(exit 2)\n2\nfree\n");
+    let said = said.stdout_is("/bin/sh -c 'exit 2'\n2\n/bin/sh -c 'exit 2'\n2\nfree\n");
     said.stderr_has("no shell runs this").stderr_has("--pid 1 is the whole system");
     // As by `docker exec`, without a parent in the container: 0 would hold the lock for ever.
-    output(in_container(&bench, "exec redismutex hold $K")).code(2).stdout_is("(exit 2)\n");
+    output(in_container(&bench, "exec redismutex hold $K"))
+        .code(2)
+        .stdout_is("/bin/sh -c 'exit 2'\n");
 }
 
 /// The system keeps signals from the first process of a container.

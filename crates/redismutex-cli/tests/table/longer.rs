@@ -132,7 +132,7 @@ fn hold_for_nobody_and_release_of_nothing_say_so() {
     let bench = Bench::new("nobody");
     // No system gives a number as large as that.
     let hold = output(bench.program(&["hold", "--pid", "2147483647", &bench.key]));
-    hold.code(2).stdout_is("(exit 2)\n").stderr_has("2147483647");
+    hold.code(2).stdout_is("/bin/sh -c 'exit 2'\n").stderr_has("2147483647");
     assert!(!bench.server.admin().exists(&bench.key));
     let release = output(bench.program(&["release", &bench.key, "--value", ""]));
     release.code(79).stderr_has("--value");

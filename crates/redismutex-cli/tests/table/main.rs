@@ -13,6 +13,7 @@ mod ends;
 mod environment;
 mod fallbacks;
 mod guardian;
+mod hold_killed;
 mod hold_lost;
 mod hold_shells;
 mod hooks;
