@@ -53,6 +53,14 @@ def dies_once(self, name):
         os.kill(os.getpid(), signal.SIGKILL)
     return "done"
 
+@app.task(
+    **SKIP, mutex_settings={"expiry": 3}, acks_late=True, reject_on_worker_lost=True, soft_time_limit=1
+)
+def limited_dies_once(self, name):
+    if conn.rpush(f"{name}:runs", 1) == 1:
+        os.kill(os.getpid(), signal.SIGKILL)
+    return "done"
+
 from redismutex import with_redismutex
 
 @app.task(bind=True)
@@ -128,6 +136,30 @@ def test_duplicate_of_a_running_delivery_is_skipped_and_keeps_its_result(worker,
     eventually(lambda: not conn.exists(key))
     worker.send("waits", key, task_id=task_id)
     eventually(lambda: conn.llen(f"{key}:runs") == 2, 20)
+
+
+def test_redelivery_is_requeued_before_its_time_limit(worker, key):
+    assert worker.send("limited_dies_once", key).get(timeout=60) == "done"
+
+
+def test_requeued_duplicate_is_still_ignored(worker, conn, key):
+    result = worker.send("waits", key)
+    eventually(lambda: conn.llen(f"{key}:runs"), 40)
+    worker.send("waits", key, task_id=result.id, time_limit=3)
+    eventually(lambda: f"requeued tasks.waits[{result.id}]" in worker.log(), 10)
+    conn.rpush(f"{key}:go", 1, 1)
+    eventually(lambda: f"skipped tasks.waits[{result.id}]: {key!r} was held by a duplicate" in worker.log(), 10)
+    assert conn.llen(f"{key}:runs") == 1
+
+
+def test_new_work_under_a_used_id_is_no_duplicate(worker, conn, key):
+    conn.rpush(f"{key}:go", 1)
+    result = worker.send("waits", key)
+    assert result.get(timeout=40) == "done"
+    with RedisMutex(conn, label="web-3", renew=True).acquire(key):
+        worker.send("waits", key, task_id=result.id)
+        eventually(lambda: f"skipped tasks.waits[{result.id}]" in worker.log(), 20)
+    assert f"skipped tasks.waits[{result.id}]: {key!r} is held by 'web-3'" in worker.log()
 
 
 def test_skip_logs_one_line_with_key_and_holder(worker, conn, key):

@@ -10,13 +10,15 @@ import contextlib
 import difflib
 import hashlib
 import inspect
+import math
 import re
+import time
 from collections.abc import Mapping
-from typing import Any, Callable, Optional, Union
+from typing import Any, Callable, NoReturn, Optional, Union
 
 from celery.app import utils as celery_utils
 from celery.app.task import Task
-from celery.exceptions import Ignore, Reject
+from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
 from kombu.utils.json import dumps
 
 from . import _core
@@ -33,6 +35,10 @@ _OPTIONS = ("mutex_conn", "mutex_key", "mutex_on_busy", "mutex_settings")
 _LONGEST_TEXT = 200
 # How often a delivery that waits for its predecessor checks who holds the lock.
 _POLL_SECONDS = 1.0
+# How much of its time limit a delivery may spend on that wait; the rest is for the body.
+_WAIT_SHARE = 0.1
+# Has the tag of a requeued delivery that saw a holder with the same tag.
+_DUPLICATE_HEADER = "redismutex_duplicate_of"
 
 # `celery report`, `celery inspect conf` and Flower print every setting that this does not match.
 celery_utils.HIDDEN_SETTINGS = re.compile(f"{celery_utils.HIDDEN_SETTINGS.pattern}|MUTEX_CONN", re.IGNORECASE)
@@ -161,7 +167,9 @@ class _Delivery:
         self.name = _log_name(task)
         #: The last holder that was seen, for the log.
         self.holder: Optional[Holder] = None
+        self._task = task
         self._key = key
+        self._saw_duplicate = False
         # Only a worker's outermost call may wait: any other would wait for its own caller.
         self._from_broker = not (request.called_directly or request.is_eager or request.get("_mutex_called"))
         if not self._from_broker:
@@ -174,13 +182,18 @@ class _Delivery:
         self._marker = f"redismutex-finished{self._tag}"
         # A task that sends itself under its own id is new work each time.
         self._has_duplicates = bool(request.retries) or request.parent_id != request.id
+        self._saw_duplicate = request.get(_DUPLICATE_HEADER) == self._tag
 
     def acquire(self) -> Guard:
         """Raises `Ignore` for a duplicate, and the errors of `RedisMutex.acquire`."""
         guard = self.mutex.try_acquire(self._key)
-        if guard is not None:
-            return guard
-        guard = self._wait_for_predecessor()
+        try:
+            guard = guard or self._wait_for_predecessor()
+        except SoftTimeLimitExceeded:
+            # A limit on the worker's command line is not visible to the task.
+            if not self._from_broker:
+                raise
+            self._requeue()
         try:
             # No predecessor is left, so a refusal from here on means that the lock is busy.
             guard = guard or self.mutex.acquire(self._key)
@@ -213,17 +226,33 @@ class _Delivery:
 
     def _wait_for_predecessor(self) -> Optional[Guard]:
         """The lock, if a predecessor has handed it over."""
+        hard, soft = self._task.request.timelimit or (None, None)
+        limit = min(hard or self._task.time_limit or math.inf, soft or self._task.soft_time_limit or math.inf)
+        until = time.monotonic() + limit * _WAIT_SHARE
         while True:
             self.holder = holder = self.mutex.holder(self._key)
             if not self._from_broker:
                 return None
-            if holder is not None and not holder.value.endswith(self._tag):
+            if holder is not None and holder.value.endswith(self._tag):
+                self._saw_duplicate |= self._has_duplicates
+            elif holder is not None:
                 # The marker may expire during the wait for this holder.
                 self._ignore_if_finished()
             if holder is None or not self._is_predecessor(holder):
                 return None
+            left = until - time.monotonic()
+            if left <= 0:
+                self._requeue()
             with contextlib.suppress(BlockTimeExceedError):
-                return self.mutex.acquire(self._key, blocking=True, block_time=_POLL_SECONDS)
+                return self.mutex.acquire(self._key, blocking=True, block_time=min(left, _POLL_SECONDS))
+
+    def _requeue(self) -> NoReturn:
+        """Sends the message again, with a new time limit. `Reject` would need `acks_late`, and
+        `retry` would use up an attempt."""
+        headers = {**(self._task.request.headers or {}), _DUPLICATE_HEADER: self._saw_duplicate and self._tag}
+        self._task.signature_from_request().apply_async(headers=headers)
+        logger.warning("requeued %s: its time limit is too short to wait for %r", self.name, self._key)
+        raise Ignore
 
     def _is_predecessor(self, holder: Holder) -> bool:
         if ":" not in holder.value:
@@ -232,7 +261,7 @@ class _Delivery:
         return any(tag in holder.value for tag in self._predecessors)
 
     def _ignore_if_finished(self) -> None:
-        if self._from_broker and self._has_duplicates and self.mutex.locked(self._marker):
+        if self._saw_duplicate and self.mutex.locked(self._marker):
             logger.warning("skipped %s: %r was held by a duplicate, which has finished", self.name, self._key)
             # A return value would replace the first delivery's result, and continue its chain.
             raise Ignore
