@@ -45,7 +45,7 @@ def test_error_of_the_client_is_not_echoed_with_its_data(server, key, error):
     assert "S3cret" not in str(caught.value)
 
 
-@pytest.mark.parametrize("text", ["host:6380,password=S3cret,ssl=True", "S3cret", "'redis://h?auth=S3cret'"])
+@pytest.mark.parametrize("text", ["host:6380,password=S3cret,ssl=True", "S3cret", "<redis://h?auth=S3cret>"])
 def test_text_that_is_no_url_is_not_echoed(text):
     with pytest.raises((TypeError, ValueError), match="redis://") as caught:
         RedisMutex(text)

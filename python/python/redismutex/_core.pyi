@@ -46,6 +46,8 @@ __all__ = [
     "inspected",
     "now",
     "settle",
+    "unquote_url",
+    "url_address",
 ]
 
 # --- the limits and defaults of the settings, in seconds

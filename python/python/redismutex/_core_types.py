@@ -20,7 +20,7 @@ HolderParts = tuple[str, Optional[float], Optional[int], Optional[str], Optional
 LastRunParts = tuple[float, float, Optional[float], Optional[int], int, Optional[str], bool]
 # The run that had the turn, and when the next one is due.
 TurnOver = tuple[LastRunParts, float]
-# When a run is due: a period in seconds or a crontab line, its time zone, and `max_late` in seconds.
+# When a run is due: a period or a crontab line, its time zone, and `max_late`; times in seconds.
 When = tuple[Union[float, str], Optional[str], Optional[float]]
 Who = tuple[Optional[str], Optional[str]]
 
