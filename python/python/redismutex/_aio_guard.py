@@ -11,6 +11,7 @@ from . import _log
 from ._core_types import AwaitedGrant, Key
 from ._exit import after_block
 from ._flow import enter_block
+from ._prefixed import is_prefixed, mark_key
 from ._settings import OnLost, Seconds, seconds
 from .errors import LockLost, MutexError
 from .guard import Holding
@@ -82,7 +83,8 @@ class Guard(Holding):
             self._refuse()
         try:
             await self._grant.extend(length)
-        except LockLost:
+        except LockLost as error:
+            mark_key(error, is_prefixed(self.key))
             if self._done:
                 self._refuse()
             _log.lost(self)
@@ -98,7 +100,8 @@ class Guard(Holding):
         self._end()
         try:
             await self._grant.release()
-        except LockLost:
+        except LockLost as error:
+            mark_key(error, is_prefixed(self.key))
             _log.lost(self)
             raise
 

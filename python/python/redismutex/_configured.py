@@ -5,13 +5,13 @@ from __future__ import annotations
 
 import logging
 import uuid
-import weakref
 from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, cast
 
 from . import _log, _server, _threads
 from ._core_types import Failover, Key, KeyLike, Name, NativeSettings, Server, as_bytes, key_name
 from ._failover import UNSET, failover, refuse_through_client
 from ._line import pool_of
+from ._prefixed import is_prefixed, prefixed
 from ._settings import (
     AS_SET,
     DEFAULT_BLOCK_TIME,
@@ -104,8 +104,6 @@ class Configured(Settings):
         self._redis = redis_conn
         self._wanted: Way = transport
         self._last_id: Optional[str] = None
-        # The guards whose `key` includes a prefix.
-        self._prefixed: set[weakref.ref[Any]] = set()
         self._choose()
         super().__init__(
             blocking=blocking,
@@ -199,19 +197,20 @@ class Configured(Settings):
         name = key_name(key)
         if not self._prefix:
             return name
-        return self._prefix + name if isinstance(name, str) else self._prefix.encode() + name
+        return prefixed(self._prefix + name if isinstance(name, str) else self._prefix.encode() + name)
 
     def _looked_up(self, key: KeyLike) -> Name:
-        """As `_named`, but the `key` of one of this mutex's guards has its prefix already. That is
-        told by identity: an equal string may be another key that begins like the prefix."""
-        guards = (reference() for reference in list(self._prefixed))
-        return key_name(key) if any(guard and guard.key is key for guard in guards) else self._named(key)
+        """As `_named`, but the `key` of a guard or an error has its prefix already. That is told by
+        its class: an equal string may be another key that begins like the prefix."""
+        if is_prefixed(key) and as_bytes(key_name(key)).startswith(as_bytes(self._prefix)):
+            return key_name(key)
+        return self._named(key)
 
     def _adoptable(self, key: KeyLike) -> list[Name]:
         """The names that `adopt` tries in turn. `guard.key` has the prefix already, and the owner
         token stands under one of the names at most."""
         has_prefix = self._prefix and as_bytes(key_name(key)).startswith(as_bytes(self._prefix))
-        return [key_name(key), self._named(key)] if has_prefix else [self._named(key)]
+        return [prefixed(key_name(key)), self._named(key)] if has_prefix else [self._named(key)]
 
     def _for_one_call(
         self,
@@ -232,8 +231,6 @@ class Configured(Settings):
         """Tells the log of a lock, asked for at `since`, and from now on of its renewal, if it is
         renewed."""
         _log.acquired(guard, since)
-        if self._prefix:
-            self._prefixed.add(weakref.ref(guard, self._prefixed.discard))
         if self._renew or renews:
             guard._lease = watch(guard, self._longest_hold())
         return guard
@@ -247,10 +244,10 @@ class Configured(Settings):
         """Settings and the client, but no lock and no connection of our own."""
         return {name: value for name, value in vars(self).items() if name not in self._NOT_COPIED}
 
-    _NOT_COPIED = frozenset({"_sockets", "_server", "_way", "_held", "_ready", "_base", "_stacks", "_prefixed"})
+    _NOT_COPIED = frozenset({"_sockets", "_server", "_way", "_held", "_ready", "_base", "_stacks"})
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state, _prefixed=set())
+        vars(self).update(state)
         self._choose()
         self._begin()
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import sys
 import weakref
 from contextvars import ContextVar
-from typing import Any, Optional
+from types import FrameType
+from typing import Any, Callable, Optional
 
 from ._core_types import Key, Name, as_bytes
 from ._threads import runner
@@ -60,12 +61,53 @@ def this_flow() -> Flow:
     return flow
 
 
+def is_inherited(flow: object) -> bool:
+    """Whether this code runs in the context of `flow` or a copy of it, as `to_thread` makes."""
+    return _flow.get() is flow
+
+
+def pool_call_end(caller: Optional[FrameType]) -> Callable[[], bool]:
+    """Returns a check of whether the thread pool's call that runs `caller` has ended. It is never
+    true outside of a pool."""
+    if caller is not None and caller.f_globals.get("__name__", "").partition(".")[0] in ("anyio", "trio"):
+        # Their worker thread made the call itself, so nothing follows it.
+        return lambda: True
+    work_item = getattr(sys.modules.get("concurrent.futures.thread"), "_WorkItem", None)
+    while work_item is not None and caller is not None:
+        if caller.f_code is work_item.run.__code__:
+            # Weakly: its result may be the lock. The pool keeps the future until it is done.
+            reference = weakref.ref(caller.f_locals["self"].future)
+            return lambda: (future := reference()) is None or future.done()
+        caller = caller.f_back
+    return lambda: False
+
+
+# CO_GENERATOR and CO_ASYNC_GENERATOR of `inspect`, which is slow to import.
+_GENERATOR_FLAGS = 0x20 | 0x200
+_ENTER_METHODS = frozenset({"__enter__", "__aenter__"})
+_ENTER_FUNCTIONS = _ENTER_METHODS | {"enter", "_enter"}
+
+
+def _is_with_statement(frame: FrameType) -> bool:
+    """Whether the block that `frame` enters is a `with` statement's. `ExitStack` and other code
+    that calls `__enter__` by name may leave the exit to another thread or task."""
+    while frame.f_back is not None:
+        is_generator = frame.f_code.co_flags & _GENERATOR_FLAGS
+        is_context_manager = is_generator and frame.f_back.f_code.co_name in _ENTER_METHODS
+        if frame.f_code.co_name not in _ENTER_FUNCTIONS and not is_context_manager:
+            break
+        frame = frame.f_back
+    return _ENTER_METHODS.isdisjoint(frame.f_code.co_names)
+
+
 # The guards are weakly referenced: one that is thrown away must still be released.
 _blocks: ContextVar[tuple[tuple[Flow, weakref.ref[Any]], ...]] = ContextVar("redismutex_blocks", default=())
 
 
 def enter_block(guard: Any) -> None:
     """Records that the running flow has entered a `with` block of `guard`."""
+    if not _is_with_statement(sys._getframe(1)):
+        return
     unreleased = [block for block in _blocks.get() if not getattr(block[1](), "_done", True)]
     _blocks.set((*unreleased, (Flow(), weakref.ref(guard))))
 

@@ -5,14 +5,15 @@ nothing."""
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 import weakref
-from typing import Generic, Optional, Protocol, TypeVar
+from typing import Callable, Generic, Optional, Protocol, TypeVar
 
 from . import _core
 from ._core_types import Key, as_bytes
-from ._flow import enter_block, known_flow, self_wait_error
+from ._flow import enter_block, is_inherited, known_flow, self_wait_error, this_flow
 from .errors import MutexLockError, MutexUnlockError
 
 
@@ -37,6 +38,7 @@ class Hold(Generic[G]):
         "__weakref__",
         "_stack",
         "asked_at",
+        "call_has_ended",
         "entered",
         "flow",
         "followed",
@@ -57,6 +59,8 @@ class Hold(Generic[G]):
         self.followed: bool = False
         #: When the acquisition began, by `_core.now`.
         self.asked_at: int = 0
+        #: Whether the thread pool's call that acquired it has ended.
+        self.call_has_ended: Callable[[], bool] = lambda: False
         #: Whether an `acquire_lock` of the same mutex has failed since it was granted.
         self.is_contested: bool = False
         # Weakly: a lock that is acquired and forgotten is given back when its thread has ended.
@@ -93,8 +97,8 @@ class Stack(Generic[G]):
         self._holds: dict[weakref.ref[Hold[G]], Optional[Hold[G]]] = {}
         #: Of the blocks that were entered by `with mutex:`, innermost last.
         self.left: list[Hold[G]] = []
-        #: The flow that last released a lock of its own, and when.
-        self.last_release: tuple[object, int] = (None, 0)
+        #: The flow that last released a lock of its own, and when; infinity after a failure.
+        self.last_release: tuple[object, float] = (None, 0)
         self.reference: weakref.ref[Stack[G]] = weakref.ref(self)
 
     def add(self, hold: Hold[G]) -> _core.Unentered:
@@ -205,26 +209,29 @@ class PerThread(Generic[G]):
         # The holds of all threads, each with the process that acquired it.
         self._holds: dict[weakref.ref[Hold[G]], int] = {}
 
-    def add(self, hold: Hold[G], asked_at: int) -> None:
-        hold.asked_at = asked_at
+    def add(self, hold: Hold[G], asked_at: int, call_has_ended: Callable[[], bool]) -> None:
+        hold.asked_at, hold.call_has_ended = asked_at, call_has_ended
         # `dict.pop` as the callback: Python code there would swallow a signal handler's exception.
         self._holds[weakref.ref(hold, self._holds.pop)] = os.getpid()
 
     def note_failure(self) -> None:
         """An `acquire_lock` failed. The `release_lock()` in its `finally` must not release the
         lock of another thread."""
+        self.mine().last_release = (this_flow(), math.inf)
         for hold in self._unreleased():
             hold.is_contested = True
 
     def to_release(self) -> Hold[G]:
         """The innermost lock of the calling flow. If that has none, the only lock of the mutex:
-        1.0.0 let one thread acquire and another one release."""
+        1.0.0 let one thread acquire and another one release. Its acquirer must have handed it
+        over, by ending its pooled call or by passing on its context."""
         stack, flow = self.mine(), known_flow()
         holds = self._unreleased() if stack.innermost(flow) is None else []
         if len(holds) == 1 and not (holds[0].entered or holds[0].is_contested):
             releaser, released_at = stack.last_release
             # A second release by the previous holder must not hit a thread that waited for it.
-            if releaser is not flow or released_at < holds[0].asked_at:
+            is_spent = releaser is flow and released_at >= holds[0].asked_at
+            if not is_spent and (holds[0].call_has_ended() or is_inherited(holds[0].flow)):
                 holds[0].forget()
                 return holds[0]
         return stack.to_release(flow)

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import weakref
 from types import TracebackType
-from typing import Any, Optional, TypeVar, Union, cast
+from typing import Any, Optional, TypeVar, Union
 
 from . import _aio_way, _log, _loop, _threads
 from ._aio_client import ClientGrant, ClientTransport
@@ -19,6 +19,7 @@ from ._core_types import Key, KeyLike, Name, NativeSettings
 from ._exit import after_block
 from ._flow import enclosing_tokens, self_wait_error
 from ._held import Hold, Stack
+from ._prefixed import mark_key
 from ._settings import AS_SET, AsSet, Seconds, count
 from .errors import BlockTimeExceedError, LockLost, MutexError, MutexLockError, _Forked
 from .guard import Holder
@@ -159,8 +160,9 @@ class RedisMutex(AwaitedView, Configured):
             settings["block_time"] = 0.0
         try:
             begun = await self._transport().configured(settings).once(name, due, retries)
-        except BlockTimeExceedError:
-            if is_nested:
+        except MutexError as error:
+            mark_key(error, bool(self._prefix))
+            if is_nested and isinstance(error, BlockTimeExceedError):
                 raise self_wait_error(self._shown(key, name), waits=True) from None
             raise
         if isinstance(begun, tuple):
@@ -198,7 +200,11 @@ class RedisMutex(AwaitedView, Configured):
         for name in others:
             with contextlib.suppress(LockLost):
                 return await adopt(name)
-        return await adopt(last)
+        try:
+            return await adopt(last)
+        except MutexError as error:
+            mark_key(error, bool(self._prefix))
+            raise
 
     async def _acquire_lock(
         self,
@@ -231,7 +237,7 @@ class RedisMutex(AwaitedView, Configured):
             self._ready = None
             grant = await self._granted(name, token, waits, settings)
         if grant is None:
-            raise MutexLockError(f"{key!r} is held by someone else", cast(Key, key))
+            raise MutexLockError(f"{shown!r} is held by someone else", shown)
         return self._guard(shown, grant, since)
 
     async def _is_inside_block_of(self, name: Name) -> bool:
@@ -250,7 +256,11 @@ class RedisMutex(AwaitedView, Configured):
         transport = self._transport()
         if settings is not None:
             transport = transport.configured(settings)
-        return await (transport.acquire(name, token) if waits else transport.try_acquire(name, token))
+        try:
+            return await (transport.acquire(name, token) if waits else transport.try_acquire(name, token))
+        except MutexError as error:
+            mark_key(error, bool(self._prefix))
+            raise
 
     def _guard(self, key: Key, grant: Union[NativeGrant, ClientGrant], since: float) -> Guard:
         return self._begun(Guard(key, grant, self._on_lost), since)

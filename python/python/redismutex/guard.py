@@ -10,6 +10,7 @@ from . import _core, _log
 from ._core_types import Grant, HolderParts, Key, LeaseView
 from ._exit import after_block
 from ._flow import enter_block
+from ._prefixed import is_prefixed, mark_key
 from ._settings import OnLost, Seconds, seconds
 from ._watch import Lease
 from .errors import LockLost, MutexError, MutexLockError, MutexUnlockError
@@ -181,7 +182,8 @@ class Guard(_core.Block, Holding):
             self._refuse()
         try:
             self._grant.extend(length)
-        except LockLost:
+        except LockLost as error:
+            mark_key(error, is_prefixed(self.key))
             if self._done:
                 self._refuse()
             _log.lost(self)
@@ -196,7 +198,8 @@ class Guard(_core.Block, Holding):
         self._done = True
         try:
             self._grant.release()
-        except LockLost:
+        except LockLost as error:
+            mark_key(error, is_prefixed(self.key))
             _log.lost(self)
             raise
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union
 
@@ -12,10 +13,11 @@ from ._configured import Configured as Configured
 from ._configured import checked_value
 from ._core_types import Grant, Key, KeyLike, Name, NativeSettings, Transport, TurnOver
 from ._exit import after_block
-from ._flow import enclosing_tokens, known_flow, self_wait_error, this_flow
+from ._flow import enclosing_tokens, known_flow, pool_call_end, self_wait_error, this_flow
 from ._following import through_client
 from ._held import Hold, PerThread
 from ._held_mutex import BlockingView, HeldMutex
+from ._prefixed import mark_key
 from ._settings import AS_SET, DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, AsSet, Seconds, count
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexLockError, _Forked
 from .guard import Guard, Holder, give_back
@@ -77,12 +79,12 @@ class RedisMutex(BlockingView, Configured):
 
         Raises `BlockTimeExceedError` if it was busy for all of `block_time`, or `MutexLockError` at
         once if `blocking` is off, or if this thread would wait for itself."""
-        asked_at = _core.now()
+        asked_at, call_has_ended = _core.now(), pool_call_end(sys._getframe().f_back)
 
         def held(guard: Guard) -> HeldMutex:
             hold = Hold(guard, stack, flow)
             try:
-                self._held.add(hold, asked_at)
+                self._held.add(hold, asked_at, call_has_ended)
                 return HeldMutex(self, hold, stack.add(hold))
             except BaseException:
                 hold.forget()
@@ -99,8 +101,8 @@ class RedisMutex(BlockingView, Configured):
 
     def release_lock(self) -> RedisMutex:
         """Releases what this thread acquired last; if that is nothing, the one lock that the mutex
-        holds outside of a `with` block. `MutexUnlockError` if there is nothing to release,
-        `LockLost` if it was no longer ours."""
+        holds outside of a `with` block, if a finished pool call or this context acquired it.
+        `MutexUnlockError` if there is nothing to release, `LockLost` if it was no longer ours."""
         self._held.to_release().guard.release()
         return self
 
@@ -316,8 +318,10 @@ class RedisMutex(BlockingView, Configured):
         try:
             grant = self._run(work, settings)
             return made(grant)
-        except BaseException:
+        except BaseException as error:
             give_back(grant)
+            if isinstance(error, MutexError):
+                mark_key(error, bool(self._prefix))
             raise
 
     def _guard(self, key: Key, grant: Grant, since: float) -> Guard:
