@@ -19,7 +19,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 
 /// What stands before the MIT licence.
-const COPYRIGHT: &str = "redismutex, https://github.com/redismutex/redismutex
+const COPYRIGHT: &str = "redismutex
 
 You may choose the Apache License 2.0, /usr/share/common-licenses/Apache-2.0, or the MIT License:
 
@@ -63,17 +63,17 @@ fn control(installed: &Path, target: &str) -> Result<String> {
     let said = quietly(program(installed).arg("--version"))?;
     let version = said.split_whitespace().last().unwrap_or_default();
     let architecture = if target.starts_with("aarch64") { "arm64" } else { "amd64" };
+    let homepage = crate::run::repository().map(|url| format!("Homepage: {url}\n")).unwrap_or_default();
     Ok(format!(
         "Package: redismutex
 Version: {version}
 Architecture: {architecture}
-Maintainer: The redismutex developers <https://github.com/redismutex/redismutex>
+Maintainer: The redismutex developers
 Section: admin
 Priority: optional
 Recommends: ca-certificates
 Suggests: valkey-server | redis-server
-Homepage: https://github.com/redismutex/redismutex
-Description: run any program under a lock that all machines share
+{homepage}Description: run any program under a lock that all machines share
  Acquires a lock on a Redis or Valkey server, runs the program, releases the lock.
  Shows who holds what, and runs a job once in each period on whichever host is up.
 "

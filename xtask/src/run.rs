@@ -18,6 +18,11 @@ pub(crate) fn root() -> PathBuf {
     manifest.parent().map_or(manifest.clone(), Path::to_path_buf)
 }
 
+/// The repository's URL from the workspace's `Cargo.toml`; `None` until it is published.
+pub(crate) fn repository() -> Option<&'static str> {
+    Some(env!("CARGO_PKG_REPOSITORY")).filter(|url| !url.is_empty())
+}
+
 /// Where cargo puts what it builds, us among it: users may have chosen another place.
 pub(crate) fn built() -> Result<PathBuf> {
     let us = std::env::current_exe()

@@ -1,5 +1,4 @@
-//! The Rust examples of the documents, compiled as doc tests. Those of the README are tested with
-//! the crate `redismutex`.
+//! The Rust examples of the README and of `docs/`, compiled as doc tests.
 //!
 //! A crate of its own, because examples use crates that the library does not need, and because a
 //! published crate cannot read files outside its directory.
@@ -13,6 +12,10 @@ macro_rules! pages {
         pub const PAGES: &[&str] = &[$($file),*];
     };
 }
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../README.md")]
+mod readme {}
 
 pages! {
     migrating: "migrating.md",

@@ -1,5 +1,4 @@
-//! The rules and the engine of [redismutex](https://docs.rs/redismutex), without sockets, threads
-//! or clocks.
+//! The rules and the engine of the crate `redismutex`, without sockets, threads or clocks.
 //!
 //! Applications use the crate `redismutex`. This one is for its APIs (Rust, Python, command line),
 //! for its simulation, and for drivers that run the same lock over a client of their own.

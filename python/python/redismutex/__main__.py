@@ -7,8 +7,8 @@ import shutil
 import sys
 
 _MISSING = """\
-redismutex: the command line is not installed; the Python package does not bring it. Get it with
-    cargo install --git https://github.com/redismutex/redismutex --locked redismutex-cli
+redismutex: the command line is not installed; the Python package does not bring it. In a checkout, run
+    cargo install --path crates/redismutex-cli --locked
 and make sure that its directory, usually ~/.cargo/bin, is on PATH."""
 
 

@@ -8,15 +8,12 @@ use std::path::Path;
 use super::links::{anchors, for_readers, map_links};
 use super::read;
 use crate::check::tree;
-use crate::run::Result;
-
-/// READMEs name their neighbours by whole URLs, because crates.io and PyPI show them, too.
-const REPOSITORY: &str = "https://github.com/redismutex/redismutex/";
-const RAW_FILES: &str = "https://raw.githubusercontent.com/redismutex/redismutex/main/";
+use crate::run::{self, Result};
 
 /// The pages from outside `docs/`.
 const FROM_OUTSIDE: &[(&str, &str)] = &[
     ("README.md", "index.md"),
+    ("crates/redismutex/README.md", "rust.md"),
     ("python/README.md", "python.md"),
     ("CHANGELOG.md", "changelog.md"),
     ("CONTRIBUTING.md", "contributing.md"),
@@ -106,30 +103,27 @@ fn lead(
             let anchor = anchor.map(|anchor| format!("#{anchor}")).unwrap_or_default();
             Ok(format!("{up}{place}{anchor}"))
         }
-        _ if is_file => Ok(format!("{REPOSITORY}blob/main/{path}")),
-        _ if is_folder() => Ok(format!("{REPOSITORY}tree/main/{path}")),
+        _ if is_file || is_folder() => Ok(match run::repository() {
+            Some(url) => format!("{url}/blob/main/{path}"),
+            None => format!("file://{}/{path}", run::root().display()),
+        }),
         _ => Err("there is no such file".to_owned()),
     }
 }
 
 /// The path from the repository's root, and the heading; `None` for a link to elsewhere.
 fn in_repository<'a>(file: &str, target: &'a str) -> Option<(String, Option<&'a str>)> {
-    let whole = ["blob/main/", "tree/main/"]
-        .iter()
-        .find_map(|kind| target.strip_prefix(REPOSITORY)?.strip_prefix(kind))
-        .or_else(|| target.strip_prefix(RAW_FILES));
-    if whole.is_none() && (target.contains("://") || target.starts_with("mailto:")) {
+    if target.contains("://") || target.starts_with("mailto:") {
         return None;
     }
-    let (path, anchor) = match whole.unwrap_or(target).split_once('#') {
+    let (path, anchor) = match target.split_once('#') {
         Some((path, anchor)) => (path, Some(anchor)),
-        None => (whole.unwrap_or(target), None),
+        None => (target, None),
     };
-    let mut parts: Vec<&str> = match whole {
-        Some(_) => Vec::new(),
-        None if path.is_empty() => file.split('/').collect(),
-        None => file.split('/').rev().skip(1).collect::<Vec<_>>().into_iter().rev().collect(),
-    };
+    let mut parts: Vec<&str> = file.split('/').collect();
+    if !path.is_empty() {
+        parts.pop();
+    }
     for part in path.split('/').filter(|part| !part.is_empty() && *part != ".") {
         match part {
             ".." => drop(parts.pop()),
@@ -153,14 +147,13 @@ mod tests {
 
     #[test]
     fn links_lead_to_pages_or_into_the_repository() {
-        let whole = "https://github.com/redismutex/redismutex/blob/main/docs/cli.md#the-run";
-        assert_eq!(led("README.md", whole).unwrap(), "cli.md#the-run");
+        assert_eq!(led("README.md", "docs/cli.md#the-run").unwrap(), "cli.md#the-run");
         assert_eq!(led("docs/decisions/a.md", "../cli.md").unwrap(), "../cli.md");
         assert_eq!(led("docs/cli.md", "../README.md").unwrap(), "index.md");
         assert_eq!(led("docs/cli.md", "#the-run").unwrap(), "cli.md#the-run");
         assert_eq!(led("docs/cli.md", "https://redis.io/x").unwrap(), "https://redis.io/x");
         let code = led("docs/cli.md", "../crates/core").unwrap();
-        assert_eq!(code, "https://github.com/redismutex/redismutex/tree/main/crates/core");
+        assert!(code.contains("://") && code.ends_with("/crates/core"), "{code}");
     }
 
     #[test]
