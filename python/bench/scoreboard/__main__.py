@@ -94,12 +94,11 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
         "# Scoreboard",
         "",
         *wrapped(
-            "What lock libraries do when things go wrong, seen from outside: each case starts processes that use "
-            "a library as its documentation says, on a real server, and breaks something. `cargo xtask scoreboard` "
-            f"runs them all and writes this page. These results are from {server}."
+            "How lock libraries behave under faults. Each case uses a library as documented, on a real server. "
+            f"`cargo xtask scoreboard` writes this page; these results are from {server}."
         ),
         "",
-        "A minus: the library has no such thing, for example no renewal or no default lease.",
+        "A minus marks a missing feature.",
         "",
         "| | " + " | ".join(library.title for library in LIBRARIES) + " |",
         "|---" * (len(LIBRARIES) + 1) + "|",
@@ -107,7 +106,7 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
     signs = {True: "yes", False: "**no**", None: "-"}
     for title, row in results.items():
         lines.append(f"| {title} | " + " | ".join(signs[good] for good, _ in row) + " |")
-    lines += ["", "## What was seen", ""]
+    lines += ["", "## Observations", ""]
     for title, row in results.items():
         lines += [*wrapped(f"**{title}**"), ""]
         for library, (good, what) in zip(LIBRARIES, row):
@@ -117,8 +116,8 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
                 lines += wrapped(f"- {library.title}: {textwrap.shorten(what, LONGEST, placeholder=' …')}", "  ")
         lines.append("")
     lines += wrapped(
-        "The cases are in [cases.py](../python/bench/scoreboard/cases.py), and how each library is called in "
-        "[holder.py](../python/bench/scoreboard/holder.py). Corrections are welcome."
+        "See [the cases](../python/bench/scoreboard/cases.py) and "
+        "[how each library is called](../python/bench/scoreboard/holder.py)."
     )
     return "\n".join(lines) + "\n"
 

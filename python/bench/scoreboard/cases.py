@@ -205,7 +205,7 @@ def error_in_block(field: Field) -> Outcome:
     holder = field.holder(10, task="raise")
     holder.go()
     said = holder.says()
-    return said == "KeyError", f"a KeyError comes out as: {said}"
+    return said == "KeyError", f"the caller sees: {said}"
 
 
 def error_after_loss(field: Field) -> Outcome:
@@ -214,7 +214,7 @@ def error_after_loss(field: Field) -> Outcome:
     field.admin.flushall()
     holder.go()
     said = holder.says()
-    return said == "KeyError", f"a KeyError comes out as: {said}"
+    return said == "KeyError", f"the caller sees: {said}"
 
 
 def killed_waiter(field: Field) -> Outcome:
