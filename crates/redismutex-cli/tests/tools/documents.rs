@@ -11,7 +11,8 @@ use std::process::{Command, Stdio};
 use yaml_rust2::{Yaml, YamlLoader};
 
 /// What the documents call besides `redismutex`. Here these programs succeed and do nothing.
-const OTHER_PROGRAMS: &[&str] = &["cargo", "kubectl", "pip", "psql", "python", "report", "sudo"];
+const OTHER_PROGRAMS: &[&str] =
+    &["cargo", "kubectl", "pip", "psql", "python", "redis-server", "report", "sudo"];
 
 /// One fenced block.
 struct Block {

@@ -91,7 +91,7 @@ fn the_guide_names_no_option_that_is_not_there() {
     let is_name = |c: char| c.is_ascii_lowercase() || c == '-';
     let guide = ["cli.md", "containers.md", "monitoring.md", "once.md", "recipes.md"].map(document);
     let guide = guide.concat();
-    // Options of other programs, and the table that compares them.
+    // Options of other programs.
     let others = [
         "systemctl",
         "cargo install",
@@ -100,7 +100,6 @@ fn the_guide_names_no_option_that_is_not_there() {
         "--init",
         "kubectl",
         "docker run",
-        "--shared",
         "--command",
     ];
     let foreign = |line: &str| others.iter().any(|other| line.contains(other));
@@ -116,18 +115,16 @@ fn the_guide_names_no_option_that_is_not_there() {
 /// cron looks in /usr/bin and /bin only, and systemd wants a path.
 #[test]
 fn cron_and_systemd_recipes_use_absolute_paths() {
-    let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md");
-    for text in [guide(), std::fs::read_to_string(readme).unwrap()] {
-        let bare = |line: &&str| line.contains(" * * * *  ") || line.starts_with("ExecStart=");
-        let lines: Vec<&str> = text.lines().filter(bare).collect();
-        assert_eq!(lines.len(), 2, "{lines:?}");
-        for line in lines {
-            assert!(line.contains("/usr/local/bin/redismutex "), "{line}");
-        }
-        let install = text.find("cargo install").unwrap();
-        assert!(text.contains("- run: cargo install"), "a new machine does not have it");
-        assert!(install < text.find("```cron").unwrap(), "how to get it comes first");
+    let text = document("recipes.md");
+    let bare = |line: &&str| line.contains(" * * * *  ") || line.starts_with("ExecStart=");
+    let lines: Vec<&str> = text.lines().filter(bare).collect();
+    assert_eq!(lines.len(), 2, "{lines:?}");
+    for line in lines {
+        assert!(line.contains("/usr/local/bin/redismutex "), "{line}");
     }
+    let install = text.find("(cli.md#install)").unwrap();
+    assert!(install < text.find("```cron").unwrap(), "how to get it comes first");
+    assert!(text.contains("- run: cargo install"), "a new CI runner does not have it");
 }
 
 #[test]
