@@ -59,7 +59,7 @@ cargo xtask <command>
   simulate                every kind of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
     --failovers N           only runs with failovers, until there were that many
-    --weather NAME          only runs in that weather (docs/reliability.md)
+    --weather NAME          only runs in that weather (docs/appendix/simulation.md)
     --from N                the first of them (default 0)
     --seed N                one run again, with all that happened in it
   mutants                 mistakes made on purpose: each must break a promise

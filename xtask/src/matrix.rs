@@ -1,5 +1,5 @@
 //! `cargo xtask test --matrix`: every kind of place for locks, on every version of the servers.
-//! Writes its table into `docs/reliability.md`.
+//! Writes its table into `docs/appendix/matrix.md`.
 //!
 //! Knows the versions and the tests' names. Must not know what a test does.
 
@@ -53,7 +53,7 @@ pub(crate) fn command() -> Result {
     if !failures.is_empty() {
         return Err(format!("failed:\n  {}", failures.join("\n  ")));
     }
-    run::publish("reliability.md", "test --matrix", &rows)
+    run::publish("appendix/matrix.md", "test --matrix", &rows)
 }
 
 /// Builds the tests once: what is edited while they run does not matter to them.

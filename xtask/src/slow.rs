@@ -60,8 +60,8 @@ pub(crate) fn simulate(options: &[(&str, Option<u64>)], weather: Option<String>)
     run::run(&mut simulation)
 }
 
-/// Makes mistakes on purpose and writes into `docs/reliability.md` which promise each of them
-/// breaks.
+/// Makes mistakes on purpose and writes into `docs/appendix/mutants.md` which promise each of
+/// them breaks.
 pub(crate) fn mutants() -> Result {
     let copy = root().join("target/mutants");
     run::run(simulation().arg("--copy").arg(&copy))?;
@@ -79,7 +79,7 @@ pub(crate) fn mutants() -> Result {
         return Err("the copy of the core with the mutants in it does not build or run".to_owned());
     }
     print!("{table}");
-    run::publish("reliability.md", "mutants", &table)?;
+    run::publish("appendix/mutants.md", "mutants", &table)?;
     match output.status.success() {
         true => Ok(()),
         false => Err("a mutant lives, or a promise is broken by none (below the table)".to_owned()),

@@ -21,11 +21,15 @@ fn sources(folder: &Path, into: &mut String) {
     }
 }
 
+/// URL parameters that look like the name of a test.
+const PARAMETERS: &[&str] = &["ssl_ca_certs"];
+
 /// Words in backticks that look like the name of a test: several words joined by underscores.
 fn named(document: &str) -> impl Iterator<Item = &str> {
     let quoted = document.split('`').skip(1).step_by(2);
     quoted.filter(|word| {
         word.matches('_').count() >= 2
+            && !PARAMETERS.contains(word)
             && word.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
     })
 }
@@ -35,8 +39,16 @@ fn documents_name_tests_that_exist() {
     let mut code = String::new();
     sources(&root().join("crates"), &mut code);
     sources(&root().join("python"), &mut code);
-    for page in ["docs/guarantees.md", "docs/reliability.md", "docs/topologies.md"] {
-        let Ok(document) = fs::read_to_string(root().join(page)) else { continue };
+    let pages = [
+        "docs/guarantees.md",
+        "docs/reliability.md",
+        "docs/topologies.md",
+        "docs/appendix/faults.md",
+        "docs/appendix/mutants.md",
+        "docs/appendix/simulation.md",
+    ];
+    for page in pages {
+        let document = fs::read_to_string(root().join(page)).unwrap();
         let missing: Vec<_> = named(&document)
             .filter(|name| {
                 !code.contains(&format!("fn {name}(")) && !code.contains(&format!("def {name}("))

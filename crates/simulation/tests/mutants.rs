@@ -31,17 +31,15 @@ fn every_mutant_of_the_source_compiles() {
 
 #[test]
 fn every_promise_names_a_mutant_that_exists() {
-    let page = include_str!("../../../docs/guarantees.md").replace('\n', " ");
-    let promises: Vec<_> = page.split(" **P").skip(1).collect();
+    let page = include_str!("../../../docs/guarantees.md");
+    let promises: Vec<_> = page.split("\n**P").skip(1).collect();
     assert!(promises.len() >= 16);
     for promise in promises {
-        let title = &promise[..promise.len().min(40)];
-        let named = ["Mutant: ", "Mutants: "].iter().find_map(|it| promise.split_once(it));
-        let Some((_, names)) = named else {
-            assert!(promise.contains("No mutant: "), "{title}");
-            continue;
-        };
-        let names = names.split('.').next().unwrap_or_default();
+        let title = format!("P{}", promise.split(' ').next().unwrap());
+        // | promise | tests | mutants |
+        let row = page.lines().find(|line| line.starts_with(&format!("| {title} |")));
+        let row = row.unwrap_or_else(|| panic!("{title} has no row in the table of tests"));
+        let names = row.split('|').nth(3).unwrap_or_default().trim();
         for name in names.split(", ").map(|name| name.trim_matches('*')) {
             assert!(mutant(name).is_some(), "{title}: there is no mutant `{name}`");
         }

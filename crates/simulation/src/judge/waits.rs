@@ -1,7 +1,7 @@
 //! How long a wait takes.
 //!
 //! P5: every wait ends. P10: a free lock is not left alone while somebody waits for it. The bounds
-//! are derived in `docs/reliability.md`.
+//! are derived in `docs/appendix/simulation.md`.
 
 use super::shown;
 use crate::plan::Weather;
