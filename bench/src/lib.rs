@@ -1,9 +1,8 @@
-//! What the benchmarks share: rounds that alternate, medians, processors.
-//!
-//! Everything is measured beside a floor in the same run, round by round in turn, because the speed
-//! of a machine drifts: only ratios travel.
+//! Shared parts of the benchmarks: alternating rounds, baselines, results and their page.
 
 pub mod floor;
+pub mod page;
+pub mod results;
 pub mod rounds;
 pub mod worker;
 

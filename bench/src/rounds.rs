@@ -1,5 +1,6 @@
-//! Rounds that alternate between ours and the floor.
+//! Rounds that alternate between redismutex and a baseline, because a machine's speed drifts.
 
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The middle one.
@@ -8,46 +9,43 @@ pub fn median(values: &mut [f64]) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// One line of the table: ours and the floor's median in microseconds, and the median of the
-/// rounds' ratios.
+/// The times of redismutex and of a baseline over the same rounds.
+#[derive(Serialize, Deserialize)]
 pub struct Compared {
-    /// Our median.
-    pub ours: f64,
-    /// The floor's median.
-    pub floor: f64,
-    /// The median of ours / floor, round by round.
+    /// The median of redismutex, in microseconds.
+    pub ours_us: f64,
+    /// The median of the baseline, in microseconds.
+    pub baseline_us: f64,
+    /// The median of the per-round ratios.
     pub ratio: f64,
 }
 
-/// Runs both in turn, `rounds` times, after one round that does not count.
+impl Compared {
+    /// Summarises rounds, each the microseconds of redismutex and of the baseline.
+    pub fn of(rounds: &[(f64, f64)]) -> Self {
+        let of =
+            |part: fn(&(f64, f64)) -> f64| median(&mut Vec::from_iter(rounds.iter().map(part)));
+        Self { ours_us: of(|it| it.0), baseline_us: of(|it| it.1), ratio: of(|it| it.0 / it.1) }
+    }
+}
+
+/// Runs both in turn, `rounds` times, after one round of warm-up.
 pub fn alternate(
     rounds: usize,
     mut ours: impl FnMut() -> Duration,
-    mut floor: impl FnMut() -> Duration,
+    mut baseline: impl FnMut() -> Duration,
 ) -> Compared {
-    let (mut a, mut b, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+    let mut times = Vec::new();
     for round in 0..=rounds {
         // The one that goes first in this round goes second in the next.
         let (x, y) = if round % 2 == 0 {
             let x = ours();
-            (x, floor())
+            (x, baseline())
         } else {
-            let y = floor();
+            let y = baseline();
             (ours(), y)
         };
-        if round > 0 {
-            let (x, y) = (x.as_secs_f64() * 1e6, y.as_secs_f64() * 1e6);
-            a.push(x);
-            b.push(y);
-            ratios.push(x / y);
-        }
+        times.push((x.as_secs_f64() * 1e6, y.as_secs_f64() * 1e6));
     }
-    Compared { ours: median(&mut a), floor: median(&mut b), ratio: median(&mut ratios) }
-}
-
-/// Prints one line of the table.
-pub fn line(what: &str, compared: &Compared, limit: f64) {
-    let Compared { ours, floor, ratio } = compared;
-    let mark = if *ratio <= limit { "ok" } else { "MISSED" };
-    println!("{what:<52} {ours:>9.1} us {floor:>9.1} us  {ratio:>6.3} x  (<= {limit:.2}) {mark}");
+    Compared::of(&times[1..])
 }

@@ -27,11 +27,8 @@ ROUNDS, PAIRS, HAND_OFFS = (3, 500, 60) if QUICK else (9, 1500, 300)
 CONTENTION_SECONDS, CONTENTION_ROUNDS = (3, 1) if QUICK else (12, 3)
 
 
-def report(what: str, ratio: float, aim: str) -> None:
-    """`aim`: `<= 0.70` or `>= 0.90`."""
-    sign, bound = aim.split()
-    reached = ratio <= float(bound) if sign == "<=" else ratio >= float(bound)
-    print(f"{what}: {ratio:.2f} (aim {aim}{'' if reached else ', MISSED'})", flush=True)
+def report(what: str, ratio: float) -> None:
+    print(f"{what}: {ratio:.2f}", flush=True)
 
 
 def timed(work: Callable[[], None], count: int, conn: redis.StrictRedis) -> tuple[float, float]:
@@ -52,7 +49,7 @@ def cpu_seconds(conn: redis.StrictRedis) -> float:
 def pairs(server: Server) -> None:
     """Acquire and release, with the server on the client's core and on another."""
     cores = sorted(os.sched_getaffinity(0))
-    for name, of_server, aim in (("one core", cores[0], "<= 0.70"), ("two cores", cores[-1], "<= 0.85")):
+    for name, of_server in (("one core", cores[0]), ("two cores", cores[-1])):
         if name == "two cores" and len(cores) < 2:
             continue
         # A thread that begins later has the core of the one that started it.
@@ -60,7 +57,7 @@ def pairs(server: Server) -> None:
         pin(os.getpid(), {cores[0]})
         (theirs, their_cpu), (ours, our_cpu), (through, _) = pair_times(server)
         print(f"acquire + release on {name}: redis-py's Lock {theirs:.0f} us, redismutex {ours:.0f} us")
-        report("  ratio", ours / theirs, aim)
+        report("  ratio", ours / theirs)
         # Steadier than the clock where other programs run.
         print(f"  of processor time {our_cpu / their_cpu:.2f} ({their_cpu:.0f} us and {our_cpu:.0f} us)")
         print(f"  through the client {through:.0f} us, ratio {through / theirs:.2f}")
@@ -110,7 +107,7 @@ def contention(server: Server) -> None:
             found[name].append(sum(taken(acquire, CONTENTION_SECONDS)))
     old, client, native = (statistics.median(counts) for counts in found.values())
     print(f"20 threads on one key for {CONTENTION_SECONDS} s: 1.0.0 {old:.0f} acquisitions, native {native:.0f}")
-    report(f"  through the client {client:.0f}, ratio", client / old, ">= 0.90")
+    report(f"  through the client {client:.0f}, ratio", client / old)
 
 
 # Each takes turns with the parent: it waits for what the parent gives, and writes when it had it.
@@ -145,7 +142,7 @@ def hand_offs(server: Server) -> None:
             found[name] += one_kind(server, name)
     floor, ours = (statistics.median(found[name]) for name in ("floor", "ours"))
     print(f"hand-off p50: RPUSH -> BLPOP {floor:.0f} us")
-    report(f"  redismutex {ours:.0f} us, ratio", ours / floor, "<= 1.30")
+    report(f"  redismutex {ours:.0f} us, ratio", ours / floor)
 
 
 def one_kind(server: Server, name: str) -> list[float]:

@@ -1,29 +1,68 @@
-//! `cargo bench -p redismutex-bench`: redismutex beside raw floors, as ratios within one run.
+//! `cargo bench -p redismutex-bench -- [--quick] [WORKLOAD...]`: redismutex beside baselines.
 //!
-//! `-- --quick` for fewer rounds, `-- w2 w3` for some of the work.
+//! `--save` writes a full run to `bench/results.json`. `--page` measures nothing: it draws the plot
+//! from that file and prints the tables of `docs/benchmarks.md`.
 
-mod cpu;
+mod command_line;
+mod contended;
+mod hand_off;
+mod idle_waiters;
+mod many_locks;
+mod one_lock;
 mod scale;
-mod w1;
-mod w2;
-mod w3;
-mod w4;
-mod w5;
-mod w6;
+mod server_time;
 
-use redismutex_bench::{pin_anywhere, worker};
+use redismutex_bench::results::{Results, Row, Value};
+use redismutex_bench::rounds::Compared;
+use redismutex_bench::{page, pin_anywhere, worker};
 use redismutex_testkit::Server;
-use std::time::Duration;
+use std::cell::RefCell;
+use std::error::Error;
+use std::fs;
+use std::time::{Duration, Instant};
 
-/// One run of the table.
+const RESULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/results.json");
+const PLOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/images/benchmarks.svg");
+
+type Workload = (&'static str, fn(&Run));
+
+const WORKLOADS: [Workload; 8] = [
+    ("one-lock", one_lock::run),
+    ("hand-off", hand_off::run),
+    ("contended-throughput", contended::run),
+    ("many-locks", many_locks::run),
+    ("idle-waiters", idle_waiters::run),
+    ("command-line", command_line::run),
+    ("server-time", server_time::run),
+    ("scale", scale::run),
+];
+
+/// The settings and the rows of one run.
 struct Run {
     server: Server,
     rounds: usize,
     length: Duration,
     quick: bool,
+    workload: &'static str,
+    rows: RefCell<Vec<Row>>,
 }
 
 impl Run {
+    /// Prints a result and keeps it. Workloads report in no other way, so the page has every row.
+    fn record(&self, case: &str, value: Value) {
+        let row = Row { workload: self.workload.to_owned(), case: case.to_owned(), value };
+        println!("{row}");
+        self.rows.borrow_mut().push(row);
+    }
+
+    fn compared(&self, case: &str, baseline: &str, times: Compared) {
+        self.record(case, Value::Comparison { baseline: baseline.to_owned(), times });
+    }
+
+    fn figure(&self, case: &str, amount: f64, decimals: usize, unit: &str) {
+        self.record(case, Value::Figure { amount, decimals, unit: unit.to_owned() });
+    }
+
     /// Gives the system its choice of processors back.
     fn anywhere(&self) {
         pin_anywhere(0);
@@ -31,47 +70,78 @@ impl Run {
     }
 }
 
-fn main() {
+fn main() -> Result<(), Box<dyn Error>> {
     if let Some(role) = worker::role() {
-        let (role, words) = (&*role[0], &role[1..]);
-        return match role {
-            "w2" => w2::worker(words),
-            "w2async" => w2::async_worker(words),
-            "w2least" => w2::least_worker(words),
-            "w2floor" => w2::floor_worker(words),
-            "w3tasks" => w3::tasks(words),
-            "w3threads" => w3::threads(words),
-            "w3floor" => w3::floor_worker(words),
-            "w6" => w6::worker(words),
-            "scale" => scale::worker(words),
-            other => panic!("no such role: {other}"),
-        };
+        work_as(&role[0], &role[1..]);
+        return Ok(());
     }
-    let wanted: Vec<_> = std::env::args().skip(1).collect();
-    let quick = wanted.iter().any(|word| word == "--quick");
-    let run = Run {
+    let (flags, names): (Vec<_>, Vec<_>) =
+        std::env::args().skip(1).partition(|word| word.starts_with('-'));
+    let has = |flag: &str| flags.iter().any(|word| word == flag);
+    let known = WORKLOADS.map(|(name, _)| name);
+    if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
+        return Err(format!("no workload {name}: choose from {}", known.join(", ")).into());
+    }
+    if has("--page") {
+        let results = serde_json::from_str(&fs::read_to_string(RESULTS)?)?;
+        fs::write(PLOT, page::plot(&results))?;
+        print!("{}", page::tables(&results));
+        return Ok(());
+    }
+    if has("--save") && (has("--quick") || !names.is_empty()) {
+        return Err("--save keeps only a full run: leave out --quick and the workloads".into());
+    }
+    let results = measure(&names, has("--quick"));
+    if has("--save") {
+        fs::write(RESULTS, serde_json::to_string_pretty(&results)? + "\n")?;
+    }
+    Ok(())
+}
+
+/// Runs the named workloads, or all if `names` is empty.
+fn measure(names: &[String], quick: bool) -> Results {
+    let started = Instant::now();
+    let mut run = Run {
         server: Server::start(),
-        rounds: if quick { 5 } else { 15 },
-        length: Duration::from_secs(if quick { 1 } else { 5 }),
+        rounds: if quick { 5 } else { 9 },
+        length: Duration::from_secs(if quick { 1 } else { 2 }),
         quick,
+        workload: "",
+        rows: RefCell::default(),
     };
-    let named = wanted.iter().any(|word| !word.starts_with('-'));
-    println!("{:<52} {:>12} {:>12}  {:>8}", "", "ours", "floor", "ratio");
-    for (name, work) in [
-        ("cpu", cpu::run as fn(&Run)),
-        ("w1", w1::run),
-        ("w2", w2::run),
-        ("w3", w3::run),
-        ("w4", w4::run),
-        ("w5", w5::run),
-        ("w6", w6::run),
-        ("guards", scale::many_guards),
-        ("waiters", scale::many_waiters),
-        ("processes", scale::many_processes),
-    ] {
-        if !named || wanted.iter().any(|word| word == name) {
+    let machine = machine(&run.server);
+    for (name, work) in WORKLOADS {
+        if names.is_empty() || names.iter().any(|word| word == name) {
+            run.workload = name;
             work(&run);
         }
+    }
+    Results { machine, seconds: started.elapsed().as_secs(), rows: run.rows.take() }
+}
+
+fn machine(server: &Server) -> String {
+    let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let model = model.map_or(std::env::consts::ARCH, |(_, model)| model);
+    let kind = if info.contains(" hypervisor") { "virtual machine" } else { "machine" };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let version = server.admin().info("server", "redis_version").unwrap_or_default();
+    format!("a {kind} with {cores} cores ({model}), Redis {version}")
+}
+
+/// The entry point of a worker process.
+fn work_as(role: &str, words: &[String]) {
+    match role {
+        "hand-off" => hand_off::worker(words),
+        "hand-off-async" => hand_off::async_worker(words),
+        "hand-off-minimal" => hand_off::least_worker(words),
+        "hand-off-list" => hand_off::floor_worker(words),
+        "contended-tasks" => contended::tasks(words),
+        "contended-threads" => contended::threads(words),
+        "contended-list" => contended::floor_worker(words),
+        "unguarded" => command_line::worker(words),
+        "scale" => scale::worker(words),
+        other => panic!("no such role: {other}"),
     }
 }
 

@@ -1,10 +1,12 @@
-//! What each lock costs where there are many: guards in one process, waiters on one key, processes.
+//! Scale: time and memory for each of many guards, waiters and processes.
 
 use crate::Run;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use redismutex::RedisMutex;
 use redismutex::blocking;
+use redismutex_bench::results::Value;
 use redismutex_bench::worker::{Worker, tell, told};
+use redismutex_testkit::Server;
 use std::time::{Duration, Instant};
 
 /// Longer than any of this takes.
@@ -16,25 +18,14 @@ fn wanted<'a>(run: &Run, counts: &'a [usize]) -> &'a [usize] {
     if run.quick { &counts[..1] } else { counts }
 }
 
-/// The head of the table, whose rows the next two add to.
-pub(crate) fn many_guards(run: &Run) {
-    println!(
-        "| how many at once | time for each lock | the client's memory for each | the server's |"
-    );
-    println!("|---|---|---|---|");
+pub(crate) fn run(run: &Run) {
     for count in wanted(run, &[1_000, 10_000, 100_000]) {
-        in_one_process(run, "guards", "guards in one process", *count);
+        in_one_process(run, "guards", "guards", *count);
     }
-    in_one_process(run, "sequence", "guards, taken one by one", 10_000);
-}
-
-pub(crate) fn many_waiters(run: &Run) {
+    in_one_process(run, "sequence", "guards, sequentially", 10_000);
     for count in wanted(run, &[100, 1_000, 10_000]) {
-        in_one_process(run, "waiters", "waiters for one key", *count);
+        in_one_process(run, "waiters", "waiters", *count);
     }
-}
-
-pub(crate) fn many_processes(run: &Run) {
     // Two pipes to each, more than most systems let a process open at first.
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).expect("the limit");
     setrlimit(Resource::RLIMIT_NOFILE, most, most).expect("up to the hard limit");
@@ -43,46 +34,56 @@ pub(crate) fn many_processes(run: &Run) {
     }
 }
 
+/// A server for one row: on a shared one, tables that shrink would hide what the row adds.
+fn fresh_server() -> Server {
+    let server = Server::start();
+    // Redis 7 allocates a histogram for each command at its first use. Older ones refuse this.
+    let client = redis::Client::open(server.url()).expect("a client");
+    let mut connection = client.get_connection().expect("a connection");
+    let _ = redis::cmd("CONFIG").arg(&["SET", "latency-tracking", "no"]).exec(&mut connection);
+    server
+}
+
 /// Bytes that the server uses.
-fn used(run: &Run) -> u64 {
-    let used = run.server.admin().info("memory", "used_memory");
+fn used(server: &Server) -> u64 {
+    let used = server.admin().info("memory", "used_memory");
     used.and_then(|used| used.parse().ok()).expect("the server's memory")
 }
 
-fn row(name: &str, count: usize, time: Duration, client: u64, server: u64) {
-    let count_bytes = |bytes: u64| bytes / count as u64;
-    println!(
-        "| {count} {name} | {:.0} µs | {} B | {} B |",
-        time.as_secs_f64() * 1e6,
-        count_bytes(client),
-        count_bytes(server)
-    );
+fn row(run: &Run, name: &str, count: usize, time: Duration, client: u64, server: u64) {
+    let value = Value::Cost {
+        time_us: time.as_secs_f64() * 1e6,
+        client_bytes: client / count as u64,
+        server_bytes: server / count as u64,
+    };
+    run.record(&format!("{count} {name}"), value);
 }
 
 fn in_one_process(run: &Run, role: &str, name: &str, count: usize) {
-    let before = used(run);
-    let mut worker = Worker::start(&format!("scale {role} {} {count}", run.server.url()));
+    let server = fresh_server();
+    let before = used(&server);
+    let mut worker = Worker::start(&format!("scale {role} {} {count}", server.url()));
     let memory = worker.numbers()[0];
-    let server = used(run).saturating_sub(before);
+    let grown = used(&server).saturating_sub(before);
     worker.say("go");
     let nanos = worker.numbers()[0];
-    row(name, count, Duration::from_nanos(nanos / count as u64), memory, server);
+    row(run, name, count, Duration::from_nanos(nanos / count as u64), memory, grown);
 }
 
 /// Many processes hold a lock each, and one more locks and releases.
 fn processes(run: &Run, count: usize) {
-    let before = used(run);
-    let hold = |number| Worker::start(&format!("scale holder {} {number}", run.server.url()));
-    // The locks of those before may still be held: they were killed.
-    let mut workers: Vec<_> = (count * 10..).take(count).map(hold).collect();
+    let server = fresh_server();
+    let before = used(&server);
+    let hold = |number| Worker::start(&format!("scale holder {} {number}", server.url()));
+    let mut workers: Vec<_> = (0..count).map(hold).collect();
     let memory = workers.iter_mut().map(|worker| worker.numbers()[0]).sum();
-    let server = used(run).saturating_sub(before);
-    let mutex = blocking::RedisMutex::connect(run.server.url()).expect("a mutex");
+    let grown = used(&server).saturating_sub(before);
+    let mutex = blocking::RedisMutex::connect(server.url()).expect("a mutex");
     let started = Instant::now();
     for _ in 0..PAIRS {
         mutex.acquire("probe").and_then(|guard| guard.release()).expect("a free lock");
     }
-    row("processes that hold a lock", count, started.elapsed() / PAIRS, memory, server);
+    row(run, "holding processes", count, started.elapsed() / PAIRS, memory, grown);
 }
 
 /// Bytes that this process has in memory.
@@ -120,7 +121,7 @@ fn guards(url: &str, role: &str, count: usize) {
     let keys: Vec<_> = (0..count).map(|number| format!("{role}:{count}:{number}")).collect();
     let (before, started) = (resident(), Instant::now());
     let guards = match role {
-        "guards" => runtime.block_on(crate::w4::taken(&mutex, &keys)),
+        "guards" => runtime.block_on(crate::many_locks::taken(&mutex, &keys)),
         _ => keys
             .iter()
             .map(|key| runtime.block_on(mutex.acquire(key)).expect("a free lock"))

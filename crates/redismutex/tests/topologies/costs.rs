@@ -1,4 +1,4 @@
-//! What an uncontended lock costs at each place, beside one server: medians of alternating rounds.
+//! Measures an uncontended lock in each topology. The tests print ratios and assert no speed.
 
 use crate::builder;
 use redismutex::{RedisMutex, blocking};
@@ -64,33 +64,25 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Lets all places take turns. Returns those that take more than `most` times as long as the first.
-fn slower(
-    mut places: Vec<Tried>,
-    runtime: &Runtime,
-    rounds: usize,
-    most: f64,
-) -> Vec<&'static str> {
+/// Lets all places take turns, and prints their times beside that of the first.
+fn compare(mut places: Vec<Tried>, runtime: &Runtime, rounds: usize) {
     for _ in 0..rounds {
         places.iter_mut().for_each(|place| place.take_turn(runtime));
     }
-    let mut too_slow = Vec::new();
     for place in &places {
         let (name, medians, ratios) = (place.name, place.medians_us(), place.ratios_to(&places[0]));
         println!("{name}: {medians:.1?} µs blocking and async, {ratios:.3?} times the first");
-        too_slow.extend(ratios.iter().any(|ratio| *ratio > most).then_some(name));
     }
-    too_slow
 }
 
 fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-/// The same server each time, with its replicas: reached as one server, and by those that know it.
+/// The same server each time, with its replicas: by its address, then by Sentinel or cluster.
 #[test]
 #[ignore = "a measurement: --release"]
-fn uncontended_lock_costs_what_it_costs_on_one_server() {
+fn uncontended_lock_beside_one_server() {
     compare_with_one_server(&Sentinels::start(), &Cluster::start());
 }
 
@@ -98,7 +90,7 @@ fn uncontended_lock_costs_what_it_costs_on_one_server() {
 /// user may not touch the era records.
 #[test]
 #[ignore = "a measurement: --release"]
-fn finding_the_server_of_a_lock_costs_next_to_nothing() {
+fn uncontended_lock_without_the_failover_check() {
     let (sentinels, cluster) = (Sentinels::start(), Cluster::start());
     for server in [sentinels.primary(), cluster.owner_of_key("key")] {
         server.admin().acl_setuser("default", &["resetkeys", "~*key*"]);
@@ -114,13 +106,14 @@ fn compare_with_one_server(sentinels: &Sentinels, cluster: &Cluster) {
     ];
     let runtime = runtime();
     let connected = |(name, url)| Tried::connected(name, &[url], &runtime);
-    let slower = places.map(|pair| slower(pair.map(connected).into(), &runtime, ROUNDS, 1.05));
-    assert_eq!(slower.concat(), [""; 0], "more than 1.05 times");
+    for pair in places {
+        compare(pair.map(connected).into(), &runtime, ROUNDS);
+    }
 }
 
 #[test]
 #[ignore = "a measurement: --release"]
-fn silent_voter_costs_half_as_much_again_at_most() {
+fn silent_voter_beside_a_healthy_quorum() {
     let (runtime, servers) = (runtime(), [Server::start(), Server::start(), Server::start()]);
     let proxied = || servers.each_ref().map(|server| Proxy::start(server.address()));
     let (healthy, silenced) = (proxied(), proxied());
@@ -129,5 +122,5 @@ fn silent_voter_costs_half_as_much_again_at_most() {
     };
     let places = vec![connected("all healthy", &healthy), connected("one silent", &silenced)];
     silenced[0].blackhole(Direction::Both);
-    assert_eq!(slower(places, &runtime, PROXIED_ROUNDS, 1.5), [""; 0], "more than 1.5 times");
+    compare(places, &runtime, PROXIED_ROUNDS);
 }

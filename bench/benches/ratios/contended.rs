@@ -1,12 +1,12 @@
-//! W3: sixteen clients in four processes want one key and do nothing under it: tasks of one runtime
-//! in each process, then threads.
+//! Contended throughput: sixteen clients in four processes take one lock and do nothing under it.
+//! The clients are tasks of one runtime in each process, then threads.
 //!
 //! The floor passes one element round sixteen lists, each client a thread with a connection of its
 //! own.
 
 use crate::Run;
 use redismutex::blocking::RedisMutex;
-use redismutex_bench::rounds::median;
+use redismutex_bench::rounds::{Compared, median};
 use redismutex_bench::worker::{Worker, tell, told};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,8 +28,8 @@ fn compare(run: &Run, kind: &str) {
             .map(|who| Worker::start(&format!("{role} {url} {key} {length} {who}")))
             .collect()
     };
-    let (mut ours, mut floor) = (start(&format!("w3{kind}")), start("w3floor"));
-    let (mut ratios, mut jains, mut requests, mut rates) = (vec![], vec![], vec![], vec![]);
+    let (mut ours, mut floor) = (start(&format!("contended-{kind}")), start("contended-list"));
+    let (mut times, mut jains, mut requests, mut rates) = (vec![], vec![], vec![], vec![]);
     for _ in 0..run.rounds.min(5) {
         let admin = run.server.admin();
         let before = admin.commands_processed();
@@ -37,21 +37,18 @@ fn compare(run: &Run, kind: &str) {
         let commands = admin.commands_processed() - before;
         let got: u64 = counts.iter().sum();
         let passed: u64 = turns(&mut floor).iter().sum();
-        ratios.push(got as f64 / passed as f64);
+        let each = |count: u64| run.length.as_secs_f64() * 1e6 / count as f64;
+        times.push((each(got), each(passed)));
         rates.push(got as f64 / run.length.as_secs_f64());
         requests.push(commands as f64 / got as f64);
         let squares: f64 = counts.iter().map(|count| (*count as f64).powi(2)).sum();
         jains.push((got as f64).powi(2) / (counts.len() as f64 * squares));
     }
-    let (ratio, jain, requests) = (median(&mut ratios), median(&mut jains), median(&mut requests));
-    let mark = |good: bool| if good { "ok" } else { "MISSED" };
-    println!(
-        "W3 16 {kind}, one key: {:.0} acquisitions/s; of the floor {ratio:.3} x (>= 0.85) {}; Jain {jain:.4} \
-         (>= 0.99) {}; commands inside the server per acquisition {requests:.1}",
-        median(&mut rates),
-        mark(ratio >= 0.85),
-        mark(jain >= 0.99),
-    );
+    let case = format!("16 {kind}");
+    run.compared(&case, "BLPOP", Compared::of(&times));
+    run.figure(&case, median(&mut rates), 0, "acquisitions/s");
+    run.figure(&case, median(&mut jains), 4, "Jain's fairness");
+    run.figure(&case, median(&mut requests), 1, "commands/acquisition");
 }
 
 fn turns(workers: &mut [Worker]) -> Vec<u64> {

@@ -1,20 +1,19 @@
-//! W1: an uncontended acquire and release, one after the other. Beside the floor and rslock.
+//! One lock: uncontended acquires and releases in sequence, beside `SET NX` and rslock.
 
 use crate::Run;
 use redismutex_bench::floor;
-use redismutex_bench::rounds::{alternate, line};
+use redismutex_bench::rounds::alternate;
 use std::time::{Duration, Instant};
 
 const PAIRS: u32 = 1000;
 const EXPIRY: Duration = Duration::from_secs(7);
 
 pub(crate) fn run(run: &Run) {
-    for (placed, client, host) in [("different cores", 0, 1), ("one core", 0, 0)] {
+    for (placed, client, host) in [("two cores", 0, 1), ("one core", 0, 0)] {
         redismutex_bench::pin(0, client);
         redismutex_bench::pin(run.server.pid(), host);
-        let limit = if placed == "one core" { 1.20 } else { 1.05 };
-        blocking(run, placed, limit);
-        on_tokio(run, placed, limit);
+        blocking(run, placed);
+        on_tokio(run, placed);
     }
     run.anywhere();
 }
@@ -25,7 +24,7 @@ fn timed(work: impl FnOnce()) -> Duration {
     started.elapsed() / PAIRS
 }
 
-fn blocking(run: &Run, placed: &str, limit: f64) {
+fn blocking(run: &Run, placed: &str) {
     let mutex = redismutex::blocking::RedisMutex::connect(run.server.url()).expect("a mutex");
     let client = redis::Client::open(run.server.url()).expect("a client");
     let mut connection = client.get_connection().expect("a connection");
@@ -39,7 +38,7 @@ fn blocking(run: &Run, placed: &str, limit: f64) {
     };
     let compared =
         alternate(run.rounds, releasing, || floor::pairs(&mut connection, &script, PAIRS));
-    line(&format!("W1 blocking: acquire + release, {placed}"), &compared, limit);
+    run.compared(&format!("blocking, {placed}"), "SET NX", compared);
     let dropping = || {
         timed(|| {
             for _ in 0..PAIRS {
@@ -49,10 +48,10 @@ fn blocking(run: &Run, placed: &str, limit: f64) {
     };
     let compared =
         alternate(run.rounds, dropping, || floor::pairs(&mut connection, &script, PAIRS));
-    line(&format!("W1 blocking: acquire + drop, {placed}"), &compared, 0.60);
+    run.compared(&format!("blocking drop, {placed}"), "SET NX", compared);
 }
 
-fn on_tokio(run: &Run, placed: &str, limit: f64) {
+fn on_tokio(run: &Run, placed: &str) {
     let runtime = crate::runtime();
     let mutex =
         runtime.block_on(redismutex::RedisMutex::connect(run.server.url())).expect("a mutex");
@@ -71,7 +70,7 @@ fn on_tokio(run: &Run, placed: &str, limit: f64) {
         timed(|| runtime.block_on(pairs))
     };
     let compared = alternate(run.rounds, &releasing, &mut at_floor);
-    line(&format!("W1 async: acquire + release, {placed}"), &compared, limit);
+    run.compared(&format!("async, {placed}"), "SET NX", compared);
     let peer = rslock::LockManager::new(vec![run.server.url()]);
     let of_peer = || {
         let pairs = async {
@@ -83,7 +82,7 @@ fn on_tokio(run: &Run, placed: &str, limit: f64) {
         timed(|| runtime.block_on(pairs))
     };
     let compared = alternate(run.rounds, &releasing, of_peer);
-    line(&format!("W1 async: the same beside rslock, {placed}"), &compared, 1.0);
+    run.compared(&format!("async, {placed}"), "rslock", compared);
     let dropping = || {
         let pairs = async {
             for _ in 0..PAIRS {
@@ -93,5 +92,5 @@ fn on_tokio(run: &Run, placed: &str, limit: f64) {
         timed(|| runtime.block_on(pairs))
     };
     let compared = alternate(run.rounds, dropping, &mut at_floor);
-    line(&format!("W1 async: acquire + drop, {placed}"), &compared, 0.60);
+    run.compared(&format!("async drop, {placed}"), "SET NX", compared);
 }

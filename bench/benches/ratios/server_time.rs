@@ -1,4 +1,4 @@
-//! The server's own time for each request: steadier than any latency on a busy machine.
+//! Server time: the server's CPU time for each request, which is steadier than any latency.
 //!
 //! Requests are sent in pipelines, so the server spends little on its sockets. The floor is the
 //! least that any lock asks for.
@@ -6,6 +6,7 @@
 use crate::Run;
 use redis::{Connection, Pipeline};
 use redismutex_bench::floor::compare_and_delete;
+use redismutex_bench::rounds::{Compared, median};
 use redismutex_core::protocol::settling::{About, Confirmed, ERA, settle};
 use redismutex_core::protocol::{Command, LockKeys, Request, Script, waiter_entry};
 use redismutex_testkit::{Flavor, Server};
@@ -16,8 +17,7 @@ const PIPELINE: usize = 100;
 const EXPIRY: Duration = Duration::from_secs(7);
 
 pub(crate) fn run(run: &Run) {
-    let rounds = if run.quick { 5 } else { 20 };
-    for (flavor, pair_limit) in [(Flavor::Redis70, 10.0), (Flavor::Valkey91, 11.0)] {
+    for (flavor, name) in [(Flavor::Redis70, "Redis 7.0"), (Flavor::Valkey91, "Valkey 9.1")] {
         if flavor.find_or_say("the server's time").is_none() {
             continue;
         }
@@ -31,23 +31,19 @@ pub(crate) fn run(run: &Run) {
             Bench::least_hand_offs,
         ];
         // In turn: the machine is faster at one time than at another.
-        let mut shortest = [f64::INFINITY; 6];
-        for _ in 0..rounds {
-            for (least, work) in shortest.iter_mut().zip(work) {
-                *least = least.min(work(&bench));
-            }
+        let times: Vec<_> = (0..run.rounds).map(|_| work.map(|work| work(&bench))).collect();
+        let (mut pairs, mut checks, mut hand_offs, mut joins) = (vec![], vec![], vec![], vec![]);
+        for [pair, floor, looking, queueing, hand_off, least_hand_off] in times {
+            pairs.push((pair, floor));
+            checks.push((looking, pair));
+            hand_offs.push((hand_off - queueing, least_hand_off));
+            joins.push(queueing);
         }
-        let [pair, floor, looking, queueing, hand_off, least_hand_off] = shortest;
-        line(&format!("{flavor:?}: acquire + release"), pair, floor, pair_limit);
-        line(&format!("{flavor:?}: the same after a failover"), looking, pair, pair + 5.0);
-        line(&format!("{flavor:?}: hand-off"), hand_off - queueing, least_hand_off, 13.0);
-        println!("{:<52} {queueing:>9.1} us", format!("{flavor:?}: queueing"));
+        run.compared(&format!("lock, {name}"), "SET NX", Compared::of(&pairs));
+        run.compared(&format!("failover check, {name}"), "no check", Compared::of(&checks));
+        run.compared(&format!("hand-off, {name}"), "minimal script", Compared::of(&hand_offs));
+        run.figure(&format!("queueing, {name}"), median(&mut joins), 1, "µs");
     }
-}
-
-fn line(what: &str, ours: f64, floor: f64, limit: f64) {
-    let mark = if ours <= limit { "ok" } else { "MISSED" };
-    println!("CPU {what:<48} {ours:>9.1} us {floor:>9.1} us  (<= {limit:.0} us) {mark}");
 }
 
 struct Bench {

@@ -1,11 +1,11 @@
-//! W6: `redismutex run KEY true` beside `flock FILE true`, and beside a process that does the same
-//! without a guardian.
+//! Command line: `redismutex run KEY true` beside `flock FILE true`, and beside a process that does
+//! the same without a guardian.
 //!
 //! The program is the one that REDISMUTEX_PROGRAM names, or else target/release/redismutex.
 
 use crate::Run;
 use redismutex::blocking::RedisMutex;
-use redismutex_bench::rounds::{alternate, line};
+use redismutex_bench::rounds::alternate;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -13,29 +13,21 @@ use std::time::{Duration, Instant};
 /// Calls in a round: one alone is too short for a clock on a busy machine.
 const CALLS: u32 = 20;
 const BUILT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/redismutex");
-/// What the guardian may cost, in µs.
-const GUARDIAN: f64 = 2000.0;
 
 pub(crate) fn run(run: &Run) {
     let program = std::env::var("REDISMUTEX_PROGRAM").unwrap_or_else(|_| BUILT.to_owned());
-    if !Path::new(&program).exists() {
-        println!("W6 not measured: cargo build --release -p redismutex-cli");
-        return;
-    }
+    assert!(Path::new(&program).exists(), "no {program}: cargo build --release -p redismutex-cli");
     let mut ours = Command::new(program);
-    ours.args(["run", "w6", "true"]).env("REDISMUTEX_URL", run.server.url());
+    ours.args(["run", "job", "true"]).env("REDISMUTEX_URL", run.server.url());
     let mut flock = Command::new("flock");
-    flock.arg(run.server.dir().join("w6")).arg("true");
+    flock.arg(run.server.dir().join("job")).arg("true");
     let compared = alternate(run.rounds, || each(&mut ours), || each(&mut flock));
-    line("W6 redismutex run, beside flock", &compared, 3.0);
+    run.compared("run KEY true", "flock", compared);
 
     let mut alone = Command::new(std::env::current_exe().expect("this program has a path"));
-    alone.env("REDISMUTEX_BENCH_ROLE", format!("w6 {}", run.server.url()));
+    alone.env("REDISMUTEX_BENCH_ROLE", format!("unguarded {}", run.server.url()));
     let compared = alternate(run.rounds, || each(&mut ours), || each(&mut alone));
-    line("W6 redismutex run, beside the same unguarded", &compared, f64::INFINITY);
-    let guardian = compared.ours - compared.floor;
-    let mark = if guardian <= GUARDIAN { "ok" } else { "MISSED" };
-    println!("W6 the guardian: {guardian:.0} us (<= {GUARDIAN:.0}) {mark}");
+    run.compared("run KEY true", "no guardian", compared);
 }
 
 /// How long a call takes.
@@ -51,7 +43,7 @@ fn each(command: &mut Command) -> Duration {
 /// In a worker: runs a command under a lock, without a guardian.
 pub(crate) fn worker(words: &[String]) {
     let mutex = RedisMutex::connect(&words[0]).expect("a mutex");
-    let guard = mutex.acquire("w6").expect("the lock");
+    let guard = mutex.acquire("job").expect("the lock");
     assert!(Command::new("true").status().expect("it can be started").success());
     guard.release().expect("the lock is ours");
 }

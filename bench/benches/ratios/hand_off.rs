@@ -1,4 +1,4 @@
-//! W2: hand-off from a release call in one process to the return of acquire in another that waits.
+//! Hand-off: from a release call in one process to the return of acquire in another that waits.
 //!
 //! Two workers pass one lock to and fro; the floor's pass a list element to and fro by RPUSH and
 //! BLPOP. Each notes when it let go and when it got it. Cold: both sleep before each turn. Warm:
@@ -6,7 +6,7 @@
 
 use crate::Run;
 use redismutex::blocking::RedisMutex;
-use redismutex_bench::rounds::{alternate, line, median};
+use redismutex_bench::rounds::{alternate, median};
 use redismutex_bench::worker::{Pause, Worker, now, tell, told};
 use std::cell::RefCell;
 use std::time::Duration;
@@ -22,18 +22,18 @@ const FIRST: &str = "1";
 
 pub(crate) fn run(run: &Run) {
     // Many short ones: the time that waking a core takes changes within a second.
-    let rounds = run.rounds * 5;
+    let rounds = run.rounds * 3;
     for (how, pause, turns) in [("warm", WARM, 100), ("cold", COLD, 12)] {
-        for (what, role, floor, limit) in [
-            ("blocking", "w2", "w2floor", f64::INFINITY),
-            ("async", "w2async", "w2floor", f64::INFINITY),
-            ("(the least script there is)", "w2least", "w2floor", f64::INFINITY),
-            ("blocking, beside that least", "w2", "w2least", 1.15),
+        for (what, role, baseline, floor) in [
+            ("blocking", "hand-off", "BLPOP", "hand-off-list"),
+            ("async", "hand-off-async", "BLPOP", "hand-off-list"),
+            ("minimal script", "hand-off-minimal", "BLPOP", "hand-off-list"),
+            ("blocking", "hand-off", "minimal script", "hand-off-minimal"),
         ] {
             let mut ours = pair(run, role, pause, turns);
             let mut floor = pair(run, floor, pause, turns);
             let compared = alternate(rounds, || handed(&mut ours), || handed(&mut floor));
-            line(&format!("W2 hand-off p50, {how}, {what}"), &compared, limit);
+            run.compared(&format!("{what}, {how}"), baseline, compared);
         }
     }
 }

@@ -1,11 +1,11 @@
-//! W5: a hundred waiters on a held key, then released one after another.
+//! Idle waiters: a hundred tasks wait for a held lock, then take it one after another.
 //!
 //! The floor passes one element through a hundred lists, a thread with a connection of its own at
 //! each.
 
 use crate::Run;
 use redismutex::{Guard, RedisMutex};
-use redismutex_bench::rounds::{alternate, line};
+use redismutex_bench::rounds::alternate;
 use redismutex_testkit::random_key;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
@@ -27,7 +27,7 @@ pub(crate) fn run(run: &Run) {
         })
     };
     let compared = alternate(run.rounds, ours, || floor(&run.server.url()));
-    line("W5 100 waiters, drained, each", &compared, 2.0);
+    run.compared("draining 100", "BLPOP", compared);
 }
 
 /// How often they ask while somebody holds the lock.
@@ -36,14 +36,11 @@ async fn requests(run: &Run, mutex: &RedisMutex) {
     tokio::time::sleep(SETTLED).await;
     let admin = run.server.admin();
     let calls = || calls(&admin.info("commandstats", "cmdstat_evalsha").unwrap_or_default());
-    let (before, watched) = (calls(), Duration::from_secs(if run.quick { 10 } else { 30 }));
+    let (before, watched) = (calls(), Duration::from_secs(if run.quick { 10 } else { 21 }));
     tokio::time::sleep(watched).await;
     let rate = (calls() - before) as f64 / watched.as_secs_f64();
     drain(guard, waiting).await;
-    let mark = if rate <= 5.0 { "ok" } else { "MISSED" };
-    println!(
-        "W5 100 waiters, the holder's renewals included: {rate:.1} requests/s in all (<= 5) {mark}"
-    );
+    run.figure("100 waiting", rate, 1, "requests/s, renewals included");
 }
 
 /// A guard, and a hundred tasks that are about to wait for its lock.

@@ -1,9 +1,9 @@
-//! W4: many guards taken and held at once by one process, over one connection and the watchdog's.
+//! Many locks: one process takes and holds thousands of locks at once.
 
 use crate::Run;
 use redis::ConnectionLike as _;
 use redismutex::RedisMutex;
-use redismutex_bench::rounds::{alternate, line};
+use redismutex_bench::rounds::alternate;
 use std::time::{Duration, Instant};
 
 pub(crate) fn run(run: &Run) {
@@ -40,7 +40,7 @@ pub(crate) fn run(run: &Run) {
             took
         };
         let compared = alternate(run.rounds, ours, floor);
-        line(&format!("W4 {count} guards at once, each"), &compared, 1.0 / 0.7);
+        run.compared(&format!("{count} locks"), "pipelined SET", compared);
         let of_peer = || {
             let started = Instant::now();
             let locks = runtime.block_on(taken_by(&peer, &keys));
@@ -53,13 +53,9 @@ pub(crate) fn run(run: &Run) {
             took
         };
         let compared = alternate(run.rounds, ours, of_peer);
-        line(&format!("W4 {count} guards at once, beside rslock"), &compared, 1.0);
+        run.compared(&format!("{count} locks"), "rslock", compared);
         let compared = alternate(run.rounds, || least_batches(&client, &keys), of_peer);
-        line(
-            &format!("W4 {count} (the least batch there is) beside rslock"),
-            &compared,
-            f64::INFINITY,
-        );
+        run.compared(&format!("minimal script, {count}"), "rslock", compared);
     }
     renewal(run, &runtime);
 }
@@ -137,11 +133,7 @@ fn renewal(run: &Run, runtime: &tokio::runtime::Runtime) {
     runtime.block_on(async { tokio::time::sleep(expiry).await });
     let spent = (used() - cpu) / expiry.as_secs_f64();
     assert!(guards.iter().all(redismutex::Guard::is_valid));
-    let clients = admin.client_count();
-    println!(
-        "W4 renewal of 10000 guards: {:.1} % of the time (< 10 %), {} commands inside the server, {clients} connections \
-         of all clients",
-        spent * 100.0,
-        admin.commands_processed() - before,
-    );
+    let commands = admin.commands_processed() - before;
+    run.figure("renewing 10000", spent * 100.0, 1, "% server user CPU");
+    run.figure("renewing 10000", commands as f64 / expiry.as_secs_f64(), 0, "commands/s");
 }

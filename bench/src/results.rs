@@ -1,0 +1,75 @@
+//! The results of a run, as `bench/results.json` stores them.
+
+use crate::rounds::Compared;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Everything that one run measured.
+#[derive(Serialize, Deserialize)]
+pub struct Results {
+    /// The hardware and the server's version.
+    pub machine: String,
+    /// The duration of the run.
+    pub seconds: u64,
+    /// The results, in the order of measurement.
+    pub rows: Vec<Row>,
+}
+
+/// One result.
+#[derive(Serialize, Deserialize)]
+pub struct Row {
+    /// The name that selects the workload on the command line.
+    pub workload: String,
+    /// The variant of the workload.
+    pub case: String,
+    /// What was measured.
+    #[serde(flatten)]
+    pub value: Value,
+}
+
+/// The kinds of result. Each has a table on the page.
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Value {
+    /// A time beside that of a baseline.
+    Comparison {
+        /// The name of the baseline.
+        baseline: String,
+        /// Both times and their ratio.
+        #[serde(flatten)]
+        times: Compared,
+    },
+    /// A number without a baseline.
+    Figure {
+        /// The number.
+        amount: f64,
+        /// How many decimals to show.
+        decimals: usize,
+        /// The text after the number.
+        unit: String,
+    },
+    /// The cost of each of many guards, waiters or processes.
+    Cost {
+        /// Microseconds for each lock.
+        time_us: f64,
+        /// Growth of the client's resident memory.
+        client_bytes: u64,
+        /// Growth of the server's `used_memory`.
+        server_bytes: u64,
+    },
+}
+
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:<21} {:<27} ", self.workload, self.case)?;
+        match &self.value {
+            Value::Comparison { baseline, times: Compared { ours_us, baseline_us, ratio } } => {
+                write!(f, "{ours_us:.1} µs, {ratio:.2} × {baseline} ({baseline_us:.1} µs)")
+            }
+            Value::Figure { amount, decimals, unit } => write!(f, "{amount:.decimals$} {unit}"),
+            Value::Cost { time_us, client_bytes, server_bytes } => {
+                write!(f, "{time_us:.0} µs, client {client_bytes} B, server {server_bytes} B")
+            }
+        }
+    }
+}
