@@ -63,7 +63,8 @@ fn control(installed: &Path, target: &str) -> Result<String> {
     let said = quietly(program(installed).arg("--version"))?;
     let version = said.split_whitespace().last().unwrap_or_default();
     let architecture = if target.starts_with("aarch64") { "arm64" } else { "amd64" };
-    let homepage = crate::run::repository().map(|url| format!("Homepage: {url}\n")).unwrap_or_default();
+    let homepage =
+        crate::run::repository().map(|url| format!("Homepage: {url}\n")).unwrap_or_default();
     Ok(format!(
         "Package: redismutex
 Version: {version}

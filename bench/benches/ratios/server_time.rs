@@ -7,7 +7,7 @@ use crate::Run;
 use redis::{Connection, Pipeline};
 use redismutex_bench::floor::compare_and_delete;
 use redismutex_bench::rounds::{Compared, median};
-use redismutex_core::protocol::settling::{About, Confirmed, ERA, settle};
+use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, settle};
 use redismutex_core::protocol::{Command, LockKeys, Request, Script, waiter_entry};
 use redismutex_testkit::{Flavor, Server};
 use std::sync::Arc;
@@ -141,7 +141,7 @@ impl Bench {
 
     /// The same at a server that may have forgotten grants, and has settled: the script looks.
     fn looking_pairs(&self) -> f64 {
-        let settle = settle(ERA, EXPIRY, "", Confirmed::NotNeeded, About::Server);
+        let settle = settle(ERA, EXPIRY, "", Confirmed::NotNeeded, EraScope::Server);
         let mut settled = redis::Cmd::new();
         settled.arg(&*settle);
         settled.exec(&mut connect(&self.url)).expect("a history");

@@ -12,6 +12,7 @@
 //! What `redismutex` re-exports is as stable as that crate. The rest may change with every release:
 //! depend on one exact version.
 
+mod connection_id;
 mod deployment;
 mod duration;
 pub mod engine;
@@ -26,6 +27,7 @@ pub mod quorum;
 mod settings;
 pub mod text;
 
+pub use connection_id::ConnectionId;
 pub use deployment::{AfterRestart, Deployment, LONGEST};
 pub use duration::parse_duration;
 pub use fence::Fence;

@@ -4,7 +4,7 @@
 //! was asked.
 
 use crate::Instant;
-use crate::machine::Answered;
+use crate::machine::Response;
 use crate::protocol::{
     AcquireReply, Busy, Command, Fault, FaultKind, OwnerReply, Request, Value, settling,
 };
@@ -23,7 +23,7 @@ pub struct Ballot {
     kind: Kind,
     voters: usize,
     begun: Instant,
-    votes: Vec<(Vote, Answered)>,
+    votes: Vec<(Vote, Response)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,12 +61,12 @@ impl Ballot {
     }
 
     /// What a split vote says when nobody else is waited for.
-    pub(crate) fn close(&self) -> Answered {
+    pub(crate) fn close(&self) -> Response {
         self.refused()
     }
 
     /// Takes in one server's answer. `Some`: the round is decided, and this is what it says.
-    pub fn count(&mut self, mut answered: Answered) -> Option<Answered> {
+    pub fn count(&mut self, mut answered: Response) -> Option<Response> {
         // It may have forgotten whom it granted the lock: that is no vote.
         if matches!(self.kind, Kind::Acquire | Kind::Adopt)
             && let Some(Ok(reply)) = answered.reply.as_ref().ok().map(AcquireReply::parse)
@@ -97,7 +97,7 @@ impl Ballot {
         }
     }
 
-    fn vote(&self, answered: &Answered) -> Vote {
+    fn vote(&self, answered: &Response) -> Vote {
         let Ok(value) = &answered.reply else { return Vote::Fault };
         match self.kind {
             Kind::Inspect => Vote::Granted,
@@ -116,7 +116,7 @@ impl Ballot {
 
     /// The lease ends at the quorum-th latest of the servers' deadlines: after that fewer than a
     /// majority hold it.
-    fn granted(&self, quorum: usize) -> Answered {
+    fn granted(&self, quorum: usize) -> Response {
         let granted = self.votes.iter().filter(|(vote, _)| *vote == Vote::Granted);
         let mut granted: Vec<_> = granted.map(|(_, answered)| answered).collect();
         granted.sort_by_key(|answered| std::cmp::Reverse(answered.sent));
@@ -133,7 +133,7 @@ impl Ballot {
     }
 
     /// Nobody knows how long the others hold it: waiters poll.
-    fn refused(&self) -> Answered {
+    fn refused(&self) -> Response {
         let reply = match self.kind {
             Kind::Owner => Value::Int(0),
             _ => Value::List([0, -1, 0, 1].map(Value::Int).into()),
@@ -141,7 +141,7 @@ impl Ballot {
         self.answered(self.begun, Ok(reply))
     }
 
-    fn unavailable(&self, answered: usize) -> Answered {
+    fn unavailable(&self, answered: usize) -> Response {
         let faults: Vec<_> =
             self.votes.iter().filter_map(|(_, it)| it.reply.as_ref().err()).collect();
         let voters = self.voters;
@@ -175,12 +175,12 @@ impl Ballot {
     }
 
     /// The most frequent answer.
-    fn most_common(&self) -> Answered {
-        let shows = |it: &Answered| {
+    fn most_common(&self) -> Response {
+        let shows = |it: &Response| {
             let token = it.reply.as_ref().ok().and_then(|reply| reply.list()?.get(1).cloned());
             token.unwrap_or(Value::Nil)
         };
-        let same = |it: &Answered| {
+        let same = |it: &Response| {
             self.votes.iter().filter(|(_, other)| shows(other) == shows(it)).count()
         };
         let answers = self.votes.iter().map(|(_, it)| it).filter(|it| it.reply.is_ok());
@@ -188,9 +188,9 @@ impl Ballot {
         most.cloned().unwrap_or_else(|| self.unavailable(0))
     }
 
-    fn answered(&self, sent: Instant, reply: Result<Value, Fault>) -> Answered {
+    fn answered(&self, sent: Instant, reply: Result<Value, Fault>) -> Response {
         let read = self.votes.iter().map(|(_, it)| it.read).max().unwrap_or(self.begun);
-        Answered { sent, read, connection: 0, reply }
+        Response { sent, read, connection: None, reply }
     }
 }
 
@@ -221,13 +221,13 @@ mod tests {
         Ballot::new(&Request { keys, command }, voters, START)
     }
 
-    fn answer(vote: Vote, sent: u64) -> Answered {
+    fn answer(vote: Vote, sent: u64) -> Response {
         let reply = match vote {
             Vote::Granted => Ok(Value::Int(1)),
             Vote::Refused => Ok(Value::Int(0)),
             Vote::Fault => Err(Fault::unknown("silence")),
         };
-        Answered { sent: Instant(sent), read: Instant(sent), connection: 1, reply }
+        Response { sent: Instant(sent), read: Instant(sent), connection: None, reply }
     }
 
     /// What the votes say together: the first decision, if there is one.
@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn release_that_one_server_has_done_may_have_run() {
         let mut ballot = ballot(3);
-        let not_sent = Answered { reply: Err(Fault::not_sent("closed")), ..answer(Vote::Fault, 1) };
+        let not_sent = Response { reply: Err(Fault::not_sent("closed")), ..answer(Vote::Fault, 1) };
         assert_eq!(ballot.count(answer(Vote::Granted, 1)), None);
         assert_eq!(ballot.count(answer(Vote::Refused, 1)), None);
         let decided = ballot.count(not_sent).expect("all have answered");
@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn release_that_a_server_has_not_answered_may_have_run() {
         let mut ballot = ballot(3);
-        let not_sent = Answered { reply: Err(Fault::not_sent("closed")), ..answer(Vote::Fault, 1) };
+        let not_sent = Response { reply: Err(Fault::not_sent("closed")), ..answer(Vote::Fault, 1) };
         assert_eq!(ballot.count(not_sent.clone()), None);
         let decided = ballot.count(not_sent).expect("two are needed");
         assert!(decided.reply.unwrap_err().may_have_run());
@@ -292,7 +292,7 @@ mod tests {
     /// Given up too early, it would be released where it was taken over already.
     #[test]
     fn lock_that_is_handed_over_waits_for_every_vote() {
-        let busy = Answered { reply: Ok(Value::Bytes(b"-1".to_vec())), ..answer(Vote::Refused, 1) };
+        let busy = Response { reply: Ok(Value::Bytes(b"-1".to_vec())), ..answer(Vote::Refused, 1) };
         let split = |mut ballot: Ballot| {
             assert_eq!(ballot.count(answer(Vote::Granted, 1)), None);
             assert_eq!(ballot.count(busy.clone()), None);
@@ -310,7 +310,7 @@ mod tests {
         let busy = Value::Bytes(b"-1".to_vec());
         assert_eq!(ballot.count(answer(Vote::Fault, 1)), None);
         assert_eq!(ballot.count(answer(Vote::Granted, 1)), None);
-        let refused = ballot.count(Answered { reply: Ok(busy), ..answer(Vote::Refused, 1) });
+        let refused = ballot.count(Response { reply: Ok(busy), ..answer(Vote::Refused, 1) });
         assert_eq!(ballot.vote(&refused.expect("all have voted")), Vote::Refused);
     }
 
@@ -318,7 +318,7 @@ mod tests {
     fn server_that_settles_does_not_vote() {
         let mut ballot = acquire(None);
         let settles = Value::List([1, 0, 0, 0, 4_200].map(Value::Int).into());
-        let settles = Answered { reply: Ok(settles), ..answer(Vote::Refused, 1) };
+        let settles = Response { reply: Ok(settles), ..answer(Vote::Refused, 1) };
         assert_eq!(ballot.count(settles.clone()), None);
         let fault = ballot.count(settles).expect("one is left").reply.unwrap_err();
         assert!(fault.may_pass() && fault.message.contains("settling for 4.2 s"), "{fault}");

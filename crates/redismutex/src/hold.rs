@@ -4,7 +4,7 @@ use crate::runtime::core::Core;
 use crate::runtime::os::Os;
 use crate::runtime::telemetry::Holding;
 use crate::{Error, Lease};
-use redismutex_core::engine::{ExtendOutcome, Held, Lease as Shared, extend, leak, release};
+use redismutex_core::engine::{ExtendOutcome, HeldLock, Lease as Shared, extend, leak, release};
 use redismutex_core::machine::Outcome;
 use redismutex_core::protocol::Key;
 use redismutex_core::{Fence, Settings};
@@ -15,12 +15,12 @@ use std::time::Duration;
 pub(crate) struct Hold {
     /// `None` only while it is being dropped or released. What is counted ends after the lock: a
     /// slow recorder must not delay the release. In a box: guards are moved often.
-    held: Option<Box<(Held<Os>, Holding)>>,
+    held: Option<Box<(HeldLock<Os>, Holding)>>,
     pub(crate) core: Arc<Core>,
 }
 
 impl Hold {
-    pub(crate) fn new(held: Held<Os>, core: Arc<Core>) -> Self {
+    pub(crate) fn new(held: HeldLock<Os>, core: Arc<Core>) -> Self {
         let holding = Holding::new(&held.lease().label);
         Self { held: Some(Box::new((held, holding))), core }
     }
@@ -59,7 +59,7 @@ impl Hold {
     }
 
     /// Takes it out; `None` in a forked child, whose parent has it.
-    fn consume(mut self) -> Option<(Held<Os>, Holding)> {
+    fn consume(mut self) -> Option<(HeldLock<Os>, Holding)> {
         let held = self.held.take();
         if self.core.env().is_of_this_process() {
             return held.map(|held| *held);

@@ -5,7 +5,7 @@ use crate::net::connection::Connection;
 use crate::runtime::os::Os;
 use crate::{Error, Inspection};
 use redismutex_core::engine::{Connection as _, Env as _, Lane, Servers};
-use redismutex_core::machine::{Answered, REPLY_TIMEOUT};
+use redismutex_core::machine::{REPLY_TIMEOUT, Response};
 use redismutex_core::protocol::{Command, Inspection as Inspected, Key, Request, Script};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -49,7 +49,7 @@ async fn side_by_side<F>(
     servers: &Servers<Os>,
 ) -> Vec<Result<Inspection, Error>>
 where
-    F: Future<Output = Answered> + Unpin,
+    F: Future<Output = Response> + Unpin,
 {
     let mut places: Vec<_> = questions.into_iter().map(Place::of).collect();
     poll_fn(|cx| {

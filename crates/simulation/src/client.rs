@@ -6,10 +6,10 @@ use crate::plan::Weather;
 use crate::serve::names_history;
 use crate::time::{Nanos, SECOND};
 use crate::world::{Event, Sim, World};
-use redismutex_core::Instant;
-use redismutex_core::engine::{Connection, How, Inbox, Lane, Reply, ReplySlot};
-use redismutex_core::protocol::native::Words;
+use redismutex_core::engine::{CallMode, Connection, Inbox, Lane, Reply, ReplySlot};
+use redismutex_core::protocol::plain::RawCommand;
 use redismutex_core::protocol::{Fault, Push, Request, Script, Value};
+use redismutex_core::{ConnectionId, Instant};
 use redismutex_testkit::Reply as Answer;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -75,8 +75,8 @@ impl Link {
 }
 
 impl Connection for Link {
-    fn id(&self) -> u64 {
-        self.wire as u64 + 1
+    fn id(&self) -> ConnectionId {
+        ConnectionId(self.wire as u64)
     }
 
     fn server(&self) -> Option<&str> {
@@ -87,14 +87,14 @@ impl Connection for Link {
         self.server.settles
     }
 
-    fn call(&self, script: Script, request: &Request, how: How) -> Reply {
+    fn call(&self, script: Script, request: &Request, how: CallMode) -> Reply {
         // Every third connection sends as a batch whatever can be one.
-        let is_alone = how == How::MayBatch && !self.wire.is_multiple_of(3);
-        let how = if is_alone { How::ByDigest } else { how };
+        let is_alone = how == CallMode::MayBatch && !self.wire.is_multiple_of(3);
+        let how = if is_alone { CallMode::ByDigest } else { how };
         self.ask(Call::Script { script, how, request: request.clone() })
     }
 
-    fn send(&self, commands: &[Words]) -> Vec<Reply> {
+    fn send(&self, commands: &[RawCommand]) -> Vec<Reply> {
         commands.iter().map(|words| self.ask(Call::Command(words.clone()))).collect()
     }
 
@@ -169,7 +169,7 @@ impl World {
             );
         }
         if before == Phase::Open {
-            inbox.closed(wire as u64 + 1);
+            inbox.closed(Some(ConnectionId(wire as u64)));
             if lane == Lane::Callers {
                 // Until it has another one.
                 self.processes[process].able_since = Nanos::MAX;
@@ -213,7 +213,7 @@ impl World {
             }
             Down::Unsubscribed(channel) => {
                 client.channels.retain(|known| *known != channel);
-                client.inbox.unsubscribed(wire as u64 + 1, channel.as_bytes());
+                client.inbox.unsubscribed(ConnectionId(wire as u64), channel.as_bytes());
             }
             Down::Reply(reply) => {
                 if names_history(&reply) {
@@ -225,7 +225,7 @@ impl World {
             }
             Down::Message(message) => {
                 if let Some(push) = Push::parse(&message) {
-                    client.inbox.message(now, wire as u64 + 1, push);
+                    client.inbox.message(now, ConnectionId(wire as u64), push);
                 }
             }
         }

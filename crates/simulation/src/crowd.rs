@@ -7,8 +7,8 @@ use crate::plan::{Plan, Weather};
 use crate::time::ms;
 use crate::world::World;
 use redismutex_core::engine::{
-    Connection as _, Env as _, Held, Inbox, Lane, Lease, Lost, Opening, Servers, acquire, adopt,
-    extend, leak, release,
+    ConnectOptions, Connection as _, Env as _, HeldLock, Inbox, Lane, Lease, Lost, Servers,
+    acquire, adopt, extend, leak, release,
 };
 use redismutex_core::machine::LeaseState;
 use redismutex_core::protocol::{LockKeys, Value};
@@ -110,7 +110,7 @@ impl Worker {
     }
 
     /// Returns whether the lock was leaked.
-    async fn hold(&self, key: usize, mut held: Held<SimEnv>) -> bool {
+    async fn hold(&self, key: usize, mut held: HeldLock<SimEnv>) -> bool {
         let env = &self.env;
         let expiry = held.lease().expiry();
         for _ in 0..env.draw(|rng, _| 1 + rng.below(3)) {
@@ -151,7 +151,7 @@ impl Worker {
         how < leaks || is_given
     }
 
-    async fn extend(&self, key: usize, held: &mut Held<SimEnv>) {
+    async fn extend(&self, key: usize, held: &mut HeldLock<SimEnv>) {
         let to = self.env.draw(|rng, plan| {
             let shortest = if plan.weather == Weather::Calm { 2_000 } else { 20 };
             rng.between(ms(shortest), plan.longest_expiry)
@@ -209,8 +209,13 @@ pub(crate) async fn foreign(env: SimEnv) {
             None => {
                 let inbox: Arc<Inbox> = Arc::default();
                 let (lane, channels) = (Lane::Callers, Vec::new());
-                let opening =
-                    Opening { lane, channels, inbox, takes_messages: false, is_repeated: false };
+                let opening = ConnectOptions {
+                    lane,
+                    channels,
+                    inbox,
+                    takes_messages: false,
+                    is_repeated: false,
+                };
                 let Ok(link) = env.dial(opening).await else { continue };
                 link
             }

@@ -6,7 +6,7 @@ use crate::network::Up;
 use crate::slots::{address_of, member_at};
 use crate::world::{Alarm, Sim};
 use redismutex_core::Instant;
-use redismutex_core::engine::{Env, Event, Lane, Lease, Opening, What};
+use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease};
 use redismutex_core::protocol::Fault;
 use std::future::Future;
 use std::pin::Pin;
@@ -59,8 +59,8 @@ impl Env for SimEnv {
         Sleep { env: self.clone(), when, alarm: None }
     }
 
-    fn dial(&self, opening: Opening) -> Dial {
-        let Opening { lane, channels, inbox, .. } = opening;
+    fn dial(&self, opening: ConnectOptions) -> Dial {
+        let ConnectOptions { lane, channels, inbox, .. } = opening;
         let wire = self.sim.with(|world| {
             world.connects(self.process, &inbox);
             let client = Client::new(lane, inbox, world.clock(self.process));
@@ -89,9 +89,9 @@ impl Env for SimEnv {
         self.sim.with(|world| {
             let tally = &mut world.tally;
             match event.what {
-                What::Acquired { .. } => tally.acquisitions += 1,
-                What::Renewed => tally.renewals += 1,
-                What::Lost { .. } => {
+                EventKind::Acquired { .. } => tally.acquisitions += 1,
+                EventKind::Renewed => tally.renewals += 1,
+                EventKind::Lost { .. } => {
                     tally.losses += 1;
                     world.has_lost();
                 }

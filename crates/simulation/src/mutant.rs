@@ -1,7 +1,7 @@
 //! What a mistake made on purpose is, and how it is made.
 
 use crate::plan::Weather;
-use redismutex_core::protocol::settling::{self, About, Confirmed, ERA};
+use redismutex_core::protocol::settling::{self, Confirmed, ERA, EraScope};
 use redismutex_core::protocol::{Batch, Script};
 use std::path::Path;
 use std::time::Duration;
@@ -85,7 +85,13 @@ impl Mutant {
         match self.place {
             Place::Script(from, _) => {
                 let words = [
-                    settling::settle(ERA, Duration::ZERO, "", Confirmed::NotNeeded, About::Server),
+                    settling::settle(
+                        ERA,
+                        Duration::ZERO,
+                        "",
+                        Confirmed::NotNeeded,
+                        EraScope::Server,
+                    ),
                     settling::load(),
                 ];
                 let [settle, restore] = words.map(|words| words.into_iter().max_by_key(Vec::len));

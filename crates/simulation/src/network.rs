@@ -5,8 +5,8 @@ use crate::plan::Weather;
 use crate::replicas::Waits;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::{Event, World};
-use redismutex_core::engine::How;
-use redismutex_core::protocol::native::Words;
+use redismutex_core::engine::CallMode;
+use redismutex_core::protocol::plain::RawCommand;
 use redismutex_core::protocol::{Request, Script};
 use redismutex_testkit::Reply;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ pub(crate) enum Up {
 pub(crate) enum Call {
     Script {
         script: Script,
-        how: How,
+        how: CallMode,
         request: Request,
     },
-    Command(Words),
+    Command(RawCommand),
     /// How a lock that knows nothing of queues is given back.
     CompareAndDelete {
         key: Vec<u8>,

@@ -15,7 +15,7 @@ use crate::shrink::promise;
 use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::World;
 use redismutex_core::Settings;
-use redismutex_core::engine::{Held, Lane, acquire, extend, release};
+use redismutex_core::engine::{HeldLock, Lane, acquire, extend, release};
 use redismutex_core::protocol::Script;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -66,7 +66,7 @@ impl Worker {
     }
 
     /// Takes the only lock, if it is free within `block_time`.
-    async fn takes(&self, token: &str, block_time: Duration) -> Option<Held<SimEnv>> {
+    async fn takes(&self, token: &str, block_time: Duration) -> Option<HeldLock<SimEnv>> {
         self.takes_for(LONGEST, token, block_time).await
     }
 
@@ -75,7 +75,7 @@ impl Worker {
         expiry: Duration,
         token: &str,
         block_time: Duration,
-    ) -> Option<Held<SimEnv>> {
+    ) -> Option<HeldLock<SimEnv>> {
         let settings = Settings { block_time, expiry, ..Settings::default() };
         let (process, token) = (self.env.process, token.into());
         let wait = self.with(|world| world.begins_to_wait(process, 0, &token, &settings));
@@ -88,7 +88,7 @@ impl Worker {
         held
     }
 
-    async fn releases(&self, held: Option<Held<SimEnv>>) {
+    async fn releases(&self, held: Option<HeldLock<SimEnv>>) {
         if let Some(held) = held {
             self.with(|world| world.had(held.lease()));
             release(held).await;
@@ -96,7 +96,7 @@ impl Worker {
     }
 
     /// Releases the lock, and wants no other one.
-    async fn gives_back(&self, held: Option<Held<SimEnv>>) {
+    async fn gives_back(&self, held: Option<HeldLock<SimEnv>>) {
         self.releases(held).await;
         self.with(|world| world.finishes_work(self.env.process));
     }

@@ -6,7 +6,7 @@ use crate::network::Call;
 use crate::plan::Plan;
 use crate::time::{Clock, Nanos, SECOND};
 use redismutex_core::Instant;
-use redismutex_core::engine::How;
+use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::settling::{self, ERA};
 use redismutex_core::protocol::{Batch, Script};
 use redismutex_testkit::{Loaded, Published, Replication, Reply, Rng, Simulated};
@@ -277,11 +277,11 @@ impl Server {
         match call {
             Call::Script { script, how, request } => {
                 let mut batch = Batch::default();
-                if *how == How::MayBatch && batch.add(*script, request) {
+                if *how == CallMode::MayBatch && batch.add(*script, request) {
                     return self.run_batch(&batch);
                 }
                 if !self.known.contains(script) {
-                    if matches!(how, How::ByDigest | How::MayBatch) {
+                    if matches!(how, CallMode::ByDigest | CallMode::MayBatch) {
                         return Reply::Error("NOSCRIPT No matching script.".to_owned());
                     }
                     self.known.push(*script);

@@ -14,9 +14,9 @@ use crate::scenes::wrong_scenes;
 use crate::server::Server;
 use crate::time::{MILLISECOND, Nanos, SECOND, ms};
 use redismutex_core::Fence;
-use redismutex_core::engine::How;
-use redismutex_core::protocol::native::Words;
-use redismutex_core::protocol::settling::{About, Confirmed, ERA, Grant, Settling, Vote};
+use redismutex_core::engine::CallMode;
+use redismutex_core::protocol::plain::RawCommand;
+use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, Grant, Settling, Vote};
 use redismutex_core::protocol::settling::{restore, settle};
 use redismutex_core::protocol::{
     AcquireReply, Command, LockKeys, Request, Script, Value, era_of, waiter_entry,
@@ -82,13 +82,13 @@ impl Steps {
         value(reply).ok()
     }
 
-    fn send(&mut self, words: Words) -> Option<Value> {
+    fn send(&mut self, words: RawCommand) -> Option<Value> {
         self.ask(&Call::Command(words))
     }
 
     fn run(&mut self, script: Script, command: Command) -> Option<Value> {
         let request = Request { keys: self.keys.clone(), command };
-        self.ask(&Call::Script { script, how: How::InFull, request })
+        self.ask(&Call::Script { script, how: CallMode::InFull, request })
     }
 
     /// Whether the lock is granted. A client that does not get it waits.
@@ -122,18 +122,18 @@ impl Steps {
     }
 
     fn settles_for(&mut self, longest: Duration, known: &str, confirmed: Confirmed<'_>) -> String {
-        let words = settle(ERA, longest, known, confirmed, About::Server);
+        let words = settle(ERA, longest, known, confirmed, EraScope::Server);
         let said = self.send(words).and_then(|said| Settling::parse(&said));
         said.map(|said| said.history).unwrap_or_default()
     }
 
     /// The history of the lock's slot, after that of its server.
     fn settles_slot(&mut self, known: &str) {
-        let words = settle(ERA, LONGEST, known, Confirmed::NotNeeded, About::Server);
+        let words = settle(ERA, LONGEST, known, Confirmed::NotNeeded, EraScope::Server);
         let said = self.send(words).and_then(|said| Settling::parse(&said));
         let server = said.expect("it grants locks");
         let record = era_of(self.keys.slot());
-        self.send(settle(&record, LONGEST, "", Confirmed::NotNeeded, About::Slot(&server)));
+        self.send(settle(&record, LONGEST, "", Confirmed::NotNeeded, EraScope::Slot(&server)));
     }
 
     /// It restarts without any data.

@@ -9,13 +9,8 @@ const MOST_RUNS: u64 = 40;
 
 #[test]
 fn every_mutant_stands_in_the_source_of_today() {
-    for mutant in mutants() {
-        assert!(
-            mutant.is_up_to_date(),
-            "{}: its text has changed, so must the mutant",
-            mutant.name
-        );
-    }
+    let stale: Vec<_> = mutants().filter(|it| !it.is_up_to_date()).map(|it| it.name).collect();
+    assert!(stale.is_empty(), "the source has changed, so must these mutants: {stale:#?}");
     assert!(mutants().count() >= 40);
 }
 

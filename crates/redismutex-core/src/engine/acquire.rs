@@ -1,11 +1,11 @@
 //! Acquiring: the loop around [`Acquisition`].
 
-use super::claim::Claim;
-use super::line::News;
-use super::mailboxes::{Mail, Registered};
-use super::releases::Waiter;
-use super::troubles::Trouble;
-use super::{Env, Event, Held, Lease, Route, Servers, What, within};
+use super::holding::claim::Claim;
+use super::quorum::local_queue::ReleaseNotice;
+use super::quorum::waiting::Waiter;
+use super::waiting::faults::WaitFault;
+use super::waiting::mailboxes::{Mail, MailboxGuard};
+use super::{Env, Event, EventKind, HeldLock, Lease, Route, Servers, within};
 use crate::machine::{Acquisition, Failure, Jitter, LeaseState, Requester, Step};
 use crate::protocol::{Fault, LockKeys};
 use crate::{Instant, Settings};
@@ -37,7 +37,7 @@ pub fn acquire<E: Env>(
     settings: &Settings,
     keys: Arc<LockKeys>,
     token: Arc<str>,
-) -> impl Future<Output = Result<Held<E>, NotAcquired>> {
+) -> impl Future<Output = Result<HeldLock<E>, NotAcquired>> {
     acquire_from(None, servers, settings, keys, token)
 }
 
@@ -51,7 +51,7 @@ pub async fn adopt<E: Env>(
     keys: Arc<LockKeys>,
     giver: Arc<str>,
     token: Arc<str>,
-) -> Result<Held<E>, NotAcquired> {
+) -> Result<HeldLock<E>, NotAcquired> {
     let settings = Settings { block_time: Duration::ZERO, ..settings.clone() };
     acquire_from(Some(giver), servers, &settings, keys, token).await
 }
@@ -62,10 +62,10 @@ async fn acquire_from<E: Env>(
     settings: &Settings,
     keys: Arc<LockKeys>,
     token: Arc<str>,
-) -> Result<Held<E>, NotAcquired> {
+) -> Result<HeldLock<E>, NotAcquired> {
     let env = servers.env();
     let started = env.now();
-    let mut trouble = Trouble::new(&servers, keys.clone(), settings.label.clone());
+    let mut trouble = WaitFault::new(&servers, keys.clone(), settings.label.clone());
     let outcome = match servers.is_quorum() {
         false => acquire_once(giver, &servers, settings, &keys, token, started, &mut trouble).await,
         // In a box: every caller's future has room for what is awaited here.
@@ -79,9 +79,9 @@ async fn acquire_from<E: Env>(
     outcome.map_err(|failure| {
         let waited = started.until(env.now());
         let (what, failure) = match failure {
-            Failure::Busy => (What::Busy { waited }, NotAcquired::Busy { waited }),
+            Failure::Busy => (EventKind::Busy { waited }, NotAcquired::Busy { waited }),
             Failure::Unavailable(fault) | Failure::Hopeless(fault) => {
-                (What::Unavailable(fault.clone()), NotAcquired::Fault(fault))
+                (EventKind::Unavailable(fault.clone()), NotAcquired::Fault(fault))
             }
         };
         env.report(Event { key: keys.lock.clone(), label: settings.label.clone(), what });
@@ -98,8 +98,8 @@ async fn acquire_by_vote<E: Env>(
     keys: &Arc<LockKeys>,
     token: Arc<str>,
     started: Instant,
-    trouble: &mut Trouble<'_, E>,
-) -> Result<Held<E>, Failure> {
+    trouble: &mut WaitFault<'_, E>,
+) -> Result<HeldLock<E>, Failure> {
     let give_up = started + settings.block_time;
     let (mailboxes, lines) = (&servers.inbox().mailboxes, &servers.inbox().lines);
     let join = || {
@@ -115,7 +115,7 @@ async fn acquire_by_vote<E: Env>(
     // In line before the first request: the lock may be released while that is on its way.
     let mut waiter = waits.then(join);
     if takes_again {
-        lines.tell(&keys.lock, News::MayBeFree);
+        lines.tell(&keys.lock, ReleaseNotice::MayBeFree);
     }
     for round in 1u32.. {
         if let Some(waiter) = waiter.as_mut().filter(|_| has_to_wait) {
@@ -149,8 +149,8 @@ async fn acquire_once<E: Env>(
     keys: &Arc<LockKeys>,
     token: Arc<str>,
     started: Instant,
-    trouble: &mut Trouble<'_, E>,
-) -> Result<Held<E>, Failure> {
+    trouble: &mut WaitFault<'_, E>,
+) -> Result<HeldLock<E>, Failure> {
     let env = servers.env();
     let id = servers.inbox().mailboxes.new_id();
     let label = settings.label.clone();
@@ -163,7 +163,7 @@ async fn acquire_once<E: Env>(
     if let [Route::Cluster(_)] = servers.voters() {
         acquisition.check_for_failovers();
     }
-    let mut mailbox: Option<Registered> = None;
+    let mut mailbox: Option<MailboxGuard> = None;
     let mut claim = Claim::new(servers.clone(), keys.clone(), token.clone());
     let mut has_told = false;
     loop {
@@ -184,13 +184,14 @@ async fn acquire_once<E: Env>(
                     && !std::mem::replace(&mut has_told, true)
                 {
                     let (key, label) = (keys.lock.clone(), settings.label.clone());
-                    env.report(Event { key, label, what: What::Settling { left } });
+                    env.report(Event { key, label, what: EventKind::Settling { left } });
                 }
                 if let Some(mailbox) = &mailbox {
                     mailbox.relies_on(connection);
                     // It may have ended before the mailbox knew of it, or be another one than that
                     // with our messages.
-                    if connection != 0 && !servers.reaches(keys, connection, acquisition.listens())
+                    if let Some(connection) = connection
+                        && !servers.reaches(keys, connection, acquisition.listens())
                     {
                         acquisition.disconnected(env.now());
                     }
@@ -199,7 +200,7 @@ async fn acquire_once<E: Env>(
             Step::Subscribe(until) => {
                 if let Some(mailbox) = &mailbox {
                     // The connection may have ended. Who relies on none hears of a new primary.
-                    mailbox.relies_on(0);
+                    mailbox.relies_on(None);
                 }
                 let outcome = within(env, until, Box::pin(servers.subscribe(keys))).await;
                 let silent = || Err(Fault::unknown("no reply to SUBSCRIBE in time"));
@@ -222,9 +223,9 @@ async fn acquire_once<E: Env>(
                 }
                 let (label, fence) = (settings.label.clone(), granted.fence);
                 let lease = Lease::new(keys.clone(), token, label.clone(), fence, state);
-                let held = Held::new(claim, mailbox, lease, now);
+                let held = HeldLock::new(claim, mailbox, lease, now);
                 let (waited, requests) = (started.until(now), acquisition.requests());
-                let what = What::Acquired { waited, requests, fence };
+                let what = EventKind::Acquired { waited, requests, fence };
                 env.report(Event { key: keys.lock.clone(), label, what });
                 return Ok(held);
             }
@@ -234,7 +235,7 @@ async fn acquire_once<E: Env>(
 }
 
 /// The next mail, or `None` at `until`.
-async fn mail<E: Env>(env: &E, mailbox: Option<&Registered>, until: Instant) -> Option<Mail> {
+async fn mail<E: Env>(env: &E, mailbox: Option<&MailboxGuard>, until: Instant) -> Option<Mail> {
     match mailbox {
         Some(mailbox) => {
             env.waits_for(mailbox.connection());

@@ -1,5 +1,5 @@
-use super::super::reply::lock;
 use super::super::test_env::TestEnv;
+use super::super::transport::reply::lock;
 use super::super::{Connection, Route};
 use super::*;
 use crate::protocol::Value;
@@ -36,7 +36,7 @@ fn waiter_asks_the_new_primary_as_soon_as_it_is_known() {
     }
     env.set_down(true);
     node.leave("the primary has died");
-    inbox.closed(env.last_connection().id());
+    inbox.closed(Some(env.last_connection().id()));
     for _ in 0..200 {
         env.set_time(env.now() + Duration::from_millis(10));
         poll();

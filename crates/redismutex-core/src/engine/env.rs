@@ -1,12 +1,12 @@
 //! What the engine needs from its environment.
 
 use super::Event;
-use super::lease::Lease;
-use super::mailboxes::Inbox;
-use super::reply::Reply;
-use crate::Instant;
-use crate::protocol::native::Words;
+use super::holding::lease::Lease;
+use super::transport::reply::Reply;
+use super::waiting::mailboxes::Inbox;
+use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script};
+use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub enum Lane {
 }
 
 /// What a connection is opened for.
-pub struct Opening {
+pub struct ConnectOptions {
     /// Which of the node's connections it will be.
     pub lane: Lane,
     /// The channels to subscribe to before anybody uses it.
@@ -50,15 +50,15 @@ pub trait Env: Clone + 'static {
     /// Sleeps.
     fn sleep_until(&self, when: Instant) -> Self::Sleep;
     /// Connects and logs in. Outside of a cluster, no connection to a replica is a success.
-    fn dial(&self, opening: Opening) -> Self::Dial;
+    fn dial(&self, opening: ConnectOptions) -> Self::Dial;
     /// What an attempt to connect is waiting for, for messages: "the credentials". Empty: not
     /// known.
     fn step(_dial: &Self::Dial) -> String {
         String::new()
     }
-    /// The future that is being polled waits for something that this connection brings; 0: for
+    /// The future that is being polled waits for something that this connection brings; `None`: for
     /// something else. For threads that read while they wait.
-    fn waits_for(&self, _connection: u64) {}
+    fn waits_for(&self, _connection: Option<ConnectionId>) {}
     /// The future that is being polled is about to use this connection. For runtimes that read it.
     fn uses(&self, _connection: &Arc<Self::Connection>) {}
     /// Watches the deadline of a lease.
@@ -86,7 +86,7 @@ pub struct ServerFacts {
 
 /// How a script is named to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum How {
+pub enum CallMode {
     /// By its digest.
     ByDigest,
     /// By its digest, or as part of a [`Batch`](crate::protocol::Batch): the connection chooses.
@@ -100,8 +100,8 @@ pub enum How {
 /// An ordered stream of requests to one server, with replies in the same order and messages in
 /// between.
 pub trait Connection: 'static {
-    /// Tells connections apart; never 0, and greater than that of every earlier one.
-    fn id(&self) -> u64;
+    /// The id of this connection.
+    fn id(&self) -> ConnectionId;
     /// The run of the server at the other end, where it says so.
     fn server(&self) -> Option<&str>;
     /// Whether the server settled when the connection was opened, or was to be asked for that.
@@ -113,9 +113,9 @@ pub trait Connection: 'static {
         ServerFacts::default()
     }
     /// Asks by a script.
-    fn call(&self, script: Script, request: &Request, how: How) -> Reply;
+    fn call(&self, script: Script, request: &Request, how: CallMode) -> Reply;
     /// Sends plain commands in one piece.
-    fn send(&self, commands: &[Words]) -> Vec<Reply>;
+    fn send(&self, commands: &[RawCommand]) -> Vec<Reply>;
     /// Subscribes; the reply comes when messages do.
     fn subscribe(&self, channel: &str) -> Reply;
     /// Whether messages on the channel come in.

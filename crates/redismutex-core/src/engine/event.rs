@@ -14,13 +14,13 @@ pub struct Event {
     /// What the acquisition says of itself.
     pub label: Arc<str>,
     /// What happened.
-    pub what: What,
+    pub what: EventKind,
 }
 
 /// What happened.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub enum What {
+pub enum EventKind {
     /// The lock was acquired.
     Acquired {
         /// How long the acquisition waited.

@@ -1,10 +1,10 @@
 //! Giving back and extending: the loops around [`Release`] and the lease.
 
-use super::claim::after_first_poll;
-use super::holder::Holder;
-use super::{Ask, Env, Event, Held, Lane, Lease, What};
+use super::failover::restore_claim::RestoreClaim;
+use super::holding::claim::after_first_poll;
+use super::{Dispatch, Env, Event, EventKind, HeldLock, Lane, Lease};
 use crate::machine::{
-    Answered, Extended, Extension, LossReason, Next, Outcome, REPLY_TIMEOUT, Release,
+    Extended, Extension, LossReason, Next, Outcome, REPLY_TIMEOUT, Release, Response,
 };
 use crate::protocol::{Fault, Request};
 use std::future::{Future, poll_fn};
@@ -18,14 +18,14 @@ const SHORTEST_EXTENSION_TIMEOUT: Duration = Duration::from_millis(500);
 ///
 /// # Cancel safety
 /// Dropped at any point, it goes on in the background.
-pub async fn release<E: Env>(held: Held<E>) -> Outcome {
-    let Held { keeper, mut claim, .. } = held;
+pub async fn release<E: Env>(held: HeldLock<E>) -> Outcome {
+    let HeldLock { keeper, mut claim, .. } = held;
     let (servers, lease) = (claim.servers().clone(), keeper.lease.clone());
     let env = servers.env();
     let report = |what| {
         env.report(Event { key: lease.keys.lock.clone(), label: lease.label.clone(), what });
     };
-    let lost = |reason| What::Lost { reason, fence: lease.fence };
+    let lost = |reason| EventKind::Lost { reason, fence: lease.fence };
     let (now, deadline) = (env.now(), lease.deadline());
     let is_valid = lease.is_valid(now);
     if let Ok(Some(reason)) = lease.expire(now) {
@@ -35,7 +35,7 @@ pub async fn release<E: Env>(held: Held<E>) -> Outcome {
     // From here on it is neither renewed nor lost; what that takes is done while the reply is on
     // its way.
     lease.end();
-    claim.made_for(is_valid.then(|| Holder { lease: lease.clone(), releases: true }));
+    claim.made_for(is_valid.then(|| RestoreClaim { lease: lease.clone(), releases: true }));
     let mut keeper = Some(keeper);
     let mut release = Release::new(now, deadline, loss);
     let request = claim.pending().request();
@@ -55,12 +55,12 @@ pub async fn release<E: Env>(held: Held<E>) -> Outcome {
     match &outcome {
         Outcome::Released => {
             servers.tell_of_release(&lease.keys);
-            report(What::Released);
+            report(EventKind::Released);
         }
         Outcome::Lost(reason) if is_valid => report(lost(reason.clone())),
         Outcome::Lost(_) => {}
         Outcome::Unknown(fault) | Outcome::Denied(fault) => {
-            report(What::NotReleased(fault.clone()));
+            report(EventKind::NotReleased(fault.clone()));
         }
     }
     claim.is_told();
@@ -73,8 +73,8 @@ pub async fn release<E: Env>(held: Held<E>) -> Outcome {
 }
 
 /// Forgets the guard: the lease runs out by itself.
-pub fn leak<E: Env>(held: Held<E>) {
-    let Held { keeper, claim, .. } = held;
+pub fn leak<E: Env>(held: HeldLock<E>) {
+    let HeldLock { keeper, claim, .. } = held;
     drop(keeper);
     claim.leak();
 }
@@ -95,7 +95,7 @@ pub enum ExtendOutcome {
 /// # Cancel safety
 /// Dropped at any point, the lease has the old or the new length, and the guard believes in the
 /// shorter one.
-pub async fn extend<E: Env>(held: &mut Held<E>, expiry: Duration) -> ExtendOutcome {
+pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendOutcome {
     let servers = held.claim.servers().clone();
     let env = servers.env();
     let lease = held.lease().clone();
@@ -115,11 +115,11 @@ pub async fn extend<E: Env>(held: &mut Held<E>, expiry: Duration) -> ExtendOutco
         let patience = lease.remaining(now) / 2;
         let patience = patience.clamp(SHORTEST_EXTENSION_TIMEOUT, REPLY_TIMEOUT);
         let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + patience));
-        let ask = ask.made_for(Some(Holder { lease: lease.clone(), releases: false }));
+        let ask = ask.made_for(Some(RestoreClaim { lease: lease.clone(), releases: false }));
         let under_way = UnderWay { env, lease: &lease, extension: Some(extension), ask };
         let (extended, news) = under_way.answered(patience).await;
         if let Some(reason) = news {
-            let what = What::Lost { reason, fence: lease.fence };
+            let what = EventKind::Lost { reason, fence: lease.fence };
             env.report(Event { key: lease.keys.lock.clone(), label: lease.label.clone(), what });
         }
         match extended {
@@ -140,12 +140,12 @@ pub(super) struct UnderWay<'a, E: Env> {
     env: &'a E,
     lease: &'a Lease,
     extension: Option<Extension>,
-    ask: Ask<E>,
+    ask: Dispatch<E>,
 }
 
 impl<E: Env> UnderWay<'_, E> {
     async fn answered(mut self, patience: Duration) -> (Extended, Option<LossReason>) {
-        let answered: Answered = poll_fn(|cx| Pin::new(&mut self.ask).poll(cx)).await;
+        let answered: Response = poll_fn(|cx| Pin::new(&mut self.ask).poll(cx)).await;
         if answered.reply.is_err() {
             self.ask.suspect(patience);
         }

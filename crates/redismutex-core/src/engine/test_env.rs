@@ -1,9 +1,9 @@
 //! An `Env` for unit tests: the test moves the clock and fills the replies.
 
-use super::{Connection, Env, Event, How, Lease, Opening, Reply, ReplySlot, lock};
-use crate::Instant;
-use crate::protocol::native::Words;
+use super::{CallMode, ConnectOptions, Connection, Env, Event, Lease, Reply, ReplySlot, lock};
+use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script, Value};
+use crate::{ConnectionId, Instant};
 use std::future::{Ready, ready};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -42,7 +42,7 @@ impl TestEnv {
 }
 
 pub(crate) struct TestConnection {
-    id: u64,
+    id: ConnectionId,
     is_closed: AtomicBool,
     is_subscribed: AtomicBool,
     pub(crate) asked: Mutex<Vec<ReplySlot>>,
@@ -73,13 +73,13 @@ impl Env for TestEnv {
         TestSleep(self.clone(), when)
     }
 
-    fn dial(&self, _: Opening) -> Self::Dial {
+    fn dial(&self, _: ConnectOptions) -> Self::Dial {
         if self.0.is_down.load(Ordering::Relaxed) {
             return ready(Err(Fault::not_sent("the server is down")));
         }
         let mut connections = lock(&self.0.connections);
         let connection = Arc::new(TestConnection {
-            id: connections.len() as u64 + 1,
+            id: ConnectionId(connections.len() as u64 + 1),
             is_closed: AtomicBool::default(),
             is_subscribed: AtomicBool::default(),
             asked: Mutex::default(),
@@ -102,7 +102,7 @@ impl Env for TestEnv {
 }
 
 impl Connection for TestConnection {
-    fn id(&self) -> u64 {
+    fn id(&self) -> ConnectionId {
         self.id
     }
 
@@ -110,13 +110,13 @@ impl Connection for TestConnection {
         None
     }
 
-    fn call(&self, _: Script, _: &Request, _: How) -> Reply {
+    fn call(&self, _: Script, _: &Request, _: CallMode) -> Reply {
         let (slot, reply) = Reply::new();
         lock(&self.asked).push(slot);
         reply
     }
 
-    fn send(&self, _: &[Words]) -> Vec<Reply> {
+    fn send(&self, _: &[RawCommand]) -> Vec<Reply> {
         Vec::new()
     }
 

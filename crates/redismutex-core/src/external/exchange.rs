@@ -6,7 +6,7 @@
 
 use super::Reply;
 use crate::engine::lock;
-use crate::protocol::native::{Dialect, Words, millis, words};
+use crate::protocol::plain::{Dialect, RawCommand, millis, words};
 use crate::protocol::{Command, Fault, FaultKind, Request, Script, Value};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -56,14 +56,14 @@ pub enum Task {
         in_full: bool,
     },
     /// Send this command.
-    Send(Words),
+    Send(RawCommand),
     /// Send this command in a transaction, if this owner token stands under the lock's key. The
     /// reply is 1 if it did, else 0.
     Change {
         /// The owner token.
         token: Arc<str>,
         /// The command.
-        command: Words,
+        command: RawCommand,
         /// Where the lock lasts for so long, nothing needs to be sent.
         unless_lasting: Option<Duration>,
     },

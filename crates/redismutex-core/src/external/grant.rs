@@ -2,9 +2,7 @@
 
 use super::{Cleanup, Error, NoteEnd, Reply, Step, answered};
 use crate::engine::Lease;
-use crate::machine::{
-    self, AFTER_LEASE, ANY_CONNECTION, Extended, LossReason, Next, PendingRelease,
-};
+use crate::machine::{self, AFTER_LEASE, Extended, LossReason, Next, PendingRelease};
 use crate::protocol::{Fault, Request};
 use crate::{Fence, Instant, Settings};
 use std::fmt;
@@ -133,7 +131,7 @@ impl Extension {
             None => self.lease.renew(now, false),
         };
         let Some(extension) = begun else { return Ok(Step::Done(None)) };
-        self.lease.written(now, &extension, ANY_CONNECTION);
+        self.lease.written(now, &extension, None);
         let command = extension.command(&self.lease.token);
         self.asked = Some((extension, now));
         Ok(Step::Ask(Request { keys: self.lease.keys.clone(), command }))

@@ -55,7 +55,7 @@ pub use note_end::NoteEnd;
 pub use once::{Begun, DueAt, Once};
 
 use crate::Instant;
-use crate::machine::Answered;
+use crate::machine::Response;
 use crate::protocol::{Command, Fault, Inspection, LockKeys, Request, Value};
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,8 +104,8 @@ fn keys_of(key: &[u8]) -> Result<Arc<LockKeys>, Error> {
 
 /// A request that was handed out at `asked`, answered by `now`. The driver's client may have a
 /// pool, so the reply names no connection.
-fn answered(asked: Instant, now: Instant, reply: Reply) -> Answered {
-    Answered { sent: asked, read: now, connection: 0, reply }
+fn answered(asked: Instant, now: Instant, reply: Reply) -> Response {
+    Response { sent: asked, read: now, connection: None, reply }
 }
 
 #[cfg(test)]

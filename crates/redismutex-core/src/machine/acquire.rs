@@ -7,12 +7,12 @@ mod event;
 
 pub use event::{Failure, Granted, Message, Requester, Step, Subscription};
 
-use super::{Answered, Jitter};
+use super::{Jitter, Response};
 use crate::lease::{self, ClockReading};
 use crate::protocol::{
-    AcquireReply, Busy, Command, Fault, FaultKind, Place, Request, settling, waiter_entry,
+    AcquireReply, Busy, Command, Fault, FaultKind, QueuePosition, Request, settling, waiter_entry,
 };
-use crate::{Instant, Settings};
+use crate::{ConnectionId, Instant, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ enum Queued {
 struct LastBusy {
     clock: ClockReading,
     read: Instant,
-    connection: u64,
+    connection: Option<ConnectionId>,
 }
 
 /// One acquisition, from the first try to its end.
@@ -187,11 +187,11 @@ impl Acquisition {
     }
 
     /// What came of the last request.
-    pub fn answered(&mut self, now: Instant, answered: Answered) {
+    pub fn answered(&mut self, now: Instant, answered: Response) {
         if self.end.is_some() {
             return;
         }
-        let Answered { sent, read, connection, reply } = answered;
+        let Response { sent, read, connection, reply } = answered;
         match reply.and_then(|value| AcquireReply::parse(&value)) {
             Ok(AcquireReply::Granted(fence)) => {
                 self.granted(
@@ -243,7 +243,7 @@ impl Acquisition {
         // then, whatever the server's clock says: it may have been set back. One that came over
         // another connection may be another server's.
         let judged_by = self.last_busy.filter(|busy| {
-            let is_later = busy.read < *received && busy.connection == *connection;
+            let is_later = busy.read < *received && busy.connection == Some(*connection);
             is_later && !self.asks_after_messages
         });
         let deadline = judged_by.and_then(|busy| {
@@ -342,9 +342,9 @@ impl Acquisition {
     /// later, so that a long queue costs the server next to nothing. Hints tell waiters that
     /// hand-offs brought to the front ([`Self::watch_holder`]). The release of a foreign holder
     /// wakes nobody: then the first waiter polls for all, and two more seldom.
-    fn sleep(&mut self, place: Option<Place>) -> Duration {
+    fn sleep(&mut self, place: Option<QueuePosition>) -> Duration {
         let polls = matches!(self.queued, Queued::Polls(_));
-        let Some(Place { left, ahead, foreign }) = place else {
+        let Some(QueuePosition { left, ahead, foreign }) = place else {
             let pause = if polls { self.delay } else { RECHECK_AFTER_ENQUEUE.min(self.delay) };
             return self.random.shorten(pause);
         };

@@ -59,12 +59,14 @@ fn push_for_another_token_or_lock_is_ignored() {
 #[test]
 fn push_older_than_busy_reply_is_a_hint() {
     let (sent, message, now) = (START + ms(500), START + ms(502), START + ms(503));
-    for (read, connection, is_grant) in
-        [(sent + ms(1), CONNECTION, true), (message, CONNECTION, false), (sent + ms(1), 2, false)]
-    {
+    for (read, connection, is_grant) in [
+        (sent + ms(1), CONNECTION, true),
+        (message, CONNECTION, false),
+        (sent + ms(1), ConnectionId(2), false),
+    ] {
         let mut acquisition = queued();
         let reply = busy_at(7000, 0, false);
-        acquisition.answered(now, Answered { sent, read, connection, reply });
+        acquisition.answered(now, Response { sent, read, connection: Some(connection), reply });
         tell(&mut acquisition, message, now, &push(1_000_000 + 1_400_000));
         let step = acquisition.step(now);
         assert_eq!(matches!(step, Step::Granted(_)), is_grant, "{step:?}");

@@ -4,7 +4,7 @@ use crate::protocol::{FaultKind, LockKeys, Push, Value};
 use proptest::prelude::*;
 
 const START: Instant = Instant(1_000_000_000_000);
-const CONNECTION: u64 = 1;
+const CONNECTION: ConnectionId = ConnectionId(1);
 
 const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -39,7 +39,7 @@ fn granted() -> Reply {
 /// Reports a reply that was read a moment before `now`.
 fn answer(acquisition: &mut Acquisition, sent: Instant, now: Instant, reply: Reply) {
     let read = now.earlier(Duration::from_nanos(1));
-    acquisition.answered(now, Answered { sent, read, connection: CONNECTION, reply });
+    acquisition.answered(now, Response { sent, read, connection: Some(CONNECTION), reply });
 }
 
 fn tell(acquisition: &mut Acquisition, received: Instant, now: Instant, push: &Push) {

@@ -1,8 +1,8 @@
 //! Retries a release until the server has neither the lock nor the waiter.
 
-use super::Answered;
+use super::Response;
 use crate::protocol::{Command, LockKeys, Request, Value};
-use crate::{Fence, Instant};
+use crate::{ConnectionId, Fence, Instant};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +15,6 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// the lock.
 const LONGEST_PAUSE_IN_DOUBT: Duration = Duration::from_secs(30);
 
-/// Stands for the connection of a request that no reply puts in order: it went to several servers,
-/// or over any connection of a pool.
-pub(crate) const ANY_CONNECTION: u64 = u64::MAX;
-
 /// Whether an earlier request may still be executed, and take the lock after its release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Doubt {
@@ -26,12 +22,17 @@ pub enum Doubt {
     #[default]
     None,
     /// One may be, on this connection: a release that is answered there was executed after it.
-    On(u64),
+    On(ConnectionId),
     /// One may arrive at any time.
     Anywhere,
 }
 
 impl Doubt {
+    /// Whether `response` came over the one connection in doubt, which executes in order.
+    pub fn is_cleared_by(self, response: &Response) -> bool {
+        response.connection.map(Self::On) == Some(self)
+    }
+
     /// Doubt from two sources.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
@@ -45,7 +46,7 @@ impl Doubt {
 
 /// What those that wait for a lock have been told of its release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Told {
+pub enum Notified {
     /// Nothing, and nothing is to be told: an acquisition failed, and those that split the votes
     /// would wake each other without end.
     #[default]
@@ -85,14 +86,14 @@ pub struct PendingRelease {
     /// Where a guard was dropped whose end nobody has been told of yet.
     pub guard: Option<DroppedGuard>,
     /// Whether those that wait for the lock have been told.
-    pub told: Told,
+    pub told: Notified,
 }
 
 impl PendingRelease {
     /// The release of a lock that `token` may hold until then.
     pub fn new(keys: Arc<LockKeys>, token: Arc<str>, until: Instant) -> Self {
         let (entry, doubt, guard) = (None, Doubt::None, None);
-        Self { keys, token, entry, until, doubt, tries: 0, guard, told: Told::Nothing }
+        Self { keys, token, entry, until, doubt, tries: 0, guard, told: Notified::Nothing }
     }
 
     /// What to ask the server.
@@ -104,21 +105,19 @@ impl PendingRelease {
 
     /// Whether the first answer says that somebody took the lock away from `guard`. Where a request
     /// without a reply is under way, that may have released it.
-    pub fn was_taken_away(&self, guard: &DroppedGuard, answered: &Answered) -> bool {
+    pub fn was_taken_away(&self, guard: &DroppedGuard, answered: &Response) -> bool {
         let is_gone = matches!(answered.reply, Ok(Value::Int(0)));
         is_gone && self.doubt == Doubt::None && answered.read < guard.deadline
     }
 
     /// What follows from an answer: `None`, it is over; else when to ask again.
-    pub fn answered(&mut self, now: Instant, answered: &Answered) -> Option<Instant> {
-        if answered.reply.is_err() && self.told == Told::Released {
+    pub fn answered(&mut self, now: Instant, answered: &Response) -> Option<Instant> {
+        if answered.reply.is_err() && self.told == Notified::Released {
             // Whoever asked since found the lock still taken.
-            self.told = Told::NotYet;
+            self.told = Notified::NotYet;
         }
         let is_over = match &answered.reply {
-            Ok(_) => {
-                matches!(self.doubt, Doubt::None) || self.doubt == Doubt::On(answered.connection)
-            }
+            Ok(_) => matches!(self.doubt, Doubt::None) || self.doubt.is_cleared_by(answered),
             Err(fault) => !fault.is_worth_another_try(),
         };
         if is_over || now >= self.until {
@@ -146,15 +145,16 @@ mod tests {
         PendingRelease { doubt, ..PendingRelease::new(keys, "token".into(), until) }
     }
 
-    fn done(connection: u64) -> Answered {
-        Answered { sent: NOW, read: NOW, connection, reply: Ok(Value::Int(0)) }
+    fn done(connection: u64) -> Response {
+        let connection = Some(ConnectionId(connection));
+        Response { sent: NOW, read: NOW, connection, reply: Ok(Value::Int(0)) }
     }
 
     #[test]
     fn one_answer_is_enough_unless_a_request_may_come_late() {
         assert_eq!(pending(Doubt::None).answered(NOW, &done(2)), None);
-        assert_eq!(pending(Doubt::On(2)).answered(NOW, &done(2)), None);
-        assert!(pending(Doubt::On(1)).answered(NOW, &done(2)).is_some());
+        assert_eq!(pending(Doubt::On(ConnectionId(2))).answered(NOW, &done(2)), None);
+        assert!(pending(Doubt::On(ConnectionId(1))).answered(NOW, &done(2)).is_some());
         assert!(pending(Doubt::Anywhere).answered(NOW, &done(2)).is_some());
     }
 
@@ -172,14 +172,18 @@ mod tests {
 
     #[test]
     fn refusal_that_will_not_change_ends_it() {
-        let refused = Answered::fault(NOW, NOW, 1, Fault::of_server("WRONGTYPE a list"));
+        let refused =
+            Response::fault(NOW, NOW, Some(ConnectionId(1)), Fault::of_server("WRONGTYPE a list"));
         assert_eq!(pending(Doubt::None).answered(NOW, &refused), None);
     }
 
     #[test]
     fn doubt_on_two_connections_is_doubt_anywhere() {
-        assert_eq!(Doubt::On(1).and(Doubt::On(1)), Doubt::On(1));
-        assert_eq!(Doubt::On(1).and(Doubt::On(2)), Doubt::Anywhere);
-        assert_eq!(Doubt::None.and(Doubt::On(2)), Doubt::On(2));
+        assert_eq!(
+            Doubt::On(ConnectionId(1)).and(Doubt::On(ConnectionId(1))),
+            Doubt::On(ConnectionId(1))
+        );
+        assert_eq!(Doubt::On(ConnectionId(1)).and(Doubt::On(ConnectionId(2))), Doubt::Anywhere);
+        assert_eq!(Doubt::None.and(Doubt::On(ConnectionId(2))), Doubt::On(ConnectionId(2)));
     }
 }

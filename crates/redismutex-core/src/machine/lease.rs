@@ -4,10 +4,10 @@ mod extension;
 
 pub use extension::{Extended, Extension};
 
-use super::{ANY_CONNECTION, Answered, Doubt};
-use crate::Instant;
+use super::{Doubt, Response};
 use crate::lease::{deadline, length_for};
 use crate::protocol::{Fault, FaultKind, OwnerReply};
+use crate::{ConnectionId, Instant};
 use std::time::Duration;
 
 /// A lease is renewed after this part of it.
@@ -56,10 +56,10 @@ struct Replacement {
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
     /// No reply yet. The connection that carries it, once it is written.
-    UnderWay(Option<(u64, Instant)>),
+    UnderWay(Option<(Option<ConnectionId>, Instant)>),
     /// There will be no reply, and it may still be executed: by this connection, after that
-    /// instant.
-    Unanswered(u64, Instant),
+    /// instant. Without a connection, no later reply rules that out.
+    Unanswered(Option<ConnectionId>, Instant),
     /// It was executed, or never will be.
     Over(Instant),
 }
@@ -200,8 +200,8 @@ impl LeaseState {
     pub fn may_be_cut(&mut self, now: Instant, length: Duration, doubt: Doubt) {
         let by = match doubt {
             Doubt::None => return,
-            Doubt::On(connection) => connection,
-            Doubt::Anywhere => ANY_CONNECTION,
+            Doubt::On(connection) => Some(connection),
+            Doubt::Anywhere => None,
         };
         let id = self.id();
         self.replacements.push(Replacement { id, length, state: Progress::Unanswered(by, now) });
@@ -212,8 +212,13 @@ impl LeaseState {
         self.next_id
     }
 
-    /// The request is about to be written to a connection.
-    pub fn written(&mut self, now: Instant, extension: &Extension, connection: u64) {
+    /// The request is about to be written. `None`: to several servers, or over a pool.
+    pub fn written(
+        &mut self,
+        now: Instant,
+        extension: &Extension,
+        connection: Option<ConnectionId>,
+    ) {
         if let Some(it) = self.replacements.iter_mut().find(|it| it.id == extension.id) {
             it.state = Progress::UnderWay(Some((connection, now)));
         }
@@ -236,16 +241,18 @@ impl LeaseState {
         &mut self,
         now: Instant,
         extension: &Extension,
-        answered: Answered,
+        answered: Response,
     ) -> Extended {
-        let Answered { sent, connection, reply, .. } = answered;
+        let Response { sent, connection, reply, .. } = answered;
         let reply = reply.and_then(|value| OwnerReply::parse(&value));
         match &reply {
             Err(fault) if fault.may_have_run() => self.abandoned(now, extension),
             Err(_) => self.over(now, extension),
             Ok(_) => {
                 self.over(now, extension);
-                self.executed_before(now, connection, sent);
+                if let Some(connection) = connection {
+                    self.executed_before(now, connection, sent);
+                }
             }
         }
         match reply {
@@ -274,9 +281,10 @@ impl LeaseState {
 
     /// A connection executes in order: what it was given before an answered request has been
     /// executed too.
-    fn executed_before(&mut self, now: Instant, connection: u64, sent: Instant) {
+    fn executed_before(&mut self, now: Instant, connection: ConnectionId, sent: Instant) {
         for it in &mut self.replacements {
-            if matches!(it.state, Progress::Unanswered(by, at) if by == connection && at < sent) {
+            if matches!(it.state, Progress::Unanswered(Some(by), at) if by == connection && at < sent)
+            {
                 it.state = Progress::Over(now);
             }
         }

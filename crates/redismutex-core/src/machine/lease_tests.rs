@@ -1,4 +1,5 @@
 use super::*;
+use crate::ConnectionId;
 use crate::protocol::Command;
 use crate::protocol::Value;
 
@@ -9,18 +10,19 @@ fn lease(expiry: Duration, hold_until: Option<Instant>) -> LeaseState {
     LeaseState::new(deadline(START, expiry), expiry, hold_until)
 }
 
-fn reply(sent: Instant, connection: u64, done: i64) -> Answered {
-    Answered { sent, read: sent, connection, reply: Ok(Value::Int(done)) }
+fn reply(sent: Instant, connection: u64, done: i64) -> Response {
+    let connection = Some(ConnectionId(connection));
+    Response { sent, read: sent, connection, reply: Ok(Value::Int(done)) }
 }
 
-fn silence(sent: Instant) -> Answered {
-    Answered::fault(sent, sent, 1, Fault::unknown("no reply"))
+fn silence(sent: Instant) -> Response {
+    Response::fault(sent, sent, Some(ConnectionId(1)), Fault::unknown("no reply"))
 }
 
 /// Sends an extension and hears that it is done.
 fn extended(lease: &mut LeaseState, at: Instant, expiry: Duration) {
     let extension = lease.extend(at, expiry).unwrap();
-    lease.written(at, &extension, 1);
+    lease.written(at, &extension, Some(ConnectionId(1)));
     assert!(matches!(lease.answered(at, &extension, reply(at, 1, 1)), Extended::Lasts(_)));
 }
 
@@ -38,7 +40,7 @@ fn extend_fault_is_not_loss() {
     for kind in [FaultKind::Unknown, FaultKind::NotSent, FaultKind::Refusing, FaultKind::Denied] {
         let mut lease = lease(SECOND * 6, None);
         let renewal = lease.renew(START, false).unwrap();
-        let answered = Answered::fault(START, START, 1, Fault::new(kind, "?"));
+        let answered = Response::fault(START, START, Some(ConnectionId(1)), Fault::new(kind, "?"));
         let outcome = lease.answered(START, &renewal, answered);
         assert!(matches!(outcome, Extended::RetryAt(_)), "{kind:?}");
         assert!(lease.is_valid(START));
@@ -53,7 +55,12 @@ fn missing_or_foreign_key_is_a_loss() {
     assert_eq!(one.phase(), &Phase::Lost(LossReason::TakenAway));
     let mut other = lease(SECOND * 6, None);
     let renewal = other.renew(START, false).unwrap();
-    let list = Answered::fault(START, START, 1, Fault::new(FaultKind::WrongType, "a list"));
+    let list = Response::fault(
+        START,
+        START,
+        Some(ConnectionId(1)),
+        Fault::new(FaultKind::WrongType, "a list"),
+    );
     assert_eq!(other.answered(START, &renewal, list), Extended::Lost);
 }
 
@@ -128,7 +135,7 @@ fn shorter_extension_counts_at_once_and_caps_older_requests() {
     let mut lease = lease(SECOND * 7, None);
     let renewal = lease.renew(START, false).unwrap();
     let shorter = lease.extend(START, SECOND * 2).unwrap();
-    lease.written(START, &shorter, 1);
+    lease.written(START, &shorter, Some(ConnectionId(1)));
     assert!(lease.remaining(START) <= SECOND * 2);
     lease.answered(START, &renewal, reply(START, 2, 1));
     assert!(lease.remaining(START) <= SECOND * 2, "the shorter one may run after the renewal");
@@ -142,11 +149,11 @@ fn shorter_extension_counts_at_once_and_caps_older_requests() {
 fn cancelled_extension_caps_every_later_lease() {
     let mut lease = lease(SECOND * 7, None);
     let cancelled = lease.extend(START, SECOND * 2).unwrap();
-    lease.written(START, &cancelled, 1);
+    lease.written(START, &cancelled, Some(ConnectionId(1)));
     lease.abandoned(START, &cancelled);
     let later = START + SECOND;
     let second = lease.extend(later, SECOND * 9).unwrap();
-    lease.written(later, &second, 2);
+    lease.written(later, &second, Some(ConnectionId(2)));
     lease.answered(later, &second, reply(later, 2, 1));
     assert!(lease.remaining(later) <= SECOND * 2, "{:?}", lease.remaining(later));
 }
@@ -155,7 +162,7 @@ fn cancelled_extension_caps_every_later_lease() {
 fn cancelled_extension_is_over_after_a_later_reply() {
     let mut lease = lease(SECOND * 7, None);
     let cancelled = lease.extend(START, SECOND * 2).unwrap();
-    lease.written(START, &cancelled, 1);
+    lease.written(START, &cancelled, Some(ConnectionId(1)));
     lease.abandoned(START, &cancelled);
     let later = START + SECOND;
     extended(&mut lease, later, SECOND * 9);
@@ -176,8 +183,8 @@ fn two_extensions_under_way_cap_each_other() {
     let mut lease = lease(SECOND * 7, None);
     let (short, long) = (lease.extend(START, SECOND * 2), lease.extend(START, SECOND * 9));
     let (short, long) = (short.unwrap(), long.unwrap());
-    lease.written(START, &short, 1);
-    lease.written(START, &long, 2);
+    lease.written(START, &short, Some(ConnectionId(1)));
+    lease.written(START, &long, Some(ConnectionId(2)));
     lease.answered(START, &long, reply(START, 2, 1));
     assert!(lease.remaining(START) <= SECOND * 2);
 }
@@ -197,7 +204,7 @@ fn loss_names_the_last_fault_of_the_renewals() {
 fn replacing_renewal_under_way_caps_an_extension() {
     let mut lease = lease(SECOND * 2, None);
     let renewal = lease.renew(START, true).unwrap();
-    lease.written(START, &renewal, 2);
+    lease.written(START, &renewal, Some(ConnectionId(2)));
     extended(&mut lease, START, SECOND * 60);
     assert!(lease.remaining(START) <= SECOND * 2);
     lease.answered(START, &renewal, reply(START, 2, 1));
@@ -210,10 +217,10 @@ fn replacing_renewal_under_way_caps_an_extension() {
 #[test]
 fn unanswered_acquire_caps_extensions_until_a_later_reply() {
     let mut lease = lease(SECOND * 2, None);
-    lease.may_be_cut(START, SECOND * 2, Doubt::On(1));
+    lease.may_be_cut(START, SECOND * 2, Doubt::On(ConnectionId(1)));
     let at = START + SECOND / 2;
     let extension = lease.extend(at, SECOND * 60).unwrap();
-    lease.written(at, &extension, 2);
+    lease.written(at, &extension, Some(ConnectionId(2)));
     lease.answered(at, &extension, reply(at, 2, 1));
     assert!(lease.remaining(at) <= SECOND * 2);
     extended(&mut lease, START + SECOND, SECOND * 60);

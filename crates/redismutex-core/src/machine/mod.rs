@@ -14,8 +14,8 @@ mod run;
 pub use acquire::{
     Acquisition, Failure, Granted, Message, REPLY_TIMEOUT, Requester, Step, Subscription,
 };
-pub(crate) use cleanup::{AFTER_LEASE, ANY_CONNECTION};
-pub use cleanup::{Doubt, DroppedGuard, PendingRelease, Told};
+pub(crate) use cleanup::AFTER_LEASE;
+pub use cleanup::{Doubt, DroppedGuard, Notified, PendingRelease};
 pub(crate) use jitter::Jitter;
 pub(crate) use lease::LATE_REPLY_WINDOW;
 pub use lease::{Extended, Extension, LeaseState, LossReason, Phase};
@@ -23,25 +23,30 @@ pub use release::{Next, Outcome, Release};
 pub use round_trip::RoundTrip;
 pub use run::{RunRequest, RunStep};
 
-use crate::Instant;
 use crate::protocol::{Fault, Value};
+use crate::{ConnectionId, Instant};
 
 /// A reply, or what is known in its place, with what is needed to judge it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answered {
+pub struct Response {
     /// When the request was first written, or was about to be: no lease counts from later.
     pub sent: Instant,
     /// When the reply was read.
     pub read: Instant,
-    /// The connection that carried it; 0: none.
-    pub connection: u64,
+    /// The connection that carried it, if it was one known connection.
+    pub connection: Option<ConnectionId>,
     /// What the server said.
     pub reply: Result<Value, Fault>,
 }
 
-impl Answered {
+impl Response {
     /// No reply came, for `fault`.
-    pub fn fault(sent: Instant, now: Instant, connection: u64, fault: Fault) -> Self {
+    pub fn fault(
+        sent: Instant,
+        now: Instant,
+        connection: Option<ConnectionId>,
+        fault: Fault,
+    ) -> Self {
         Self { sent, read: now, connection, reply: Err(fault) }
     }
 }

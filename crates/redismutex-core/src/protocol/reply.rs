@@ -20,7 +20,7 @@ pub struct Busy {
     /// The server's time in microseconds; 0 where it did not say.
     pub server_us: u64,
     /// Told to a waiter that asks again.
-    pub place: Option<Place>,
+    pub place: Option<QueuePosition>,
     /// Nobody may have it, but the server grants no free lock for that long: it may have forgotten
     /// grants.
     pub settles: Option<Duration>,
@@ -28,7 +28,7 @@ pub struct Busy {
 
 /// What a waiter learns when it asks again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct QueuePosition {
     /// How long the holder's record lives; `None` where it has no expiry.
     pub left: Option<Duration>,
     /// How many would notice before this waiter that the holder died.
@@ -58,7 +58,7 @@ impl AcquireReply {
                 [left] => Some(Duration::from_millis(left.count()?)),
                 _ => return None,
             };
-            let place = Place {
+            let place = QueuePosition {
                 left: left.count().map(Duration::from_millis),
                 ahead: ahead.int()?.try_into().ok()?,
                 foreign: foreign.int()? == 1,

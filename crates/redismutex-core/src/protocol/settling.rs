@@ -2,7 +2,7 @@
 //! latest data.
 
 use super::lua::{Gate, assemble};
-use super::native::Words;
+use super::plain::RawCommand;
 use super::request::{Arg, FENCE_RETENTION};
 use super::{Fault, FaultKind, LockKeys, Value, era_of};
 use crate::Fence;
@@ -31,7 +31,7 @@ pub enum Confirmed<'a> {
 
 /// What an era record is about.
 #[derive(Clone, Copy, Debug)]
-pub enum About<'a> {
+pub enum EraScope<'a> {
     /// A server.
     Server,
     /// The primary of a service. Another server may have granted its locks since it started.
@@ -51,8 +51,8 @@ pub fn settle(
     longest: Duration,
     known: &str,
     confirmed: Confirmed<'_>,
-    about: About<'_>,
-) -> Words {
+    about: EraScope<'_>,
+) -> RawCommand {
     let confirmed = match confirmed {
         Confirmed::NotNeeded => "-",
         Confirmed::NotYet => "",
@@ -60,18 +60,18 @@ pub fn settle(
     };
     let mut args = vec![Arg::Millis(longest).to_bytes(), known.into(), confirmed.into()];
     match about {
-        About::Server => {}
-        About::Service => args.push(b"service".to_vec()),
-        About::Shard(slots) => {
+        EraScope::Server => {}
+        EraScope::Service => args.push(b"service".to_vec()),
+        EraScope::Shard(slots) => {
             let records: Vec<_> = slots.iter().copied().map(era_of).collect();
             args.extend([b"shard".to_vec(), records.join(&b' ')]);
         }
-        About::Slot(Settling { history, since, state, .. })
-        | About::Speaker(Settling { history, since, state, .. }) => {
+        EraScope::Slot(Settling { history, since, state, .. })
+        | EraScope::Speaker(Settling { history, since, state, .. }) => {
             args.extend([history, since, state].map(|it| it.as_bytes().to_vec()));
         }
     }
-    if let About::Speaker(_) = about {
+    if let EraScope::Speaker(_) = about {
         args.push(b"1".to_vec());
     }
     script(&SETTLE, (!era.is_empty()).then_some(era).as_slice(), args)
@@ -105,7 +105,7 @@ impl Acknowledged {
     /// Asks how many replicas have what was written over this connection, waiting for `replicas` of
     /// them until `patience` is over, and then whether the server still is the primary that it was:
     /// WAIT counts also for what a failover has undone.
-    pub fn ask(replicas: u32, patience: Duration) -> [Words; 2] {
+    pub fn ask(replicas: u32, patience: Duration) -> [RawCommand; 2] {
         let patience = Arg::Millis(patience.max(Duration::from_millis(1))).to_bytes();
         let wait = [b"WAIT".to_vec(), replicas.to_string().into(), patience];
         [wait.into(), [b"INFO".to_vec(), b"replication".to_vec()].into()]
@@ -188,7 +188,7 @@ pub fn restore(
     history: &str,
     vote: Vote,
     in_full: bool,
-) -> Words {
+) -> RawCommand {
     let Grant { keys, token, label, fence } = grant;
     let names = [keys.lock.as_bytes(), keys.queue(), keys.seen(), keys.grant(), era, keys.shown()];
     let args = [
@@ -212,7 +212,7 @@ pub fn restore(
 }
 
 /// Makes the script of [`restore`] known to a server.
-pub fn load() -> Words {
+pub fn load() -> RawCommand {
     [&b"SCRIPT"[..], b"LOAD", RESTORE.as_bytes()].map(<[u8]>::to_vec).into()
 }
 
@@ -233,7 +233,7 @@ pub fn unconfirmed(replicas: u64, needed: u32) -> Fault {
     Fault { kind: FaultKind::Refusing, code: "SETTLING".into(), message }
 }
 
-fn script(source: &str, keys: &[&[u8]], args: Vec<Vec<u8>>) -> Words {
+fn script(source: &str, keys: &[&[u8]], args: Vec<Vec<u8>>) -> RawCommand {
     let mut words = vec![b"EVAL".to_vec(), source.into(), keys.len().to_string().into()];
     words.extend(keys.iter().map(|key| key.to_vec()));
     words.extend(args);

@@ -1,6 +1,6 @@
 //! A waiter's entry in the queue, the message that brings it the lock, the record of a grant.
 
-use super::native::{Words, words};
+use super::plain::{RawCommand, words};
 use super::request::FENCE_RETENTION;
 use super::{LockKeys, Value};
 use crate::Fence;
@@ -92,7 +92,7 @@ for _, channel in ipairs(channels) do redis.pcall(publish, channel, ARGV[2]) end
 
 impl Push {
     /// Sends a hint for everybody who waits for a lock of a cluster.
-    pub fn hint_all(keys: &LockKeys) -> Words {
+    pub fn hint_all(keys: &LockKeys) -> RawCommand {
         let message = [b"0 0 0 0 0 ", keys.lock.as_bytes()].concat();
         let channels = keys.sharded_channel("*");
         words(&[b"EVAL", HINT_ALL.as_bytes(), b"0", channels.as_bytes(), &message])

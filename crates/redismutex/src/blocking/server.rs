@@ -56,7 +56,7 @@ impl Server {
     ) -> Result<Vec<Result<Value, Error>>, Error> {
         in_time(&self.mutex, async {
             let connection = self.node.connection(Lane::Callers).await?;
-            self.node.env().waits_for(connection.id());
+            self.node.env().waits_for(Some(connection.id()));
             let send = || batch.iter().map(|words| connection.command(words.as_ref())).collect();
             let replies: Vec<_> = connection.together(send);
             let mut answers = Vec::with_capacity(replies.len());

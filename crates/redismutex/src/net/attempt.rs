@@ -6,7 +6,7 @@ use super::connection::{Connection, ReadBy};
 use super::dial::{Connector, Outcome, Target};
 use crate::sys::pacing::LastReply;
 use crate::sys::reactor::TaskId;
-use redismutex_core::engine::{Connection as _, Opening, lock};
+use redismutex_core::engine::{ConnectOptions, Connection as _, lock};
 use std::future::Future;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,7 +30,7 @@ impl Dial {
     pub(crate) fn new(
         connector: Connector,
         target: Target,
-        opening: Opening,
+        opening: ConnectOptions,
         read_by: ReadBy,
         attach: Option<Attach>,
     ) -> Self {

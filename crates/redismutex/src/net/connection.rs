@@ -11,10 +11,10 @@ use super::reading::{Incoming, is_passing};
 use super::stream::Stream;
 use crate::sys::clock;
 use crate::sys::reactor::Source;
-use redismutex_core::Instant;
-use redismutex_core::engine::{self, How, Inbox, Reply, lock};
-use redismutex_core::protocol::native::Words;
+use redismutex_core::engine::{self, CallMode, Inbox, Reply, lock};
+use redismutex_core::protocol::plain::RawCommand;
 use redismutex_core::protocol::{Fault, Request, Script};
+use redismutex_core::{ConnectionId, Instant};
 use rustix::event::PollFlags;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -46,7 +46,7 @@ const CLOSED_BY_PEER: PollFlags = PollFlags::HUP;
 type OnNotice = Box<dyn Fn(&str) + Send + Sync>;
 
 pub(crate) struct Connection {
-    id: u64,
+    id: ConnectionId,
     pub(super) stream: Stream,
     pub(super) outgoing: Mutex<Outgoing>,
     pub(super) expected: Mutex<VecDeque<Expected>>,
@@ -77,9 +77,9 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(super) fn new(stream: Stream, inbox: Arc<Inbox>) -> Arc<Self> {
-        static LAST_ID: AtomicU64 = AtomicU64::new(0);
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         Arc::new(Self {
-            id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,
+            id: ConnectionId(NEXT_ID.fetch_add(1, Ordering::Relaxed)),
             stream,
             outgoing: Mutex::default(),
             expected: Mutex::default(),
@@ -233,7 +233,7 @@ impl Connection {
 }
 
 impl engine::Connection for Connection {
-    fn id(&self) -> u64 {
+    fn id(&self) -> ConnectionId {
         self.id
     }
 
@@ -249,7 +249,7 @@ impl engine::Connection for Connection {
         self.facts.get().copied().unwrap_or_default()
     }
 
-    fn call(&self, script: Script, request: &Request, how: How) -> Reply {
+    fn call(&self, script: Script, request: &Request, how: CallMode) -> Reply {
         // A process that is subscribed has waited for a lock: its locks are contended.
         let may_hand_off = request.may_wake_another() && !lock(&self.channels).is_empty();
         let mut outgoing = lock(&self.outgoing);
@@ -259,7 +259,7 @@ impl engine::Connection for Connection {
         let (slot, reply) = Reply::new();
         let mut line = lock(&self.expected);
         let is_urgent = self.is_urgent(line.is_empty());
-        let alone = match how == How::MayBatch && outgoing.takes_batches && !is_urgent {
+        let alone = match how == CallMode::MayBatch && outgoing.takes_batches && !is_urgent {
             true => outgoing.add_to_batch((script, request), slot, &mut line),
             false => Some(slot),
         };
@@ -275,7 +275,7 @@ impl engine::Connection for Connection {
         reply
     }
 
-    fn send(&self, commands: &[Words]) -> Vec<Reply> {
+    fn send(&self, commands: &[RawCommand]) -> Vec<Reply> {
         let bytes: Vec<u8> = commands.iter().flat_map(|words| encode::pack(words)).collect();
         let (slots, replies): (Vec<_>, Vec<_>) = commands.iter().map(|_| Reply::new()).unzip();
         self.write(&bytes, slots.into_iter().map(Expected::One));
@@ -322,7 +322,7 @@ impl engine::Connection for Connection {
             expected.fill(Err(broke), clock::now());
         }
         if self.is_open.load(Ordering::Acquire) {
-            self.inbox.closed(self.id);
+            self.inbox.closed(Some(self.id));
         }
         self.turn.wake_all();
         flusher.into_iter().for_each(Waker::wake);

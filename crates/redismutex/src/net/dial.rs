@@ -19,7 +19,7 @@ use crate::sys::reactor::Reactor;
 use crate::sys::sleep::Sleep;
 use crate::sys::threads::Threads;
 use crate::sys::timer::Timer;
-use redismutex_core::engine::{Connection as _, Inbox, Opening, lock};
+use redismutex_core::engine::{ConnectOptions, Connection as _, Inbox, lock};
 use redismutex_core::protocol::{Fault, FaultKind};
 use socket2::SockAddr;
 use std::fmt;
@@ -95,7 +95,7 @@ impl Connector {
         step.clone_into(&mut lock(&self.step));
     }
 
-    pub(super) async fn open(&self, target: &Target, opening: &Opening) -> Outcome {
+    pub(super) async fn open(&self, target: &Target, opening: &ConnectOptions) -> Outcome {
         let (address, identity) = match target {
             Target::Server(address) => (address.clone(), Identity::Any),
             Target::Node(address, members) => (address.clone(), Identity::Node(members)),
@@ -119,7 +119,12 @@ impl Connector {
     }
 
     /// The first of `places` that grants locks.
-    async fn open_any(&self, places: &[SockAddr], peer: &Peer<'_>, opening: &Opening) -> Outcome {
+    async fn open_any(
+        &self,
+        places: &[SockAddr],
+        peer: &Peer<'_>,
+        opening: &ConnectOptions,
+    ) -> Outcome {
         let mut refused: Option<Fault> = None;
         for place in places {
             match self.open_at(place, peer, opening).await {
@@ -139,7 +144,12 @@ impl Connector {
     /// Some proxies close the connection at a command that they do not know, but so does a server
     /// that restarts. A handshake counts as refused only if it ends a connection on which the bare
     /// handshake has just succeeded.
-    async fn open_at(&self, place: &SockAddr, peer: &Peer<'_>, opening: &Opening) -> Outcome {
+    async fn open_at(
+        &self,
+        place: &SockAddr,
+        peer: &Peer<'_>,
+        opening: &ConnectOptions,
+    ) -> Outcome {
         use HandshakeLevel::{Bare, Full, Plain};
         let Peer { address, identity, .. } = peer;
         let mut attempts = [&[Full][..], &[Bare, Full], &[Bare, Plain], &[Bare]].into_iter();

@@ -5,9 +5,15 @@ use redismutex_core::engine::Lane;
 use redismutex_testkit::Server;
 use std::net::TcpListener;
 
-fn opening() -> Opening {
+fn opening() -> ConnectOptions {
     let (channels, inbox) = (Vec::new(), Arc::default());
-    Opening { lane: Lane::Callers, channels, inbox, takes_messages: false, is_repeated: false }
+    ConnectOptions {
+        lane: Lane::Callers,
+        channels,
+        inbox,
+        takes_messages: false,
+        is_repeated: false,
+    }
 }
 
 #[test]

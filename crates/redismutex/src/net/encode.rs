@@ -1,7 +1,7 @@
 //! Between the protocol's words and RESP.
 
 use super::resp::Value as Resp;
-use redismutex_core::engine::How;
+use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::{Batch, Fault, FaultKind, Push, Request, Script, Value};
 
 /// One command, packed for the wire.
@@ -24,16 +24,16 @@ pub(super) fn call(
     out: &mut Vec<u8>,
     script: Script,
     request: &Request,
-    how: How,
+    how: CallMode,
     may_hand_off: bool,
 ) -> bool {
     let (verb, name): (&[u8], _) = match how {
-        How::ByDigest | How::MayBatch => (b"EVALSHA", script.digest()),
-        How::InFull | How::Asking => (b"EVAL", script.source()),
+        CallMode::ByDigest | CallMode::MayBatch => (b"EVALSHA", script.digest()),
+        CallMode::InFull | CallMode::Asking => (b"EVAL", script.source()),
     };
     let ahead: &[u8] = match how {
-        How::Asking => ASKING,
-        How::ByDigest if may_hand_off => PING,
+        CallMode::Asking => ASKING,
+        CallMode::ByDigest if may_hand_off => PING,
         _ => b"",
     };
     out.extend_from_slice(ahead);

@@ -2,7 +2,7 @@
 
 use super::address::{Address, Login, Place};
 use super::connection::Connection;
-use redismutex_core::engine::{Connection as _, Lane, Opening, Reply, ServerFacts, lock};
+use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts, lock};
 use redismutex_core::protocol::settling::{self, ERA, info_field};
 use redismutex_core::protocol::{Fault, FaultKind, Script, Value};
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ pub(super) async fn greet(
     connection: &Arc<Connection>,
     address: &Address,
     login: &Login,
-    opening: &Opening,
+    opening: &ConnectOptions,
     level: HandshakeLevel,
 ) -> Result<(), Fault> {
     let is_plain = level != HandshakeLevel::Full;

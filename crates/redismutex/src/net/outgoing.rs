@@ -2,7 +2,7 @@
 
 use super::encode;
 use redismutex_core::Instant;
-use redismutex_core::engine::{How, ReplySlot};
+use redismutex_core::engine::{CallMode, ReplySlot};
 use redismutex_core::protocol::{Batch, Fault, FaultKind, Request, Script, Value};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl Outgoing {
         let (batch, slots) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.slots));
         if slots.len() < MIN_LOCKS_IN_BATCH {
             for ((script, request), slot) in batch.requests().iter().zip(slots) {
-                encode::call(&mut self.pending, *script, request, How::ByDigest, false);
+                encode::call(&mut self.pending, *script, request, CallMode::ByDigest, false);
                 expected.push_back(Expected::Script(slot, *script));
             }
             return;

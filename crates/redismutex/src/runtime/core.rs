@@ -198,5 +198,5 @@ pub(crate) fn read_by_waiters(core: &Core) -> Option<Arc<Connection>> {
     if let Some(node) = core.servers.only_node() {
         return node.current(Lane::Callers);
     }
-    core.servers.connection(waited_for())
+    core.servers.connection(waited_for()?)
 }

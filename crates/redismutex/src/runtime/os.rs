@@ -11,9 +11,9 @@ use crate::sys::process::Origin;
 use crate::sys::sleep::Sleep;
 use crate::sys::threads::Threads;
 use crate::sys::timer::{Alarm, Entry, Timer};
-use redismutex_core::Instant;
-use redismutex_core::engine::{Env, Event, Lane, Lease, Opening, What, lock};
+use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease, lock};
 use redismutex_core::protocol::Key;
+use redismutex_core::{ConnectionId, Instant};
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 
@@ -42,11 +42,11 @@ impl Reader {
 
 thread_local! {
     /// The connection that the future waits for which this thread polls.
-    static WAITED_FOR: Cell<u64> = const { Cell::new(0) };
+    static WAITED_FOR: Cell<Option<ConnectionId>> = const { Cell::new(None) };
 }
 
-/// The id of the connection that the future waits for which this thread polled last; 0: none.
-pub(crate) fn waited_for() -> u64 {
+/// The id of the connection that the future waits for which this thread polled last.
+pub(crate) fn waited_for() -> Option<ConnectionId> {
     WAITED_FOR.get()
 }
 
@@ -66,7 +66,7 @@ impl Os {
     pub(crate) fn new(threads: Arc<Threads>, target: Target, reader: Reader) -> Self {
         let warnings = Arc::new(Warnings::new(|fault| {
             let (key, label) = (Key::new(b""), "".into());
-            telemetry::report(Event { key, label, what: What::Degraded(fault) });
+            telemetry::report(Event { key, label, what: EventKind::Degraded(fault) });
         }));
         Self(Arc::new(Inner { threads, target, reader, warnings }))
     }
@@ -109,7 +109,7 @@ impl Env for Os {
         Sleep::new(when, self.0.threads.timer.clone())
     }
 
-    fn dial(&self, opening: Opening) -> Dial {
+    fn dial(&self, opening: ConnectOptions) -> Dial {
         let attach = match (opening.lane, &self.0.reader) {
             (Lane::Callers, Reader::External(driver)) => Some(driver()),
             #[cfg(feature = "tokio")]
@@ -130,7 +130,7 @@ impl Env for Os {
         dial.step()
     }
 
-    fn waits_for(&self, connection: u64) {
+    fn waits_for(&self, connection: Option<ConnectionId>) {
         WAITED_FOR.set(connection);
     }
 
@@ -211,7 +211,7 @@ impl Alarm for Deadline {
             Err(deadline) => Some(deadline),
             Ok(None) => None,
             Ok(Some(reason)) => {
-                let what = What::Lost { reason, fence: lease.fence };
+                let what = EventKind::Lost { reason, fence: lease.fence };
                 let (key, label) = (lease.keys.lock.clone(), lease.label.clone());
                 telemetry::report_from_timer(Event { key, label, what });
                 None

@@ -38,7 +38,7 @@ fn is_timekeeper() -> bool {
 #[cfg(any(feature = "tracing", feature = "metrics"))]
 mod outside {
     use crate::sys::process::Origin;
-    use redismutex_core::engine::{Event, What, lock};
+    use redismutex_core::engine::{Event, EventKind, lock};
     use std::collections::VecDeque;
     use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::sync::Mutex;
@@ -105,36 +105,38 @@ mod outside {
             };
         }
         match &event.what {
-            What::Acquired { waited, requests, fence } => {
+            EventKind::Acquired { waited, requests, fence } => {
                 let (waited_ms, fence) = (waited.as_millis() as u64, fence.map(u64::from));
                 tell!(debug, "acquired", waited_ms = waited_ms, requests = requests, fence = fence);
             }
-            What::Busy { waited } => {
+            EventKind::Busy { waited } => {
                 tell!(debug, "busy", waited_ms = waited.as_millis() as u64);
             }
-            What::Settling { left } => {
+            EventKind::Settling { left } => {
                 let why = redismutex_core::protocol::settling::fault(*left).message;
                 tell!(warn, "waiting for the server", why = why.as_str());
             }
-            What::WaitTroubled(fault) => {
+            EventKind::WaitTroubled(fault) => {
                 tell!(warn, "waiting without an answer", fault = fault.message.as_str());
             }
-            What::Unavailable(fault) => tell!(warn, "not acquired", fault = fault.message.as_str()),
-            What::Released => tell!(debug, "released"),
-            What::NotReleased(fault) => {
+            EventKind::Unavailable(fault) => {
+                tell!(warn, "not acquired", fault = fault.message.as_str())
+            }
+            EventKind::Released => tell!(debug, "released"),
+            EventKind::NotReleased(fault) => {
                 tell!(
                     warn,
                     "release failed: the background retries",
                     fault = fault.message.as_str()
                 );
             }
-            What::ReleasedLate => tell!(debug, "released by the background"),
-            What::Renewed => tell!(trace, "renewed"),
-            What::RenewalFailed { fault, left } => {
+            EventKind::ReleasedLate => tell!(debug, "released by the background"),
+            EventKind::Renewed => tell!(trace, "renewed"),
+            EventKind::RenewalFailed { fault, left } => {
                 let left_ms = left.as_millis() as u64;
                 tell!(warn, "a renewal failed", fault = fault.message.as_str(), left_ms = left_ms);
             }
-            What::Lost { reason, fence } => {
+            EventKind::Lost { reason, fence } => {
                 tell!(
                     error,
                     "lost while it was held",
@@ -142,7 +144,7 @@ mod outside {
                     fence = fence.map(u64::from)
                 );
             }
-            What::Degraded(fault) => {
+            EventKind::Degraded(fault) => {
                 tell!(warn, "the server refuses some commands", fault = fault.message.as_str());
             }
             _ => {}
@@ -152,17 +154,17 @@ mod outside {
     #[cfg(feature = "metrics")]
     fn count(Event { what, label, .. }: &Event) {
         let name = match what {
-            What::Acquired { .. } => "redismutex_acquired_total",
-            What::Busy { .. } => "redismutex_busy_total",
-            What::Settling { .. } => "redismutex_settling_total",
-            What::WaitTroubled(_) => "redismutex_wait_troubled_total",
-            What::Unavailable(_) => "redismutex_unavailable_total",
-            What::Released => "redismutex_released_total",
-            What::NotReleased(_) => "redismutex_release_failed_total",
-            What::ReleasedLate => "redismutex_released_late_total",
-            What::Renewed => "redismutex_renewed_total",
-            What::RenewalFailed { .. } => "redismutex_renewal_failed_total",
-            What::Lost { .. } => "redismutex_lost_total",
+            EventKind::Acquired { .. } => "redismutex_acquired_total",
+            EventKind::Busy { .. } => "redismutex_busy_total",
+            EventKind::Settling { .. } => "redismutex_settling_total",
+            EventKind::WaitTroubled(_) => "redismutex_wait_troubled_total",
+            EventKind::Unavailable(_) => "redismutex_unavailable_total",
+            EventKind::Released => "redismutex_released_total",
+            EventKind::NotReleased(_) => "redismutex_release_failed_total",
+            EventKind::ReleasedLate => "redismutex_released_late_total",
+            EventKind::Renewed => "redismutex_renewed_total",
+            EventKind::RenewalFailed { .. } => "redismutex_renewal_failed_total",
+            EventKind::Lost { .. } => "redismutex_lost_total",
             _ => return,
         };
         metrics::counter!(name, "label" => series_label(label)).increment(1);

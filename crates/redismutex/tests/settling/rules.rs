@@ -5,7 +5,7 @@ use crate::scripts::{
     settles, shows,
 };
 use redismutex_core::protocol::era_of;
-use redismutex_core::protocol::settling::{About, Confirmed, ERA, Settling, Vote, settle};
+use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, Settling, Vote, settle};
 use redismutex_testkit::server::Profile;
 use redismutex_testkit::{Flavor, Reply, Server};
 use std::time::{Duration, Instant};
@@ -55,8 +55,13 @@ fn user_without_info_waits_for_what_others_found_out() {
     let managed = server.admin();
     managed.cmd(&["AUTH", "managed", "secret"]);
     assert!(managed.cmd(&["INFO"]).is_error());
-    let said =
-        managed.cmd(&settle(ERA, LONGEST, "another history", Confirmed::NotNeeded, About::Server));
+    let said = managed.cmd(&settle(
+        ERA,
+        LONGEST,
+        "another history",
+        Confirmed::NotNeeded,
+        EraScope::Server,
+    ));
     assert_eq!(said.parts()[0].text().as_deref(), Some(""), "{said:?}");
     granted(&managed.cmd(&acquiring("a")));
     server.admin().del("key");
@@ -229,7 +234,7 @@ fn longer_lease_lengthens_the_settling_under_way() {
 fn holder_shows_itself_for_good_only_once_replicas_confirm_the_history() {
     let server = Server::start();
     let ask = |confirmed| {
-        let reply = server.admin().cmd(&settle(ERA, LONGEST, "", confirmed, About::Server));
+        let reply = server.admin().cmd(&settle(ERA, LONGEST, "", confirmed, EraScope::Server));
         reply.parts()[0].text().unwrap()
     };
     let history = ask(Confirmed::NotYet);
@@ -268,7 +273,7 @@ fn lock_that_was_taken_away_while_the_server_settles_stays_so() {
 #[test]
 fn slot_settles_with_its_server_unless_it_came_from_one_that_had_not() {
     let pair = Pair::new();
-    let ask = |server: &Server, slot: u16, known: &str, about: About<'_>| {
+    let ask = |server: &Server, slot: u16, known: &str, about: EraScope<'_>| {
         let reply =
             server.admin().cmd(&settle(&era_of(slot), LONGEST, known, Confirmed::NotNeeded, about));
         let [history, left, longest, since, state] = reply.parts() else { panic!("{reply:?}") };
@@ -278,12 +283,12 @@ fn slot_settles_with_its_server_unless_it_came_from_one_that_had_not() {
         Settling { history, left, longest, since, state }
     };
     let [home, used, unused, moved, moved_early, confirmed] = [1, 2, 3, 4, 8, 7];
-    let before = ask(&pair.old, home, "", About::Server);
-    assert!(ask(&pair.old, used, "", About::Slot(&before)).left.is_zero(), "the cluster is new");
+    let before = ask(&pair.old, home, "", EraScope::Server);
+    assert!(ask(&pair.old, used, "", EraScope::Slot(&before)).left.is_zero(), "the cluster is new");
     let record = |slot| String::from_utf8(era_of(slot)).unwrap();
     until(|| pair.new.admin().exists(&record(used)));
     let new = pair.fail_over();
-    let server = ask(new, home, &before.history, About::Server);
+    let server = ask(new, home, &before.history, EraScope::Server);
     assert!(server.left > LONGEST / 2);
     // As after a day: the server has settled.
     let since = (server.since.parse::<u64>().unwrap() - 86_400_000_000).to_string();
@@ -291,22 +296,22 @@ fn slot_settles_with_its_server_unless_it_came_from_one_that_had_not() {
     let elsewhere = |since: &str| format!("{} {since} {since} 600000 1", "f".repeat(40));
     new.admin().cmd(&["SET", &record(moved), &elsewhere(&settled.since)]);
     for slot in [used, unused, moved] {
-        assert!(ask(new, slot, "", About::Slot(&settled)).left.is_zero(), "{slot}");
+        assert!(ask(new, slot, "", EraScope::Slot(&settled)).left.is_zero(), "{slot}");
     }
     new.admin().cmd(&["SET", &record(moved_early), &elsewhere(&server.since)]);
-    let paused = ask(new, moved_early, "", About::Slot(&settled)).left;
+    let paused = ask(new, moved_early, "", EraScope::Slot(&settled)).left;
     assert!(paused > LONGEST / 2, "the server before had not settled");
     // Nor does it help that replicas confirm the server.
     new.admin().cmd(&["SET", &record(confirmed), &elsewhere(&server.since)]);
     for by_replicas in [Confirmed::NotYet, Confirmed::By(&settled.history)] {
-        let about = About::Slot(&settled);
+        let about = EraScope::Slot(&settled);
         let reply = new.admin().cmd(&settle(&era_of(confirmed), LONGEST, "", by_replicas, about));
         assert!(reply.parts()[1].int().unwrap() > 500_000, "{by_replicas:?}: {reply:?}");
     }
     // What was said by another server does not count.
-    assert!(!ask(new, 5, "", About::Slot(&server)).left.is_zero());
+    assert!(!ask(new, 5, "", EraScope::Slot(&server)).left.is_zero());
     assert!(
-        !ask(new, 6, "", About::Slot(&before)).left.is_zero(),
+        !ask(new, 6, "", EraScope::Slot(&before)).left.is_zero(),
         "it has taken over from another one"
     );
 }
@@ -316,7 +321,7 @@ fn slot_settles_with_its_server_unless_it_came_from_one_that_had_not() {
 fn server_begins_to_settle_once_replicas_confirm_it() {
     let server = Server::start();
     let ask = |confirmed: Confirmed<'_>| {
-        let reply = server.admin().cmd(&settle(ERA, LONGEST, "", confirmed, About::Server));
+        let reply = server.admin().cmd(&settle(ERA, LONGEST, "", confirmed, EraScope::Server));
         let [history, left, _, since, state] = reply.parts() else { panic!("{reply:?}") };
         assert!(left.int().unwrap() > 500_000);
         [history, since, state].map(|it| it.text().unwrap())
@@ -335,7 +340,7 @@ fn server_begins_to_settle_once_replicas_confirm_it() {
 fn replica_is_not_asked_to_settle() {
     let pair = Pair::new();
     let reply =
-        pair.new.admin().cmd(&settle(ERA, LONGEST, "", Confirmed::NotNeeded, About::Server));
+        pair.new.admin().cmd(&settle(ERA, LONGEST, "", Confirmed::NotNeeded, EraScope::Server));
     assert!(matches!(&reply, Reply::Error(error) if error.contains("READONLY")), "{reply:?}");
 }
 

@@ -1,7 +1,7 @@
 //! The scripts of servers that may have forgotten grants, asked of real servers word by word.
 
 use redismutex_core::Fence;
-use redismutex_core::protocol::settling::{About, Confirmed, ERA, Grant, Vote, restore, settle};
+use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, Grant, Vote, restore, settle};
 use redismutex_core::protocol::{Command, LockKeys, Request, Script, waiter_entry};
 use redismutex_testkit::{Reply, Server};
 use std::sync::Arc;
@@ -82,7 +82,7 @@ pub(crate) fn left(reply: &Reply) -> i64 {
 /// The server's history, and the ms for which it settles.
 pub(crate) fn settles(server: &Server, longest: Duration, known: &str) -> (String, i64) {
     let reply =
-        server.admin().cmd(&settle(ERA, longest, known, Confirmed::NotNeeded, About::Server));
+        server.admin().cmd(&settle(ERA, longest, known, Confirmed::NotNeeded, EraScope::Server));
     let [history, left, ..] = reply.parts() else { panic!("{reply:?}") };
     (history.text().unwrap(), left.int().unwrap())
 }

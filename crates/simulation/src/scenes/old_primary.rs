@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use crate::run::{Outcome, play};
 use crate::time::{SECOND, ms};
 use crate::world::World;
-use redismutex_core::engine::Held;
+use redismutex_core::engine::HeldLock;
 use std::time::Duration;
 
 const OLD: usize = 0;
@@ -37,7 +37,7 @@ impl World {
 }
 
 /// `stale` is connected to the old primary, and `holder` gets the lock from the new one.
-async fn split(stale: &Worker, holder: &Worker) -> Option<Held<SimEnv>> {
+async fn split(stale: &Worker, holder: &Worker) -> Option<HeldLock<SimEnv>> {
     stale.releases(stale.takes("before", BLOCK_TIME).await).await;
     stale.with(|world| world.switch_to(NEW));
     holder.takes("holder", BLOCK_TIME).await

@@ -2,7 +2,7 @@
 
 use super::{Case, LONGEST, Steps};
 use crate::time::{MILLISECOND, SECOND, ms, nanos};
-use redismutex_core::protocol::settling::{About, Confirmed, ERA, settle};
+use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, settle};
 use redismutex_core::protocol::{Script, era_of, slot_of};
 use redismutex_testkit::Replication;
 
@@ -40,7 +40,7 @@ fn rounds_its_uptime_down(steps: &mut Steps) -> bool {
 /// A replica has restarted as a primary, long before the Sentinels name it.
 fn ignores_uptime_in_a_service(steps: &mut Steps) -> bool {
     steps.now += 10 * nanos(LONGEST);
-    steps.send(settle(ERA, LONGEST, "the old primary's", Confirmed::NotNeeded, About::Service));
+    steps.send(settle(ERA, LONGEST, "the old primary's", Confirmed::NotNeeded, EraScope::Service));
     steps.acquires("next").is_none()
 }
 
@@ -72,9 +72,9 @@ fn settles_in_new_home_slot(steps: &mut Steps) -> bool {
         LONGEST,
         "its last run",
         Confirmed::NotNeeded,
-        About::Server,
+        EraScope::Server,
     ));
-    steps.send(settle(ERA, LONGEST, "", Confirmed::NotNeeded, About::Shard(&[before])));
+    steps.send(settle(ERA, LONGEST, "", Confirmed::NotNeeded, EraScope::Shard(&[before])));
     steps.acquires("next").is_none()
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Case, LONGEST, Steps};
 use crate::network::Call;
-use redismutex_core::engine::How;
+use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::{AcquireReply, Busy, Command, Request, Script, waiter_entry};
 use std::time::Duration;
 
@@ -12,7 +12,13 @@ pub(super) const CASES: &[(&str, Case)] = &[
 ];
 
 /// The reply to waiter `id` of a process that listens.
-fn waits(steps: &mut Steps, process: &str, id: u64, ticket: u64, how: How) -> Option<AcquireReply> {
+fn waits(
+    steps: &mut Steps,
+    process: &str,
+    id: u64,
+    ticket: u64,
+    how: CallMode,
+) -> Option<AcquireReply> {
     steps.server.machine.subscribe(process.as_bytes());
     let token = format!("{process} {id}");
     let command = Command::Acquire {
@@ -30,19 +36,19 @@ fn waits(steps: &mut Steps, process: &str, id: u64, ticket: u64, how: How) -> Op
 
 fn watches_behind_one_process(steps: &mut Steps) -> bool {
     for id in 1..30 {
-        waits(steps, "crowd", id, 0, How::InFull);
+        waits(steps, "crowd", id, 0, CallMode::InFull);
     }
-    let Some(AcquireReply::Busy(first)) = waits(steps, "other", 1, 0, How::InFull) else {
+    let Some(AcquireReply::Busy(first)) = waits(steps, "other", 1, 0, CallMode::InFull) else {
         return false;
     };
-    let again = waits(steps, "other", 1, first.server_us, How::InFull);
+    let again = waits(steps, "other", 1, first.server_us, CallMode::InFull);
     matches!(again, Some(AcquireReply::Busy(Busy { place: Some(place), .. })) if place.ahead == 1)
 }
 
 fn batch_leaves_lock_to_waiter(steps: &mut Steps) -> bool {
     for process in ["holder", "waiter"] {
-        waits(steps, process, 1, 0, How::InFull);
+        waits(steps, process, 1, 0, CallMode::InFull);
     }
     steps.now += 2 * crate::time::nanos(LONGEST);
-    matches!(waits(steps, "arrival", 1, 0, How::MayBatch), Some(AcquireReply::Busy(_)))
+    matches!(waits(steps, "arrival", 1, 0, CallMode::MayBatch), Some(AcquireReply::Busy(_)))
 }

@@ -1,7 +1,7 @@
 //! The messages between an acquisition and the engine.
 
 use crate::protocol::{Fault, LockKeys, Push, Request};
-use crate::{Fence, Instant};
+use crate::{ConnectionId, Fence, Instant};
 use std::sync::Arc;
 
 /// What the engine is to do.
@@ -58,7 +58,7 @@ pub struct Message {
     /// When it was read.
     pub received: Instant,
     /// The connection over which it came.
-    pub connection: u64,
+    pub connection: ConnectionId,
     /// What it says.
     pub push: Push,
 }

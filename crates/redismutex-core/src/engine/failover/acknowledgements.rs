@@ -1,0 +1,69 @@
+//! Whether replicas have a lease. One question serves all requests that were written to the
+//! connection before it.
+
+use crate::engine::transport::reply::lock;
+use crate::engine::transport::shared_reply::SharedReply;
+use crate::engine::{Connection, Lane};
+use crate::protocol::Fault;
+use crate::protocol::settling::Acknowledged;
+use crate::{ConnectionId, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+/// The questions that were put to one server.
+#[derive(Default)]
+pub(crate) struct Acknowledgements {
+    asked: AtomicU64,
+    /// The last one of each lane.
+    last: Mutex<[Option<Arc<ReplicaCheck>>; 2]>,
+}
+
+/// One question, and all who wait for its answer.
+pub(crate) struct ReplicaCheck {
+    number: u64,
+    connection: ConnectionId,
+    replies: Vec<Arc<SharedReply>>,
+}
+
+impl Acknowledgements {
+    /// Call this when a request has been written: every WAIT from this number on covers it.
+    pub(crate) fn next(&self) -> u64 {
+        self.asked.load(Ordering::SeqCst)
+    }
+
+    /// Asks about everything that was written to `connection` before the question `next`.
+    pub(crate) fn ask(
+        &self,
+        lane: Lane,
+        connection: &impl Connection,
+        next: u64,
+        replicas: u32,
+        patience: Duration,
+        now: Instant,
+    ) -> Arc<ReplicaCheck> {
+        let last = &mut lock(&self.last)[lane as usize];
+        let covers =
+            |it: &&Arc<ReplicaCheck>| it.connection == connection.id() && it.number >= next;
+        if let Some(question) = last.as_ref().filter(covers) {
+            return question.clone();
+        }
+        // Counted first: what is written from now on may come after the question.
+        let number = self.asked.fetch_add(1, Ordering::SeqCst);
+        let replies = connection.send(&Acknowledged::ask(replicas, patience)).into_iter();
+        let replies = replies.map(|reply| SharedReply::new(reply, now)).collect();
+        let question = ReplicaCheck { number, connection: connection.id(), replies };
+        last.insert(Arc::new(question)).clone()
+    }
+}
+
+impl ReplicaCheck {
+    pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Result<Acknowledged, Fault>> {
+        let [wait, info] = &*self.replies else {
+            return Poll::Ready(Err(Fault::not_sent("the replicas were not asked")));
+        };
+        let (wait, info) = (ready!(wait.poll(cx)), ready!(info.poll(cx)));
+        Poll::Ready(Acknowledged::parse(wait.0.clone(), info.0.clone()))
+    }
+}

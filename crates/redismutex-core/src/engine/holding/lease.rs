@@ -1,0 +1,301 @@
+//! The lease of one guard, as all see it who share it: the guard, the timer, the watchdog, and
+//! those that wait for its loss.
+
+use crate::engine::quorum::missing_votes::MissingVotes;
+use crate::engine::transport::reply::{lock, wake};
+use crate::machine::{Extended, Extension, LeaseState, LossReason, Phase};
+use crate::protocol::{Fault, LockKeys};
+use crate::{ConnectionId, Fence, Instant};
+use std::any::Any;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// The lease of one guard.
+pub struct Lease {
+    /// The lock.
+    pub keys: Arc<LockKeys>,
+    /// The owner token.
+    pub token: Arc<str>,
+    /// What the holder says of itself.
+    pub label: Arc<str>,
+    /// The fencing token.
+    pub fence: Option<Fence>,
+    pub(crate) missing_votes: MissingVotes,
+    state: Mutex<State>,
+    attached: OnceLock<Arc<dyn Any + Send + Sync>>,
+}
+
+struct State {
+    lease: LeaseState,
+    listeners: Vec<(u64, Waker)>,
+    last_id: u64,
+}
+
+impl Lease {
+    /// A lease that has just been granted.
+    pub fn new(
+        keys: Arc<LockKeys>,
+        token: Arc<str>,
+        label: Arc<str>,
+        fence: Option<Fence>,
+        lease: LeaseState,
+    ) -> Self {
+        let state = Mutex::new(State { lease, listeners: Vec::new(), last_id: 0 });
+        let (missing_votes, attached) = Default::default();
+        Self { keys, token, label, fence, missing_votes, state, attached }
+    }
+
+    /// What a face keeps for as long as the lease: made by the first call, the same for all others.
+    pub fn attached<T: Any + Send + Sync>(&self, make: impl FnOnce() -> T) -> Option<Arc<T>> {
+        self.attached.get_or_init(|| Arc::new(make())).clone().downcast().ok()
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&LeaseState) -> T) -> T {
+        read(&lock(&self.state).lease)
+    }
+
+    /// The local end of the lease.
+    pub fn deadline(&self) -> Instant {
+        self.read(LeaseState::deadline)
+    }
+
+    /// How long the lease lasts after each renewal.
+    pub fn expiry(&self) -> Duration {
+        self.read(LeaseState::expiry)
+    }
+
+    /// Whether the lock is ours now.
+    pub fn is_valid(&self, now: Instant) -> bool {
+        self.read(|lease| lease.is_valid(now))
+    }
+
+    /// For how long the lock is guaranteed to be ours.
+    pub fn remaining(&self, now: Instant) -> Duration {
+        self.read(|lease| lease.remaining(now))
+    }
+
+    /// Whether the lock is held, ended or lost.
+    pub fn phase(&self) -> Phase {
+        self.read(|lease| lease.phase().clone())
+    }
+
+    /// Whether the guard still holds it, however late it is.
+    pub fn is_held(&self) -> bool {
+        self.read(|lease| *lease.phase() == Phase::Held)
+    }
+
+    /// Why the lock was lost, if it was.
+    pub fn loss(&self) -> Option<LossReason> {
+        match self.phase() {
+            Phase::Lost(reason) => Some(reason),
+            _ => None,
+        }
+    }
+
+    /// Why the lock is lost at `now`, if it is, whether or not a timer has told so.
+    pub fn loss_at(&self, now: Instant) -> Option<LossReason> {
+        self.read(|lease| lease.loss(now))
+    }
+
+    /// Why the last renewal failed; `None` after one that succeeded.
+    pub fn renewal_fault(&self) -> Option<Fault> {
+        self.read(|lease| lease.renewal_fault().cloned())
+    }
+
+    /// When the lease is to be renewed.
+    pub fn renewal_due(&self, now: Instant) -> Instant {
+        self.read(|lease| lease.renewal_due(now))
+    }
+
+    /// Changes the state. If the lock is lost by that, wakes everyone who waits for the loss, and
+    /// returns why.
+    fn change<T>(&self, change: impl FnOnce(&mut LeaseState) -> T) -> (T, Option<LossReason>) {
+        let mut state = lock(&self.state);
+        let was_held = *state.lease.phase() == Phase::Held;
+        let value = change(&mut state.lease);
+        let phase = state.lease.phase();
+        let news = match phase {
+            Phase::Lost(reason) if was_held => Some(reason.clone()),
+            _ => None,
+        };
+        let listeners = match phase {
+            Phase::Held => Vec::new(),
+            _ => std::mem::take(&mut state.listeners),
+        };
+        drop(state);
+        if news.is_some() {
+            listeners.into_iter().for_each(|(_, waker)| wake(waker));
+        }
+        (value, news)
+    }
+
+    /// Begins a renewal. `None`: the lease has ended, or is to end by itself. `replaces`: as in
+    /// [`LeaseState::renew`].
+    pub fn renew(&self, now: Instant, replaces: bool) -> Option<Extension> {
+        self.change(|lease| lease.renew(now, replaces)).0
+    }
+
+    /// Begins an extension to `expiry` from now. `None`: the lease has ended.
+    pub fn extend(&self, now: Instant, expiry: Duration) -> Option<Extension> {
+        self.change(|lease| lease.extend(now, expiry)).0
+    }
+
+    /// The request is about to be written to a connection.
+    pub fn written(&self, now: Instant, extension: &Extension, connection: Option<ConnectionId>) {
+        self.change(|lease| lease.written(now, extension, connection));
+    }
+
+    /// The caller no longer waits for the reply.
+    pub fn abandoned(&self, now: Instant, extension: &Extension) {
+        self.change(|lease| lease.abandoned(now, extension));
+    }
+
+    /// What came of a renewal or an extension, and why the lock was lost by it, if it was.
+    pub fn answered(
+        &self,
+        now: Instant,
+        extension: &Extension,
+        answered: crate::machine::Response,
+    ) -> (Extended, Option<LossReason>) {
+        self.change(|lease| lease.answered(now, extension, answered))
+    }
+
+    /// To be called at the deadline. `Err`: it has moved, and this is when to call again; `Ok`: why
+    /// the lock was lost, where that is news.
+    ///
+    /// # Errors
+    /// The new deadline, where a renewal has moved it.
+    pub fn expire(&self, now: Instant) -> Result<Option<LossReason>, Instant> {
+        let (is_early, news) = self.change(|lease| {
+            let is_early = *lease.phase() == Phase::Held && now < lease.deadline();
+            lease.expire(now);
+            is_early.then(|| lease.deadline())
+        });
+        is_early.map_or(Ok(news), Err)
+    }
+
+    /// Wakes at the loss, at once if that was before; never where the lease ends otherwise. For
+    /// what cannot keep a [`Lost`].
+    pub fn wake_at_loss(&self, waker: Waker) {
+        let mut state = lock(&self.state);
+        match state.lease.phase() {
+            Phase::Held => {
+                state.last_id += 1;
+                let id = state.last_id;
+                state.listeners.push((id, waker));
+            }
+            Phase::Lost(_) => {
+                drop(state);
+                wake(waker);
+            }
+            Phase::Ended => {}
+        }
+    }
+
+    /// The guard has released or leaked the lock: from now on it is neither renewed nor reported
+    /// lost.
+    pub fn end(&self) {
+        self.change(LeaseState::end);
+    }
+}
+
+/// Completes once the lock is lost; never where the lease ended otherwise.
+pub struct Lost {
+    lease: Arc<Lease>,
+    /// Under which its waker is kept.
+    id: Option<u64>,
+}
+
+impl Lost {
+    /// Waits for the loss of that lease.
+    pub fn of(lease: &Arc<Lease>) -> Self {
+        Self { lease: lease.clone(), id: None }
+    }
+}
+
+impl Future for Lost {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let lease = self.lease.clone();
+        let mut state = lock(&lease.state);
+        match state.lease.phase() {
+            Phase::Lost(_) => return Poll::Ready(()),
+            Phase::Ended => return Poll::Pending,
+            Phase::Held => {}
+        }
+        if let Some((_, waker)) = state.listeners.iter_mut().find(|(id, _)| Some(*id) == self.id) {
+            waker.clone_from(cx.waker());
+        } else {
+            state.last_id += 1;
+            let id = state.last_id;
+            self.id = Some(id);
+            state.listeners.push((id, cx.waker().clone()));
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Lost {
+    fn drop(&mut self) {
+        let Some(mine) = self.id else { return };
+        let mut state = lock(&self.lease.state);
+        let at = state.listeners.iter().position(|(id, _)| *id == mine);
+        let listener = at.map(|at| state.listeners.swap_remove(at));
+        drop(state);
+        drop(listener);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Instant = Instant(1_000_000_000);
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn lease() -> Arc<Lease> {
+        let keys = LockKeys::of(b"key").unwrap().into();
+        let state = LeaseState::new(START + SECOND, SECOND, None);
+        Arc::new(Lease::new(keys, "token".into(), "".into(), None, state))
+    }
+
+    fn poll(lost: &mut Lost) -> Poll<()> {
+        Pin::new(lost).poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn lost_completes_at_the_deadline_and_stays_so() {
+        let lease = lease();
+        let mut lost = Lost::of(&lease);
+        assert!(poll(&mut lost).is_pending());
+        assert_eq!(lease.expire(START), Err(START + SECOND));
+        assert_eq!(lease.expire(START + SECOND), Ok(Some(LossReason::Expired(None))));
+        assert_eq!(lease.expire(START + SECOND), Ok(None), "told once");
+        assert!(poll(&mut lost).is_ready() && poll(&mut Lost::of(&lease)).is_ready());
+    }
+
+    #[test]
+    fn lost_never_completes_after_a_release() {
+        let lease = lease();
+        let mut lost = Lost::of(&lease);
+        assert!(poll(&mut lost).is_pending());
+        lease.end();
+        assert_eq!(lease.expire(START + SECOND), Ok(None));
+        assert!(poll(&mut lost).is_pending());
+    }
+
+    #[test]
+    fn dropped_lost_future_leaves_no_waker_behind() {
+        let lease = lease();
+        for _ in 0..10 {
+            let mut lost = Lost::of(&lease);
+            assert!(poll(&mut lost).is_pending() && poll(&mut lost).is_pending());
+            assert_eq!(lock(&lease.state).listeners.len(), 1);
+        }
+        assert!(lock(&lease.state).listeners.is_empty());
+    }
+}

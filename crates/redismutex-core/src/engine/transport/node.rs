@@ -1,0 +1,363 @@
+//! One server: its two connections, which are reopened when they close, and the identity of the
+//! server.
+
+mod connecting;
+
+use crate::engine::failover::eras::Eras;
+use crate::engine::quorum::late_extensions::LateExtensions;
+use crate::engine::transport::reply::{Wakers, lock};
+use crate::engine::{Connection, Env, Event, EventKind, Inbox, Lane};
+use crate::machine::Subscription;
+use crate::protocol::plain::Dialect;
+use crate::protocol::{Fault, Key, LockKeys};
+use crate::{ConnectionId, Instant};
+pub(crate) use connecting::Connecting;
+use connecting::Dial;
+use std::collections::{BTreeSet, HashSet};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::Wake;
+use std::time::Duration;
+
+/// A connection is given up when a request had no reply for this long, and no other request had
+/// one either.
+const SILENT_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How many locks to remember whose companion keys this user may not access. Forgetting one costs a
+/// refused request.
+const MAX_LOCKS_ALONE: usize = 10_000;
+
+/// One server that grants locks.
+pub struct Node<E: Env> {
+    env: E,
+    inbox: Arc<Inbox>,
+    state: Mutex<State<E>>,
+    /// Attempts to connect since a request last succeeded.
+    dials: AtomicU32,
+    /// The server refuses EVALSHA and accepts EVAL.
+    needs_source: AtomicBool,
+    /// `None`: the server grants locks at once, whatever it may have forgotten.
+    eras: Option<Eras>,
+    pub(crate) outvoted: LateExtensions,
+}
+
+struct State<E: Env> {
+    callers: LaneState<E>,
+    background: LaneState<E>,
+    /// In a cluster there is one for each slot in which this process has waited.
+    channels: BTreeSet<Arc<str>>,
+    dialect: Dialect,
+    /// Plain commands were used that replace the length of a lease, and may be again.
+    has_replaced_leases: bool,
+    /// Locks whose companions this user may not touch, though it may touch those of others.
+    alone: HashSet<Key>,
+    /// When the last attempt of either lane began, or is to begin.
+    last_dial: Instant,
+    /// A login has succeeded, so one that fails now may pass.
+    has_connected: bool,
+    /// When the first attempt began that found no server, since the last one that succeeded.
+    down_since: Option<Instant>,
+    /// Messages came in over the last connection.
+    takes_messages: bool,
+}
+
+struct LaneState<E: Env> {
+    connection: Option<Arc<E::Connection>>,
+    last_dial: Option<Instant>,
+    /// When an attempt last succeeded.
+    last_opened: Option<Instant>,
+    dial: Option<Dial<E>>,
+    /// Who waits for the attempt to end.
+    waiting: usize,
+    wakers: Arc<Wakers>,
+    /// How many attempts have ended, and how the last one failed.
+    attempts: u64,
+    failure: Option<Fault>,
+    /// No caller waited while the attempt failed: the next caller tries again instead of getting
+    /// that error.
+    is_abandoned: bool,
+    /// The connection that left a request without a reply, and since when. Requests with short
+    /// limits add up.
+    silent: Option<(ConnectionId, Instant)>,
+}
+
+impl<E: Env> Default for LaneState<E> {
+    fn default() -> Self {
+        Self {
+            connection: None,
+            last_dial: None,
+            last_opened: None,
+            dial: None,
+            waiting: 0,
+            wakers: Arc::default(),
+            attempts: 0,
+            failure: None,
+            is_abandoned: false,
+            silent: None,
+        }
+    }
+}
+
+impl<E: Env> State<E> {
+    fn lane(&mut self, lane: Lane) -> &mut LaneState<E> {
+        match lane {
+            Lane::Callers => &mut self.callers,
+            Lane::Background => &mut self.background,
+        }
+    }
+
+    fn live(&mut self, lane: Lane) -> Option<Arc<E::Connection>> {
+        self.lane(lane).connection.clone().filter(|it| !it.is_closed())
+    }
+}
+
+impl<E: Env> Node<E> {
+    /// A server that is not connected to yet.
+    pub fn new(env: E, inbox: Arc<Inbox>) -> Arc<Self> {
+        Self::settling(env, inbox, None)
+    }
+
+    /// A server that grants no free lock after it may have forgotten grants.
+    pub(crate) fn settling(env: E, inbox: Arc<Inbox>, eras: Option<Eras>) -> Arc<Self> {
+        let state = State {
+            callers: LaneState::default(),
+            background: LaneState::default(),
+            channels: BTreeSet::new(),
+            dialect: Dialect::default(),
+            has_replaced_leases: false,
+            alone: HashSet::new(),
+            last_dial: Instant(0),
+            has_connected: false,
+            down_since: None,
+            takes_messages: false,
+        };
+        let (dials, outvoted) = (AtomicU32::new(0), LateExtensions::default());
+        let needs_source = AtomicBool::new(false);
+        Arc::new(Self { env, inbox, state: Mutex::new(state), dials, needs_source, eras, outvoted })
+    }
+
+    /// The world around it.
+    pub fn env(&self) -> &E {
+        &self.env
+    }
+
+    /// The connection of a lane, where there is a live one.
+    pub fn current(&self, lane: Lane) -> Option<Arc<E::Connection>> {
+        lock(&self.state).live(lane)
+    }
+
+    /// The connection of callers, if it is open and has this id.
+    pub(crate) fn open_connection(&self, id: ConnectionId) -> Option<Arc<E::Connection>> {
+        self.current(Lane::Callers).filter(|it| it.id() == id)
+    }
+
+    /// The connection of a lane; opened where there is none.
+    pub fn connection(self: &Arc<Self>, lane: Lane) -> Connecting<E> {
+        Connecting::new(self.clone(), lane)
+    }
+
+    /// What the attempt to connect that is under way waits for. Empty: not known, or there is none.
+    pub(crate) fn connecting_step(&self, lane: Lane) -> String {
+        match &lock(&self.state).lane(lane).dial {
+            Some(Dial::Connecting(dial)) => E::step(dial),
+            _ => String::new(),
+        }
+    }
+
+    /// What is known of its history, where that matters.
+    pub(crate) fn eras(&self) -> Option<&Eras> {
+        self.eras.as_ref()
+    }
+
+    /// How requests about a lock are carried to it.
+    pub(crate) fn dialect(&self, key: &Key) -> Dialect {
+        let state = lock(&self.state);
+        match state.dialect {
+            Dialect::Scripts if !state.alone.is_empty() && state.alone.contains(key) => {
+                Dialect::LockOnly
+            }
+            dialect => dialect,
+        }
+    }
+
+    /// Whether a request may replace the length of a lease, so that a late one may cut it.
+    pub(crate) fn replaces_leases(&self) -> bool {
+        lock(&self.state).has_replaced_leases
+    }
+
+    /// Requests about a lock succeed in another way than before: said once, with what the server
+    /// refused.
+    pub(crate) fn adopt(&self, dialect: Dialect, key: &Key, refused: &Fault) {
+        let is_news = {
+            let mut state = lock(&self.state);
+            state.has_replaced_leases |= dialect.replaces_leases();
+            // Scripts as such are allowed.
+            if dialect == Dialect::LockOnly && &*refused.code == "NOPERM" {
+                if state.alone.len() == MAX_LOCKS_ALONE {
+                    state.alone.clear();
+                }
+                state.alone.insert(key.clone()) && state.alone.len() == 1
+            } else {
+                std::mem::replace(&mut state.dialect, dialect) != dialect
+            }
+        };
+        if !is_news {
+            return;
+        }
+        let cost = dialect.cost(refused);
+        let twice = match self.eras.is_some() && dialect != Dialect::Scripts {
+            true => ", and a failover or a restart may grant a lock twice",
+            false => "",
+        };
+        self.degraded(key, &format!("{cost}{twice}"), refused.clone());
+    }
+
+    /// Whether scripts have to be sent by EVAL.
+    pub(crate) fn needs_source(&self) -> bool {
+        self.needs_source.load(Ordering::Relaxed)
+    }
+
+    /// EVAL succeeded after EVALSHA was `refused`.
+    pub(crate) fn adopt_source(&self, key: &Key, refused: Fault) {
+        if !self.needs_source.swap(true, Ordering::Relaxed) {
+            self.degraded(key, "each request carries its whole script", refused);
+        }
+    }
+
+    /// Reports what a refusal costs.
+    pub(crate) fn degraded(&self, key: &Key, cost: &str, refused: Fault) {
+        let what = EventKind::Degraded(refused.at(format_args!("{cost}: {}", self.env.address())));
+        self.env.report(Event { key: key.clone(), label: "".into(), what });
+    }
+
+    /// A request succeeded.
+    pub(crate) fn works(&self) {
+        if self.dials.load(Ordering::Relaxed) != 0 {
+            self.dials.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// The server no longer grants locks: closes both connections. The next ones go to the server
+    /// that does.
+    pub fn leave(&self, why: &str) {
+        let lanes = {
+            let mut state = lock(&self.state);
+            [state.callers.connection.take(), state.background.connection.take()]
+        };
+        lanes.into_iter().flatten().for_each(|connection| connection.close(why));
+    }
+
+    /// Another server grants the locks now: replies of the old one are ignored, and every waiter
+    /// and holder asks the new one. `finder`: the lane whose attempt to connect noticed that, and
+    /// continues.
+    pub fn replaced(&self, why: &str, finder: Option<Lane>) {
+        self.dials.store(0, Ordering::Relaxed);
+        let abandoned = {
+            let mut state = lock(&self.state);
+            state.last_dial = Instant(0);
+            [Lane::Callers, Lane::Background].map(|lane| {
+                let it = state.lane(lane);
+                (it.last_dial, it.last_opened) = (None, None);
+                let dial = if finder == Some(lane) { None } else { it.dial.take() };
+                (dial, it.wakers.clone())
+            })
+        };
+        self.leave(why);
+        for (dial, wakers) in abandoned {
+            drop(dial);
+            wakers.wake();
+        }
+        // Those that have no connection to rely on pause between attempts.
+        self.inbox.closed(None);
+    }
+
+    /// Reads the callers' connection if no caller does.
+    pub(crate) fn read_if_idle(&self) {
+        if let Some(connection) = self.current(Lane::Callers) {
+            connection.read_if_idle();
+        }
+    }
+
+    /// A request over `connection` had no reply since `sent`.
+    pub(crate) fn suspect(&self, connection: &E::Connection, sent: Instant, patience: Duration) {
+        let (now, last_reply) = (self.env.now(), connection.last_reply());
+        if last_reply > sent {
+            return;
+        }
+        let since = self.silent_since(connection.id(), sent, last_reply);
+        if since + patience.min(SILENT_CONNECTION_TIMEOUT) <= now {
+            connection.close(&format!("no reply for {:?}", since.until(now)));
+        }
+    }
+
+    /// When the first request was sent that had no reply over this connection.
+    fn silent_since(
+        &self,
+        connection: ConnectionId,
+        sent: Instant,
+        last_reply: Instant,
+    ) -> Instant {
+        let mut state = lock(&self.state);
+        let State { callers, background, .. } = &mut *state;
+        let mut lanes = [callers, background].into_iter();
+        let is_its_own = |lane: &&mut LaneState<E>| {
+            lane.connection.as_ref().is_some_and(|it| it.id() == connection)
+        };
+        let Some(lane) = lanes.find(is_its_own) else { return sent };
+        let earlier = lane.silent.filter(|(id, since)| *id == connection && last_reply <= *since);
+        let since = earlier.map_or(sent, |(_, since)| since.min(sent));
+        lane.silent = Some((connection, since));
+        since
+    }
+
+    /// The channel of this process for a lock, if it is subscribed to it. Its name is not made
+    /// where the process has never waited.
+    pub(crate) fn standing_channel(&self, channel: impl FnOnce() -> Arc<str>) -> Option<Arc<str>> {
+        if lock(&self.state).channels.is_empty() {
+            return None;
+        }
+        let (connection, channel) = (self.current(Lane::Callers)?, channel());
+        connection.is_subscribed(&channel).then_some(channel)
+    }
+
+    /// Subscribes to the channel for a lock.
+    pub(crate) async fn subscribe(
+        self: &Arc<Self>,
+        key: &Key,
+        channel: Arc<str>,
+    ) -> Result<Subscription, Fault> {
+        let connection = self.connection(Lane::Callers).await?;
+        if !self.dialect(key).has_queue() {
+            return Ok(Subscription::NoQueue);
+        }
+        if !connection.is_subscribed(&channel) {
+            if !connection.takes_messages() {
+                return Ok(Subscription::Impossible);
+            }
+            self.env.waits_for(Some(connection.id()));
+            match connection.subscribe(&channel).await.0 {
+                Ok(_) => {}
+                Err(fault) if fault.may_pass() => return Err(fault),
+                Err(_) => return Ok(Subscription::Impossible),
+            }
+        }
+        // Also where the waiter that subscribed was cancelled before it heard of that.
+        lock(&self.state).channels.insert(channel.clone());
+        Ok(Subscription::Stands(channel))
+    }
+}
+
+impl<E: Env> Drop for Node<E> {
+    fn drop(&mut self) {
+        self.leave("it is no longer used");
+    }
+}
+
+/// The channel of a process: one for all of its waiters, or one for each slot of a cluster.
+pub(crate) fn channel_of(keys: &LockKeys, process: &str, is_sharded: bool) -> Arc<str> {
+    if is_sharded { keys.sharded_channel(process) } else { format!("redismutex:{process}") }.into()
+}
+
+#[cfg(test)]
+#[path = "node_tests.rs"]
+mod tests;

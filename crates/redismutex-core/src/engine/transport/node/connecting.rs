@@ -1,0 +1,221 @@
+//! Connecting: back-off, one attempt for all callers, and the state that a new connection resets.
+
+use super::{Node, State};
+use crate::Instant;
+use crate::engine::transport::reply::lock;
+use crate::engine::{ConnectOptions, Connection, Env, Lane};
+use crate::protocol::plain::Dialect;
+use crate::protocol::{Fault, FaultKind};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+/// The least time between two attempts to connect while no request succeeds. It grows with their
+/// number.
+const REDIAL_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_REDIAL_PAUSE: Duration = Duration::from_secs(1);
+/// The pause grows after each of these many attempts.
+const DIALS_PER_STEP: u32 = 8;
+/// The least time between two attempts of one lane, also where requests succeed: a server may
+/// answer and then close. Each lane has its own, so that callers do not wait for the background.
+const DIAL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A connection that ends before is as good as an attempt that failed.
+const SHORT_LIVED: Duration = Duration::from_secs(1);
+
+pub(super) enum Dial<E: Env> {
+    Paused(E::Sleep),
+    Connecting(E::Dial),
+}
+
+impl<E: Env> Node<E> {
+    fn poll_connection(
+        &self,
+        lane: Lane,
+        joined: u64,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Arc<E::Connection>, Fault>> {
+        let mut state = lock(&self.state);
+        loop {
+            if let Some(connection) = state.live(lane) {
+                return Poll::Ready(Ok(connection));
+            }
+            let it = state.lane(lane);
+            if it.attempts != joined
+                && let Some(fault) = &it.failure
+            {
+                return Poll::Ready(Err(fault.clone()));
+            }
+            it.wakers.add(cx.waker());
+            let waker = Waker::from(it.wakers.clone());
+            let mut shared = Context::from_waker(&waker);
+            match &mut it.dial {
+                None => self.begin_dial(&mut state, lane),
+                Some(Dial::Paused(sleep)) => {
+                    std::task::ready!(Pin::new(sleep).poll(&mut shared));
+                    self.dial(&mut state, lane);
+                }
+                Some(Dial::Connecting(dial)) => {
+                    // A caller waits for this attempt again. If it has failed while nobody waited,
+                    // a new one begins.
+                    let was_abandoned = std::mem::take(&mut it.is_abandoned);
+                    let outcome = std::task::ready!(Pin::new(dial).poll(&mut shared));
+                    if outcome.as_ref().is_err_and(Fault::may_be_outage) {
+                        let begun = it.last_dial;
+                        state.down_since = state.down_since.or(begun);
+                    }
+                    if was_abandoned && outcome.is_err() {
+                        state.lane(lane).dial = None;
+                        continue;
+                    }
+                    let replaced = self.dialled(&mut state, lane, outcome);
+                    drop(state);
+                    if let Some(replaced) = replaced {
+                        replaced.close("its node is at another server now");
+                    }
+                    waker.wake();
+                    state = lock(&self.state);
+                }
+            }
+        }
+    }
+
+    /// Connects at once, unless the last attempts brought no request that succeeded.
+    fn begin_dial(&self, state: &mut State<E>, lane: Lane) {
+        let dials = self.dials.load(Ordering::Relaxed);
+        let pause = match dials {
+            0 => Duration::ZERO,
+            _ => (REDIAL_PAUSE * (1 + dials / DIALS_PER_STEP)).min(LONGEST_REDIAL_PAUSE),
+        };
+        // Spreads processes that lost the same server.
+        let jitter = pause / 5 * (self.env.now().0 as u32 % 256) / 256;
+        let own = state.lane(lane).last_dial.map_or(Instant(0), |last| last + DIAL_INTERVAL);
+        let when = (state.last_dial + pause + jitter).max(own);
+        if when <= self.env.now() {
+            return self.dial(state, lane);
+        }
+        // The other lane goes after this one.
+        state.last_dial = when;
+        state.lane(lane).dial = Some(Dial::Paused(self.env.sleep_until(when)));
+    }
+
+    fn dial(&self, state: &mut State<E>, lane: Lane) {
+        let now = self.env.now();
+        state.last_dial = now;
+        state.lane(lane).last_dial = Some(now);
+        let is_short = state.lane(lane).last_opened.is_some_and(|it| now < it + SHORT_LIVED);
+        let is_repeated = self.dials.fetch_add(1, Ordering::Relaxed) > 0 || is_short;
+        let channels = match lane {
+            Lane::Callers => state.channels.iter().cloned().collect(),
+            Lane::Background => Vec::new(),
+        };
+        let opening = ConnectOptions {
+            lane,
+            channels,
+            inbox: self.inbox.clone(),
+            takes_messages: state.takes_messages,
+            is_repeated,
+        };
+        state.lane(lane).dial = Some(Dial::Connecting(self.env.dial(opening)));
+    }
+
+    /// An attempt has ended. The connection of the other lane is given back where it is at another
+    /// server.
+    fn dialled(
+        &self,
+        state: &mut State<E>,
+        lane: Lane,
+        outcome: Result<Arc<E::Connection>, Fault>,
+    ) -> Option<Arc<E::Connection>> {
+        let may_pass = state.has_connected;
+        let it = state.lane(lane);
+        it.dial = None;
+        it.attempts += 1;
+        match outcome {
+            Ok(connection) => {
+                it.failure = None;
+                it.last_opened = Some(self.env.now());
+                it.connection = Some(connection.clone());
+                let outage = state.down_since.take().map(|since| since.until(self.env.now()));
+                if let Some(eras) = &self.eras {
+                    eras.connected(connection.facts(), outage);
+                    eras.met(connection.server(), connection.settles());
+                }
+                state.has_connected = true;
+                state.takes_messages = connection.takes_messages();
+                // The server may allow now what it refused before.
+                state.dialect = Dialect::default();
+                state.alone.clear();
+                let other = match lane {
+                    Lane::Callers => &mut state.background.connection,
+                    Lane::Background => &mut state.callers.connection,
+                };
+                let moved = |other: &Arc<E::Connection>| matches!((other.server(), connection.server()), (Some(a), Some(b)) if a != b);
+                if other.as_ref().is_some_and(moved) { other.take() } else { None }
+            }
+            Err(mut fault) => {
+                if may_pass && !fault.may_pass() {
+                    // The password may just be changing.
+                    fault.kind = FaultKind::Refusing;
+                }
+                it.failure = Some(fault);
+                None
+            }
+        }
+    }
+}
+
+/// Waits for a connection. If all callers give up, the attempt continues for the next one:
+/// otherwise callers with a short time limit would never connect. It ends with the node.
+pub struct Connecting<E: Env> {
+    node: Arc<Node<E>>,
+    lane: Lane,
+    /// How many attempts had ended when this began to wait.
+    joined: Option<u64>,
+}
+
+impl<E: Env> Connecting<E> {
+    pub(super) fn new(node: Arc<Node<E>>, lane: Lane) -> Self {
+        Self { node, lane, joined: None }
+    }
+}
+
+impl<E: Env> Future for Connecting<E> {
+    type Output = Result<Arc<E::Connection>, Fault>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let (node, lane) = (self.node.clone(), self.lane);
+        if let Some(connection) = node.current(lane) {
+            node.env.uses(&connection);
+            return Poll::Ready(Ok(connection));
+        }
+        let joined = *self.joined.get_or_insert_with(|| {
+            let mut state = lock(&node.state);
+            let lane = state.lane(lane);
+            lane.waiting += 1;
+            lane.attempts
+        });
+        node.env.waits_for(None);
+        node.poll_connection(lane, joined, cx)
+            .map(|outcome| outcome.inspect(|it| node.env.uses(it)))
+    }
+}
+
+impl<E: Env> Drop for Connecting<E> {
+    fn drop(&mut self) {
+        if self.joined.is_none() {
+            return;
+        }
+        let mut state = lock(&self.node.state);
+        let it = state.lane(self.lane);
+        it.waiting -= 1;
+        it.is_abandoned |= it.waiting == 0 && it.dial.is_some();
+        let wakers = it.wakers.clone();
+        drop(state);
+        // One of the others has to see to the attempt now.
+        wakers.wake();
+    }
+}

@@ -1,0 +1,104 @@
+//! The place of one reply: filled by the reader of the connection, emptied by the caller.
+
+use crate::Instant;
+use crate::protocol::{Fault, Value};
+use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+
+/// Locks a mutex and ignores poisoning: no data behind these mutexes is left half changed by a
+/// panic.
+pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Wakes, and catches panics: a waker is code of the user's executor.
+pub(crate) fn wake(waker: Waker) {
+    let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
+}
+
+/// Wakes all who wait for the same thing.
+#[derive(Default)]
+pub(crate) struct Wakers(Mutex<Vec<Waker>>);
+
+impl Wakers {
+    pub(crate) fn add(&self, waker: &Waker) {
+        let mut wakers = lock(&self.0);
+        if !wakers.iter().any(|known| known.will_wake(waker)) {
+            wakers.push(waker.clone());
+        }
+    }
+}
+
+impl Wake for Wakers {
+    fn wake(self: Arc<Self>) {
+        let wakers = std::mem::take(&mut *lock(&self.0));
+        wakers.into_iter().for_each(wake);
+    }
+}
+
+type Read = (Result<Value, Fault>, Instant);
+
+enum State {
+    Missing(Option<Waker>),
+    Filled(Read),
+    Taken,
+}
+
+/// Where a connection puts a reply.
+pub struct ReplySlot(Arc<Mutex<State>>);
+
+/// A future of the reply. If it is dropped, the reply is discarded.
+pub struct Reply(Arc<Mutex<State>>);
+
+impl Reply {
+    /// A reply to come, and the place to put it.
+    pub fn new() -> (ReplySlot, Self) {
+        let state = Arc::new(Mutex::new(State::Missing(None)));
+        (ReplySlot(state.clone()), Self(state))
+    }
+
+    /// A reply that is known already.
+    pub fn known(reply: Result<Value, Fault>, now: Instant) -> Self {
+        Self(Arc::new(Mutex::new(State::Filled((reply, now)))))
+    }
+
+    /// Whether the reply is there.
+    pub fn is_there(&self) -> bool {
+        matches!(&*lock(&self.0), State::Filled(_))
+    }
+}
+
+impl ReplySlot {
+    /// The reply was read at that instant, or it is known since then that there will be none.
+    pub fn fill(self, reply: Result<Value, Fault>, read: Instant) {
+        let before = std::mem::replace(&mut *lock(&self.0), State::Filled((reply, read)));
+        if let State::Missing(Some(waker)) = before {
+            wake(waker);
+        }
+    }
+}
+
+impl Future for Reply {
+    type Output = Read;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Read> {
+        let mut state = lock(&self.0);
+        match &mut *state {
+            State::Missing(waker) => {
+                match waker {
+                    Some(waker) => waker.clone_from(cx.waker()),
+                    None => *waker = Some(cx.waker().clone()),
+                }
+                Poll::Pending
+            }
+            State::Filled(_) => match std::mem::replace(&mut *state, State::Taken) {
+                State::Filled(read) => Poll::Ready(read),
+                _ => Poll::Pending,
+            },
+            State::Taken => Poll::Pending,
+        }
+    }
+}

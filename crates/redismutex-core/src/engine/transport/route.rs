@@ -1,0 +1,310 @@
+//! Which server a lock lives on: always the same, or the owner of its slot in a cluster.
+
+mod cluster;
+mod seeds;
+
+use crate::deployment::check_expiry;
+use crate::engine::failover::eras::{Eras, Histories};
+use crate::engine::transport::node::channel_of;
+use crate::engine::transport::reply::lock;
+use crate::engine::transport::shared_reply::SharedReply;
+use crate::engine::{Env, Inbox, Lane, Node};
+use crate::protocol::{Fault, LockKeys, Value};
+use crate::{ConnectionId, Deployment, Instant};
+pub(crate) use seeds::Seeds;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+/// The way to the server of a lock.
+pub enum Route<E: Env> {
+    /// One server has all locks.
+    Server(Arc<Node<E>>),
+    /// The owner of the lock's slot has it.
+    Cluster(Arc<Cluster<E>>),
+}
+
+impl<E: Env> Clone for Route<E> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Server(node) => Self::Server(node.clone()),
+            Self::Cluster(cluster) => Self::Cluster(cluster.clone()),
+        }
+    }
+}
+
+/// A cluster, as far as it is known.
+pub struct Cluster<E: Env> {
+    /// The servers that the user named: where to ask first.
+    seeds: Vec<E>,
+    inbox: Arc<Inbox>,
+    deployment: Deployment,
+    histories: Histories,
+    state: Mutex<State<E>>,
+}
+
+/// Of many requests that are redirected at the same time, one reloads the slot map; the others only
+/// follow the redirect.
+const SLOT_MAP_RELOAD_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The slot of rank `n` is `!(n × this)`, if there is one. Being odd, it gives each slot one rank,
+/// and it spreads neighbouring ranks evenly.
+const SLOT_RANK_MULTIPLIER: u16 = 30_599;
+
+struct State<E: Env> {
+    nodes: BTreeMap<String, Arc<Node<E>>>,
+    /// The same by the id of their callers' connection, when they were last searched for one.
+    by_connection: BTreeMap<ConnectionId, Weak<Node<E>>>,
+    /// The first slot of each range, the last one, and the owner's address.
+    slots: BTreeMap<u16, (u16, String)>,
+    /// The owners of some slots were learned one by one, or are guesses: a server may have more.
+    is_partial: bool,
+    /// Servers to which a slot is moving, until they own one.
+    targets: BTreeSet<String>,
+    next_seed: usize,
+    /// When somebody last asked for them.
+    asked_for_slots: Option<Instant>,
+    /// The last question for them, and the connection that is to bring the reply.
+    question: Option<(ConnectionId, Arc<SharedReply>)>,
+}
+
+impl<E: Env> Route<E> {
+    /// One server.
+    pub fn server(env: E, inbox: Arc<Inbox>) -> Self {
+        Self::Server(Node::new(env, inbox))
+    }
+
+    /// One server that nobody replaces. After a restart, in which it may have forgotten grants, it
+    /// grants no free lock to those that knew it before until the longest lease is over.
+    pub fn restarted(env: E, inbox: Arc<Inbox>, deployment: Deployment) -> Self {
+        Self::Server(Node::settling(env, inbox, Some(Eras::of_one(deployment))))
+    }
+
+    /// The same of one that votes with others: until then it has no vote.
+    pub fn voting(env: E, inbox: Arc<Inbox>, deployment: Deployment) -> Self {
+        Self::Server(Node::settling(env, inbox, Some(Eras::of_voter(deployment))))
+    }
+
+    /// One server, which another one may replace that has not heard of the last grants. It then
+    /// waits until the longest lease is over before it grants a free lock.
+    pub fn replicated(env: E, inbox: Arc<Inbox>, deployment: Deployment) -> Self {
+        Self::Server(Node::settling(env, inbox, Some(Eras::of_primary(deployment))))
+    }
+
+    /// A cluster that can be asked at any of `seeds`, of which there is one at least.
+    pub fn cluster(seeds: Vec<E>, inbox: Arc<Inbox>, deployment: Deployment) -> Self {
+        let (nodes, slots) = (BTreeMap::new(), BTreeMap::new());
+        let state = Mutex::new(State {
+            nodes,
+            by_connection: BTreeMap::new(),
+            slots,
+            is_partial: true,
+            targets: BTreeSet::new(),
+            next_seed: 0,
+            asked_for_slots: None,
+            question: None,
+        });
+        let histories = Histories::default();
+        Self::Cluster(Arc::new(Cluster { seeds, inbox, deployment, histories, state }))
+    }
+
+    /// The world around it.
+    pub fn env(&self) -> &E {
+        match self {
+            Self::Server(node) => node.env(),
+            Self::Cluster(cluster) => &cluster.seeds[0],
+        }
+    }
+
+    /// The server to ask about a lock.
+    pub fn node(&self, keys: &LockKeys) -> Arc<Node<E>> {
+        match self {
+            Self::Server(node) => node.clone(),
+            Self::Cluster(cluster) => cluster.node(keys.slot()),
+        }
+    }
+
+    /// The servers to choose from, if no owner of a slot is known yet.
+    pub(crate) fn seeds(&self, lane: Lane) -> Option<Seeds<E>> {
+        let Self::Cluster(cluster) = self else { return None };
+        let has_choice = cluster.seeds.len() > 1 && lock(&cluster.state).slots.is_empty();
+        has_choice.then(|| Seeds::new(cluster, lane))
+    }
+
+    /// The slot whose era record speaks for a server of a cluster. All clients choose the same, and
+    /// few moves of slots change it: it is none of the first or the last.
+    pub(crate) fn home(&self, node: &Arc<Node<E>>) -> Option<u16> {
+        self.ranked_slots(node).next()
+    }
+
+    /// The slots of a server, in the order in which they are chosen to speak for it.
+    pub(crate) fn ranked_slots(&self, node: &Arc<Node<E>>) -> impl Iterator<Item = u16> {
+        let owned = match self {
+            Self::Server(_) => BTreeMap::new(),
+            Self::Cluster(cluster) => cluster.ranges_of(&node.env().address()),
+        };
+        let count = owned.iter().map(|(first, last)| (*first..=*last).len()).sum();
+        let is_owned = move |slot: &u16| {
+            owned.range(..=slot).next_back().is_some_and(|(_, last)| slot <= last)
+        };
+        (0..=u16::MAX)
+            .map(|rank| !rank.wrapping_mul(SLOT_RANK_MULTIPLIER))
+            .filter(is_owned)
+            .take(count)
+    }
+
+    /// Whether all slots of each server are known, as far as this user may ask for them.
+    pub(crate) fn is_mapped(&self) -> bool {
+        match self {
+            Self::Server(_) => true,
+            Self::Cluster(cluster) => !lock(&cluster.state).is_partial,
+        }
+    }
+
+    /// Connects, and finds out where the slots are.
+    pub(crate) async fn connect(&self) -> Result<(), Fault> {
+        match self {
+            Self::Server(node) => node.connection(Lane::Callers).await.map(drop),
+            Self::Cluster(cluster) => cluster.connect().await,
+        }
+    }
+
+    /// The open connection of callers that has this id, to any of the servers.
+    pub(crate) fn connection(&self, id: ConnectionId) -> Option<Arc<E::Connection>> {
+        match self {
+            Self::Server(node) => node.open_connection(id),
+            Self::Cluster(cluster) => cluster.connection(id),
+        }
+    }
+
+    /// Fails for a lease that is longer than the servers wait for after a failover.
+    pub(crate) fn check_expiry(&self, expiry: Duration) -> Result<(), String> {
+        match self {
+            Self::Server(node) => node.eras().map_or(Ok(()), |eras| eras.check_expiry(expiry)),
+            Self::Cluster(cluster) => check_expiry(expiry, cluster.deployment.longest()),
+        }
+    }
+
+    /// Whether replicas have to acknowledge a grant before it counts.
+    pub(crate) fn needs_acknowledgement(&self) -> bool {
+        match self {
+            Self::Server(node) => node.eras().is_some_and(|eras| eras.replicas > 0),
+            Self::Cluster(cluster) => cluster.deployment.replicas() > 0,
+        }
+    }
+
+    /// Whether a redirected request should ask for all slots.
+    pub(crate) fn is_to_learn(&self, now: Instant) -> bool {
+        let Self::Cluster(cluster) = self else { return false };
+        let mut state = lock(&cluster.state);
+        let is_time =
+            state.asked_for_slots.is_none_or(|asked| asked + SLOT_MAP_RELOAD_INTERVAL <= now);
+        if is_time {
+            state.asked_for_slots = Some(now);
+        }
+        is_time
+    }
+
+    /// Asks which servers have which slots. Where that question is on its way over this connection,
+    /// its reply serves both.
+    pub(crate) fn ask_for_slots(&self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
+        match self {
+            Self::Server(_) => None,
+            Self::Cluster(cluster) => cluster.ask_for_slots(connection),
+        }
+    }
+
+    /// This process's channel for a lock.
+    pub(crate) fn channel(&self, keys: &LockKeys, process: &str) -> Arc<str> {
+        channel_of(keys, process, matches!(self, Self::Cluster(_)))
+    }
+
+    /// The address in a redirect.
+    pub(crate) fn redirect(&self, fault: &Fault) -> Option<String> {
+        match self {
+            Self::Server(_) => None,
+            // `MOVED 3999 127.0.0.1:6381`
+            Self::Cluster(_) => Some(fault.message.split(' ').nth(2)?.to_owned()),
+        }
+    }
+
+    /// The server to which a slot is moving. It is kept, with its connections and what is known of
+    /// its restarts, though the slot map may not name it yet.
+    pub(crate) fn target(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
+        let node = self.at(near, address);
+        if let Self::Cluster(cluster) = self {
+            lock(&cluster.state).targets.insert(node.env().address());
+        }
+        node
+    }
+
+    fn at(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
+        match self {
+            Self::Server(node) => node.clone(),
+            Self::Cluster(cluster) => cluster.at(near, address),
+        }
+    }
+
+    /// Takes in a reply to CLUSTER SLOTS that came from `near`.
+    pub(crate) fn learn(&self, near: &Arc<Node<E>>, reply: &Result<Value, Fault>) {
+        let Self::Cluster(cluster) = self else { return };
+        match reply {
+            Ok(reply) => cluster.learn(near, reply),
+            Err(fault) if fault.is_about_the_way() => lock(&cluster.state).is_partial = false,
+            Err(_) => {}
+        }
+    }
+
+    /// The owner of a lock's slot is at `address`, whatever else is known.
+    pub(crate) fn owner(
+        &self,
+        keys: &LockKeys,
+        near: &Arc<Node<E>>,
+        address: &str,
+    ) -> Arc<Node<E>> {
+        if let Self::Cluster(cluster) = self {
+            // A redirect to the unknown endpoint `?` has no host, but the slot map may have one.
+            if address.starts_with("?:") {
+                let mapped = cluster.node(keys.slot());
+                if !Arc::ptr_eq(&mapped, near) {
+                    return mapped;
+                }
+            }
+            cluster.set_owner(keys.slot(), near, address);
+        }
+        self.at(near, address)
+    }
+
+    /// The owner of the lock's slot does not answer: the next request asks another server for the
+    /// new owner.
+    pub(crate) fn unreachable(&self, keys: &LockKeys, node: &Arc<Node<E>>) {
+        if let Self::Cluster(cluster) = self {
+            cluster.unreachable(keys.slot(), node);
+        }
+    }
+
+    /// Every server that is known, of which there is one at least.
+    pub fn nodes(&self) -> Vec<Arc<Node<E>>> {
+        match self {
+            Self::Server(node) => vec![node.clone()],
+            Self::Cluster(cluster) => {
+                let mut state = lock(&cluster.state);
+                if state.nodes.is_empty() {
+                    cluster.known(&mut state, cluster.seeds[0].clone());
+                }
+                state.nodes.values().cloned().collect()
+            }
+        }
+    }
+
+    /// The servers that own slots; all known servers if the slot map is empty.
+    pub(crate) fn owners(&self) -> Vec<Arc<Node<E>>> {
+        let Self::Cluster(cluster) = self else { return self.nodes() };
+        let state = lock(&cluster.state);
+        let owners: BTreeSet<_> = state.slots.values().map(|(_, address)| address).collect();
+        let owners: Vec<_> =
+            owners.into_iter().filter_map(|it| state.nodes.get(it)).cloned().collect();
+        drop(state);
+        if owners.is_empty() { self.nodes() } else { owners }
+    }
+}

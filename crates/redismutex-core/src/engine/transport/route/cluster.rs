@@ -1,0 +1,199 @@
+//! The slot map of a cluster: how it is loaded, and corrected by redirects and failures.
+
+use super::{Cluster, Seeds, State};
+use crate::ConnectionId;
+use crate::engine::failover::eras::Eras;
+use crate::engine::transport::reply::lock;
+use crate::engine::transport::shared_reply::SharedReply;
+use crate::engine::{Connection, Env, Lane, Node, within};
+use crate::machine::REPLY_TIMEOUT;
+use crate::protocol::plain::RawCommand;
+use crate::protocol::{Fault, Value};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+
+impl<E: Env> Cluster<E> {
+    /// Asks the servers that the user named, until one knows the others.
+    pub(super) async fn connect(self: &Arc<Self>) -> Result<(), Fault> {
+        let mut seeds = Seeds::new(self, Lane::Callers);
+        loop {
+            let (node, connection) = poll_fn(|cx| seeds.poll_next(cx)).await?;
+            match self.load_slots(&node, &connection).await {
+                Ok(()) => return Ok(()),
+                Err(fault) => seeds.failed(fault),
+            }
+        }
+    }
+
+    async fn load_slots(
+        &self,
+        node: &Arc<Node<E>>,
+        connection: &E::Connection,
+    ) -> Result<(), Fault> {
+        let env = node.env();
+        env.waits_for(Some(connection.id()));
+        let closed = || Fault::not_sent("nothing was sent");
+        let reply = self.ask_for_slots(connection).ok_or_else(closed)?;
+        let read = within(env, env.now() + REPLY_TIMEOUT, poll_fn(|cx| reply.poll(cx))).await;
+        let silent = || Fault::not_sent(format!("no reply from {} in time", env.address()));
+        match &read.ok_or_else(silent)?.0 {
+            Ok(Value::List(ranges)) if ranges.is_empty() => {
+                let why = format!("{} knows no slots: it has not joined a cluster", env.address());
+                return Err(Fault::not_sent(why));
+            }
+            Ok(slots) => self.learn(node, slots),
+            // This user may not read the slot map, and follows redirects instead.
+            Err(fault) if &*fault.code == "NOPERM" => lock(&self.state).is_partial = false,
+            Err(fault) => return Err(fault.clone()),
+        }
+        Ok(())
+    }
+
+    pub(super) fn ask_for_slots(&self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
+        let mut state = lock(&self.state);
+        if let Some((at, reply)) = &state.question
+            && *at == connection.id()
+            && !reply.is_there()
+        {
+            return Some(reply.clone());
+        }
+        let words = RawCommand::from([b"CLUSTER".to_vec(), b"SLOTS".to_vec()]);
+        let reply = SharedReply::new(connection.send(&[words]).pop()?, self.seeds[0].now());
+        state.question = Some((connection.id(), reply.clone()));
+        Some(reply)
+    }
+
+    pub(super) fn node(&self, slot: u16) -> Arc<Node<E>> {
+        let mut state = lock(&self.state);
+        let owner = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
+        if let Some(node) = owner.and_then(|(_, (_, address))| state.nodes.get(address)) {
+            return node.clone();
+        }
+        let seed = self.seeds[state.next_seed % self.seeds.len()].clone();
+        self.known(&mut state, seed)
+    }
+
+    /// A blocking caller asks this for every reply, so it must not cost more with more shards.
+    pub(super) fn connection(&self, id: ConnectionId) -> Option<Arc<E::Connection>> {
+        let known = lock(&self.state).by_connection.get(&id).cloned();
+        let node = known.or_else(|| {
+            let nodes: Vec<_> = lock(&self.state).nodes.values().cloned().collect();
+            let entry = |node: &Arc<Node<E>>| {
+                Some((node.current(Lane::Callers)?.id(), Arc::downgrade(node)))
+            };
+            let by_connection = nodes.iter().filter_map(entry).collect();
+            let mut state = lock(&self.state);
+            state.by_connection = by_connection;
+            state.by_connection.get(&id).cloned()
+        });
+        node?.upgrade()?.open_connection(id)
+    }
+
+    /// The first and the last slot of each range that a server owns.
+    pub(super) fn ranges_of(&self, address: &str) -> BTreeMap<u16, u16> {
+        let state = lock(&self.state);
+        let owned = state.slots.iter().filter(|(_, (_, owner))| owner == address);
+        owned.map(|(first, (last, _))| (*first, *last)).collect()
+    }
+
+    pub(super) fn known(&self, state: &mut State<E>, env: E) -> Arc<Node<E>> {
+        let eras = || Eras::of_slots(self.deployment, self.histories.clone());
+        let new = || Node::settling(env.clone(), self.inbox.clone(), Some(eras()));
+        state.nodes.entry(env.address()).or_insert_with(new).clone()
+    }
+
+    pub(super) fn at(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
+        self.known(&mut lock(&self.state), near.env().at(address))
+    }
+
+    pub(super) fn set_owner(&self, slot: u16, near: &Arc<Node<E>>, address: &str) {
+        let address = near.env().at(address).address();
+        let mut state = lock(&self.state);
+        let known = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
+        let Some((first, (last, before))) = known.map(|(first, it)| (*first, it.clone())) else {
+            state.slots.insert(slot, (slot, address));
+            state.is_partial = true;
+            return;
+        };
+        if before == address {
+            return;
+        }
+        state.is_partial = true;
+        // The range is cut in up to three.
+        state.slots.remove(&first);
+        if first < slot {
+            state.slots.insert(first, (slot - 1, before.clone()));
+        }
+        state.slots.insert(slot, (slot, address));
+        if slot < last {
+            state.slots.insert(slot + 1, (last, before));
+        }
+    }
+
+    pub(super) fn learn(&self, near: &Arc<Node<E>>, reply: &Value) {
+        let Some(ranges) = reply.list() else { return };
+        let range = |range: &Value| {
+            let [first, last, primary, ..] = range.list()? else { return None };
+            let env = near.env().at(&address_of(primary)?);
+            Some((first.count()?.try_into().ok()?, last.count()?.try_into().ok()?, env))
+        };
+        let ranges: Vec<(u16, u16, E)> = ranges.iter().filter_map(range).collect();
+        let mut state = lock(&self.state);
+        if ranges.is_empty() {
+            // That server has left the cluster, or has not joined it yet.
+            state.next_seed = state.next_seed.wrapping_add(1);
+            return;
+        }
+        state.is_partial = false;
+        state.slots.clear();
+        for (first, last, env) in ranges {
+            let address = env.address();
+            self.known(&mut state, env);
+            state.slots.insert(first, (last, address));
+        }
+        // A server that no longer owns slots is removed once it is unused.
+        let State { nodes, slots, targets, .. } = &mut *state;
+        let owns_slots = |address: &String| slots.values().any(|(_, owner)| owner == address);
+        targets.retain(|address| !owns_slots(address));
+        nodes.retain(|address, node| {
+            Arc::strong_count(node) > 1 || owns_slots(address) || targets.contains(address)
+        });
+    }
+
+    pub(super) fn unreachable(&self, slot: u16, node: &Arc<Node<E>>) {
+        let address = node.env().address();
+        let mut state = lock(&self.state);
+        // Another server may know who took over; it answers for every slot of the one that is gone.
+        state.next_seed = state.next_seed.wrapping_add(1);
+        let known = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
+        if let Some((first, (last, owner))) = known.map(|(first, it)| (*first, it.clone()))
+            && owner == address
+        {
+            state.is_partial = true;
+            // The seeds take their turn: every learned address may be gone.
+            let learned = state.nodes.values().map(|node| node.env());
+            let all: BTreeMap<_, _> =
+                learned.chain(&self.seeds).map(|env| (env.address(), env.clone())).collect();
+            let mut in_turn = all.iter().cycle().skip(state.next_seed % all.len()).take(all.len());
+            match in_turn.find(|(other, _)| **other != address) {
+                Some((other, env)) => {
+                    self.known(&mut state, env.clone());
+                    state.slots.insert(first, (last, other.clone()))
+                }
+                None => state.slots.remove(&first),
+            };
+        }
+    }
+}
+
+/// `host:port` of a node in a reply to CLUSTER SLOTS. A node that is to announce a hostname and has
+/// none announces `?`, and its IP address in the metadata.
+fn address_of(node: &Value) -> Option<String> {
+    let [endpoint, port, rest @ ..] = node.list()? else { return None };
+    let mut metadata = rest.get(1).and_then(Value::list).unwrap_or_default().chunks_exact(2);
+    let ip = metadata.find(|pair| pair[0].bytes() == Some(b"ip")).map(|pair| &pair[1]);
+    let host = ip.filter(|_| endpoint.bytes() == Some(b"?")).unwrap_or(endpoint);
+    let host = String::from_utf8_lossy(host.bytes().unwrap_or_default());
+    Some(format!("{host}:{}", port.count()?))
+}

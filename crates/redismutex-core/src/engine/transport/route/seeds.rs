@@ -1,0 +1,80 @@
+//! Connects to the servers in a cluster's URL, of which any may be dead or silent.
+
+use super::Cluster;
+use crate::engine::transport::node::Connecting;
+use crate::engine::transport::reply::lock;
+use crate::engine::{Env, Lane, Node};
+use crate::protocol::Fault;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+/// If a seed has not answered after this time, the next one is tried beside it.
+const NEXT_SEED_DELAY: Duration = Duration::from_millis(250);
+
+type Connected<E> = (Arc<Node<E>>, Arc<<E as Env>::Connection>);
+
+/// One attempt for each seed, beginning with the one that answered last.
+pub(crate) struct Seeds<E: Env> {
+    cluster: Arc<Cluster<E>>,
+    lane: Lane,
+    untried: Range<usize>,
+    attempts: Vec<(usize, Arc<Node<E>>, Connecting<E>)>,
+    delay: Option<E::Sleep>,
+    fault: Option<Fault>,
+}
+
+impl<E: Env> Seeds<E> {
+    pub(super) fn new(cluster: &Arc<Cluster<E>>, lane: Lane) -> Self {
+        let first = lock(&cluster.state).next_seed % cluster.seeds.len();
+        let (cluster, untried) = (cluster.clone(), first..first + cluster.seeds.len());
+        Self { cluster, lane, untried, attempts: Vec::new(), delay: None, fault: None }
+    }
+
+    /// The next seed that accepts a connection; an error once none is left.
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Connected<E>, Fault>> {
+        loop {
+            if let Some(connected) = self.poll_attempts(cx) {
+                return Poll::Ready(Ok(connected));
+            }
+            if let Some(delay) = &mut self.delay {
+                ready!(Pin::new(delay).poll(cx));
+                self.delay = None;
+            }
+            let Some(number) = self.untried.next() else {
+                let fault = self.fault.clone().filter(|_| self.attempts.is_empty());
+                return fault.map_or(Poll::Pending, |fault| Poll::Ready(Err(fault)));
+            };
+            let seed = &self.cluster.seeds[number % self.cluster.seeds.len()];
+            let node = self.cluster.known(&mut lock(&self.cluster.state), seed.clone());
+            self.attempts.push((number, node.clone(), node.connection(self.lane)));
+            self.delay = Some(seed.sleep_until(seed.now() + NEXT_SEED_DELAY));
+        }
+    }
+
+    /// A seed is of no use, so the next one is tried at once. A refusal, as of a wrong password,
+    /// tells the user more than a dead server.
+    pub(super) fn failed(&mut self, fault: Fault) {
+        self.delay = None;
+        self.fault = self.fault.take().into_iter().chain([fault]).min_by_key(Fault::may_pass);
+    }
+
+    fn poll_attempts(&mut self, cx: &mut Context<'_>) -> Option<Connected<E>> {
+        for at in (0..self.attempts.len()).rev() {
+            let Poll::Ready(outcome) = Pin::new(&mut self.attempts[at].2).poll(cx) else {
+                continue;
+            };
+            let (number, node, _) = self.attempts.remove(at);
+            match outcome {
+                Ok(connection) => {
+                    lock(&self.cluster.state).next_seed = number;
+                    return Some((node, connection));
+                }
+                Err(fault) => self.failed(fault),
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,63 @@
+//! One reply for all who want to know the same at the same time.
+
+use crate::Instant;
+use crate::engine::transport::reply::{Reply, Wakers, lock};
+use crate::protocol::{Fault, Value};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker, ready};
+
+/// A reply, and when it was read.
+pub(crate) type Read = Arc<(Result<Value, Fault>, Instant)>;
+
+enum State {
+    Missing(Reply),
+    Read(Read),
+}
+
+/// A reply that several wait for.
+pub(crate) struct SharedReply {
+    /// When the question was written.
+    pub(crate) sent: Instant,
+    state: Mutex<State>,
+    wakers: Arc<Wakers>,
+    was_used: AtomicBool,
+}
+
+impl SharedReply {
+    pub(crate) fn new(reply: Reply, sent: Instant) -> Arc<Self> {
+        let (state, wakers) = (Mutex::new(State::Missing(reply)), Arc::default());
+        Arc::new(Self { sent, state, wakers, was_used: AtomicBool::new(false) })
+    }
+
+    /// Whether the reply is there. It may be older than the last one that somebody has read who
+    /// asks only now.
+    pub(crate) fn is_there(&self) -> bool {
+        match &*lock(&self.state) {
+            State::Missing(reply) => reply.is_there(),
+            State::Read(_) => true,
+        }
+    }
+
+    /// Whether this is the first who uses the reply, for what has to be done only once.
+    pub(crate) fn is_first_use(&self) -> bool {
+        !self.was_used.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Read> {
+        let mut state = lock(&self.state);
+        let reply = match &mut *state {
+            State::Missing(reply) => reply,
+            State::Read(read) => return Poll::Ready(read.clone()),
+        };
+        self.wakers.add(cx.waker());
+        let waker = Waker::from(self.wakers.clone());
+        let read = Arc::new(ready!(Pin::new(reply).poll(&mut Context::from_waker(&waker))));
+        *state = State::Read(read.clone());
+        drop(state);
+        waker.wake();
+        Poll::Ready(read)
+    }
+}

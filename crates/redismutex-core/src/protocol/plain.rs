@@ -1,0 +1,242 @@
+//! How a request is carried to a server: by scripts, or by plain commands where scripts are denied.
+//!
+//! Without scripts there is no queue and no fence: waiters poll, and the fence is `None`. Found out
+//! by asking for the commands, never by version: Valkey has DELIFEQ, Redis has DELEX, and both
+//! grow.
+
+use super::request::whole_millis;
+use super::{Command, Fault, FaultKind, Request, Script, Value};
+use std::time::Duration;
+
+/// A plain command: its words.
+pub type RawCommand = Vec<Vec<u8>>;
+
+/// The way in which requests are carried to a server. Each is for users and servers that refuse the
+/// one before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// Scripts that touch the lock and its companions.
+    #[default]
+    Scripts,
+    /// One script that touches the lock alone: no queue.
+    LockOnly,
+    /// Plain commands; the lock is deleted by `DELIFEQ key value`.
+    DelIfEq,
+    /// Plain commands; the lock is deleted by `DELEX key IFEQ value`.
+    DelEx,
+}
+
+/// No acquisition has this owner token.
+const NOBODY: &str = "redismutex: nobody";
+
+impl Dialect {
+    /// The dialect to try after this one was refused.
+    pub fn next(self) -> Option<Self> {
+        match self {
+            Self::Scripts => Some(Self::LockOnly),
+            Self::LockOnly => Some(Self::DelIfEq),
+            Self::DelIfEq => Some(Self::DelEx),
+            Self::DelEx => None,
+        }
+    }
+
+    /// What users lose in this dialect, which the server's `refusal` has led to.
+    pub(crate) fn cost(self, refusal: &Fault) -> &'static str {
+        match self {
+            Self::Scripts => "",
+            // `clock.lua` writes these words.
+            Self::LockOnly if !refusal.message.contains("may not call TIME") => {
+                "waiters poll and have no order"
+            }
+            _ => "waiters poll, have no order, and get no fence",
+        }
+    }
+
+    /// Whether waiters stand in a queue.
+    pub fn has_queue(self) -> bool {
+        self == Self::Scripts
+    }
+
+    /// Whether an acquire and a renewal give a lease their own length, also where more is left.
+    /// Scripts only lengthen it.
+    pub fn replaces_leases(self) -> bool {
+        matches!(self, Self::DelIfEq | Self::DelEx)
+    }
+
+    /// The script for a request; `None` where it is done by [`commands`](Self::commands).
+    pub fn script(self, request: &Request) -> Option<Script> {
+        match self {
+            _ if request.needs_its_script() => Some(request.script()),
+            Self::Scripts => Some(request.script()),
+            Self::LockOnly => Some(Script::LockOnly),
+            Self::DelIfEq | Self::DelEx => None,
+        }
+    }
+
+    /// Proves that this user may release before anything is taken: deletes by a token that is
+    /// nobody's.
+    pub fn probe(self, request: &Request) -> RawCommand {
+        self.delete(request, NOBODY)
+    }
+
+    /// The request as plain commands, sent in one piece. [`reply`](Self::reply) makes one reply of
+    /// theirs.
+    pub fn commands(self, request: &Request) -> Vec<RawCommand> {
+        let lock = request.keys.lock.as_bytes();
+        match &request.command {
+            Command::Acquire { token, expiry, giver: Some(giver), .. } => vec![
+                compare_and_set(lock, giver, token, *expiry),
+                // Where the reply to an earlier request was lost.
+                compare_and_set(lock, token, token, *expiry),
+                words(&[b"PTTL", lock]),
+            ],
+            Command::Acquire { token, expiry, .. } => vec![
+                words(&[b"SET", lock, token.as_bytes(), b"NX", b"GET", b"PX", &millis(*expiry)]),
+                // Where the record was ours already, this makes it last; else it does nothing.
+                compare_and_set(lock, token, token, *expiry),
+                words(&[b"PTTL", lock]),
+            ],
+            Command::Renew { token, expiry } | Command::Extend { token, expiry } => {
+                vec![compare_and_set(lock, token, token, *expiry)]
+            }
+            Command::Release { token, .. } => vec![self.delete(request, token)],
+            Command::Inspect { .. } => vec![words(&[b"GET", lock]), words(&[b"PTTL", lock])],
+            Command::OnceBegin { .. } | Command::OnceEnd { .. } => Vec::new(),
+        }
+    }
+
+    /// One reply of the replies to [`commands`](Self::commands), in the shape that the scripts
+    /// give.
+    ///
+    /// # Errors
+    /// The first fault that matters to the request.
+    pub fn reply(
+        self,
+        request: &Request,
+        replies: Vec<Result<Value, Fault>>,
+    ) -> Result<Value, Fault> {
+        let mut replies = replies.into_iter();
+        let mut next =
+            || replies.next().unwrap_or_else(|| Err(Fault::unknown("a reply is missing")));
+        match &request.command {
+            Command::Acquire { token, giver, .. } => {
+                let (first, again) = (next(), next());
+                let is_ours = match giver {
+                    Some(_) => {
+                        [first, again.clone()].into_iter().try_fold(false, |is_ours, it| {
+                            Ok(is_ours | (it.map_err(no_compare_and_set)? != Value::Nil))
+                        })?
+                    }
+                    None => {
+                        let before = first?;
+                        before == Value::Nil
+                            || before.bytes() == Some(token.as_bytes())
+                                && again.map_err(no_compare_and_set)? != Value::Nil
+                    }
+                };
+                if is_ours {
+                    return Ok(Value::Bytes(b"OK".to_vec()));
+                }
+                Ok(Value::List(vec![Value::Int(0), next()?, Value::Int(0), Value::Int(1)]))
+            }
+            Command::Renew { .. } | Command::Extend { .. } => {
+                let extended = next().map_err(no_compare_and_set)? != Value::Nil;
+                Ok(Value::Int(extended.into()))
+            }
+            Command::Release { .. } | Command::OnceBegin { .. } | Command::OnceEnd { .. } => next(),
+            Command::Inspect { .. } => {
+                let (token, left) = (next()?, next()?);
+                let none = Value::List(Vec::new());
+                Ok(Value::List(vec![Value::Int(0), token, left, Value::Nil, Value::Int(0), none]))
+            }
+        }
+    }
+
+    fn delete(self, request: &Request, token: &str) -> RawCommand {
+        let (lock, token) = (request.keys.lock.as_bytes(), token.as_bytes());
+        match self {
+            Self::DelEx => words(&[b"DELEX", lock, b"IFEQ", token]),
+            _ => words(&[b"DELIFEQ", lock, token]),
+        }
+    }
+}
+
+/// Replaces the owner token `before` by `token`, if it stands there.
+fn compare_and_set(lock: &[u8], before: &str, token: &str, expiry: Duration) -> RawCommand {
+    let [before, token] = [before, token].map(str::as_bytes);
+    words(&[b"SET", lock, token, b"IFEQ", before, b"PX", &millis(expiry)])
+}
+
+fn no_compare_and_set(fault: Fault) -> Fault {
+    match fault.kind {
+        FaultKind::Nonsense => Fault {
+            kind: FaultKind::Denied,
+            message: format!(
+                "{fault} (without scripts, renewal needs a server that knows SET with IFEQ)"
+            ),
+            ..fault
+        },
+        _ => fault,
+    }
+}
+
+pub(crate) fn words(words: &[&[u8]]) -> RawCommand {
+    words.iter().map(|word| word.to_vec()).collect()
+}
+
+pub(crate) fn millis(duration: Duration) -> Vec<u8> {
+    whole_millis(duration).to_string().into_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::{AcquireReply, LockKeys};
+
+    fn request(command: Command) -> Request {
+        Request { keys: LockKeys::of(b"key").unwrap().into(), command }
+    }
+
+    /// Else the server never hears of the whole lease, and is asked for ever.
+    #[test]
+    fn one_nanosecond_too_many_is_rounded_up() {
+        assert_eq!(millis(Duration::from_millis(1387)), b"1387");
+        assert_eq!(millis(Duration::new(1, 387_000_001)), b"1388");
+    }
+
+    fn acquire() -> Request {
+        let expiry = Duration::from_secs(7);
+        let window = Duration::ZERO;
+        request(Command::Acquire {
+            token: "me".into(),
+            expiry,
+            label: "".into(),
+            entry: None,
+            window,
+            ticket: 0,
+            giver: None,
+        })
+    }
+
+    fn answered(before: Value, extended: Value) -> AcquireReply {
+        let replies = [before, extended, Value::Int(1500)].map(Ok).into();
+        AcquireReply::parse(&Dialect::DelIfEq.reply(&acquire(), replies).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn acquire_without_scripts_is_idempotent_by_token() {
+        let bytes = |text: &str| Value::Bytes(text.as_bytes().to_vec());
+        assert_eq!(answered(Value::Nil, bytes("OK")), AcquireReply::Granted(None));
+        assert_eq!(answered(bytes("me"), bytes("OK")), AcquireReply::Granted(None));
+        assert!(matches!(answered(bytes("other"), Value::Nil), AcquireReply::Busy(_)));
+    }
+
+    #[test]
+    fn every_dialect_leads_to_the_last() {
+        let mut dialect = Dialect::Scripts;
+        while let Some(next) = dialect.next() {
+            dialect = next;
+        }
+        assert_eq!(dialect, Dialect::DelEx);
+    }
+}
