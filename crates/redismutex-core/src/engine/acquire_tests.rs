@@ -1,5 +1,5 @@
+use super::super::sync::lock;
 use super::super::test_env::TestEnv;
-use super::super::transport::reply::lock;
 use super::super::{Connection, Route};
 use super::*;
 use crate::protocol::Value;

@@ -2,7 +2,7 @@
 
 use super::Event;
 use super::holding::lease::Lease;
-use super::transport::reply::Reply;
+use super::reply::Reply;
 use super::waiting::mailboxes::Inbox;
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script};

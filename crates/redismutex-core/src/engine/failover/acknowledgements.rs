@@ -1,8 +1,8 @@
 //! Whether replicas have a lease. One question serves all requests that were written to the
 //! connection before it.
 
-use crate::engine::transport::reply::lock;
-use crate::engine::transport::shared_reply::SharedReply;
+use crate::engine::shared_reply::SharedReply;
+use crate::engine::sync::lock;
 use crate::engine::{Connection, Lane};
 use crate::protocol::Fault;
 use crate::protocol::settling::Acknowledged;

@@ -3,8 +3,8 @@
 
 use crate::deployment::{self, DEFAULT_LONGEST_LEASE};
 use crate::engine::failover::acknowledgements::Acknowledgements;
-use crate::engine::transport::reply::lock;
-use crate::engine::transport::shared_reply::SharedReply;
+use crate::engine::shared_reply::SharedReply;
+use crate::engine::sync::lock;
 use crate::engine::{Connection, Lane, ServerFacts};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::settling::{self, Confirmed, EraScope, Settling};

@@ -2,7 +2,7 @@
 
 use crate::Instant;
 use crate::engine::holding::lease::Lease;
-use crate::engine::transport::reply::lock;
+use crate::engine::sync::lock;
 use crate::machine::PendingRelease;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

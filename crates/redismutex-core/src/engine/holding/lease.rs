@@ -2,7 +2,7 @@
 //! those that wait for its loss.
 
 use crate::engine::quorum::missing_votes::MissingVotes;
-use crate::engine::transport::reply::{lock, wake};
+use crate::engine::sync::{lock, wake};
 use crate::machine::{Extended, Extension, LeaseState, LossReason, Phase};
 use crate::protocol::{Fault, LockKeys};
 use crate::{ConnectionId, Fence, Instant};

@@ -5,7 +5,7 @@
 
 use crate::engine::failover::restore_claim::RestoreClaim;
 use crate::engine::holding::background::Job;
-use crate::engine::transport::servers::Detached;
+use crate::engine::servers::dispatch::Detached;
 use crate::engine::{Dispatch, Env, Event, EventKind, Lane, Lease, Servers};
 use crate::machine::{Extended, Extension, PendingRelease, Response, RoundTrip};
 use crate::protocol::Request;

@@ -5,7 +5,7 @@
 
 use crate::ConnectionId;
 use crate::engine::quorum::waiting::LastRelease;
-use crate::engine::transport::reply::{lock, wake};
+use crate::engine::sync::{lock, wake};
 use crate::protocol::Key;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -4,7 +4,7 @@
 //! can: after a release no majority renews the lease.
 
 use crate::Instant;
-use crate::engine::transport::reply::lock;
+use crate::engine::sync::lock;
 use crate::protocol::settling::Vote;
 use std::collections::BTreeMap;
 use std::sync::Mutex;

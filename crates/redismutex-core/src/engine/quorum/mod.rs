@@ -1,6 +1,5 @@
 //! Locks on several independent servers that vote.
 
-pub(super) mod late_extensions;
 pub(super) mod local_queue;
 pub(super) mod missing_votes;
 pub(super) mod same_server;

@@ -1,9 +1,6 @@
-//! Getting a request to the server that has the lock, and its reply back.
+//! Sends a request to the server that has the lock, and returns the reply.
 
-pub(super) mod dispatch;
 pub(super) mod exchange;
+mod late_extensions;
 pub(super) mod node;
-pub(super) mod reply;
 pub(super) mod route;
-pub(super) mod servers;
-pub(super) mod shared_reply;

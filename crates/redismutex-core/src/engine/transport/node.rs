@@ -4,8 +4,8 @@
 mod connecting;
 
 use crate::engine::failover::eras::Eras;
-use crate::engine::quorum::late_extensions::LateExtensions;
-use crate::engine::transport::reply::{Wakers, lock};
+use crate::engine::sync::{Wakers, lock};
+use crate::engine::transport::late_extensions::LateExtensions;
 use crate::engine::{Connection, Env, Event, EventKind, Inbox, Lane};
 use crate::machine::Subscription;
 use crate::protocol::plain::Dialect;

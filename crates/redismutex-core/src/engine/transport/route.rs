@@ -5,9 +5,9 @@ mod seeds;
 
 use crate::deployment::check_expiry;
 use crate::engine::failover::eras::{Eras, Histories};
+use crate::engine::shared_reply::SharedReply;
+use crate::engine::sync::lock;
 use crate::engine::transport::node::channel_of;
-use crate::engine::transport::reply::lock;
-use crate::engine::transport::shared_reply::SharedReply;
 use crate::engine::{Env, Inbox, Lane, Node};
 use crate::protocol::{Fault, LockKeys, Value};
 use crate::{ConnectionId, Deployment, Instant};

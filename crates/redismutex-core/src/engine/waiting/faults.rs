@@ -1,6 +1,6 @@
 //! Why waits get no answer, for those that look at them from outside.
 
-use crate::engine::transport::reply::lock;
+use crate::engine::sync::lock;
 use crate::engine::{Env, Event, EventKind, Servers};
 use crate::protocol::{Fault, Key, LockKeys};
 use std::collections::BTreeMap;

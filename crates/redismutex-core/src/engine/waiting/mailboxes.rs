@@ -2,7 +2,7 @@
 
 use crate::engine::holding::background::Background;
 use crate::engine::quorum::local_queue::{LocalQueues, ReleaseNotice};
-use crate::engine::transport::reply::{lock, wake};
+use crate::engine::sync::{lock, wake};
 use crate::machine::{Message, PendingRelease};
 use crate::protocol::{Key, LockKeys, Push, slot_of};
 use crate::{ConnectionId, Instant};

@@ -3,7 +3,7 @@
 
 use super::{Exchange, MAX_HISTORY_REQUESTS, MAX_REDIRECTS, Phase};
 use crate::engine::failover::eras::{Era, Eras};
-use crate::engine::transport::shared_reply::SharedReply;
+use crate::engine::shared_reply::SharedReply;
 use crate::engine::{Connection, Env};
 use crate::lease::length_for;
 use crate::machine::Response;

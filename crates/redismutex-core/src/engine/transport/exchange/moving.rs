@@ -2,7 +2,7 @@
 //! the queue nor the era record.
 
 use super::{Exchange, Phase};
-use crate::engine::transport::shared_reply::{Read, SharedReply};
+use crate::engine::shared_reply::{Read, SharedReply};
 use crate::engine::{Connection, Env, Route};
 use crate::machine::Response;
 use crate::protocol::plain::Dialect;

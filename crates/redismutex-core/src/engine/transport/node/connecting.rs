@@ -2,7 +2,7 @@
 
 use super::{Node, State};
 use crate::Instant;
-use crate::engine::transport::reply::lock;
+use crate::engine::sync::lock;
 use crate::engine::{ConnectOptions, Connection, Env, Lane};
 use crate::protocol::plain::Dialect;
 use crate::protocol::{Fault, FaultKind};

@@ -3,8 +3,8 @@
 use super::{Cluster, Seeds, State};
 use crate::ConnectionId;
 use crate::engine::failover::eras::Eras;
-use crate::engine::transport::reply::lock;
-use crate::engine::transport::shared_reply::SharedReply;
+use crate::engine::shared_reply::SharedReply;
+use crate::engine::sync::lock;
 use crate::engine::{Connection, Env, Lane, Node, within};
 use crate::machine::REPLY_TIMEOUT;
 use crate::protocol::plain::RawCommand;

@@ -1,8 +1,8 @@
 //! Connects to the servers in a cluster's URL, of which any may be dead or silent.
 
 use super::Cluster;
+use crate::engine::sync::lock;
 use crate::engine::transport::node::Connecting;
-use crate::engine::transport::reply::lock;
 use crate::engine::{Env, Lane, Node};
 use crate::protocol::Fault;
 use std::ops::Range;

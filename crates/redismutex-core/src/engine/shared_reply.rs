@@ -1,7 +1,8 @@
 //! One reply for all who want to know the same at the same time.
 
 use crate::Instant;
-use crate::engine::transport::reply::{Reply, Wakers, lock};
+use crate::engine::reply::Reply;
+use crate::engine::sync::{Wakers, lock};
 use crate::protocol::{Fault, Value};
 use std::future::Future;
 use std::pin::Pin;

@@ -2,17 +2,17 @@
 
 use crate::engine::failover::restore_claim::RestoreClaim;
 use crate::engine::quorum::same_server::{Voter, find_duplicate};
+use crate::engine::sync::lock;
 use crate::engine::transport::exchange::Exchange;
 use crate::engine::transport::route::Route;
-use crate::engine::transport::servers::{Detached, Handover};
-use crate::engine::{Env, Lane};
-use crate::machine::{Doubt, Response};
+use crate::engine::{Background, Env, Lane};
+use crate::machine::{Doubt, PendingRelease, Response};
 use crate::protocol::{Command, Fault, Request};
 use crate::quorum::Ballot;
 use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -30,6 +30,30 @@ pub enum Dispatch<E: Env> {
     One(Exchange<E>),
     /// Several vote.
     Votes(Box<Votes<E>>),
+}
+
+/// The watchdog checks a release that no caller waits for after this time.
+const RELEASE_CHECK_DELAY: Duration = Duration::from_millis(200);
+
+/// A request that was sent and that nobody waits for. Where it is a release, it is tried again
+/// until it is done.
+pub(crate) struct Detached<E: Env> {
+    pub(crate) ask: Dispatch<E>,
+    pub(crate) release: Option<(u64, PendingRelease)>,
+}
+
+/// Requests that nobody waits for: the watchdog takes them over.
+pub(crate) struct Handover<E: Env> {
+    pub(super) background: Arc<Background>,
+    pub(super) detached: Mutex<Vec<Detached<E>>>,
+}
+
+impl<E: Env> Handover<E> {
+    /// Sent at `now`; most are answered before anybody has to look.
+    pub(crate) fn push(&self, detached: Detached<E>, now: Instant) {
+        lock(&self.detached).push(detached);
+        self.background.look_at(now + RELEASE_CHECK_DELAY);
+    }
 }
 
 /// The votes of several servers.

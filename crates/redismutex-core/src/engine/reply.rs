@@ -1,43 +1,12 @@
 //! The place of one reply: filled by the reader of the connection, emptied by the caller.
 
 use crate::Instant;
+use crate::engine::sync::{lock, wake};
 use crate::protocol::{Fault, Value};
 use std::future::Future;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
-
-/// Locks a mutex and ignores poisoning: no data behind these mutexes is left half changed by a
-/// panic.
-pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Wakes, and catches panics: a waker is code of the user's executor.
-pub(crate) fn wake(waker: Waker) {
-    let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
-}
-
-/// Wakes all who wait for the same thing.
-#[derive(Default)]
-pub(crate) struct Wakers(Mutex<Vec<Waker>>);
-
-impl Wakers {
-    pub(crate) fn add(&self, waker: &Waker) {
-        let mut wakers = lock(&self.0);
-        if !wakers.iter().any(|known| known.will_wake(waker)) {
-            wakers.push(waker.clone());
-        }
-    }
-}
-
-impl Wake for Wakers {
-    fn wake(self: Arc<Self>) {
-        let wakers = std::mem::take(&mut *lock(&self.0));
-        wakers.into_iter().for_each(wake);
-    }
-}
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 
 type Read = (Result<Value, Fault>, Instant);
 

@@ -1,49 +1,26 @@
 //! All servers of a mutex: one, a cluster, or several that vote.
 
+pub(super) mod dispatch;
+
 use crate::engine::quorum::same_server::{Voter, find_duplicate};
-use crate::engine::transport::dispatch::Dispatch;
-use crate::engine::transport::reply::lock;
+use crate::engine::sync::lock;
 use crate::engine::transport::route::Route;
-use crate::engine::{
-    Background, Connection as _, Env, Event, EventKind, Inbox, Lane, Node, WaitFaults,
-};
+use crate::engine::{Connection as _, Env, Event, EventKind, Inbox, Lane, Node, WaitFaults};
 use crate::machine::{LossReason, PendingRelease, Response, Subscription};
 use crate::protocol::{Fault, LockKeys, Request};
 use crate::quorum;
 use crate::{ConnectionId, Instant};
+use dispatch::{Detached, Dispatch, Handover};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// The watchdog checks a release that no caller waits for after this time.
-const RELEASE_CHECK_DELAY: Duration = Duration::from_millis(200);
 /// How long the last servers may take to connect once a majority has.
 const LAST_VOTERS_TIMEOUT: Duration = Duration::from_millis(200);
 /// A subscription follows at most this many redirects.
 const MAX_REDIRECTS: u32 = 5;
-
-/// A request that was sent and that nobody waits for. Where it is a release, it is tried again
-/// until it is done.
-pub(crate) struct Detached<E: Env> {
-    pub(crate) ask: Dispatch<E>,
-    pub(crate) release: Option<(u64, PendingRelease)>,
-}
-
-/// Requests that nobody waits for: the watchdog takes them over.
-pub(crate) struct Handover<E: Env> {
-    background: Arc<Background>,
-    detached: Mutex<Vec<Detached<E>>>,
-}
-
-impl<E: Env> Handover<E> {
-    /// Sent at `now`; most are answered before anybody has to look.
-    pub(crate) fn push(&self, detached: Detached<E>, now: Instant) {
-        lock(&self.detached).push(detached);
-        self.background.look_at(now + RELEASE_CHECK_DELAY);
-    }
-}
 
 /// All servers of a mutex.
 pub struct Servers<E: Env> {

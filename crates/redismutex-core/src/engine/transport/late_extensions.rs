@@ -1,7 +1,7 @@
 //! Extensions on which a vote was decided without this server: executed late, they still cut the
 //! lease here.
 
-use crate::engine::transport::reply::lock;
+use crate::engine::sync::lock;
 use crate::machine::LATE_REPLY_WINDOW;
 use crate::{ConnectionId, Instant};
 use std::sync::{Arc, Mutex, Weak};
