@@ -21,9 +21,10 @@ import redis
 
 import redismutex
 from conftest import Server, eventually, leftovers
-from redismutex import RedisMutex, _background
-from redismutex._background import Background
-from redismutex._watch import Watch
+from redismutex import RedisMutex
+from redismutex._runtime import scheduler
+from redismutex._runtime.lease_monitor import Watch
+from redismutex._runtime.scheduler import Background
 
 OURS = (str(Path(redismutex.__file__).parent), __file__)
 
@@ -123,7 +124,7 @@ def test_background_outlasts_an_interrupted_beginning(monkeypatch: pytest.Monkey
     for begin in (Background, Watch):
         worker: Any = begin()
         with monkeypatch.context() as patched, pytest.raises(TimeLimit):
-            patched.setattr(_background, "start", interrupted)
+            patched.setattr(scheduler, "start", interrupted)
             worker.add(*((0.0, done.set) if begin is Background else (mock.Mock(expiry=1.0),)))
         done.clear()
         lease = mock.Mock(expiry=1.0, look=lambda: done.set())

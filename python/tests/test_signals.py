@@ -120,7 +120,8 @@ def test_a_handler_may_use_the_guard_that_it_interrupts(
 
 ANYWHERE = """
 import faulthandler, signal, sys
-from redismutex import RedisMutex, _core, _watch
+from redismutex import RedisMutex, _core
+from redismutex._runtime import lease_monitor
 faulthandler.dump_traceback_later(10, exit=True)
 url, key, where = sys.argv[1:]
 def interrupt():
@@ -140,7 +141,7 @@ else:
         def add(self, lease):
             interrupt()
             super().add(lease)
-    _watch._watch()._leases = Leases()
+    lease_monitor._watch()._leases = Leases()
 with RedisMutex(url, renew=True).acquire_lock(key + "2"):
     print("acquired")
 """

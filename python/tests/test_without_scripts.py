@@ -12,9 +12,9 @@ import redis.asyncio
 
 from conftest import Server
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, _core, aio
-from redismutex._client import drive
-from redismutex._core_types import NativeSettings
-from redismutex._dialect import Dialect
+from redismutex._transport.client.blocking import drive
+from redismutex._transport.client.commands import Dialect
+from redismutex._types import NativeSettings
 
 TOKEN = "ours"
 SETTINGS: NativeSettings = {

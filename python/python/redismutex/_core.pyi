@@ -6,7 +6,8 @@ from typing import Any, ClassVar, final
 
 from typing_extensions import Self, TypeAlias
 
-from ._core_types import HolderParts, Name, NativeSettings, Server, TurnOver, When
+from ._keys import Name
+from ._types import HolderParts, NativeSettings, Server, TurnOver, When
 
 __version__: str
 __all__ = [

@@ -11,7 +11,7 @@ import weakref
 from typing import Any, Optional, Protocol
 
 from . import _core
-from ._core_types import Key
+from ._keys import Key
 
 logger = logging.getLogger("redismutex")
 

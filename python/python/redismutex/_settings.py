@@ -6,12 +6,17 @@ Must not know how a lock is acquired.
 from __future__ import annotations
 
 import math
+import os
+import socket
+import sys
 from datetime import timedelta
 from enum import Enum
+from functools import lru_cache
+from pathlib import PurePath
 from typing import Any, Literal, Optional, SupportsFloat, Union
 
-from . import _core, _identity
-from ._core_types import NativeSettings
+from . import _core
+from ._types import Failover, NativeSettings
 from .errors import MutexConfigError
 
 Seconds = Union[SupportsFloat, timedelta]
@@ -249,8 +254,61 @@ class Settings:
             "expiry": None if isinstance(lasts, UnsetInt) else _expiry("expiry", lasts),
             "renew": self._renew,
             "max_hold": self._longest_hold(),
-            "label": self._label or _identity.label(),
+            "label": self._label or _default_label(),
         }
 
     def _longest_hold(self) -> Optional[float]:
         return None if self._max_hold is None else seconds("max_hold", self._max_hold)
+
+
+#: The core's defaults, or what the URL says.
+UNSET: Failover = {"longest_lease": None, "grants_at_once": None, "acknowledged_by": None}
+
+
+def failover(
+    longest_lease: Optional[Seconds] = None,
+    after_restart: Optional[AfterRestart] = None,
+    acknowledged_by: Optional[int] = None,
+) -> Failover:
+    """These settings, or an error that names the one that is wrong."""
+    longest = None if longest_lease is None else seconds("longest_lease", longest_lease)
+    if longest is not None and longest < _core.SHORTEST_EXPIRY:
+        raise MutexConfigError(f"longest_lease ({longest_lease!r}) is shorter than {_core.SHORTEST_EXPIRY} seconds")
+    if after_restart not in (None, "settle", "grant_at_once"):
+        raise MutexConfigError(f"after_restart is 'settle' or 'grant_at_once', not {after_restart!r}")
+    if acknowledged_by is not None:
+        count("acknowledged_by", acknowledged_by)
+    at_once = None if after_restart is None else after_restart == "grant_at_once"
+    return {"longest_lease": longest, "grants_at_once": at_once, "acknowledged_by": acknowledged_by}
+
+
+def refuse_through_client(settings: Failover, reason: str) -> None:
+    """Raises `MutexConfigError` if any of them is set: a client of the user cannot keep them."""
+    if settings != UNSET:
+        raise MutexConfigError(
+            "longest_lease, after_restart and acknowledged_by need a connection of our own, but locks go through "
+            f"the client: {reason}"
+        )
+
+
+_LONGEST_NAME = 60
+
+
+def _default_label() -> str:
+    """Host, process and program, as the command line has it: `web-3:4121 celery`."""
+    return _label(os.getpid())
+
+
+# A forked child is another process.
+@lru_cache(maxsize=1)
+def _label(process: int) -> str:
+    text = f"{socket.gethostname()}:{process} {_program()}".rstrip()
+    # The name of a file need not be UTF-8.
+    return text.encode("utf-8", "replace").decode()
+
+
+def _program() -> str:
+    """`manage.py`; `jobs` for `python -m jobs`. Nothing in an interactive session."""
+    path = PurePath((getattr(sys, "argv", None) or [""])[0])
+    name = path.parent.name if path.name == "__main__.py" else path.name
+    return "" if name == "-c" else name[:_LONGEST_NAME]

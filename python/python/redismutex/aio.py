@@ -8,19 +8,19 @@ import weakref
 from types import TracebackType
 from typing import Any, Optional, TypeVar, Union
 
-from . import _aio_way, _log, _loop, _threads
-from ._aio_client import ClientGrant, ClientTransport
-from ._aio_guard import Acquisition, Guard, Lost
-from ._aio_held import AwaitedView, HeldMutex
-from ._aio_native import NativeGrant, NativeTransport
-from ._aio_turn import Turn
-from ._configured import Configured, checked_value
-from ._core_types import Key, KeyLike, Name, NativeSettings
-from ._exit import after_block
-from ._flow import enclosing_tokens, self_wait_error
-from ._held import Hold, Stack
-from ._prefixed import mark_key
+from . import _log
+from ._blocks import after_block, enclosing_tokens, self_wait_error
+from ._compat.aio_held_mutex import AwaitedView, HeldMutex
+from ._compat.stack import Hold, Stack
+from ._keys import Key, KeyLike, Name, mark_key
+from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
+from ._mutex.base import Configured, checked_value
+from ._redis_py import patches
 from ._settings import AS_SET, AsSet, Seconds, count
+from ._transport import aio_native, event_loop
+from ._transport.aio_native import NativeGrant, NativeTransport
+from ._transport.client.aio import ClientGrant, ClientTransport
+from ._types import NativeSettings
 from .errors import BlockTimeExceedError, LockLost, MutexError, MutexLockError, _Forked
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
@@ -47,11 +47,11 @@ class RedisMutex(AwaitedView, Configured):
 
     def _begin(self) -> None:
         self._stacks: weakref.WeakKeyDictionary[Any, Stack[Guard]] = weakref.WeakKeyDictionary()
-        self._ready: Optional[tuple[_loop.Loop, Transport]] = None
+        self._ready: Optional[tuple[event_loop.Loop, Transport]] = None
 
     def _check_way(self) -> None:
         if self._way == "client":
-            _aio_way.check_awaited(self.redis)
+            aio_native.check_awaited(self.redis)
 
     # --- the lock of this task
 
@@ -267,8 +267,8 @@ class RedisMutex(AwaitedView, Configured):
 
     def _transport(self) -> Transport:
         """The way to the server, with the settings as they are now, for the running loop."""
-        loop = _loop.current()
-        if self._sockets is not _threads.sockets():
+        loop = event_loop.current()
+        if self._sockets is not patches.state():
             self._choose()
         # Once: another thread's loop may change it at any time.
         ready = self._ready
@@ -276,9 +276,9 @@ class RedisMutex(AwaitedView, Configured):
             return ready[1]
         settings = self._native_settings()
         if self._server is None:
-            transport: Transport = _aio_way.through(self.redis, settings)
+            transport: Transport = aio_native.through(self.redis, settings)
         else:
-            transport = _aio_way.to_server(loop, self._server, settings)
+            transport = aio_native.to_server(loop, self._server, settings)
         self._ready = (loop, transport)
         return transport
 
@@ -288,7 +288,7 @@ class RedisMutex(AwaitedView, Configured):
     def _mine(self) -> Stack[Guard]:
         task = _task()
         if task is None:
-            _loop.running()
+            event_loop.running()
             raise RuntimeError("there is no task here to hold a lock: use a guard, of acquire(key)")
         stack = self._stacks.get(task)
         if stack is None:

@@ -34,9 +34,9 @@ from apscheduler.schedulers import SchedulerAlreadyRunningError, SchedulerNotRun
 from apscheduler.schedulers.base import STATE_RUNNING
 from apscheduler.schedulers.blocking import BlockingScheduler
 
-from ._frameworks import connect, renewing
-from ._patches import greenlets
-from ._watermark import Watermark
+from ._frameworks.common import connect, renewing
+from ._frameworks.watermark import Watermark
+from ._redis_py.patches import greenlets
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError
 from .guard import Guard
 from .mutex import RedisMutex

@@ -22,7 +22,7 @@ from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
 from kombu.utils.json import dumps
 
 from . import _core
-from ._frameworks import connect, log_skip, logger, renewing
+from ._frameworks.common import connect, log_skip, logger, renewing
 from ._settings import OnBusy
 from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError, MutexUnavailableError
 from .guard import Guard, Holder

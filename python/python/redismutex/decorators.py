@@ -7,10 +7,10 @@ import functools
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union, cast, overload
 
-from ._configured import check_settings
-from ._core_types import Key
-from ._frameworks import connect, is_repeated_task, log_skip, logger, without_frames
-from ._late import is_coroutine_function, late_function, late_result
+from ._frameworks.common import connect, is_repeated_task, log_skip, logger, without_frames
+from ._frameworks.deferred import is_coroutine_function, late_function, late_result
+from ._keys import Key
+from ._mutex.base import check_settings
 from ._settings import (
     DEFAULT_BLOCK_TIME,
     DEFAULT_DELAY,

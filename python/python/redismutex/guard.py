@@ -7,12 +7,11 @@ from datetime import datetime, timedelta, timezone
 from typing import Any, NoReturn, Optional
 
 from . import _core, _log
-from ._core_types import Grant, HolderParts, Key, LeaseView
-from ._exit import after_block
-from ._flow import enter_block
-from ._prefixed import is_prefixed, mark_key
+from ._blocks import after_block, enter_block
+from ._keys import Key, is_prefixed, mark_key
+from ._runtime.lease_monitor import Lease
 from ._settings import OnLost, Seconds, seconds
-from ._watch import Lease
+from ._types import Grant, HolderParts, LeaseView
 from .errors import LockLost, MutexError, MutexLockError, MutexUnlockError
 
 # How long a wait for a loss goes without looking whether the lock was released in the meantime.

@@ -7,18 +7,20 @@ import sys
 from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union
 
-from . import _core, _log, _native, _server, _threads
-from ._client import ClientTransport
-from ._configured import Configured as Configured
-from ._configured import checked_value
-from ._core_types import Grant, Key, KeyLike, Name, NativeSettings, Transport, TurnOver
-from ._exit import after_block
-from ._flow import enclosing_tokens, known_flow, pool_call_end, self_wait_error, this_flow
-from ._following import through_client
-from ._held import Hold, PerThread
-from ._held_mutex import BlockingView, HeldMutex
-from ._prefixed import mark_key
+from . import _core, _log
+from ._blocks import after_block, enclosing_tokens, self_wait_error
+from ._compat.held_mutex import BlockingView, HeldMutex
+from ._compat.stack import Hold, PerThread
+from ._keys import Key, KeyLike, Name, mark_key
+from ._mutex.base import Configured as Configured
+from ._mutex.base import checked_value
+from ._redis_py import detection, patches
+from ._runtime.flow import known_flow, pool_call_end, this_flow
 from ._settings import AS_SET, DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, AsSet, Seconds, count
+from ._transport import native
+from ._transport.adapters import through_client
+from ._transport.client.blocking import ClientTransport
+from ._types import Grant, NativeSettings, Transport, TurnOver
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexLockError, _Forked
 from .guard import Guard, Holder, give_back
 from .periods import Done, Turn, Zone, skipped, when
@@ -47,9 +49,9 @@ class RedisMutex(BlockingView, Configured):
         self._ready: Optional[Transport] = None
 
     def _check_way(self) -> None:
-        if self._way == "client" and _server.is_async_client(self.redis):
+        if self._way == "client" and detection.is_async_client(self.redis):
             raise MutexConfigError("an asyncio client like this one can only be used by redismutex.aio.RedisMutex")
-        greenlets = _server.greenlets()
+        greenlets = detection.greenlets()
         if self._way == "native" and greenlets:
             raise MutexConfigError(f"{greenlets}: give a client of redis-py or valkey-py instead of a URL")
 
@@ -330,7 +332,7 @@ class RedisMutex(BlockingView, Configured):
     def _run(self, work: Callable[[Transport], T], settings: Optional[NativeSettings] = None) -> T:
         """Does `work` on the way to the server; `settings`: for this once."""
         ready = self._ready
-        if ready is None or self._sockets is not _threads.sockets():
+        if ready is None or self._sockets is not patches.state():
             ready = self._prepare()
         try:
             return work(ready if settings is None else ready.configured(settings))
@@ -341,13 +343,13 @@ class RedisMutex(BlockingView, Configured):
     def _prepare(self) -> Transport:
         """The way to the server, with the settings as they are now; another one in a forked
         child."""
-        if self._sockets is not _threads.sockets():
+        if self._sockets is not patches.state():
             self._choose()
         if self._server is None:
             ready: Transport = through_client(ClientTransport, self.redis, self._native_settings())
         else:
             settings = self._native_settings()
-            self._base = _native.mutex_for(self._server, _native.owner_of(self.redis), settings)
+            self._base = native.mutex_for(self._server, native.owner_of(self.redis), settings)
             ready = self._base.configured(settings)
         self._ready = ready
         return ready

@@ -7,9 +7,10 @@ from datetime import datetime, timezone, tzinfo
 from typing import Literal, Optional, Union
 
 from . import _core
-from ._core_types import Grant, Key, LastRunParts, LeaseView, TurnOver, When
+from ._keys import Key
 from ._log import logger
 from ._settings import OnLost, Seconds, seconds
+from ._types import Grant, LastRunParts, LeaseView, TurnOver, When
 from .errors import MutexConfigError
 from .guard import Guard
 

@@ -18,8 +18,8 @@ from typing import Any, Callable, Optional, Union
 from django.core.cache import caches
 from django.utils.functional import SimpleLazyObject
 
-from .._core_types import Key
-from .._frameworks import connect, logger, without_frames
+from .._frameworks.common import connect, logger, without_frames
+from .._keys import Key
 from ..decorators import with_redismutex
 from ..errors import MutexConfigError, MutexError
 from ..guard import Guard

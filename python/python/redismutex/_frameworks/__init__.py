@@ -1,0 +1,1 @@
+"""Support for the decorators and for the Celery, Django and APScheduler integrations."""

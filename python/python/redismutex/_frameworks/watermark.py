@@ -1,0 +1,78 @@
+"""The time up to which a scheduler's jobs have fired, passed from one leader to the next.
+
+It is stored in the owner tokens of two locks that are left to expire, so it works on every server
+and transport that a lock works on. The leader overwrites them in turn, which keeps the previous
+value if it dies in between. Standbys read them often enough to see each before it expires.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from typing import Any, Optional
+
+from .. import _log
+from .._settings import seconds
+from ..errors import MutexLockError
+from ..mutex import RedisMutex
+from .common import connect
+
+
+class _StampedMutex(RedisMutex):
+    """Appends a time to each owner token."""
+
+    _stamp = 0.0
+
+    def generate_unique_id(self) -> str:
+        return f"{super().generate_unique_id()}@{self._stamp!r}"
+
+
+class Watermark:
+    """The watermark of the schedulers that compete for `key`."""
+
+    def __init__(self, conn: Any, key: str, settings: Mapping[str, Any]) -> None:
+        self._mutex: _StampedMutex = connect(_StampedMutex, conn, {**settings, "renew": False, "max_hold": None})
+        self._key = key
+        self._slots = {f"{key}:fired:0": 0.0, f"{key}:fired:1": 0.0}
+        self._read_at: Optional[float] = None
+        #: Seconds for which a value stays on the server.
+        self.lifetime = seconds("expiry", self._mutex.expiry)
+        #: Unix time. No fire time up to this one may run.
+        self.value = 0.0
+
+    def read(self) -> None:
+        """Raises `value` to cover all that other processes may have fired."""
+        started = _log.now()
+        for slot in self._slots:
+            holder = self._mutex.holder(slot)
+            self._slots[slot] = 0.0 if holder is None else float(holder.value.rpartition("@")[2])
+        self.value = max(self.value, *self._slots.values())
+        if self._read_at is None:
+            may_have_missed = self._mutex.locked(self._key)
+        else:
+            may_have_missed = _log.now() - self._read_at > self.lifetime
+            if may_have_missed:
+                _log.logger.warning(
+                    "fire times of %r older than %g s are dropped: another process may have run them while "
+                    "this one had no contact with the server",
+                    self._key,
+                    self.lifetime,
+                )
+        if may_have_missed:
+            self.value = max(self.value, time.time() - self.lifetime)
+        self._read_at = started
+
+    def keep_current(self) -> None:
+        """Stands for a `read` in the leader: nobody else writes."""
+        self._read_at = _log.now()
+
+    def write(self, value: float) -> None:
+        """Stores `value`. The leader calls this before it fires anything up to that time."""
+        slot = min(self._slots, key=self._slots.__getitem__)
+        self._mutex._stamp = value = max(value, self.value)
+        self._mutex.release_by_force(slot)
+        guard = self._mutex.try_acquire(slot)
+        if guard is None:
+            raise MutexLockError(f"{slot!r} is held by someone else", slot)
+        guard.leak()
+        self._slots[slot] = self.value = value

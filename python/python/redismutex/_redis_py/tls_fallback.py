@@ -1,0 +1,133 @@
+"""Falls back to the user's client where only its TLS library accepts the certificates.
+
+OpenSSL accepts more than rustls: X.509 version 1, a host name in the common name, P-521 keys. The
+server's certificate is unknown until a connection is made, so the first request decides.
+"""
+
+from __future__ import annotations
+
+import weakref
+from contextlib import suppress
+from functools import partial
+from typing import Any, Callable, Optional
+
+from .._keys import Name
+from .._log import logger
+from .._types import NativeSettings
+from ..errors import MutexConfigError, MutexUnavailableError
+
+MakeTransport = Callable[[NativeSettings], Any]
+
+# By connection pool: why our connection fails, or `None` if it works. No entry: not yet known.
+_refusals: weakref.WeakKeyDictionary[Any, Optional[str]] = weakref.WeakKeyDictionary()
+
+
+def _pool(client: Any) -> Any:
+    return getattr(client, "connection_pool", None) or client.nodes_manager
+
+
+def _new_connection(client: Any) -> Any:
+    """One like the client's, but without its retries, which take seconds. `None` for a cluster."""
+    pool = getattr(client, "connection_pool", None)
+    return None if pool is None else pool.connection_class(**{**pool.connection_kwargs, "retry": None})
+
+
+def is_decided(client: Any) -> bool:
+    return _pool(client) in _refusals
+
+
+def refusal(client: Any) -> Optional[str]:
+    """Why our connection fails where that of `client` works, if that has happened."""
+    return _refusals.get(_pool(client))
+
+
+class TlsFallback:
+    """A blocking transport that tries our connection before its first request."""
+
+    def __init__(
+        self, client: Any, native: MakeTransport, through: MakeTransport, settings: NativeSettings
+    ) -> None:
+        self._client = client
+        self._native = native
+        self._through = through
+        self._settings = settings
+        self._chosen: Any = None
+
+    def configured(self, settings: NativeSettings) -> TlsFallback:
+        return type(self)(self._client, self._native, self._through, settings)
+
+    def __getattr__(self, method: str) -> Any:
+        if self._chosen is None and not is_decided(self._client):
+            return partial(self._probe_and_call, method)
+        return getattr(self._transport(), method)
+
+    def _transport(self) -> Any:
+        if not is_decided(self._client):
+            return self._native(self._settings)
+        if self._chosen is None:
+            self._chosen = (self._through if refusal(self._client) else self._native)(self._settings)
+        return self._chosen
+
+    def _probe_and_call(self, method: str, key: Name, *args: Any) -> Any:
+        probe = None
+        try:
+            probe = self._native(self._settings)
+            probe.holder(key)
+        except (MutexConfigError, MutexUnavailableError) as error:
+            if self._is_about_tls(error, probe):
+                # If the client fails too, our connection reports the cause.
+                with suppress(Exception):
+                    self._connect_as_client()
+                    self._fall_back(error)
+        else:
+            _refusals[_pool(self._client)] = None
+        return getattr(self._transport(), method)(key, *args)
+
+    def _connect_as_client(self) -> Any:
+        connection = _new_connection(self._client)
+        if connection is None:
+            self._client.ping()
+        else:
+            connection.connect()
+            connection.disconnect()
+
+    def _is_about_tls(self, error: Exception, probe: Any) -> bool:
+        """`probe` is `None` if the certificate files were refused before connecting."""
+        if probe is not None and isinstance(error, MutexConfigError):
+            # The server itself refused the request, so the handshake worked.
+            _refusals[_pool(self._client)] = None
+            return False
+        # A reset in the middle of a handshake may pass. A verdict on a certificate does not.
+        return probe is None or any(it in str(error) for it in ("TLS: invalid peer", "HandshakeFailure"))
+
+    def _fall_back(self, error: Exception) -> None:
+        if not is_decided(self._client):
+            _refusals[_pool(self._client)] = f"only its TLS library accepts the certificates: {error}"
+            logger.warning("locks go through the client: %s", refusal(self._client))
+
+
+class AsyncTlsFallback(TlsFallback):
+    """The same for asyncio."""
+
+    async def _probe_and_call(self, method: str, key: Name, *args: Any) -> Any:
+        probe = None
+        try:
+            probe = self._native(self._settings)
+            await probe.holder(key)
+        except (MutexConfigError, MutexUnavailableError) as error:
+            if self._is_about_tls(error, probe):
+                # If the client fails too, our connection reports the cause.
+                with suppress(Exception):
+                    await self._connect_as_client()
+                    self._fall_back(error)
+        else:
+            _refusals[_pool(self._client)] = None
+        return await getattr(self._transport(), method)(key, *args)
+
+    async def _connect_as_client(self) -> None:
+        connection = _new_connection(self._client)
+        if connection is None:
+            await self._client.ping()
+        else:
+            await connection.connect()
+            await connection.disconnect()

@@ -1,0 +1,1 @@
+"""Threads, greenlets and tasks: background jobs, forks and the exit of the process."""

@@ -1,0 +1,1 @@
+"""Carries lock requests to the server: over a native connection, or through the user's client."""

@@ -1,0 +1,118 @@
+"""Locks through a connection of our own, awaited."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Callable, Optional, Union
+
+from .. import _core
+from .._keys import Name
+from .._redis_py import detection
+from .._redis_py.tls_fallback import AsyncTlsFallback
+from .._settings import UNSET, refuse_through_client
+from .._types import Failover, HolderParts, NativeSettings, Server, TurnOver, When
+from ..errors import MutexConfigError
+from .adapters import ByContext, renaming, through_client
+from .client.aio import ClientTransport
+from .event_loop import Loop
+
+
+class NativeTransport:
+    """Acquires through one event loop's connection."""
+
+    def __init__(self, loop: Loop, server: Server, settings: NativeSettings) -> None:
+        self._loop = loop
+        self._server = server
+        self._mutex = loop.mutex_for(server, settings).configured(settings)
+
+    def configured(self, settings: NativeSettings) -> NativeTransport:
+        """The same way with other settings."""
+        return NativeTransport(self._loop, self._server, settings)
+
+    async def acquire(self, key: Name, token: Optional[str]) -> NativeGrant:
+        return NativeGrant(self._loop, await self._loop.run(self._mutex.acquire(key, token)))
+
+    async def try_acquire(self, key: Name, token: Optional[str]) -> Optional[NativeGrant]:
+        guard = await self._loop.run(self._mutex.try_acquire(key, token))
+        return None if guard is None else NativeGrant(self._loop, guard)
+
+    async def adopt(self, key: Name, token: str) -> NativeGrant:
+        return NativeGrant(self._loop, await self._loop.run(self._mutex.adopt(key, token)))
+
+    async def once(self, key: Name, when: When, retries: int) -> Union[NativeGrant, TurnOver]:
+        begun = await self._loop.run(self._mutex.once(key, when, retries))
+        return begun if isinstance(begun, tuple) else NativeGrant(self._loop, begun)
+
+    async def holder(self, key: Name) -> Optional[HolderParts]:
+        parts: Optional[HolderParts] = await self._loop.run(self._mutex.holder(key))
+        return parts
+
+    async def release_by_force(self, key: Name) -> bool:
+        return bool(await self._loop.run(self._mutex.release_by_force(key)))
+
+
+class NativeGrant:
+    """A lock that is held."""
+
+    def __init__(self, loop: Loop, guard: _core.AsyncGuard) -> None:
+        self._loop = loop
+        self._guard = guard
+        self.value: str = guard.value
+        self.fence: Optional[int] = guard.fence
+        self.due: Optional[float] = guard.due
+        self.renewal_fault: Callable[[], Optional[str]] = guard.renewal_fault
+        self.remaining: Callable[[], float] = guard.remaining
+        self.is_valid: Callable[[], bool] = guard.is_valid
+        self.is_lost: Callable[[], bool] = guard.is_lost
+        self.leak: Callable[[], None] = guard.leak
+        self.give_back: Callable[[], None] = guard.give_back
+
+    async def wait_lost(self) -> None:
+        await self._loop.run(self._guard.lost())
+
+    async def extend(self, expiry: float) -> None:
+        await self._loop.run(self._guard.extend(expiry))
+
+    async def note_end(self, exit_code: int) -> None:
+        await self._loop.run(self._guard.note_end(exit_code))
+
+    async def release(self) -> None:
+        await self._loop.run(self._guard.release())
+
+
+def to_server(loop: Loop, server: Server, settings: NativeSettings) -> Any:
+    """By a connection of our own, where the client does not change with its context."""
+    if server["proxy"] is not None:
+        return ByContext(server["proxy"], partial(_to_server_of, loop, server["failover"]), settings)
+    client, native = server["fallback"], partial(NativeTransport, loop, server)
+    if client is not None and detection.is_async_client(client):
+        return AsyncTlsFallback(
+            client, native, lambda settings: renaming(ClientTransport(client, settings), server["names"]), settings
+        )
+    return native(settings)
+
+
+def through(client: Any, settings: NativeSettings) -> Any:
+    """Through the client."""
+    return through_client(_awaited, client, settings)
+
+
+def check_awaited(client: Any) -> None:
+    """Raises `MutexConfigError` for a client whose commands cannot be awaited."""
+    if not detection.is_async_client(client):
+        raise MutexConfigError(
+            "a client like this one would block the event loop: give one of redis.asyncio or valkey.asyncio"
+        )
+
+
+def _to_server_of(loop: Loop, failover: Failover, client: Any, settings: NativeSettings) -> Any:
+    found: Union[Server, detection.Unknown] = detection.of_client(client, falls_back=failover == UNSET)
+    if isinstance(found, detection.Unknown):
+        refuse_through_client(failover, found.reason)
+        return through(client, settings)
+    return to_server(loop, {**found, "failover": failover}, settings)
+
+
+def _awaited(client: Any, settings: NativeSettings) -> ClientTransport:
+    check_awaited(client)
+    return ClientTransport(client, settings)

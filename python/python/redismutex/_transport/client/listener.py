@@ -1,0 +1,169 @@
+"""Wakes the waiters of a blocking client when the server hands them the lock.
+
+A message only makes a waiter ask again: the reply to that request proves the lease. So a lost or
+garbled message costs time, never safety.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+import weakref
+from functools import partial
+from typing import Any, Optional
+
+from ... import _log
+from ..._runtime.threads import OncePerKind, start
+from .waiters import lines
+
+# An unused subscription is closed after this time: there may be a client for each request.
+_IDLE_SECONDS = 5.0
+_READ_TIMEOUT_SECONDS = 1.0
+_RECONNECT_SECONDS = 0.25
+
+
+class Listener:
+    """The subscription of one connection pool, read by a thread or greenlet while it is in use."""
+
+    def __init__(self) -> None:
+        self.channel = f"redismutex:{os.urandom(8).hex()}"
+        #: The server has confirmed the subscription.
+        self.is_subscribed = False
+        #: The first attempt to subscribe has not ended yet.
+        self.is_connecting = False
+        #: The server does not allow the subscription.
+        self.is_refused = False
+        self._is_running = False
+        self._used_at = 0.0
+        self._process = os.getpid()
+        self._connection: Any = None
+        # A signal handler may acquire a lock while its thread is in here.
+        self._lock = threading.RLock()
+
+    def use(self) -> bool:
+        """Whether the subscription stands. It is kept for as long as the caller is in line."""
+        with self._lock:
+            self._used_at = _log.now()
+            return self.is_subscribed
+
+    def start(self, client: Any) -> None:
+        """Subscribes in the background, and rings the client's waiters when that ends."""
+        if not self._is_running:
+            self.is_connecting = True
+            try:
+                start(partial(self._run, client), "redismutex-listener")
+            except RuntimeError:
+                # No thread can be started: the waiter polls.
+                self.is_connecting = False
+
+    def _run(self, client: Any) -> None:
+        # Claimed here and not in `start`, where a signal handler's exception could come between
+        # the claim and the thread.
+        with self._lock:
+            if self._is_running:
+                self.is_connecting &= not self.is_subscribed
+                return
+            self._is_running = True
+        pool = client.connection_pool
+        while True:
+            try:
+                self._listen(client)
+                return
+            except Exception as error:
+                if _is_permanent(error):
+                    self.is_refused = True
+                    _log.once(pool, "waiters poll, because the server refuses SUBSCRIBE")
+            self._set_subscribed(pool, False)
+            if self._stop_if_idle(pool, 0.0):
+                return
+            time.sleep(_RECONNECT_SECONDS)
+
+    def _listen(self, client: Any) -> None:
+        """Reads messages until the listener is idle. Any error closes the connection."""
+        pool, channel = client.connection_pool, self.channel.encode()
+        # Not taken from the pool, whose last connection a waiter may need. Keys need not be text.
+        connection = pool.connection_class(**{**pool.connection_kwargs, "decode_responses": False})
+        self._connection = connection
+        try:
+            pubsub = client.pubsub()
+            pubsub.connection_pool = _SingleConnection(connection)
+            pubsub.subscribe(channel)
+            while not self._stop_if_idle(pool, _IDLE_SECONDS):
+                message = pubsub.get_message(timeout=_READ_TIMEOUT_SECONDS)
+                if message is None or message["channel"] != channel:
+                    continue
+                if message["type"] == "subscribe":
+                    # Also after the client has reconnected by itself, and messages were lost.
+                    self._set_subscribed(pool, True)
+                elif message["type"] == "message":
+                    # <id> <time> <fence> <expiry> <length of token> <token><key>
+                    *_, length, rest = message["data"].split(b" ", 5)
+                    lines().ring_waiter((id(pool), rest[int(length) :]), rest[: int(length)])
+        finally:
+            if self._connection is connection:
+                self._connection = None
+            with contextlib.suppress(Exception):
+                connection.disconnect()
+
+    def _set_subscribed(self, pool: Any, is_subscribed: bool) -> None:
+        changed = is_subscribed or self.is_subscribed or self.is_connecting
+        self.is_subscribed, self.is_connecting = is_subscribed, False
+        if changed:
+            lines().ring_pool(id(pool))
+
+    def _stop_if_idle(self, pool: Any, idle_seconds: float) -> bool:
+        if self._process != os.getpid():
+            # Greenlets survive a fork.
+            return True
+        with self._lock:
+            is_idle = _log.now() - self._used_at >= idle_seconds and not lines().has_pool(id(pool))
+            if is_idle or self.is_refused:
+                self._is_running = self.is_subscribed = False
+            return not self._is_running
+
+
+class _SingleConnection:
+    """The connection pool of a `PubSub` that has a connection of its own."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+
+    def get_connection(self, *_: Any, **__: Any) -> Any:
+        self._connection.connect()
+        return self._connection
+
+    def release(self, _: Any) -> None:
+        """`Listener` closes the connection."""
+
+
+def _is_permanent(error: Exception) -> bool:
+    return type(error).__name__ == "NoPermissionError" or str(error).startswith(("NOPERM", "unknown command"))
+
+
+_listeners: OncePerKind[weakref.WeakKeyDictionary[Any, Listener]] = OncePerKind(weakref.WeakKeyDictionary)
+_all: weakref.WeakSet[Listener] = weakref.WeakSet()
+
+
+def listener_of(client: Any) -> Optional[Listener]:
+    """The listener of the client's pool; `None` if the server has refused it."""
+    listener = _listeners().get(client.connection_pool)
+    if listener is None:
+        listener = _listeners().setdefault(client.connection_pool, Listener())
+        _all.add(listener)
+    return None if listener.is_refused else listener
+
+
+def _after_fork_in_child() -> None:
+    """Closes the inherited sockets, which would keep a dead parent's waiters in the queue. The
+    clients shut a socket down only in the process that opened it."""
+    for listener in list(_all):
+        if listener._connection is not None:
+            with contextlib.suppress(Exception):
+                listener._connection.disconnect()
+    _all.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork_in_child)
