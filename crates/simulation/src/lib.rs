@@ -14,43 +14,24 @@
     reason = "the engine shares by `Arc`, and a simulated world stays in one thread"
 )]
 
-mod agenda;
-mod client;
-mod conditions;
-mod copy;
-mod crowd;
-mod env;
-mod failover;
-mod faults;
+mod cases;
+mod clients;
 mod judge;
-mod matrix;
 mod mutant;
 mod mutants;
-mod network;
-mod peers;
 mod plan;
-mod process;
-mod replicas;
 mod run;
-mod scenes;
-mod serve;
-mod server;
-mod shrink;
-mod slots;
-mod steps;
 mod tally;
-mod tasks;
 mod time;
-mod trace;
 mod world;
 
-pub use conditions::Condition;
-pub use copy::write_copy;
-pub use matrix::{Kills, do_without, hunt, matrix, mutant, written};
+pub use cases::steps::wrong_steps;
 pub use mutant::{Mutant, Place};
+pub use mutants::copy::write_copy;
+pub use mutants::matrix::{Kills, do_without, hunt, matrix, mutant, written};
 pub use mutants::mutants;
+pub use plan::conditions::Condition;
 pub use plan::{Plan, Weather};
+pub use run::shrink::shrink;
 pub use run::{Outcome, run, traced};
-pub use shrink::shrink;
-pub use steps::wrong_steps;
 pub use tally::Tally;

@@ -6,8 +6,8 @@
 
 use super::Judge;
 use crate::plan::Weather;
-use crate::server::Server;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
+use crate::world::server::Server;
 use crate::world::{Event, World};
 use redismutex_core::engine::Lease;
 use redismutex_core::machine::{LossReason, Outcome};

@@ -2,9 +2,9 @@
 //!
 //! P8: every fence is greater than all before. P11: no waiter that lives is passed over.
 
-use crate::conditions::Condition;
-use crate::network::Call;
+use crate::plan::conditions::Condition;
 use crate::world::World;
+use crate::world::network::Call;
 use redismutex_core::protocol::{Command, LockKeys, Push, Request, Script, Waiter};
 use redismutex_testkit::{Members, Published, Reply};
 use std::rc::Rc;

@@ -3,9 +3,9 @@
 //! P12: nothing of those that ended and live. P13: at last nothing at all.
 
 use super::shown;
-use crate::peers::is_era;
 use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
+use crate::world::peers::is_era;
 use crate::world::{Event, World};
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ mod grants;
 mod leftovers;
 mod waits;
 
-use crate::conditions::Condition;
+use crate::plan::conditions::Condition;
 use crate::plan::{Plan, Weather};
 use crate::time::{MILLISECOND, Nanos};
 use beliefs::Belief;

@@ -4,7 +4,9 @@
 //! and another expression in the source of the core. For the last kind `cargo xtask mutants` builds
 //! a copy of the core that has all of them, and switches one on at a time.
 
+pub(crate) mod copy;
 mod engine;
+pub(crate) mod matrix;
 mod scripts;
 mod settling;
 

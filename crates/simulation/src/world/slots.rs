@@ -1,9 +1,9 @@
 //! A cluster of two primaries: who owns which slot, and slots that move.
 
-use crate::network::{Call, Down};
 use crate::plan::Weather;
-use crate::server::Server;
 use crate::world::World;
+use crate::world::network::{Call, Down};
+use crate::world::server::Server;
 use redismutex_core::protocol::slot_of;
 use redismutex_testkit::Reply;
 

@@ -1,14 +1,27 @@
 //! The world of one run: true time, what will happen, and everything that it happens to.
 
-use crate::agenda::Agenda;
+pub(crate) mod agenda;
+pub(crate) mod client;
+pub(crate) mod failover;
+pub(crate) mod faults;
+pub(crate) mod network;
+pub(crate) mod peers;
+pub(crate) mod process;
+pub(crate) mod replicas;
+pub(crate) mod serve;
+pub(crate) mod server;
+pub(crate) mod slots;
+pub(crate) mod trace;
+
 use crate::judge::Judge;
-use crate::network::{Down, Up, Wire};
 use crate::plan::Plan;
-use crate::process::Process;
-use crate::server::Server;
 use crate::tally::Tally;
 use crate::time::Nanos;
-use crate::trace::Trace;
+use crate::world::agenda::Agenda;
+use crate::world::network::{Down, Up, Wire};
+use crate::world::process::Process;
+use crate::world::server::Server;
+use crate::world::trace::Trace;
 use redismutex_core::engine::Lease;
 use redismutex_testkit::Rng;
 use std::cell::RefCell;

@@ -1,9 +1,9 @@
 //! The engine's `Env` for a process of the simulated world.
 
-use crate::client::{Client, Link, Phase};
 use crate::mutant::Twist;
-use crate::network::Up;
-use crate::slots::{address_of, member_at};
+use crate::world::client::{Client, Link, Phase};
+use crate::world::network::Up;
+use crate::world::slots::{address_of, member_at};
 use crate::world::{Alarm, Sim};
 use redismutex_core::Instant;
 use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease};

@@ -1,7 +1,9 @@
 //! Everything that a seed decides before a run begins.
 
-use crate::conditions::Condition;
+pub(crate) mod conditions;
+
 use crate::mutant::{Mutant, Twist};
+use crate::plan::conditions::Condition;
 use crate::time::{Nanos, SECOND, WORST_PPM, ms};
 use redismutex_testkit::Rng;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Replicas that lag, the Sentinels that make one of them the primary, and the news of it.
 
-use crate::conditions::Condition;
-use crate::env::SimEnv;
+use crate::clients::env::SimEnv;
 use crate::plan::Weather;
-use crate::process::Process;
-use crate::server::Server;
+use crate::plan::conditions::Condition;
 use crate::time::{MILLISECOND, Nanos, SECOND};
+use crate::world::process::Process;
+use crate::world::server::Server;
 use crate::world::{Event, World};
 use redismutex_core::engine::{Lane, Node};
 use redismutex_testkit::Replication;

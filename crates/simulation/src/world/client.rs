@@ -1,10 +1,10 @@
 //! The process's end of a connection: the engine's `Connection`, and what comes in over it.
 
 use crate::mutant::Twist;
-use crate::network::{Call, Down, Met, Up};
 use crate::plan::Weather;
-use crate::serve::names_history;
 use crate::time::{Nanos, SECOND};
+use crate::world::network::{Call, Down, Met, Up};
+use crate::world::serve::names_history;
 use crate::world::{Event, Sim, World};
 use redismutex_core::engine::{CallMode, Connection, Inbox, Lane, Reply, ReplySlot};
 use redismutex_core::protocol::plain::RawCommand;

@@ -1,8 +1,8 @@
 //! Scenes in which a process keeps its connections to a primary that was replaced.
 
 use super::{LONGEST, both};
-use crate::crowd::Worker;
-use crate::env::{SimEnv, pause};
+use crate::clients::env::{SimEnv, pause};
+use crate::clients::worker::Worker;
 use crate::mutant::Twist;
 use crate::plan::Plan;
 use crate::run::{Outcome, play};

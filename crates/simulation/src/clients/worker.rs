@@ -1,11 +1,11 @@
 //! The workers of the processes: they want locks, and hold, extend, release, drop and leak them.
 
-use crate::client::Link;
-use crate::env::{SimEnv, for_at_most, pause};
-use crate::network::Call;
+use crate::clients::env::{SimEnv, for_at_most, pause};
 use crate::plan::{Plan, Weather};
 use crate::time::ms;
 use crate::world::World;
+use crate::world::client::Link;
+use crate::world::network::Call;
 use redismutex_core::engine::{
     ConnectOptions, Connection as _, Env as _, HeldLock, Inbox, Lane, Lease, Lost, Servers,
     acquire, adopt, extend, leak, release,

@@ -1,13 +1,13 @@
 //! Which mutant breaks which promise.
 
-use crate::conditions::Condition;
-use crate::copy::SWITCH;
+use crate::cases::steps::wrong_steps;
 use crate::mutant::{Mutant, Place};
+use crate::mutants::copy::SWITCH;
 use crate::mutants::mutants;
 use crate::plan::Plan;
+use crate::plan::conditions::Condition;
 use crate::run::run;
-use crate::shrink::promise;
-use crate::steps::wrong_steps;
+use crate::run::shrink::promise;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::process::{Command, Stdio};

@@ -1,9 +1,9 @@
 //! Connections: two pipes, each in order, late and sometimes broken.
 
-use crate::client::Client;
 use crate::plan::Weather;
-use crate::replicas::Waits;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
+use crate::world::client::Client;
+use crate::world::replicas::Waits;
 use crate::world::{Event, World};
 use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::plain::RawCommand;

@@ -1,8 +1,8 @@
 //! Replicas: what reaches them and when, and who waits for that.
 
-use crate::network::{Down, Up};
 use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND};
+use crate::world::network::{Down, Up};
 use crate::world::{Event, World};
 use redismutex_testkit::{Published, Reply};
 
@@ -99,7 +99,7 @@ impl World {
 
     /// How many replicas have all that was written to a server until then.
     fn acknowledge(&self, server: usize, written: Nanos) -> usize {
-        let has_it = |it: &&crate::server::Server| {
+        let has_it = |it: &&crate::world::server::Server| {
             it.follows == Some(server) && (it.missed.is_none() || it.synced >= written)
         };
         self.servers.iter().filter(has_it).count()

@@ -1,13 +1,16 @@
 //! One run, from its seed to its verdict. The same plan gives the same run, to the last event.
 
-use crate::crowd::{Worker, foreign};
-use crate::env::{Place, SimEnv};
-use crate::failover::follow;
+pub(crate) mod executor;
+pub(crate) mod shrink;
+
+use crate::clients::env::{Place, SimEnv};
+use crate::clients::worker::{Worker, foreign};
 use crate::plan::{Plan, Weather};
+use crate::run::executor::Tasks;
 use crate::tally::Tally;
-use crate::tasks::Tasks;
 use crate::time::SECOND;
-use crate::trace::Trace;
+use crate::world::failover::follow;
+use crate::world::trace::Trace;
 use crate::world::{Event, Sim, World};
 use redismutex_core::Deployment;
 use redismutex_core::engine::{Route, Servers, Watchdog};

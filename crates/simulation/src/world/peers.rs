@@ -1,11 +1,11 @@
 //! Several servers beside each other, which vote or share the locks of a cluster: what each of them
 //! forgets, and who does not reach it.
 
-use crate::conditions::Condition;
-use crate::failover::NO_HISTORY;
 use crate::plan::Weather;
+use crate::plan::conditions::Condition;
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
+use crate::world::failover::NO_HISTORY;
 use redismutex_testkit::Replication;
 
 /// Whether a key is an era record: that of a server, or of a slot.

@@ -1,10 +1,10 @@
 //! What goes wrong, and when.
 
-use crate::client::Phase;
-use crate::conditions::Condition;
 use crate::plan::Weather;
-use crate::server::Refusal;
+use crate::plan::conditions::Condition;
 use crate::time::{Nanos, SECOND, ms, nanos};
+use crate::world::client::Phase;
+use crate::world::server::Refusal;
 use crate::world::{Event, World};
 use redismutex_core::engine::Lane;
 

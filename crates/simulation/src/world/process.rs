@@ -1,7 +1,7 @@
 //! A process: its clock, and how it is doing.
 
-use crate::failover::Known;
 use crate::time::{Clock, Nanos};
+use crate::world::failover::Known;
 use crate::world::{Event, World};
 use redismutex_core::Instant;
 use redismutex_core::engine::Inbox;

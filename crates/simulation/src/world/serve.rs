@@ -1,13 +1,13 @@
 //! What becomes of a request at a server: it is served, refused, or lies there while the server
 //! stands still.
 
-use crate::conditions::Condition;
-use crate::network::{Call, Down, Met, Up};
-use crate::peers::Kept;
 use crate::plan::Weather;
-use crate::server::{Refusal, Server};
-use crate::slots::is_sharded;
+use crate::plan::conditions::Condition;
 use crate::time::SECOND;
+use crate::world::network::{Call, Down, Met, Up};
+use crate::world::peers::Kept;
+use crate::world::server::{Refusal, Server};
+use crate::world::slots::is_sharded;
 use crate::world::{Event, World};
 use redismutex_core::protocol::Script;
 use redismutex_testkit::{Published, Reply};

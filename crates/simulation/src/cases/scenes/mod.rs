@@ -3,17 +3,17 @@
 
 mod old_primary;
 
-use crate::crowd::Worker;
-use crate::env::{SimEnv, pause};
+use crate::clients::env::{SimEnv, pause};
+use crate::clients::worker::Worker;
 use crate::mutant::Mutant;
-use crate::network::Down;
-use crate::peers::Kept;
 use crate::plan::{Plan, Weather};
+use crate::run::shrink::promise;
 use crate::run::{Outcome, play};
-use crate::server::Refusal;
-use crate::shrink::promise;
 use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::World;
+use crate::world::network::Down;
+use crate::world::peers::Kept;
+use crate::world::server::Refusal;
 use redismutex_core::Settings;
 use redismutex_core::engine::{HeldLock, Lane, acquire, extend, release};
 use redismutex_core::protocol::Script;

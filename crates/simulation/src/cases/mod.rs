@@ -1,0 +1,4 @@
+//! Fixed orders of events that random runs rarely produce.
+
+pub(crate) mod scenes;
+pub(crate) mod steps;

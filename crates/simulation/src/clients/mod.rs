@@ -1,0 +1,4 @@
+//! The code that runs inside simulated processes.
+
+pub(crate) mod env;
+pub(crate) mod worker;
