@@ -1,6 +1,6 @@
-//! Between Python's values and the library's.
+//! Conversions between Python values and the library's types.
 
-use crate::errors::raised;
+use crate::errors::to_exception;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
@@ -43,9 +43,9 @@ impl<'py> FromPyObject<'_, 'py> for Seconds {
     }
 }
 
-/// When runs are due: the times, their time zone, and how late a run may start.
+/// The schedule of `once`: its period or cron line, its time zone, and `max_late`.
 #[derive(FromPyObject)]
-pub(crate) struct When(Times, Option<String>, Option<Seconds>);
+pub(crate) struct ScheduleArgs(Times, Option<String>, Option<Seconds>);
 
 #[derive(FromPyObject)]
 enum Times {
@@ -53,7 +53,7 @@ enum Times {
     Every(Seconds),
 }
 
-impl When {
+impl ScheduleArgs {
     pub(crate) fn schedule(&self, py: Python<'_>) -> PyResult<Schedule> {
         let mut schedule = match &self.0 {
             Times::Calendar(line) => Schedule::cron(line),
@@ -65,7 +65,7 @@ impl When {
         if let Some(late) = self.max_late() {
             schedule = schedule.and_then(|schedule| schedule.max_late(late));
         }
-        schedule.map_err(|error| raised(py, &error))
+        schedule.map_err(|error| to_exception(py, &error))
     }
 
     pub(crate) fn max_late(&self) -> Option<Duration> {
@@ -73,7 +73,7 @@ impl When {
     }
 }
 
-/// What one is told of a holder: value, remaining, fence, label, since.
+/// The fields of `Holder`: value, remaining, fence, label, since.
 pub(crate) type HolderParts = (String, Option<f64>, Option<u64>, Option<String>, Option<f64>);
 
 pub(crate) fn holder_parts(holder: Holder) -> HolderParts {
@@ -86,7 +86,7 @@ pub(crate) fn holder_parts(holder: Holder) -> HolderParts {
     )
 }
 
-/// What one is told of a run: due, started, ended, exit code, tries, label, whether it goes on.
+/// The fields of `LastRun`: due, started, ended, exit code, tries, label, is_running.
 pub(crate) type LastRunParts = (f64, f64, Option<f64>, Option<u8>, u32, Option<String>, bool);
 
 pub(crate) fn last_run_parts(run: LastRun) -> LastRunParts {
@@ -95,8 +95,8 @@ pub(crate) fn last_run_parts(run: LastRun) -> LastRunParts {
     (due, started, ended, run.exit_code, run.tries, run.label, run.is_running)
 }
 
-/// The same of what the server has noted.
-pub(crate) fn noted_parts(run: protocol::LastRun, is_running: bool) -> LastRunParts {
+/// `LastRunParts` from the server's record.
+pub(crate) fn recorded_run_parts(run: protocol::LastRun, is_running: bool) -> LastRunParts {
     let (due, started) = (seconds_of_ms(run.due_ms), seconds_of_ms(run.started_ms));
     let ended = run.ended.map(|(when, _)| seconds_of_ms(when));
     let exit_code = run.ended.map(|(_, code)| code);
@@ -108,7 +108,6 @@ pub(crate) fn seconds_of_ms(ms: u64) -> f64 {
     Duration::from_millis(ms).as_secs_f64()
 }
 
-/// Seconds since 1970.
 pub(crate) fn unix_seconds(time: SystemTime) -> f64 {
     time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }

@@ -4,33 +4,35 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 use redismutex::{Error, Key};
 
-/// An exception of that name, with a message and the key that it is about.
-pub(crate) fn named(py: Python<'_>, name: &str, message: String, key: Option<&Key>) -> PyErr {
-    make(py, name, message, key).map_or_else(|error| error, PyErr::from_value)
+/// Builds the exception class `name` of `redismutex.errors`.
+fn exception(py: Python<'_>, name: &str, message: String, key: Option<&Key>) -> PyErr {
+    instantiate(py, name, message, key).map_or_else(|error| error, PyErr::from_value)
 }
 
-fn make<'py>(
+fn instantiate<'py>(
     py: Python<'py>,
     name: &str,
     message: String,
     key: Option<&Key>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    // Not kept: a second interpreter in the process (mod_wsgi) has classes of its own to catch.
-    py.import("redismutex.errors")?.getattr(name)?.call1((message, key.map(|key| shown(py, key))))
+    // Not cached: a second interpreter in the process (mod_wsgi) has classes of its own to catch.
+    py.import("redismutex.errors")?
+        .getattr(name)?
+        .call1((message, key.map(|key| key_object(py, key))))
 }
 
 /// The exception for an error of the library.
-pub(crate) fn raised(py: Python<'_>, error: &Error) -> PyErr {
+pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     let name = match error {
         Error::BlockTimeExceeded { .. } => "BlockTimeExceedError",
         Error::Lost { .. } => "LockLost",
         Error::Unavailable { .. } => "_unavailable",
         _ => "MutexConfigError",
     };
-    named(py, name, error.to_string(), error.key())
+    exception(py, name, error.to_string(), error.key())
 }
 
-/// Whether it is an exception of the package.
+/// Whether `error` is a `MutexError`.
 pub(crate) fn is_ours(py: Python<'_>, error: &PyErr) -> bool {
     let ours = py.import("redismutex.errors").and_then(|errors| errors.getattr("MutexError"));
     ours.is_ok_and(|ours| error.is_instance(py, &ours))
@@ -38,16 +40,20 @@ pub(crate) fn is_ours(py: Python<'_>, error: &PyErr) -> bool {
 
 /// An operation on a lock that was released, or that the parent process holds.
 pub(crate) fn not_held(py: Python<'_>, key: &Key) -> PyErr {
-    named(py, "LockLost", format!("{key:?} is not held here any more"), Some(key))
+    exception(py, "LockLost", format!("{key:?} is not held here any more"), Some(key))
 }
 
-/// What was made before a fork is of no use in the child.
+pub(crate) fn already_released(py: Python<'_>, key: &Key) -> PyErr {
+    exception(py, "MutexUnlockError", format!("{key:?} was released already"), Some(key))
+}
+
+/// A forked child used a mutex of its parent.
 pub(crate) fn forked(py: Python<'_>) -> PyErr {
-    named(py, "_Forked", "made before a fork, in the parent process".to_owned(), None)
+    exception(py, "_Forked", "made before a fork, in the parent process".to_owned(), None)
 }
 
-/// As text where it is text.
-fn shown<'py>(py: Python<'py>, key: &Key) -> Bound<'py, PyAny> {
+/// The key as `str` if it is UTF-8, else as `bytes`.
+fn key_object<'py>(py: Python<'py>, key: &Key) -> Bound<'py, PyAny> {
     match std::str::from_utf8(key.as_bytes()) {
         Ok(text) => PyString::new(py, text).into_any(),
         Err(_) => PyBytes::new(py, key.as_bytes()).into_any(),

@@ -1,28 +1,13 @@
-//! The mechanism of the Python package `redismutex`.
-//!
-//! Knows: Python objects on one side, the library on the other, and how to wait without holding the
-//! interpreter. Must not know: what users see. Names, defaults and manners are Python's, in
-//! `python/redismutex`; the rules are the library's.
+//! The extension module `redismutex._core`. The API that users see is in `python/redismutex`.
 
-mod asynchronous;
-mod block;
-mod blocking;
+mod client;
+mod context_manager;
 mod convert;
 mod errors;
-mod exchange;
-mod external;
-mod held;
-mod kept;
-mod once;
-mod operation;
-mod place;
+mod native;
 mod private_server;
-mod reactor;
-mod reply;
-mod server;
+mod settings;
 mod signals;
-mod step;
-mod task;
 
 use pyo3::prelude::*;
 
@@ -31,34 +16,32 @@ mod _core {
     use super::*;
 
     #[pymodule_export]
-    use super::asynchronous::{AsyncGuard, AsyncMutex};
+    use super::client::exchange::{Change, Dialect, Exchange, Fault, Run};
     #[pymodule_export]
-    use super::block::{Block, Finalizer, Unentered};
+    use super::client::once::Once;
     #[pymodule_export]
-    use super::blocking::{Guard, Mutex};
-    #[pymodule_export]
-    use super::exchange::{Change, Dialect, Exchange, Run};
-    #[pymodule_export]
-    use super::external::{
+    use super::client::operations::{
         Acquisition, Cleanup, Extension, ForcedRelease, Grant, NoteEnd, Release, inspect,
         inspected, now,
     };
     #[pymodule_export]
-    use super::kept::settle;
+    use super::client::step::{Done, Request};
     #[pymodule_export]
-    use super::once::Once;
+    use super::context_manager::{Block, Finalizer, Unentered};
     #[pymodule_export]
-    use super::operation::Operation;
+    use super::native::asyncio::operation::Operation;
+    #[pymodule_export]
+    use super::native::asyncio::reactor::Reactor;
+    #[pymodule_export]
+    use super::native::asyncio::{AsyncGuard, AsyncMutex};
+    #[pymodule_export]
+    use super::native::blocking::{Guard, Mutex};
+    #[pymodule_export]
+    use super::native::teardown::settle;
     #[pymodule_export]
     use super::private_server::PrivateServer;
     #[pymodule_export]
-    use super::reactor::Reactor;
-    #[pymodule_export]
-    use super::reply::Fault;
-    #[pymodule_export]
-    use super::server::{unquote_url, url_address};
-    #[pymodule_export]
-    use super::step::{Done, Request};
+    use super::settings::{unquote_url, url_address};
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {

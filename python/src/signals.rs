@@ -1,6 +1,6 @@
-//! Waiting so that Ctrl-C is heard, and knowing whether this is still the process that began.
+//! Waits that Python signal handlers can interrupt, and the detection of forks.
 
-use crate::errors::raised;
+use crate::errors::to_exception;
 use pyo3::prelude::*;
 use redismutex::{Error, blocking};
 use std::cell::Cell;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 thread_local! {
-    /// For which process it was found out, and whether this is its main thread.
+    /// The process id at the last check, and whether this was its main thread.
     static IS_MAIN: Cell<(u32, bool)> = const { Cell::new((0, false)) };
 }
 
@@ -27,7 +27,7 @@ fn is_main_thread(py: Python<'_>) -> PyResult<bool> {
     Ok(is_main)
 }
 
-/// Runs `wait` without the interpreter; where a signal handler raises meanwhile, that is the error.
+/// Runs `wait` without the GIL. An exception from a signal handler ends the wait and is raised.
 pub(crate) fn interruptible<T: Send>(
     py: Python<'_>,
     wait: impl FnOnce() -> Result<T, Error> + Send,
@@ -35,41 +35,41 @@ pub(crate) fn interruptible<T: Send>(
     interruptible_until(py, None, wait)
 }
 
-/// The same, until another thread sets `is_over`.
+/// Like [`interruptible`], and also ends when another thread sets `cancelled`.
 pub(crate) fn interruptible_until<T: Send>(
     py: Python<'_>,
-    is_over: Option<Arc<AtomicBool>>,
+    cancelled: Option<Arc<AtomicBool>>,
     wait: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
     let is_main_thread = is_main_thread(py)?;
     let (outcome, interrupt) = py.detach(|| {
-        if !is_main_thread && is_over.is_none() {
+        if !is_main_thread && cancelled.is_none() {
             return (wait(), None);
         }
         let interrupt = Rc::new(Cell::new(None));
         let seen = interrupt.clone();
-        let look = move || {
-            if is_over.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) {
+        let check = move || {
+            if cancelled.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) {
                 return true;
             }
             let error = Python::attach(|py| py.check_signals()).err();
             let is_raised = error.is_some();
-            // Kept: whatever `wait` does after it may look again, and see nothing.
+            // A later check finds no signal, and must not overwrite the exception.
             if is_raised {
                 seen.set(error);
             }
             is_raised
         };
-        (blocking::interruptible(look, wait), interrupt.take())
+        (blocking::interruptible(check, wait), interrupt.take())
     });
     match interrupt {
-        // What was acquired by then is dropped, and so released.
+        // Dropping `outcome` releases a lock that was acquired meanwhile.
         Some(error) => Err(error),
-        None => outcome.map_err(|error| raised(py, &error)),
+        None => outcome.map_err(|error| to_exception(py, &error)),
     }
 }
 
-/// The process in which something was made: a forked child must not use it.
+/// The process that created an object. A forked child must not use that object.
 #[derive(Clone, Copy)]
 pub(crate) struct Process(u32);
 

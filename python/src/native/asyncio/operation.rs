@@ -1,8 +1,8 @@
 //! One of the library's futures, run by a reactor for a coroutine.
 
-use crate::errors::raised;
-use crate::kept::Kept;
-use crate::task::{Outcome, Shared, Task};
+use super::task::{Outcome, ReadyQueue, Task};
+use crate::errors::to_exception;
+use crate::native::teardown::ConnectionOwner;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use redismutex::{Error, RedisMutex};
@@ -15,14 +15,13 @@ use std::sync::Arc;
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Operation {
     task: Arc<Task>,
-    // The last field: see there.
-    kept: Arc<Kept<RedisMutex>>,
+    // Declared last, so the connection is dropped after the task.
+    owner: Arc<ConnectionOwner<RedisMutex>>,
 }
 
 #[pymethods]
 impl Operation {
-    /// Begins with the reactor's next turn, to be taken right after; `awaited` is completed when
-    /// there is a result.
+    /// Queues the operation. The caller runs `Reactor.turn` next, and awaits `awaited`.
     fn start(&self, awaited: Py<PyAny>) {
         self.task.start(awaited);
     }
@@ -31,10 +30,10 @@ impl Operation {
     fn cancel(&self) {
         lock(&self.task.awaited).take();
         let dropped = self.task.drop_all();
-        if self.kept.is_of_this_process() {
+        if self.owner.is_in_this_process() {
             drop(dropped);
         } else {
-            // What it had locked in the parent process stays locked here.
+            // In a forked child, a drop could block on a mutex that the parent had locked.
             std::mem::forget(dropped);
         }
     }
@@ -47,11 +46,11 @@ impl Operation {
 
 impl Operation {
     pub(crate) fn new(
-        shared: &Arc<Shared>,
-        kept: &Arc<Kept<RedisMutex>>,
+        queue: &Arc<ReadyQueue>,
+        owner: &Arc<ConnectionOwner<RedisMutex>>,
         work: impl Future<Output = Outcome> + Send + 'static,
     ) -> Self {
-        Self { task: Task::new(shared.clone(), Box::pin(work)), kept: kept.clone() }
+        Self { task: Task::new(queue.clone(), Box::pin(work)), owner: owner.clone() }
     }
 }
 
@@ -61,7 +60,7 @@ impl Drop for Operation {
     }
 }
 
-/// What `make` makes of a result that is no error.
+/// Defers the conversion of `result` until the GIL is held.
 pub(crate) fn outcome<T, O>(
     result: Result<T, Error>,
     make: impl FnOnce(Python<'_>, T) -> PyResult<O> + Send + 'static,
@@ -72,6 +71,6 @@ where
 {
     Box::new(move |py| match result {
         Ok(value) => make(py, value)?.into_py_any(py),
-        Err(error) => Err(raised(py, &error)),
+        Err(error) => Err(to_exception(py, &error)),
     })
 }

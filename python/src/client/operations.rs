@@ -1,12 +1,10 @@
-//! The lock over the user's own client.
-//!
-//! Must not know: any client; Python runs the requests.
+//! The core's `external` state machines as Python classes.
 
+use super::exchange::ClientReply;
+use super::step::{Request, map, step_error, step_object};
 use crate::convert::{HolderParts, KeyBytes, Seconds, holder_parts};
-use crate::reply::Told;
-use crate::server::Settings;
+use crate::settings::Settings;
 use crate::signals::Process;
-use crate::step::{Request, failed, map, shown};
 use pyo3::prelude::*;
 use redismutex::{Inspection, clock};
 use redismutex_core::engine::lock;
@@ -20,7 +18,7 @@ pub(crate) fn now() -> u64 {
     clock::now().0
 }
 
-/// An acquisition on its way.
+/// An acquisition in progress.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Acquisition(Mutex<external::Acquisition>);
 
@@ -36,22 +34,22 @@ impl Acquisition {
         giver: Option<&str>,
     ) -> PyResult<Self> {
         let (key, now, settings) = (&key.0, clock::now(), settings.into());
-        let begun = match giver {
+        let started = match giver {
             Some(giver) => {
                 external::Acquisition::adopt(key, giver, token, &settings, has_scripts, now)
             }
             None => external::Acquisition::new(key, token, &settings, has_scripts, now),
         };
-        begun.map(|begun| Self(Mutex::new(begun))).map_err(|error| failed(py, error))
+        started.map(|started| Self(Mutex::new(started))).map_err(|error| step_error(py, error))
     }
 
-    /// What to do next. Done with a `Grant`.
+    /// The next step. The result is a `Grant`.
     fn step<'py>(&self, py: Python<'py>, is_first: bool) -> PyResult<Bound<'py, PyAny>> {
         let step = lock(&self.0).step(clock::now(), is_first);
-        shown(py, map(step, |grant| Grant::new(grant, None)))
+        step_object(py, map(step, |grant| Grant::new(grant, None)))
     }
 
-    fn answered(&self, reply: Told) {
+    fn answered(&self, reply: ClientReply) {
         lock(&self.0).answered(clock::now(), reply.0);
     }
 
@@ -75,7 +73,7 @@ impl Acquisition {
         lock(&self.0).without_scripts(clock::now());
     }
 
-    /// Releases what it may have acquired.
+    /// The cleanup for an acquisition that is abandoned.
     fn cleanup(&self) -> Option<Cleanup> {
         lock(&self.0).cleanup(clock::now()).map(|cleanup| Cleanup(Mutex::new(cleanup)))
     }
@@ -85,7 +83,7 @@ impl Acquisition {
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Grant {
     grant: external::Grant,
-    /// Since when the run is due that goes on under it; `None`: there is none.
+    /// For a run of `once`: the start of its period, in Unix seconds.
     #[pyo3(get)]
     due: Option<f64>,
     process: Process,
@@ -121,7 +119,7 @@ impl Grant {
         !self.process.is_this() || self.grant.loss(clock::now()).is_some()
     }
 
-    /// In how many seconds it is to be renewed.
+    /// Seconds until the next renewal.
     fn renewal_due(&self) -> f64 {
         self.grant.renewal_due(clock::now()).as_secs_f64()
     }
@@ -131,8 +129,8 @@ impl Grant {
     }
 
     fn extend(&self, py: Python<'_>, expiry: Seconds) -> PyResult<Extension> {
-        let begun = self.grant.extend(expiry.0);
-        begun.map(|begun| Extension(Mutex::new(begun))).map_err(|error| failed(py, error))
+        let started = self.grant.extend(expiry.0);
+        started.map(|started| Extension(Mutex::new(started))).map_err(|error| step_error(py, error))
     }
 
     fn release(&self) -> Release {
@@ -148,40 +146,40 @@ impl Grant {
     }
 }
 
-/// The end of a run on its way to the server.
+/// Records the exit code of a run of `once`.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct NoteEnd(Mutex<external::NoteEnd>);
 
 #[pymethods]
 impl NoteEnd {
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        shown(py, lock(&self.0).step(clock::now()))
+        step_object(py, lock(&self.0).step(clock::now()))
     }
 
-    fn answered(&self, reply: Told) {
+    fn answered(&self, reply: ClientReply) {
         lock(&self.0).answered(clock::now(), reply.0);
     }
 }
 
-/// A renewal or an extension on its way.
+/// A renewal or an extension in progress.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Extension(Mutex<external::Extension>);
 
 #[pymethods]
 impl Extension {
-    /// What to do next. Done with the seconds until the next renewal, or `None` where nothing is
+    /// The next step. The result is the seconds until the next renewal, or `None` where nothing is
     /// left to renew.
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let step = lock(&self.0).step(clock::now());
-        shown(py, map(step, |next| next.map(|next| next.as_secs_f64())))
+        step_object(py, map(step, |next| next.map(|next| next.as_secs_f64())))
     }
 
-    fn answered(&self, reply: Told) {
+    fn answered(&self, reply: ClientReply) {
         lock(&self.0).answered(clock::now(), reply.0);
     }
 }
 
-/// A lock on its way back.
+/// A release in progress.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Release(Mutex<external::Release>);
 
@@ -189,20 +187,20 @@ pub(crate) struct Release(Mutex<external::Release>);
 impl Release {
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let step = lock(&self.0).step(clock::now());
-        shown(py, map(step, |()| None::<bool>))
+        step_object(py, map(step, |()| None::<bool>))
     }
 
-    fn answered(&self, reply: Told) {
+    fn answered(&self, reply: ClientReply) {
         lock(&self.0).answered(clock::now(), reply.0);
     }
 
-    /// The same for the background.
+    /// Continues this release in the background.
     fn cleanup(&self) -> Cleanup {
         Cleanup(Mutex::new(lock(&self.0).cleanup()))
     }
 }
 
-/// Gives back what is left of an acquisition or a release.
+/// Releases the lock and queue entry that a failed acquisition or release may have left.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Cleanup(pub(crate) Mutex<external::Cleanup>);
 
@@ -216,15 +214,15 @@ impl Cleanup {
 
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let step = lock(&self.0).step(clock::now());
-        shown(py, map(Ok(step), |()| None::<bool>))
+        step_object(py, map(Ok(step), |()| None::<bool>))
     }
 
-    fn answered(&self, reply: Told) {
+    fn answered(&self, reply: ClientReply) {
         lock(&self.0).answered(clock::now(), reply.0);
     }
 }
 
-/// Takes a lock away from its holder. Done with whether anybody held it.
+/// Takes a lock away from its holder. The result is whether it was held.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct ForcedRelease(Mutex<external::ForcedRelease>);
 
@@ -232,32 +230,32 @@ pub(crate) struct ForcedRelease(Mutex<external::ForcedRelease>);
 impl ForcedRelease {
     #[new]
     fn new(py: Python<'_>, key: KeyBytes) -> PyResult<Self> {
-        let begun = external::ForcedRelease::new(&key.0);
-        begun.map(|begun| Self(Mutex::new(begun))).map_err(|error| failed(py, error))
+        let started = external::ForcedRelease::new(&key.0);
+        started.map(|started| Self(Mutex::new(started))).map_err(|error| step_error(py, error))
     }
 
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        shown(py, lock(&self.0).step())
+        step_object(py, lock(&self.0).step())
     }
 
-    fn answered(&self, reply: Told) {
+    fn answered(&self, reply: ClientReply) {
         lock(&self.0).answered(reply.0);
     }
 }
 
-/// What looks at the lock of `key`.
+/// The request that inspects `key`.
 #[pyfunction]
 pub(crate) fn inspect(py: Python<'_>, key: KeyBytes) -> PyResult<Request> {
-    external::inspect(&key.0).map(Request).map_err(|error| failed(py, error))
+    external::inspect(&key.0).map(Request).map_err(|error| step_error(py, error))
 }
 
-/// Who holds it, by the reply to `inspect`.
+/// Reads the holder from the reply to `inspect`.
 #[pyfunction]
 pub(crate) fn inspected(
     py: Python<'_>,
     key: KeyBytes,
-    reply: Told,
+    reply: ClientReply,
 ) -> PyResult<Option<HolderParts>> {
-    let seen = external::inspected(&key.0, reply.0).map_err(|error| failed(py, error))?;
+    let seen = external::inspected(&key.0, reply.0).map_err(|error| step_error(py, error))?;
     Ok(Inspection::from(seen).holder.map(holder_parts))
 }

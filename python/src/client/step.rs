@@ -1,33 +1,32 @@
-//! What an operation over the user's own client has to do next, as Python sees it.
+//! The core's `Step` as Python objects.
 
-use crate::errors::raised;
+use crate::errors::to_exception;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use redismutex_core::external::{Error, Step};
 use redismutex_core::protocol;
 
-pub(crate) fn failed(py: Python<'_>, error: Error) -> PyErr {
-    raised(py, &error.into())
+pub(crate) fn step_error(py: Python<'_>, error: Error) -> PyErr {
+    to_exception(py, &error.into())
 }
 
 /// A request, to be made with an `Exchange`.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Request(pub(crate) protocol::Request);
 
-/// An operation is over.
+/// The result of a finished operation.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Done {
-    /// What came of it.
     #[pyo3(get)]
     value: Py<PyAny>,
 }
 
 /// What to do next: a `Request`, a number of seconds to wait, or `Done`.
-pub(crate) fn shown<'py, T: IntoPyObject<'py>>(
+pub(crate) fn step_object<'py, T: IntoPyObject<'py>>(
     py: Python<'py>,
     step: Result<Step<T>, Error>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    match step.map_err(|error| failed(py, error))? {
+    match step.map_err(|error| step_error(py, error))? {
         Step::Ask(request) => Ok(Bound::new(py, Request(request))?.into_any()),
         Step::Wait(pause) => Ok(pause.as_secs_f64().into_pyobject(py)?.into_any()),
         Step::Done(value) => Ok(Bound::new(py, Done { value: value.into_py_any(py)? })?.into_any()),

@@ -1,8 +1,7 @@
-//! What a `with` block enters and leaves, and what becomes of a lock that is thrown away.
+//! The parts of a `with` block that a signal handler must not interrupt.
 //!
-//! Python runs signal handlers between the steps of Python code, and one that raises an exception
-//! there, as that of a time limit does, ends the code. No such moment is in here: so a lock is
-//! given back however its block ends, or if that never begins.
+//! Python runs signal handlers between bytecodes, and a handler may raise, as a time limit does.
+//! No handler runs inside Rust code, so the lock is released however the block ends.
 
 use crate::errors::is_ours;
 use pyo3::prelude::*;
@@ -10,7 +9,7 @@ use pyo3::types::{PyDict, PyTuple};
 use redismutex_core::engine::lock;
 use std::sync::Mutex;
 
-/// The base of all that holds a lock for a `with` block. A subclass has `_enter()`, `_leave(error)`
+/// Base class of the context managers that hold a lock. A subclass has `_enter()`, `_leave(error)`
 /// and `_give_back()`.
 #[pyclass(frozen, subclass, weakref, module = "redismutex._core")]
 pub(crate) struct Block;
@@ -38,24 +37,24 @@ impl Block {
     }
 }
 
-/// Where something else than an error of the package ended a method, it may have done nothing.
+/// Releases the lock if a foreign exception ended the method, which may not have run at all.
 fn unless_interrupted(block: &Bound<'_, Block>, done: PyResult<Bound<'_, PyAny>>) -> PyResult<()> {
     let Err(error) = done else { return Ok(()) };
     if !is_ours(block.py(), &error) {
-        // What comes out is the first exception.
+        // The first exception is the one to raise.
         let _ = block.call_method0("_give_back");
     }
     Err(error)
 }
 
-/// Belongs to what `acquire_lock` returns. Thrown away before a block has entered that, it leaves
-/// the lock to the thread, which may release it later; but where an exception ends the caller, to
-/// nobody, so that the lock is given back.
+/// Part of the result of `acquire_lock`. If that result is dropped without a `with` block, the
+/// thread keeps the lock for a later `release_lock()`. If an exception drops it, the lock is
+/// released.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Unentered {
     hold: Py<PyAny>,
     reference: Py<PyAny>,
-    /// What the thread keeps, by weak reference.
+    /// The thread's locks, by weak reference.
     kept: Py<PyDict>,
 }
 
@@ -81,9 +80,8 @@ impl Drop for Unentered {
     }
 }
 
-/// Calls `work` when its owner is thrown away, unless it is cancelled before. A method `__del__`
-/// would be Python code for every lock, also for those that were released: and there an exception
-/// of a signal handler is ignored.
+/// Calls `work` when it is collected, unless it was cancelled. A `__del__` method would run Python
+/// code for every lock, and Python ignores a signal handler's exception there.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Finalizer(Mutex<Option<Py<PyAny>>>);
 
@@ -94,14 +92,14 @@ impl Finalizer {
         Self(Mutex::new(Some(work)))
     }
 
-    /// Calls it now, unless that is done.
+    /// Calls `work` now, at most once.
     fn run(&self, py: Python<'_>) -> PyResult<()> {
         let work = lock(&self.0).take();
         work.map_or(Ok(()), |work| work.call0(py).map(drop))
     }
 
     fn cancel(&self) {
-        // Dropped once the lock is free: there is no telling what goes with it.
+        // Dropped after unlocking: dropping a Python object can run any code.
         let work = lock(&self.0).take();
         drop(work);
     }
@@ -113,13 +111,13 @@ impl Drop for Finalizer {
             return;
         }
         Python::attach(|py| {
-            // Things are thrown away while an exception is on its way, too.
-            let raised = PyErr::take(py);
+            // Objects are also collected while an exception propagates.
+            let pending_error = PyErr::take(py);
             if let Err(error) = self.run(py) {
                 error.write_unraisable(py, None);
             }
-            if let Some(raised) = raised {
-                raised.restore(py);
+            if let Some(pending_error) = pending_error {
+                pending_error.restore(py);
             }
         });
     }

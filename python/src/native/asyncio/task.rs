@@ -1,6 +1,4 @@
-//! Futures of the library that an event loop has to go on with, and how it learns of them.
-//!
-//! Must not know what they do, nor what is made of what they come to.
+//! The library's futures as tasks, and the queue through which they wake the event loop.
 
 use pyo3::prelude::*;
 use redismutex::event_loop::Connection;
@@ -14,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// What has something to do.
+/// An entry of the ready queue.
 pub(crate) enum Woken {
     Task(Arc<Task>),
     /// This connection may have something to write.
@@ -23,32 +21,32 @@ pub(crate) enum Woken {
     Opened(Connection),
 }
 
-/// What the loop's thread and all others share.
-pub(crate) struct Shared {
+/// Work for the reactor, which any thread may add.
+pub(crate) struct ReadyQueue {
     pub(crate) woken: Mutex<Vec<Woken>>,
-    /// In a turn, which looks again before it ends: no need to ring.
+    /// Set during `Reactor::turn`, which checks the queue again before it returns.
     pub(crate) turning: AtomicBool,
-    pub(crate) rung: AtomicBool,
-    pub(crate) bell: UnixStream,
+    pub(crate) is_notified: AtomicBool,
+    pub(crate) notify_socket: UnixStream,
 }
 
-impl Shared {
-    /// For the loop's thread, which takes a turn right after.
-    pub(crate) fn note(&self, woken: Woken) {
+impl ReadyQueue {
+    /// Queues without a notification: the loop's thread calls `Reactor::turn` next.
+    pub(crate) fn push(&self, woken: Woken) {
         lock(&self.woken).push(woken);
     }
 
     pub(crate) fn wake(&self, woken: Woken) {
-        self.note(woken);
+        self.push(woken);
         if !self.turning.load(Ordering::SeqCst) {
-            self.ring();
+            self.notify();
         }
     }
 
-    pub(crate) fn ring(&self) {
-        if !self.rung.swap(true, Ordering::SeqCst) {
-            // A full bell rings already.
-            let _ = (&self.bell).write(&[1]);
+    pub(crate) fn notify(&self) {
+        if !self.is_notified.swap(true, Ordering::SeqCst) {
+            // A full socket is readable already.
+            let _ = (&self.notify_socket).write(&[1]);
         }
     }
 
@@ -57,13 +55,13 @@ impl Shared {
     }
 }
 
-/// What a future came to, to be made an object of Python; dropped, it is given back.
+/// A future's result, to be converted to a Python object. Dropping it releases any lock in it.
 pub(crate) type Outcome = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
 pub(crate) type Work = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
 pub(crate) struct Task {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) queue: Arc<ReadyQueue>,
     work: Mutex<Option<Work>>,
     pub(crate) outcome: Mutex<Option<Outcome>>,
     queued: AtomicBool,
@@ -73,9 +71,9 @@ pub(crate) struct Task {
 }
 
 impl Task {
-    pub(crate) fn new(shared: Arc<Shared>, work: Work) -> Arc<Self> {
+    pub(crate) fn new(queue: Arc<ReadyQueue>, work: Work) -> Arc<Self> {
         Arc::new(Self {
-            shared,
+            queue,
             work: Mutex::new(Some(work)),
             outcome: Mutex::default(),
             queued: AtomicBool::new(false),
@@ -83,25 +81,25 @@ impl Task {
         })
     }
 
-    /// Begins with the reactor's next turn; `awaited` is completed when there is an outcome.
+    /// Queues the task for the reactor's next turn, which completes `awaited` with the outcome.
     pub(crate) fn start(self: &Arc<Self>, awaited: Py<PyAny>) {
         *lock(&self.awaited) = Some(awaited);
         self.queued.store(true, Ordering::SeqCst);
-        self.shared.note(Woken::Task(self.clone()));
+        self.queue.push(Woken::Task(self.clone()));
     }
 }
 
 impl Wake for Task {
     fn wake(self: Arc<Self>) {
         if !self.queued.swap(true, Ordering::SeqCst) {
-            let shared = self.shared.clone();
-            shared.wake(Woken::Task(self));
+            let queue = self.queue.clone();
+            queue.wake(Woken::Task(self));
         }
     }
 }
 
 impl Task {
-    /// Goes on with it; returns whether it is done now.
+    /// Polls the future, and returns whether it completed.
     pub(crate) fn run(self: &Arc<Self>) -> bool {
         self.queued.store(false, Ordering::SeqCst);
         let mut work = lock(&self.work);
@@ -120,7 +118,7 @@ impl Task {
     }
 
     /// Completes the loop's future.
-    pub(crate) fn tell(&self, py: Python<'_>) -> PyResult<()> {
+    pub(crate) fn complete(&self, py: Python<'_>) -> PyResult<()> {
         if let Some(awaited) = lock(&self.awaited).take() {
             let awaited = awaited.bind(py).call0()?;
             if !awaited.is_none() && !awaited.call_method0("done")?.is_truthy()? {

@@ -1,11 +1,9 @@
-//! Between an event loop and the library's futures: one per loop.
+//! Runs the library's futures on an asyncio event loop.
 //!
-//! Knows: which futures and connections have something to do. Must not know: what they do, or the
-//! loop; Python watches the sockets and calls [`Reactor::turn`]. Another thread that wakes
-//! something only rings the bell, a socket that the loop watches too: it never needs the
-//! interpreter.
+//! Python watches the sockets and calls [`Reactor::turn`]. Other threads wake the loop by writing
+//! to a socket pair, so they never need the GIL.
 
-use crate::task::{Shared, Task, Woken};
+use super::task::{ReadyQueue, Task, Woken};
 use pyo3::prelude::*;
 use redismutex::event_loop::Connection;
 use redismutex_core::engine::lock;
@@ -17,18 +15,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Wake, Waker};
 
-/// Rounds in one turn before the loop gets to do something else.
+/// Limits one turn, so that other callbacks of the loop are not starved.
 const ROUNDS: usize = 16;
 
-/// Notes that a connection has something to write.
+/// The waker of a connection that has bytes to write.
 struct Flusher {
-    shared: Arc<Shared>,
+    queue: Arc<ReadyQueue>,
     fd: RawFd,
 }
 
 impl Wake for Flusher {
     fn wake(self: Arc<Self>) {
-        self.shared.wake(Woken::Flush(self.fd));
+        self.queue.wake(Woken::Flush(self.fd));
     }
 }
 
@@ -48,9 +46,8 @@ impl Watched {
     }
 }
 
-/// What the loop is to watch from now on: sockets to read, no more to read, to write, no more to
-/// write.
-type Watch = (Vec<RawFd>, Vec<RawFd>, Vec<RawFd>, Vec<RawFd>);
+/// Sockets for `add_reader`, `remove_reader`, `add_writer` and `remove_writer`.
+type WatchChanges = (Vec<RawFd>, Vec<RawFd>, Vec<RawFd>, Vec<RawFd>);
 
 #[derive(Default)]
 struct Changes {
@@ -61,7 +58,7 @@ struct Changes {
 }
 
 impl Changes {
-    /// What was said of it earlier in the same turn does not count any more.
+    /// Replaces an earlier change for `fd` in the same turn.
     fn write(&mut self, fd: RawFd, wanted: bool) {
         let (now, before) = match wanted {
             true => (&mut self.write, &mut self.written),
@@ -71,7 +68,7 @@ impl Changes {
         now.push(fd);
     }
 
-    fn found(self) -> Option<Watch> {
+    fn found(self) -> Option<WatchChanges> {
         let Self { read, gone, write, written } = self;
         let any = [&read, &gone, &write, &written].iter().any(|list| !list.is_empty());
         any.then_some((read, gone, write, written))
@@ -80,49 +77,48 @@ impl Changes {
 
 #[pyclass(frozen, weakref, module = "redismutex._core")]
 pub(crate) struct Reactor {
-    pub(crate) shared: Arc<Shared>,
-    heard: UnixStream,
+    pub(crate) queue: Arc<ReadyQueue>,
+    wake_socket: UnixStream,
     watched: Mutex<HashMap<RawFd, Watched>>,
-    /// Their numbers are free for others only once the loop has stopped to watch them: one turn
-    /// later.
-    dead: Mutex<Vec<Watched>>,
+    /// Closed connections, kept for one turn so that no descriptor is reused while the loop
+    /// still watches it.
+    closed: Mutex<Vec<Watched>>,
 }
 
 #[pymethods]
 impl Reactor {
     #[new]
     fn new() -> PyResult<Self> {
-        let (bell, heard) = UnixStream::pair()?;
-        bell.set_nonblocking(true)?;
-        heard.set_nonblocking(true)?;
-        let shared = Arc::new(Shared {
+        let (notify_socket, wake_socket) = UnixStream::pair()?;
+        notify_socket.set_nonblocking(true)?;
+        wake_socket.set_nonblocking(true)?;
+        let queue = Arc::new(ReadyQueue {
             woken: Mutex::default(),
             turning: AtomicBool::new(false),
-            rung: AtomicBool::new(false),
-            bell,
+            is_notified: AtomicBool::new(false),
+            notify_socket,
         });
-        Ok(Self { shared, heard, watched: Mutex::default(), dead: Mutex::default() })
+        Ok(Self { queue, wake_socket, watched: Mutex::default(), closed: Mutex::default() })
     }
 
-    /// The bell, to be watched.
+    /// The socket by which other threads wake the loop.
     fn fileno(&self) -> RawFd {
-        self.heard.as_raw_fd()
+        self.wake_socket.as_raw_fd()
     }
 
-    /// Reads and writes `fd` if it is given, then does whatever there is to do. Completes the
-    /// loop's futures of what is done. Returns what to watch, where that changed. For the loop's
-    /// thread only.
+    /// Reads and writes `fd`, polls the woken tasks and completes their Python futures. Returns
+    /// changes to the watched sockets. Call it only on the loop's thread.
     #[pyo3(signature = (fd=None))]
-    fn turn(&self, py: Python<'_>, fd: Option<RawFd>) -> PyResult<Option<Watch>> {
-        lock(&self.dead).clear();
-        self.shared.turning.store(true, Ordering::SeqCst);
+    fn turn(&self, py: Python<'_>, fd: Option<RawFd>) -> PyResult<Option<WatchChanges>> {
+        lock(&self.closed).clear();
+        self.queue.turning.store(true, Ordering::SeqCst);
         let mut changes = Changes::default();
         let mut done = Vec::new();
         if let Some(fd) = fd {
             self.ready(fd, &mut changes);
         }
         for _ in 0..ROUNDS {
-            let woken = self.shared.take();
+            let woken = self.queue.take();
             if woken.is_empty() {
                 break;
             }
@@ -130,31 +126,31 @@ impl Reactor {
                 self.serve(woken, &mut changes, &mut done);
             }
         }
-        self.shared.turning.store(false, Ordering::SeqCst);
-        if !lock(&self.shared.woken).is_empty() {
-            self.shared.ring();
+        self.queue.turning.store(false, Ordering::SeqCst);
+        if !lock(&self.queue.woken).is_empty() {
+            self.queue.notify();
         }
-        done.iter().try_for_each(|task: &Arc<Task>| task.tell(py))?;
+        done.iter().try_for_each(|task: &Arc<Task>| task.complete(py))?;
         Ok(changes.found())
     }
 }
 
 impl Reactor {
     fn ready(&self, fd: RawFd, changes: &mut Changes) {
-        if fd == self.heard.as_raw_fd() {
-            self.shared.rung.store(false, Ordering::SeqCst);
-            let _ = (&self.heard).read(&mut [0; 64]);
+        if fd == self.wake_socket.as_raw_fd() {
+            self.queue.is_notified.store(false, Ordering::SeqCst);
+            let _ = (&self.wake_socket).read(&mut [0; 64]);
             return;
         }
         let mut watched = lock(&self.watched);
-        let Some(one) = watched.get_mut(&fd) else {
+        let Some(entry) = watched.get_mut(&fd) else {
             return;
         };
-        if one.connection.read_ready() {
-            one.flush(fd, changes);
+        if entry.connection.read_ready() {
+            entry.flush(fd, changes);
         } else {
             changes.gone.push(fd);
-            lock(&self.dead).extend(watched.remove(&fd));
+            lock(&self.closed).extend(watched.remove(&fd));
         }
     }
 
@@ -166,17 +162,17 @@ impl Reactor {
                 }
             }
             Woken::Flush(fd) => {
-                if let Some(one) = lock(&self.watched).get_mut(&fd) {
-                    one.flush(fd, changes);
+                if let Some(entry) = lock(&self.watched).get_mut(&fd) {
+                    entry.flush(fd, changes);
                 }
             }
             Woken::Opened(connection) => {
                 let fd = connection.as_fd().as_raw_fd();
-                let flusher = Waker::from(Arc::new(Flusher { shared: self.shared.clone(), fd }));
-                let mut one = Watched { connection, flusher, writing: false };
-                one.flush(fd, changes);
+                let flusher = Waker::from(Arc::new(Flusher { queue: self.queue.clone(), fd }));
+                let mut entry = Watched { connection, flusher, writing: false };
+                entry.flush(fd, changes);
                 changes.read.push(fd);
-                lock(&self.watched).insert(fd, one);
+                lock(&self.watched).insert(fd, entry);
             }
         }
     }

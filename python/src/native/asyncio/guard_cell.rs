@@ -1,0 +1,159 @@
+//! The guard of an asyncio mutex, which one task uses at a time. A release cancels a running call.
+
+use redismutex::Guard;
+use redismutex_core::engine::lock;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+
+#[derive(Default)]
+struct State {
+    guard: Option<Guard>,
+    end: Option<Disposal>,
+    /// Tasks that wait for the guard, or use it and can be cancelled.
+    wakers: Vec<Waker>,
+}
+
+/// What becomes of the guard.
+#[derive(Clone, Copy)]
+enum Disposal {
+    /// A task waits to release it.
+    Release,
+    Leak,
+    /// Dropping it releases the lock in the background.
+    Drop,
+}
+
+impl State {
+    fn wait(&mut self, cx: &Context<'_>) {
+        if !self.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
+            self.wakers.push(cx.waker().clone());
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct GuardCell(Arc<Mutex<State>>);
+
+impl GuardCell {
+    pub(crate) fn new(guard: Guard) -> Self {
+        Self(Arc::new(Mutex::new(State { guard: Some(guard), ..State::default() })))
+    }
+
+    /// Runs `work` once no other task uses the guard. `None`: it was released or leaked, before or
+    /// during the call.
+    pub(crate) async fn with<T>(&self, work: impl AsyncFnOnce(&mut Guard) -> T) -> Option<T> {
+        let guard = poll_fn(|cx| {
+            let mut state = lock(&self.0);
+            if state.end.is_some() {
+                return Poll::Ready(None);
+            }
+            if state.guard.is_none() {
+                state.wait(cx);
+                return Poll::Pending;
+            }
+            Poll::Ready(state.guard.take())
+        });
+        let mut loan = Loan { cell: self, guard: Some(guard.await?) };
+        let mut work = pin!(work(loan.guard.as_mut()?));
+        poll_fn(|cx| {
+            let mut state = lock(&self.0);
+            if state.end.is_some() {
+                return Poll::Ready(None);
+            }
+            state.wait(cx);
+            drop(state);
+            work.as_mut().poll(cx).map(Some)
+        })
+        .await
+    }
+
+    /// The guard, to be released. `None`: it was released or leaked before.
+    pub(crate) async fn take(&self) -> Option<Guard> {
+        self.end(Disposal::Release)?;
+        let pending = PendingTake(self);
+        let guard = poll_fn(|cx| {
+            let mut state = lock(&self.0);
+            state.wait(cx);
+            state.guard.take().map_or(Poll::Pending, Poll::Ready)
+        });
+        let guard = guard.await;
+        std::mem::forget(pending);
+        Some(guard)
+    }
+
+    pub(crate) fn leak(&self) {
+        if self.end(Disposal::Leak).is_some() {
+            self.dispose(Disposal::Leak);
+        }
+    }
+
+    pub(crate) fn drop_guard(&self) {
+        if self.end(Disposal::Drop).is_some() {
+            self.dispose(Disposal::Drop);
+        }
+    }
+
+    /// Leaks the cell, so that a forked child never releases the lock.
+    pub(crate) fn forget(&self) {
+        std::mem::forget(self.0.clone());
+    }
+
+    /// Records how the guard ends and wakes its users. `None`: that was decided before.
+    fn end(&self, end: Disposal) -> Option<()> {
+        let mut state = lock(&self.0);
+        if state.end.is_some() {
+            return None;
+        }
+        state.end = Some(end);
+        let wakers = std::mem::take(&mut state.wakers);
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
+        Some(())
+    }
+
+    /// Leaks or drops the guard, unless a task has borrowed it.
+    fn dispose(&self, end: Disposal) {
+        let guard = lock(&self.0).guard.take();
+        match (guard, end) {
+            (Some(guard), Disposal::Leak) => guard.leak(),
+            (guard, _) => drop(guard),
+        }
+    }
+
+    fn put_back(&self, guard: Guard) {
+        let mut state = lock(&self.0);
+        state.guard = Some(guard);
+        let (end, wakers) = (state.end, std::mem::take(&mut state.wakers));
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
+        if let Some(end @ (Disposal::Leak | Disposal::Drop)) = end {
+            self.dispose(end);
+        }
+    }
+}
+
+/// Releases the lock if the task that waits in `take` is cancelled.
+struct PendingTake<'a>(&'a GuardCell);
+
+impl Drop for PendingTake<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.0).end = Some(Disposal::Drop);
+        self.0.dispose(Disposal::Drop);
+    }
+}
+
+/// A borrowed guard. It returns to the cell even if the call is cancelled.
+struct Loan<'a> {
+    cell: &'a GuardCell,
+    guard: Option<Guard>,
+}
+
+impl Drop for Loan<'_> {
+    fn drop(&mut self) {
+        if let Some(guard) = self.guard.take() {
+            self.cell.put_back(guard);
+        }
+    }
+}

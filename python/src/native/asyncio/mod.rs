@@ -1,0 +1,130 @@
+//! The mutex of one event loop, and its guard.
+
+mod guard_cell;
+pub(crate) mod operation;
+pub(crate) mod reactor;
+mod task;
+
+use super::guard::guard_class;
+use super::mutex::{configure_builder, mutex_methods};
+use super::teardown::ConnectionOwner;
+use crate::convert::Seconds;
+use crate::errors::{already_released, to_exception};
+use crate::settings::Server;
+use guard_cell::GuardCell;
+use operation::{Operation, outcome};
+use pyo3::prelude::*;
+use reactor::Reactor;
+use redismutex::{Error, Guard, Key, RedisMutex, event_loop};
+use std::sync::Arc;
+use task::{Outcome, ReadyQueue, Woken};
+
+/// Shared by a mutex, its configured copies and their guards.
+#[derive(Clone)]
+struct Context {
+    queue: Arc<ReadyQueue>,
+    owner: Arc<ConnectionOwner<RedisMutex>>,
+}
+
+impl Context {
+    fn spawn(&self, work: impl Future<Output = Outcome> + Send + 'static) -> Operation {
+        Operation::new(&self.queue, &self.owner, work)
+    }
+}
+
+/// A connection that an event loop reads, and settings.
+#[pyclass(frozen, weakref, module = "redismutex._core")]
+pub(crate) struct AsyncMutex {
+    mutex: RedisMutex,
+    // Declared last, so the connection is dropped after the handle.
+    context: Context,
+}
+
+macro_rules! run {
+    ($py:ident, $context:expr, $call:expr, $convert:expr) => {
+        $context.spawn(async move { outcome($call.await, $convert) }).into_py_any($py)
+    };
+}
+
+mutex_methods!(AsyncMutex, RedisMutex, run, {
+    #[new]
+    fn new(
+        py: Python<'_>,
+        reactor: &Reactor,
+        server: Server,
+        expiry: Option<Seconds>,
+    ) -> PyResult<Self> {
+        let queue = reactor.queue.clone();
+        let opened = move |connection| queue.wake(Woken::Opened(connection));
+        let builder = configure_builder!(RedisMutex::builder, server, expiry);
+        let mutex = event_loop::build(builder, opened).map_err(|error| to_exception(py, &error))?;
+        let owner = Arc::new(ConnectionOwner::new(mutex.clone()));
+        Ok(Self { mutex, context: Context { queue: reactor.queue.clone(), owner } })
+    }
+});
+
+guard_class!(AsyncGuard, Guard, {
+    /// Completes when the lock is lost.
+    fn lost(&self) -> Operation {
+        let lost = self.lease.lost();
+        self.context.spawn(async move {
+            lost.await;
+            outcome(Ok(()), |py, ()| Ok(py.None()))
+        })
+    }
+
+    fn extend(&self, py: Python<'_>, expiry: Seconds) -> PyResult<Operation> {
+        self.check_process(py)?;
+        let (cell, key) = (self.cell.clone(), self.key.clone());
+        Ok(self.context.spawn(async move {
+            unless_released(key, cell.with(async |guard| guard.extend(expiry.0).await).await)
+        }))
+    }
+
+    /// Records the exit code of a run of `once`.
+    fn note_end(&self, py: Python<'_>, exit_code: u8) -> PyResult<Operation> {
+        self.check_process(py)?;
+        let (cell, key) = (self.cell.clone(), self.key.clone());
+        Ok(self.context.spawn(async move {
+            unless_released(key, cell.with(async |guard| guard.note_end(exit_code).await).await)
+        }))
+    }
+
+    fn release(&self, py: Python<'_>) -> PyResult<Operation> {
+        self.check_process(py)?;
+        let (cell, key) = (self.cell.clone(), self.key.clone());
+        Ok(self.context.spawn(async move {
+            let Some(guard) = cell.take().await else { return unless_released(key, None) };
+            unless_released(key, Some(guard.release().await))
+        }))
+    }
+
+    fn leak(&self) {
+        if self.context.owner.is_in_this_process() {
+            self.cell.leak();
+        }
+    }
+
+    /// Releases the lock in the background, if it is still held.
+    fn give_back(&self) {
+        if self.context.owner.is_in_this_process() {
+            self.cell.drop_guard();
+        }
+    }
+});
+
+impl Drop for AsyncGuard {
+    fn drop(&mut self) {
+        if !self.context.owner.is_in_this_process() {
+            self.cell.forget();
+        }
+    }
+}
+
+/// The outcome of a call on a guard. A `result` of `None` means that the guard was released.
+fn unless_released(key: Key, result: Option<Result<(), Error>>) -> Outcome {
+    match result {
+        Some(result) => outcome(result, |py, ()| Ok(py.None())),
+        None => Box::new(move |py| Err(already_released(py, &key))),
+    }
+}

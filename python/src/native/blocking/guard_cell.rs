@@ -1,0 +1,107 @@
+//! The guard of a blocking mutex, which one thread uses at a time.
+//!
+//! Python runs signal handlers while a thread waits for the server. If a handler calls the guard
+//! that its own thread is using, the call is queued: waiting for the guard would deadlock.
+
+use redismutex::Error;
+use redismutex::blocking::Guard;
+use redismutex_core::engine::lock;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, ThreadId};
+
+type Work = Box<dyn FnOnce(&mut Guard) -> Result<(), Error> + Send>;
+/// A release, or `Guard::leak`.
+pub(crate) type Finish = fn(Guard) -> Result<(), Error>;
+
+pub(crate) struct GuardCell {
+    /// Locked during each call. `None` after a release or a leak.
+    guard: Mutex<Option<Guard>>,
+    /// Locked for moments only, in which no signal handler runs.
+    usage: Mutex<Usage>,
+    /// Set by a release on another thread, to cancel the running call.
+    finishing: Arc<AtomicBool>,
+}
+
+/// Which thread uses the guard, and what its signal handlers asked for meanwhile.
+#[derive(Default)]
+struct Usage {
+    thread: Option<ThreadId>,
+    queued: VecDeque<Work>,
+    finish: Option<Finish>,
+}
+
+impl Usage {
+    fn is_by_this_thread(&self) -> bool {
+        self.thread == Some(thread::current().id())
+    }
+}
+
+impl GuardCell {
+    pub(crate) fn new(guard: Guard) -> Self {
+        let (usage, finishing) = (Mutex::default(), Arc::default());
+        Self { guard: Mutex::new(Some(guard)), usage, finishing }
+    }
+
+    pub(crate) fn finishing(&self) -> Arc<AtomicBool> {
+        self.finishing.clone()
+    }
+
+    /// Runs or queues `work`. Returns false if the guard was released or leaked.
+    pub(crate) fn with(
+        &self,
+        work: impl FnOnce(&mut Guard) -> Result<(), Error> + Send + 'static,
+    ) -> Result<bool, Error> {
+        let mut usage = lock(&self.usage);
+        if usage.is_by_this_thread() {
+            let is_held = usage.finish.is_none();
+            if is_held {
+                usage.queued.push_back(Box::new(work));
+            }
+            return Ok(is_held);
+        }
+        drop(usage);
+        let mut held = lock(&self.guard);
+        let Some(guard) = held.as_mut() else { return Ok(false) };
+        lock(&self.usage).thread = Some(thread::current().id());
+        let mut outcome = work(guard);
+        let finish = loop {
+            let mut usage = lock(&self.usage);
+            let Some(queued) = usage.queued.pop_front() else {
+                usage.thread = None;
+                break usage.finish.take();
+            };
+            drop(usage);
+            outcome = outcome.and(queued(guard));
+        };
+        if let Some(finish) = finish {
+            let guard = held.take();
+            drop(held);
+            outcome = outcome.and(guard.map_or(Ok(()), finish));
+        }
+        match outcome {
+            Err(Error::Interrupted) if self.finishing.load(Ordering::Relaxed) => Ok(false),
+            outcome => outcome.map(|()| true),
+        }
+    }
+
+    /// Runs or queues `finish`. Returns false if the guard was released or leaked before.
+    pub(crate) fn finish(&self, finish: Finish) -> Result<bool, Error> {
+        let mut usage = lock(&self.usage);
+        if usage.is_by_this_thread() {
+            let is_held = usage.finish.is_none();
+            usage.finish.get_or_insert(finish);
+            return Ok(is_held);
+        }
+        drop(usage);
+        self.finishing.store(true, Ordering::Relaxed);
+        let guard = lock(&self.guard).take();
+        guard.map(finish).transpose().map(|ended| ended.is_some())
+    }
+
+    /// Takes no lock: in a forked child, a thread of the parent may have left it locked.
+    pub(crate) fn take(&mut self) -> Option<Guard> {
+        self.guard.get_mut().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}

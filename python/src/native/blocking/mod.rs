@@ -1,0 +1,120 @@
+//! The blocking mutex and its guard.
+
+mod guard_cell;
+
+use super::guard::guard_class;
+use super::mutex::{configure_builder, mutex_methods};
+use super::teardown::{ConnectionOwner, release_in_background};
+use crate::convert::Seconds;
+use crate::errors::{already_released, not_held, to_exception};
+use crate::settings::Server;
+use crate::signals::{interruptible, interruptible_until};
+use guard_cell::{Finish, GuardCell};
+use pyo3::prelude::*;
+use redismutex::{Error, blocking};
+use std::sync::Arc;
+
+/// Shared by a mutex, its configured copies and their guards.
+#[derive(Clone)]
+struct Context {
+    owner: Arc<ConnectionOwner<blocking::RedisMutex>>,
+}
+
+/// A connection and settings.
+#[pyclass(frozen, weakref, module = "redismutex._core")]
+pub(crate) struct Mutex {
+    mutex: blocking::RedisMutex,
+    // Declared last, so the connection is dropped after the handle.
+    context: Context,
+}
+
+macro_rules! run {
+    ($py:ident, $context:expr, $call:expr, $convert:expr) => {
+        call($py, || $call, $convert)
+    };
+}
+
+fn call<T: Send>(
+    py: Python<'_>,
+    call: impl FnOnce() -> Result<T, Error> + Send,
+    convert: impl FnOnce(Python<'_>, T) -> PyResult<Py<PyAny>>,
+) -> PyResult<Py<PyAny>> {
+    convert(py, interruptible(py, call)?)
+}
+
+mutex_methods!(Mutex, blocking::RedisMutex, run, {
+    #[new]
+    fn new(py: Python<'_>, server: Server, expiry: Option<Seconds>) -> PyResult<Self> {
+        let built = configure_builder!(blocking::RedisMutex::builder, server, expiry).build();
+        let mutex = built.map_err(|error| to_exception(py, &error))?;
+        let owner = Arc::new(ConnectionOwner::new(mutex.clone()));
+        Ok(Self { mutex, context: Context { owner } })
+    }
+});
+
+guard_class!(Guard, blocking::Guard, {
+    /// Waits up to `seconds` for the lock to be lost, and returns whether it was.
+    fn lost_within(&self, py: Python<'_>, seconds: Seconds) -> PyResult<bool> {
+        py.check_signals()?;
+        Ok(self.is_lost() || py.detach(|| self.lease.lost_within(seconds.0)))
+    }
+
+    fn extend(&self, py: Python<'_>, expiry: Seconds) -> PyResult<()> {
+        self.with_guard(py, move |guard| guard.extend(expiry.0))
+    }
+
+    /// Records the exit code of a run of `once`.
+    fn note_end(&self, py: Python<'_>, exit_code: u8) -> PyResult<()> {
+        self.with_guard(py, move |guard| guard.note_end(exit_code))
+    }
+
+    fn release(&self, py: Python<'_>) -> PyResult<()> {
+        self.check_process(py)?;
+        let was_held = interruptible(py, || self.cell.finish(blocking::Guard::release))?;
+        if was_held { Ok(()) } else { Err(already_released(py, &self.key)) }
+    }
+
+    fn leak(&self, py: Python<'_>) {
+        self.finish(py, |guard| {
+            guard.leak();
+            Ok(())
+        });
+    }
+
+    /// Releases the lock in the background, if it is still held.
+    fn give_back(&self, py: Python<'_>) {
+        self.finish(py, |guard| {
+            release_in_background(guard);
+            Ok(())
+        });
+    }
+});
+
+impl Guard {
+    fn with_guard(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&mut blocking::Guard) -> Result<(), Error> + Send + 'static,
+    ) -> PyResult<()> {
+        self.check_process(py)?;
+        let cancelled = Some(self.cell.finishing());
+        let was_held = interruptible_until(py, cancelled, || self.cell.with(work))?;
+        if was_held { Ok(()) } else { Err(not_held(py, &self.key)) }
+    }
+
+    /// Does nothing in a forked child, or after a release.
+    fn finish(&self, py: Python<'_>, finish: Finish) {
+        if self.context.owner.is_in_this_process() {
+            let _ = py.detach(|| self.cell.finish(finish));
+        }
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        match self.cell.take() {
+            Some(guard) if self.context.owner.is_in_this_process() => release_in_background(guard),
+            inherited => std::mem::forget(inherited),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The Python class of a guard, for the blocking API and for asyncio.
+
+/// Defines the class `$class` with its read-only methods, and `Context::guard` to make one.
+macro_rules! guard_class {
+    ($class:ident, $guard:ty, { $($own:tt)* }) => {
+        /// A held lock. Dropping it releases the lock without waiting for the server.
+        #[pyclass(frozen, module = "redismutex._core")]
+        pub(crate) struct $class {
+            cell: GuardCell,
+            lease: redismutex::Lease,
+            key: redismutex::Key,
+            #[pyo3(get)]
+            value: String,
+            #[pyo3(get)]
+            fence: Option<u64>,
+            /// For a run of `once`: the start of its period, in Unix seconds.
+            #[pyo3(get)]
+            due: Option<f64>,
+            // Declared last, so the connection is dropped after the guard.
+            context: Context,
+        }
+
+        impl Context {
+            fn guard(&self, guard: $guard, due: Option<f64>) -> $class {
+                $class {
+                    lease: guard.lease(),
+                    key: guard.key().clone(),
+                    value: guard.value().to_owned(),
+                    fence: guard.fence().map(u64::from),
+                    due,
+                    cell: GuardCell::new(guard),
+                    context: self.clone(),
+                }
+            }
+        }
+
+        impl $class {
+            /// Call this before using `cell`: in a forked child, a thread of the parent may have
+            /// left its mutex locked.
+            fn check_process(&self, py: Python<'_>) -> PyResult<()> {
+                match self.context.owner.is_in_this_process() {
+                    true => Ok(()),
+                    false => Err($crate::errors::not_held(py, &self.key)),
+                }
+            }
+        }
+
+        #[pymethods]
+        impl $class {
+            $($own)*
+
+            fn remaining(&self) -> f64 {
+                self.lease.remaining().as_secs_f64()
+            }
+
+            /// Why the last renewal failed, if it did.
+            fn renewal_fault(&self) -> Option<String> {
+                self.lease.renewal_fault().map(|cause| cause.to_string())
+            }
+
+            fn is_valid(&self) -> bool {
+                self.lease.is_valid()
+            }
+
+            fn is_lost(&self) -> bool {
+                self.lease.loss().is_some()
+            }
+        }
+    };
+}
+pub(super) use guard_class;

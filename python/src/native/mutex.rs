@@ -1,0 +1,161 @@
+//! The methods that the blocking mutex and the asyncio mutex share.
+
+/// Builds a library mutex from `$builder`, a `Server` and an optional expiry.
+macro_rules! configure_builder {
+    ($builder:path, $server:ident, $expiry:ident) => {{
+        let credentials = $server.credentials();
+        let $crate::settings::Server { url, others, tls_roots, tls_client, failover, .. } = $server;
+        let mut builder = others.into_iter().fold($builder(url), |builder, url| builder.node(url));
+        // `build` checks the failover settings against the expiry. `configured` sets the rest.
+        if let Some(expiry) = $expiry {
+            builder = builder.expiry(expiry.0);
+        }
+        if let Some(longest) = failover.longest_lease {
+            builder = builder.longest_lease(longest.0);
+        }
+        if let Some(at_once) = failover.grants_at_once {
+            builder = builder.after_restart(match at_once {
+                true => redismutex::AfterRestart::GrantAtOnce,
+                false => redismutex::AfterRestart::Settle,
+            });
+        }
+        if let Some(replicas) = failover.acknowledged_by {
+            builder = builder.acknowledged_by(replicas);
+        }
+        if let Some(credentials) = credentials {
+            builder = builder.credentials(credentials);
+        }
+        if let Some(roots) = tls_roots {
+            builder = builder.tls_roots(roots);
+        }
+        if let Some((chain, key)) = tls_client {
+            builder = builder.tls_client(chain, key);
+        }
+        builder
+    }};
+}
+pub(super) use configure_builder;
+
+/// Writes the Python methods of `$class`, which has the fields `mutex` and `context`.
+///
+/// `$run!(py, context, call, convert)` runs one call of the library and converts its result: at
+/// once in the blocking API, as an `Operation` in asyncio.
+macro_rules! mutex_methods {
+    ($class:ident, $mutex:ty, $run:ident, { $($own:tt)* }) => {
+        const _: () = {
+            use pyo3::IntoPyObjectExt as _;
+            use redismutex::Once;
+            use $crate::convert::{self, KeyBytes, ScheduleArgs};
+            use $crate::settings::Settings;
+
+            impl $class {
+                /// A handle for one call. Without a `token`, each acquisition makes its own.
+                fn handle(&self, py: Python<'_>, token: Option<String>) -> PyResult<$mutex> {
+                    if !self.context.owner.is_in_this_process() {
+                        return Err($crate::errors::forked(py));
+                    }
+                    Ok(match token {
+                        Some(token) => self.mutex.clone().with_value(token),
+                        None => self.mutex.clone(),
+                    })
+                }
+            }
+
+            #[pymethods]
+            impl $class {
+                $($own)*
+
+                /// A mutex with these settings on the same connection.
+                fn configured(&self, py: Python<'_>, settings: Settings) -> PyResult<Self> {
+                    let mutex = self
+                        .handle(py, None)?
+                        .with_block_time(settings.block_time.0)
+                        .with_delay(settings.delay.0)
+                        .with_expiry(settings.expiry.map(|expiry| expiry.0))
+                        .with_renew(settings.renew)
+                        .with_max_hold(settings.max_hold.map(|max_hold| max_hold.0))
+                        .with_label(settings.label);
+                    Ok(Self { mutex, context: self.context.clone() })
+                }
+
+                #[pyo3(signature = (key, token=None))]
+                fn acquire(
+                    &self,
+                    py: Python<'_>,
+                    key: KeyBytes,
+                    token: Option<String>,
+                ) -> PyResult<Py<PyAny>> {
+                    let (mutex, context) = (self.handle(py, token)?, self.context.clone());
+                    $run!(py, self.context, mutex.acquire(&key.0), move |py, guard| {
+                        context.guard(guard, None).into_py_any(py)
+                    })
+                }
+
+                #[pyo3(signature = (key, token=None))]
+                fn try_acquire(
+                    &self,
+                    py: Python<'_>,
+                    key: KeyBytes,
+                    token: Option<String>,
+                ) -> PyResult<Py<PyAny>> {
+                    let (mutex, context) = (self.handle(py, token)?, self.context.clone());
+                    $run!(py, self.context, mutex.try_acquire(&key.0), move |py, guard| {
+                        guard.map(|guard| context.guard(guard, None)).into_py_any(py)
+                    })
+                }
+
+                /// Takes over the lock whose owner token is `token`.
+                fn adopt(
+                    &self,
+                    py: Python<'_>,
+                    key: KeyBytes,
+                    token: String,
+                ) -> PyResult<Py<PyAny>> {
+                    let (mutex, context) = (self.handle(py, None)?, self.context.clone());
+                    $run!(py, self.context, mutex.adopt(&key.0, &token), move |py, guard| {
+                        context.guard(guard, None).into_py_any(py)
+                    })
+                }
+
+                /// Returns the guard for this period's run, or the last run and the next due time.
+                fn once(
+                    &self,
+                    py: Python<'_>,
+                    key: KeyBytes,
+                    when: ScheduleArgs,
+                    retries: u32,
+                ) -> PyResult<Py<PyAny>> {
+                    let (mutex, context) = (self.handle(py, None)?, self.context.clone());
+                    let schedule = when.schedule(py)?.retries(retries);
+                    $run!(py, self.context, mutex.once(&key.0, schedule), move |py, once| {
+                        match once {
+                            Once::Run(turn) => {
+                                let due = Some(convert::unix_seconds(turn.due()));
+                                context.guard(turn.into_guard(), due).into_py_any(py)
+                            }
+                            Once::Done { last, next, .. } => {
+                                let next = convert::unix_seconds(next);
+                                (convert::last_run_parts(last), next).into_py_any(py)
+                            }
+                        }
+                    })
+                }
+
+                fn holder(&self, py: Python<'_>, key: KeyBytes) -> PyResult<Py<PyAny>> {
+                    let mutex = self.handle(py, None)?;
+                    $run!(py, self.context, mutex.holder(&key.0), |py, holder| {
+                        holder.map(convert::holder_parts).into_py_any(py)
+                    })
+                }
+
+                fn release_by_force(&self, py: Python<'_>, key: KeyBytes) -> PyResult<Py<PyAny>> {
+                    let mutex = self.handle(py, None)?;
+                    $run!(py, self.context, mutex.release_by_force(&key.0), |py, was_held| {
+                        was_held.into_py_any(py)
+                    })
+                }
+            }
+        };
+    };
+}
+pub(super) use mutex_methods;

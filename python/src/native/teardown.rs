@@ -1,0 +1,145 @@
+//! Closes connections and releases dropped guards on helper threads.
+//!
+//! Both may wait for the server, and Python drops objects anywhere. At exit, the process waits up
+//! to two seconds for these threads.
+
+use crate::signals::Process;
+use pyo3::prelude::*;
+use redismutex::blocking::{Guard, interruptible};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The last handle of a mutex, which closes the connection. Other handles must be dropped first.
+pub(crate) struct ConnectionOwner<M: Send + 'static> {
+    mutex: Option<M>,
+    process: Process,
+}
+
+impl<M: Send> ConnectionOwner<M> {
+    pub(crate) fn new(mutex: M) -> Self {
+        Self { mutex: Some(mutex), process: Process::this() }
+    }
+
+    /// False in a forked child, which must not use the connection.
+    pub(crate) fn is_in_this_process(&self) -> bool {
+        self.process.is_this()
+    }
+}
+
+impl<M: Send> Drop for ConnectionOwner<M> {
+    fn drop(&mut self) {
+        let mutex = self.mutex.take();
+        if !self.process.is_this() {
+            // The parent's threads do not exist here, and their mutexes stay locked.
+            return std::mem::forget(mutex);
+        }
+        spawn(move || drop(mutex));
+    }
+}
+
+/// Releases a dropped guard. After `RELEASE_TIMEOUT`, the library's watchdog takes over.
+pub(crate) fn release_in_background(guard: Guard) {
+    if HelperThread::threads() >= MAX_THREADS {
+        return drop(guard);
+    }
+    spawn(move || {
+        let until = Instant::now() + RELEASE_TIMEOUT;
+        let _ = interruptible(move || Instant::now() >= until, || guard.release());
+    });
+}
+
+/// Further guards are left to the watchdog, which the exit does not wait for.
+const MAX_THREADS: u64 = 64;
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
+
+fn spawn(work: impl FnOnce() + Send + 'static) {
+    let counted = HelperThread::register();
+    let work = move || {
+        work();
+        drop(counted);
+    };
+    // If no thread can be started, the closure is dropped here, with its guard or mutex.
+    let _ = thread::Builder::new().name("redismutex-leave".into()).spawn(work);
+    if IS_EXITING.load(Ordering::SeqCst) {
+        // The exit hook has run already. The thread may need the GIL.
+        Python::attach(|py| {
+            if is_finalizing(py) { wait_for_the_threads() } else { py.detach(wait_for_the_threads) }
+        });
+    }
+}
+
+/// Whether Python is finalizing. A thread that releases the GIL then cannot take it again.
+fn is_finalizing(py: Python<'_>) -> bool {
+    // Objects are also dropped while an exception propagates.
+    let pending_error = PyErr::take(py);
+    let finalizing =
+        py.import("sys").and_then(|sys| sys.call_method0("is_finalizing")?.is_truthy());
+    if let Some(pending_error) = pending_error {
+        pending_error.restore(py);
+    }
+    finalizing.unwrap_or(true)
+}
+
+/// The process id in the high half, and its number of helper threads in the low half, so a forked
+/// child counts none. A mutex could be locked at the moment of a fork.
+static HELPER_THREADS: AtomicU64 = AtomicU64::new(0);
+
+/// Counts one helper thread while it lives.
+struct HelperThread;
+
+impl HelperThread {
+    fn register() -> Self {
+        Self::count(|threads| threads + 1);
+        Self
+    }
+
+    fn threads() -> u64 {
+        Self::in_this_process(HELPER_THREADS.load(Ordering::SeqCst))
+    }
+
+    fn count(change: impl Fn(u64) -> u64) {
+        let counted = |word| Some(Self::process() | change(Self::in_this_process(word)));
+        let _ = HELPER_THREADS.fetch_update(Ordering::SeqCst, Ordering::SeqCst, counted);
+    }
+
+    fn in_this_process(word: u64) -> u64 {
+        let threads = word & u64::from(u32::MAX);
+        if word == Self::process() | threads { threads } else { 0 }
+    }
+
+    fn process() -> u64 {
+        u64::from(std::process::id()) << 32
+    }
+}
+
+impl Drop for HelperThread {
+    fn drop(&mut self) {
+        Self::count(|threads| threads.saturating_sub(1));
+    }
+}
+
+/// Set at exit. From then on, each drop waits for its helper thread.
+static IS_EXITING: AtomicBool = AtomicBool::new(false);
+/// The total wait that is left at exit: a little more than closing a silent connection takes.
+static EXIT_BUDGET_MS: AtomicU32 = AtomicU32::new(2000);
+const POLL_INTERVAL_MS: u32 = 1;
+
+/// The exit hook: waits briefly for pending releases.
+#[pyfunction]
+pub(crate) fn settle(py: Python<'_>) {
+    IS_EXITING.store(true, Ordering::SeqCst);
+    py.detach(wait_for_the_threads);
+}
+
+/// Polls, because a condition variable could stay locked in a forked child.
+fn wait_for_the_threads() {
+    while HelperThread::threads() > 0 {
+        let left = EXIT_BUDGET_MS.load(Ordering::SeqCst);
+        if left == 0 {
+            return;
+        }
+        EXIT_BUDGET_MS.store(left.saturating_sub(POLL_INTERVAL_MS), Ordering::SeqCst);
+        thread::sleep(Duration::from_millis(POLL_INTERVAL_MS.into()));
+    }
+}

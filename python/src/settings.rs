@@ -1,0 +1,88 @@
+//! The connection and mutex settings that Python passes in.
+
+use crate::convert::Seconds;
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use redismutex::unstable::{self, UrlSummary};
+
+/// Returns the user name and password.
+type Credentials = dyn Fn() -> Result<(Option<String>, Option<String>), String> + Send + Sync;
+
+/// A URL without its logins and parameters. Raises `ValueError`, which repeats nothing of it.
+#[pyfunction]
+pub(crate) fn url_address(url: &str) -> PyResult<String> {
+    UrlSummary::parse(url).map(|url| url.address).map_err(PyValueError::new_err)
+}
+
+/// A URL without the white space and quotes around it.
+#[pyfunction]
+pub(crate) fn unquote_url(url: &str) -> &str {
+    unstable::unquote_url(url)
+}
+
+/// How to reach one server.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct Server {
+    pub(crate) url: String,
+    /// The other servers of a quorum.
+    pub(crate) others: Vec<String>,
+    username: Option<String>,
+    password: Option<String>,
+    /// Called for user and password at every connection.
+    credentials: Option<Py<PyAny>>,
+    pub(crate) tls_roots: Option<Vec<u8>>,
+    /// A certificate chain and its key, as PEM.
+    pub(crate) tls_client: Option<(Vec<u8>, Vec<u8>)>,
+    pub(crate) failover: Failover,
+}
+
+/// Settings for restarts and failovers. `None` keeps the URL's value.
+#[derive(Clone, Copy, FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct Failover {
+    pub(crate) longest_lease: Option<Seconds>,
+    pub(crate) grants_at_once: Option<bool>,
+    pub(crate) acknowledged_by: Option<u32>,
+}
+
+/// How a mutex behaves.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct Settings {
+    pub(crate) block_time: Seconds,
+    pub(crate) delay: Seconds,
+    /// `None`: the default for this server.
+    pub(crate) expiry: Option<Seconds>,
+    pub(crate) renew: bool,
+    pub(crate) max_hold: Option<Seconds>,
+    pub(crate) label: String,
+}
+
+impl From<Settings> for redismutex_core::Settings {
+    fn from(settings: Settings) -> Self {
+        Self {
+            block_time: settings.block_time.0,
+            delay: Some(settings.delay.0),
+            expiry: settings.expiry.map_or(redismutex_core::DEFAULT_EXPIRY, |expiry| expiry.0),
+            renew: settings.renew,
+            max_hold: settings.max_hold.map(|longest| longest.0),
+            label: settings.label.into(),
+        }
+    }
+}
+
+impl Server {
+    /// The library's credential provider: Python's callable, or else the fixed login.
+    pub(crate) fn credentials(&self) -> Option<Box<Credentials>> {
+        if let Some(provider) = &self.credentials {
+            let provider = Python::attach(|py| provider.clone_ref(py));
+            return Some(Box::new(move || {
+                Python::attach(|py| provider.call0(py)?.extract(py))
+                    .map_err(|error: PyErr| format!("the credential provider failed: {error}"))
+            }));
+        }
+        let login = (self.username.clone(), self.password.clone());
+        (login != (None, None)).then(|| -> Box<Credentials> { Box::new(move || Ok(login.clone())) })
+    }
+}
