@@ -1,4 +1,4 @@
-# Everything that must hold before a change goes in: the same command as on a developer's machine.
+# Everything that must pass before a merge: the same command as on a developer's machine.
 name: gate
 
 on:
@@ -26,9 +26,12 @@ jobs:
         with:
           python-version: "3.11"
       - uses: Swatinem/rust-cache@v2
+      # As root, the gate installs its tools and may create network namespaces.
+      - if: runner.os == 'Linux'
+        run: sudo -E env "PATH=$PATH" .ci/run
+      # With `CI` set, the tests that need Linux tools would fail instead of being left out.
       - if: runner.os == 'macOS'
-        run: brew install valkey
-      - run: .ci/run
+        run: brew install valkey && env -u CI .ci/run
 
   # The oldest Rust that `rust-version` promises.
   oldest-rust:
@@ -62,11 +65,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: EmbarkStudios/cargo-deny-action@v2
 
-  # Whether the lists of the public API are up to date.
+  # Checks that the lists of the public API are up to date.
   api-lists:
     runs-on: ubuntu-24.04
     env:
-      # The tool reads what the documentation tool of one Rust version writes.
+      # The tool reads the rustdoc JSON of one Rust version.
       RUSTUP_TOOLCHAIN: "1.95"
     steps:
       - uses: actions/checkout@v4
@@ -76,7 +79,7 @@ jobs:
           tool: cargo-public-api@0.52
       - run: cargo xtask api --check
 
-  # Whether the API breaks what the last release promised.
+  # Checks the API against the last release.
   api:
     runs-on: ubuntu-24.04
     steps:

@@ -1,7 +1,4 @@
-//! `cargo xtask api`: keeps the public API of the library as a list, so that a change to it shows
-//! in the diff.
-//!
-//! Knows the crates and the tool. Must not judge a change: cargo-semver-checks does.
+//! `cargo xtask api`: lists the public API in files, so that changes to the API show in diffs.
 
 use std::fs;
 
@@ -9,15 +6,14 @@ use crate::run::{Result, cargo, on_path, quietly, root};
 
 const CRATES: &[&str] = &["redismutex", "redismutex-tower"];
 
-/// Writes the lists, or with `check` only tells whether they are up to date.
+/// Writes the lists. With `check`, only verifies that they are up to date.
 pub(crate) fn command(check: bool) -> Result {
     if on_path("cargo-public-api").is_none() {
         return Err("needs another tool: cargo install cargo-public-api".to_owned());
     }
     for name in CRATES {
         let mut list = cargo();
-        // It reads a format of rustdoc that is not stable yet, and is only offered by such a
-        // compiler.
+        // The tool reads rustdoc's unstable JSON output.
         list.env("RUSTC_BOOTSTRAP", "1").args(["public-api", "--all-features", "-sss", "-p", name]);
         list.args(["--target-dir", "target/api"]);
         let (is, file) =

@@ -1,7 +1,4 @@
-//! `cargo xtask demo`: several processes contend for one key, and one sees who held it when.
-//!
-//! Starts the workers and prints what they report. Does not use the library: the workers are
-//! programs of their own.
+//! `cargo xtask demo`: several processes contend for one key, and a timeline shows each hold.
 
 mod history;
 mod paint;
@@ -25,7 +22,9 @@ use paint::{Paint, processes};
 use server::Server;
 use several::Several;
 
-/// What the command line can say.
+/// The worker's path below the directory of a Cargo profile.
+pub(crate) const WORKER: &str = "examples/demo_worker";
+
 pub(crate) struct Options {
     /// The user's own server instead of a private one.
     pub(crate) url: Option<String>,
@@ -35,11 +34,13 @@ pub(crate) struct Options {
     pub(crate) seconds: f64,
     /// Where to write the timeline as SVG.
     pub(crate) picture: Option<PathBuf>,
+    /// A built worker to use instead of a release build.
+    pub(crate) worker: Option<PathBuf>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { url: None, several: None, workers: 8, seconds: 5.0, picture: None }
+        Self { url: None, several: None, workers: 8, seconds: 5.0, picture: None, worker: None }
     }
 }
 
@@ -51,14 +52,14 @@ impl Options {
                 Err("--seconds takes 0.1 to 600".to_owned())
             }
             Self { url: Some(_), several: Some(_), .. } => {
-                Err("--url is for your own servers, which nobody here lets fail over".to_owned())
+                Err("--url cannot be combined with --sentinel or --cluster".to_owned())
             }
             _ => Ok(()),
         }
     }
 }
 
-/// Runs the show. It fails if two workers held the lock at the same time.
+/// Runs the demo. Fails if two workers held the lock at the same time.
 pub(crate) fn command(options: &Options) -> Result {
     options.check()?;
     let dir = root().join("target/demo");
@@ -66,7 +67,10 @@ pub(crate) fn command(options: &Options) -> Result {
     let _lock = FileLock::wait(&dir.join(".lock"), || {
         println!("waiting for another demo to end");
     })?;
-    let worker = workers::build("demo-worker", "worker")?;
+    let worker = match &options.worker {
+        Some(worker) => worker.clone(),
+        None => workers::build(WORKER, &["--example", "demo_worker"])?,
+    };
     let history = match options.several {
         None => {
             let server = Server::of(options.url.as_deref())?;
@@ -102,7 +106,7 @@ fn contend_through_a_failover(
     worker: &Path,
     dir: &Path,
 ) -> Result<History> {
-    let program = workers::build("demo-servers", "servers")?;
+    let program = workers::build("demo-servers", &["--features=servers", "--bin=demo-servers"])?;
     let servers = Several::start(&program, kind, &workers::key())?;
     thread::scope(|scope| {
         let failover = scope.spawn(|| {
@@ -115,7 +119,7 @@ fn contend_through_a_failover(
     })
 }
 
-/// Draws what happened, and judges it.
+/// Prints the timeline and the summary, and checks mutual exclusion.
 fn show(history: &History) -> Result {
     let paint = Paint::of_stdout();
     println!();

@@ -1,6 +1,4 @@
-//! The program in an image of its own, built from what is packaged anyway, and tried.
-//!
-//! Knows how each builder is called. Must not know what is in the image.
+//! Builds and smoke-tests the container image of the command line.
 
 use crate::run::{Result, on_path, program, quietly, run};
 
@@ -8,7 +6,7 @@ const RECIPE: &str = "crates/redismutex-cli/Containerfile";
 const IMAGE: &str = "redismutex";
 const BUILDERS: [&str; 3] = ["docker", "podman", "buildah"];
 
-/// Builds it from the program in `dir`, with the first builder that works here.
+/// Builds the image from the program in `dir`, with the first builder that works.
 pub(crate) fn build(dir: &str) -> Result {
     let Some(builder) = BUILDERS.into_iter().find(|name| works(name)) else {
         println!("no image: neither {} works here", BUILDERS.join(" nor "));
@@ -19,7 +17,7 @@ pub(crate) fn build(dir: &str) -> Result {
     let said = if builder == "buildah" {
         let container = call(&["from", IMAGE])?;
         let container = container.trim();
-        // Without a runtime for containers, which it may lack.
+        // chroot isolation needs no container runtime.
         let alone = ["run", "--isolation", "chroot", container, "--", "redismutex", "--version"];
         let said = call(&alone);
         call(&["rm", container])?;
@@ -31,7 +29,7 @@ pub(crate) fn build(dir: &str) -> Result {
     Ok(())
 }
 
-/// Whether it is there and can build: a client of Docker is of no use without its engine.
+/// Whether the builder is usable. A Docker client may be installed without its engine.
 fn works(builder: &str) -> bool {
     on_path(builder).is_some() && quietly(program(builder).arg("info")).is_ok()
 }

@@ -1,10 +1,9 @@
-//! The project's own commands. What each does is in [`USAGE`].
+//! The project's development commands; see [`USAGE`].
 //!
-//! Knows the commands and their options. Must not depend on the library: this binary has to be
-//! there within seconds, also while the library does not compile.
+//! This binary does not depend on the library, so it builds in seconds and runs even when the
+//! library does not compile.
 
 mod api;
-mod args;
 mod bench;
 mod check;
 mod demo;
@@ -21,13 +20,13 @@ mod site;
 mod slow;
 mod test;
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::ExitCode;
+use std::str::FromStr;
 
-use args::Args;
+use pico_args::Arguments;
 use run::Result;
 
-/// What `cargo xtask help` prints.
 const USAGE: &str = "\
 cargo xtask <command>
 
@@ -39,15 +38,16 @@ cargo xtask <command>
     --seconds S             for that long (default 5)
     --picture FILE          write the timeline as SVG, too
 
-  test                    everything that must hold before a change goes in
+  test                    the gate: everything that must pass before a merge
+    --quick                 only the most important tests, in about two minutes
     --only STEP             one step: servers, check, unit, doc, demo, chaos, wheel, python
-    --matrix                instead: locks on every version of the servers, in a table
+    --matrix                instead: every topology on every server version, in a table
   check                   format, clippy, docs, import direction
-  msrv                    the published crates with the oldest Rust that they promise
-  wasm                    the core where there are no sockets, threads or clocks
+  msrv                    build the published crates with their minimum Rust version
+  wasm                    build the core for WebAssembly: no sockets, threads or clocks
 
   bench                   measure, and write docs/benchmarks.md
-    --quick                 rougher, in a fraction of the time, and nothing is written
+    --quick                 fewer rounds, and nothing is written
     --page                  write the page again from the last results
   chaos                   holders killed at random, the history checked
     --seconds N             for that long (default 60)
@@ -61,134 +61,146 @@ cargo xtask <command>
     --failovers N           only runs with failovers, until there were that many
     --weather NAME          only runs in that weather (docs/appendix/simulation.md)
     --from N                the first of them (default 0)
-    --seed N                one run again, with all that happened in it
-  mutants                 mistakes made on purpose: each must break a promise
+    --seed N                replay one run, with a trace
+  mutants                 mutation tests: each mutant must break a guarantee
   fuzz                    the parsers, under a memory limit (needs cargo-fuzz)
     --seconds N             for that long (default 300)
 
   pictures                draw docs/images/ with the program's own code
-    --check                 only tell whether they are up to date
+    --check                 only check whether they are up to date
 
   package                 the static program, its Debian package and its image: target/package/
-    --target TRIPLE         for another kind of machine
+    --target TRIPLE         for another architecture
   api                     list the public API in crates/*/public-api.txt
-    --check                 only tell whether the lists are up to date
-  release                 everything that a release publishes, packed and tried
+    --check                 only check whether the lists are up to date
+  release                 build and verify all release artifacts
   site                    the documents as a searchable site in target/site/
 
   servers                 fetch the test servers into target/servers/
-    --more                  also Redis 7.2 and 8.8 and Valkey 9.0, which `test` does without
+    --more                  also Redis 7.2 and 8.8 and Valkey 9.0, which `test` does not need
 ";
 
 fn main() -> ExitCode {
-    let mut args = Args::from_env();
-    let command = args.word().unwrap_or_else(|| "help".to_owned());
-    match dispatch(&command, args) {
+    let mut args = Arguments::from_env();
+    let command = args.subcommand().ok().flatten().unwrap_or_else(|| "help".to_owned());
+    let outcome = parse(&command, &mut args).and_then(|action| match args.finish().first() {
+        Some(unknown) if command != "help" => {
+            Err(format!("unexpected argument `{}` (cargo xtask help)", unknown.display()))
+        }
+        _ => action(),
+    });
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            eprintln!("xtask {command}: {why}");
+        Err(error) => {
+            eprintln!("xtask {command}: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn dispatch(command: &str, mut args: Args) -> Result {
-    match command {
-        "demo" => demo::command(&demo_options(args)?),
-        "test" => test::command(args),
-        "check" => args.end().and_then(|()| check::command()),
-        "msrv" => args.end().and_then(|()| msrv::command()),
-        "wasm" => args.end().and_then(|()| msrv::wasm()),
+/// Takes the command's options from `args`. The action runs only if no argument is left over.
+fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Result>> {
+    Ok(match command {
+        "demo" => {
+            let options = demo_options(args)?;
+            Box::new(move || demo::command(&options))
+        }
+        "test" => {
+            let only = option(args, "--only")?;
+            let scope = match (only, args.contains("--quick"), args.contains("--matrix")) {
+                (None, false, false) => test::Scope::All,
+                (Some(step), false, false) => test::Scope::Only(step),
+                (None, true, false) => test::Scope::Quick,
+                (None, false, true) => test::Scope::Matrix,
+                _ => return Err("use only one of --only, --quick and --matrix".to_owned()),
+            };
+            Box::new(|| test::command(scope))
+        }
+        "check" => Box::new(check::command),
+        "msrv" => Box::new(msrv::command),
+        "wasm" => Box::new(msrv::wasm),
         "pictures" => {
-            let check = args.flag("--check");
-            args.end()?;
-            pictures::command(check)
+            let check = args.contains("--check");
+            Box::new(move || pictures::command(check))
         }
         "package" => {
-            let target = args.option("--target")?;
-            args.end()?;
-            package::command(target)
+            let target = option(args, "--target")?;
+            Box::new(|| package::command(target))
         }
         "api" => {
-            let check = args.flag("--check");
-            args.end()?;
-            api::command(check)
+            let check = args.contains("--check");
+            Box::new(move || api::command(check))
         }
-        "release" => args.end().and_then(|()| release::command()),
-        "site" => args.end().and_then(|()| site::command()),
-        "servers" => {
-            let more = args.flag("--more");
-            args.end()?;
-            servers::command()?;
-            if more { servers::more() } else { Ok(()) }
+        "release" => Box::new(release::command),
+        "site" => Box::new(site::command),
+        "servers" if args.contains("--more") => {
+            Box::new(|| servers::command().and_then(|()| servers::more()))
         }
+        "servers" => Box::new(servers::command),
         "bench" => {
-            let (quick, only_page) = (args.flag("--quick"), args.flag("--page"));
-            args.end()?;
-            bench::command(quick, only_page)
+            let (quick, only_page) = (args.contains("--quick"), args.contains("--page"));
+            Box::new(move || bench::command(quick, only_page))
         }
         "chaos" => {
-            let seconds = args.option("--seconds")?.unwrap_or(60);
-            let topology = args.option::<String>("--topology")?;
-            args.end()?;
-            match topology {
-                Some(topology) => slow::chaos_at(&topology, seconds),
-                None => slow::chaos(seconds),
+            let seconds = option(args, "--seconds")?.unwrap_or(60);
+            match option::<String>(args, "--topology")? {
+                Some(topology) => Box::new(move || slow::chaos_at(&topology, seconds)),
+                None => Box::new(move || slow::chaos(seconds)),
             }
         }
         "failovers" => {
-            let count = args.option("--count")?.unwrap_or(30);
-            args.end()?;
-            slow::failovers(count)
+            let count = option(args, "--count")?.unwrap_or(30);
+            Box::new(move || slow::failovers(count))
         }
         "simulate" => {
-            let (seed, seeds) = (args.option("--seed")?, args.option("--seeds")?);
-            let (from, failovers) = (args.option("--from")?, args.option("--failovers")?);
-            let weather = args.option("--weather")?;
-            args.end()?;
+            let (seed, seeds) = (option(args, "--seed")?, option(args, "--seeds")?);
+            let (from, failovers) = (option(args, "--from")?, option(args, "--failovers")?);
+            let weather = option(args, "--weather")?;
             let options =
                 [("seed", seed), ("seeds", seeds), ("from", from), ("failovers", failovers)];
-            slow::simulate(&options, weather)
+            Box::new(move || slow::simulate(&options, weather))
         }
-        "frameworks" => args.end().and_then(|()| python::frameworks()),
-        "scoreboard" => args.end().and_then(|()| python::scoreboard()),
+        "frameworks" => Box::new(python::frameworks),
+        "scoreboard" => Box::new(python::scoreboard),
         "fuzz" => {
-            let seconds = args.option("--seconds")?.unwrap_or(300);
-            args.end()?;
-            slow::fuzz(seconds)
+            let seconds = option(args, "--seconds")?.unwrap_or(300);
+            Box::new(move || slow::fuzz(seconds))
         }
-        "mutants" => {
-            args.end()?;
-            slow::mutants()
-        }
-        // Started by the demo, not by people.
-        "keep-server" => match (args.word(), args.word()) {
-            (Some(binary), Some(dir)) => demo::keep(Path::new(&binary), Path::new(&dir)),
-            _ => Err("takes a server's file and a directory".to_owned()),
+        "mutants" => Box::new(slow::mutants),
+        // Internal: started by the demo.
+        "keep-server" => match (args.free_from_str::<PathBuf>(), args.free_from_str::<PathBuf>()) {
+            (Ok(binary), Ok(dir)) => Box::new(move || demo::keep(&binary, &dir)),
+            _ => return Err("takes a server binary and a directory".to_owned()),
         },
-        "help" | "-h" | "--help" => {
+        "help" => Box::new(|| {
             print!("{USAGE}");
             Ok(())
-        }
-        other => Err(format!("there is no command `{other}`\n\n{USAGE}")),
-    }
+        }),
+        other => return Err(format!("there is no command `{other}`\n\n{USAGE}")),
+    })
 }
 
-fn demo_options(mut args: Args) -> Result<demo::Options> {
+fn option<T: FromStr<Err: std::fmt::Display>>(
+    args: &mut Arguments,
+    name: &'static str,
+) -> Result<Option<T>> {
+    args.opt_value_from_str(name).map_err(|error| format!("{name}: {error}"))
+}
+
+fn demo_options(args: &mut Arguments) -> Result<demo::Options> {
     let default = demo::Options::default();
-    let several = match (args.flag("--sentinel"), args.flag("--cluster")) {
+    let several = match (args.contains("--sentinel"), args.contains("--cluster")) {
         (false, false) => None,
         (true, false) => Some(demo::Kind::Sentinel),
         (false, true) => Some(demo::Kind::Cluster),
         (true, true) => return Err("use either --sentinel or --cluster".to_owned()),
     };
-    let options = demo::Options {
-        url: args.option("--url")?,
+    Ok(demo::Options {
+        url: option(args, "--url")?,
         several,
-        workers: args.option("--workers")?.unwrap_or(default.workers),
-        seconds: args.option("--seconds")?.unwrap_or(default.seconds),
-        picture: args.option("--picture")?,
-    };
-    args.end()?;
-    Ok(options)
+        workers: option(args, "--workers")?.unwrap_or(default.workers),
+        seconds: option(args, "--seconds")?.unwrap_or(default.seconds),
+        picture: option(args, "--picture")?,
+        worker: None,
+    })
 }

@@ -1,7 +1,5 @@
-//! `cargo xtask test --matrix`: every kind of place for locks, on every version of the servers.
-//! Writes its table into `docs/appendix/matrix.md`.
-//!
-//! Knows the versions and the tests' names. Must not know what a test does.
+//! `cargo xtask test --matrix`: tests every topology on every server version, and writes the
+//! results into `docs/appendix/matrix.md`.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::run::{self, Result, cargo, program, root};
 use crate::servers::{Flavor, fetch, on_path, version};
 
-/// A column: its heading, the test binary, and how the names of its tests begin.
+/// A column's heading, test binary, and prefixes of test names.
 type Column = (&'static str, &'static str, &'static [&'static str]);
 
 const COLUMNS: &[Column] = &[
@@ -27,11 +25,10 @@ const COLUMNS: &[Column] = &[
 /// or ACL.
 const KVROCKS_COLUMNS: &[&str] = &["one server", "quorum"];
 
-/// The server that every test takes which does not ask for a particular one.
+/// The variable that selects the server for tests that need no particular version.
 const SERVER: &str = "REDISMUTEX_SERVER";
 
-/// Tests them one after the other, and fails if any test failed on any of them. Versions that this
-/// machine cannot get are named.
+/// Tests each server in turn, and fails if any test failed. Reports unavailable versions.
 pub(crate) fn command() -> Result {
     let tests = built_tests()?;
     let mut servers: Vec<_> = on_path().into_iter().map(|it| ("on PATH", Ok(it))).collect();
@@ -56,7 +53,7 @@ pub(crate) fn command() -> Result {
     run::publish("appendix/matrix.md", "test --matrix", &rows)
 }
 
-/// Builds the tests once: what is edited while they run does not matter to them.
+/// Builds the tests once, so that edits during the run have no effect.
 fn built_tests() -> Result<HashMap<String, PathBuf>> {
     let mut build = cargo();
     build.args(["test", "--no-run", "-p", "redismutex"]);
@@ -75,7 +72,7 @@ fn built_tests() -> Result<HashMap<String, PathBuf>> {
     }
 }
 
-/// One version's line of the table.
+/// Runs the tests on one server and returns its row of the table.
 fn row(
     version: &str,
     server: &Path,
@@ -97,7 +94,7 @@ fn row(
             let failed = results.failed.iter().map(|test| format!("{version}: {binary} {test}"));
             failures.extend(failed);
             if results.failed.is_empty() {
-                failures.push(format!("{version}: {binary} did not end well"));
+                failures.push(format!("{version}: {binary} failed"));
             }
         }
         cells.push(results.cell());
@@ -110,7 +107,7 @@ fn table_line<'a>(first: &str, cells: impl Iterator<Item = &'a str>) -> String {
     format!("| {first} |{cells}\n")
 }
 
-/// What the lines `test NAME ... ok` say.
+/// The outcomes parsed from libtest's `test NAME ... ok` lines.
 #[derive(Default)]
 struct Results {
     passed: usize,

@@ -1,5 +1,5 @@
-//! `cargo xtask msrv` and `cargo xtask wasm`: whether the published crates compile with the oldest
-//! Rust that they promise, and the core for a target that has nothing but memory.
+//! `cargo xtask msrv` and `cargo xtask wasm`: checks that the published crates compile with their
+//! minimum Rust version, and that the core compiles for WebAssembly.
 
 use std::fs;
 
@@ -16,11 +16,11 @@ pub(crate) fn command() -> Result {
     let mut check = program("rustup");
     check.args(["run", version, "cargo", "check", "--locked", "--all-features"]);
     check.args(PACKAGES.iter().flat_map(|package| ["-p", package]));
-    // Beside the artifacts of the newer compiler, not over them.
+    // A separate target directory keeps the newer compiler's artifacts.
     run::run(check.args(["--target-dir", "target/msrv"]))
 }
 
-/// The core must not reach for sockets, threads or clocks, not even through a dependency.
+/// The core must not use sockets, threads or clocks, not even through a dependency.
 pub(crate) fn wasm() -> Result {
     const TARGET: &str = "wasm32-unknown-unknown";
     run::run(program("rustup").args(["target", "add", TARGET]))?;

@@ -1,7 +1,5 @@
-//! The command line as it is handed out: one static program, an image of it, and a Debian package
-//! with its manual pages and completions.
-//!
-//! Knows where they are put. Must not know what is in them.
+//! `cargo xtask package`: builds the static program, its container image, and a Debian package with
+//! manual pages and completions.
 
 use std::fs;
 use std::path::Path;
@@ -9,29 +7,28 @@ use std::path::Path;
 use crate::image;
 use crate::run::{Result, built, cargo, on_path, program, quietly, root, run};
 
-/// Where everything is put.
 const DIR: &str = "target/package";
-/// Each shell, and the file in which it looks for completions.
+/// Each shell, and the path of its completions.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "usr/share/bash-completion/completions/redismutex"),
     ("zsh", "usr/share/zsh/vendor-completions/_redismutex"),
     ("fish", "usr/share/fish/vendor_completions.d/redismutex.fish"),
 ];
 
-/// What stands before the MIT licence.
+/// The text before the MIT licence in Debian's `copyright` file.
 const COPYRIGHT: &str = "redismutex
 
 You may choose the Apache License 2.0, /usr/share/common-licenses/Apache-2.0, or the MIT License:
 
 ";
 
-/// Builds all of it for `target`; for this kind of machine if that is not given.
+/// Builds all artifacts for `target`, by default for the host's architecture.
 pub(crate) fn command(target: Option<String>) -> Result {
     let target = target.unwrap_or_else(|| format!("{}-unknown-linux-musl", std::env::consts::ARCH));
     let options = ["--release", "--locked", "-p", "redismutex-cli", "--target", &target];
     run(cargo().arg("build").args(options))?;
     let (dir, built) = (root().join(DIR), built()?.join(&target));
-    // What an earlier version has left would be packed, too.
+    // Leftovers of an earlier build would be packaged too.
     let _ = fs::remove_dir_all(&dir);
     let tree = dir.join("tree");
     let installed = tree.join("usr/bin/redismutex");
@@ -48,7 +45,7 @@ pub(crate) fn command(target: Option<String>) -> Result {
         println!("no Debian package: there is no dpkg-deb here");
         return Ok(());
     }
-    // As Debian's policy asks for.
+    // Debian policy requires compressed manual pages.
     quietly(program("gzip").args(["-9nr"]).arg(tree.join("usr/share/man")))?;
     let licence = read(&root().join("LICENSE-MIT"))?;
     let copyright = [COPYRIGHT.as_bytes(), &licence].concat();
@@ -57,8 +54,8 @@ pub(crate) fn command(target: Option<String>) -> Result {
     run(program("dpkg-deb").args(["--root-owner-group", "--build"]).arg(&tree).arg(&dir))
 }
 
-/// What the package says of itself. It depends on nothing: the program is static, and the server is
-/// any that the user names.
+/// The Debian `control` file. It has no dependencies: the program is static, and the server may be
+/// remote.
 fn control(installed: &Path, target: &str) -> Result<String> {
     let said = quietly(program(installed).arg("--version"))?;
     let version = said.split_whitespace().last().unwrap_or_default();

@@ -1,6 +1,4 @@
 //! `cargo xtask pictures`: the pictures of the documentation, drawn by the command line's own code.
-//!
-//! Knows where they are kept. Must not know what they show.
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,4 @@
-//! The Python package's part of the gate: a wheel built, installed in its own environment, and
-//! tested there.
-//!
-//! Knows the commands, in one table. Must not know what is in the package.
+//! The Python steps of the gate: builds the wheel, installs it in `target/venv` and tests it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,17 +10,24 @@ use crate::run::{self, Result, cargo, on_path, program, root};
 const CHECKS: &[&str] = &[
     "ruff check python",
     "ruff format --check python",
+    "ruff check --config python/pyproject.toml xtask",
+    "ruff format --check --config python/pyproject.toml xtask",
+    "mypy --strict --ignore-missing-imports xtask",
     "mypy --strict --config-file python/pyproject.toml python/python/redismutex",
     "python -m mypy.stubtest redismutex._core",
 ];
 
-/// Most tests wait for most of their time, so more run at once than there are cores.
+/// Most tests mainly wait, so there are more workers than cores.
 const TESTS: &str = "pytest -q -rs -n 6 --dist worksteal python/tests";
 
-/// In the profile of the other tests: most of it is built by then, and it checks for overflows.
+const QUICK_TESTS: &str = "pytest -q -rs -n 6 python/tests/test_seed.py \
+                           python/tests/test_holding.py python/tests/test_asyncio.py \
+                           python/tests/test_released.py";
+
+/// The dev profile shares dependencies with the Rust tests, and checks for overflows.
 const BUILD: &str = "maturin build -m python/Cargo.toml --out target/wheels";
 
-/// Older versions of the client that users have, and what has to pass with each.
+/// Older versions of redis-py, and the tests that must pass with each.
 const OLDER_CLIENTS: &[&str] = &["redis==3.5.3", "redis==5.3.1"];
 const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/test_holding.py \
                           python/tests/test_keys_and_functions.py \
@@ -39,6 +43,11 @@ pub(crate) fn test() -> Result {
     venv.run(TESTS)?;
     venv.test_with(APSCHEDULER_4, WITH_APSCHEDULER_4)?;
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(client, WITH_OLDER))
+}
+
+/// Runs the tests of 1.0.0's behaviour, of holding a lock, of asyncio and of the released API.
+pub(crate) fn quick_test() -> Result {
+    Venv::with_package()?.run(QUICK_TESTS)
 }
 
 /// Runs the gate's tests of Celery and APScheduler under faults with 1 000 jobs each.
@@ -74,7 +83,7 @@ pub(crate) fn scoreboard() -> Result {
 struct Venv(PathBuf);
 
 impl Venv {
-    /// The environment with a fresh wheel in it. Built once, however many steps ask.
+    /// The environment with a fresh wheel installed. Built once for all steps.
     fn with_package() -> Result<&'static Self> {
         static VENV: OnceLock<Result<Venv>> = OnceLock::new();
         let install = || {
@@ -85,7 +94,7 @@ impl Venv {
         VENV.get_or_init(install).as_ref().map_err(String::clone)
     }
 
-    /// Made if it is not there, and given what the tests need if that has changed.
+    /// Creates the environment if necessary, and installs the requirements if they have changed.
     fn ready() -> Result<Self> {
         let venv = Self(root().join("target/venv"));
         if !venv.0.join("bin/pip").exists() {
@@ -104,7 +113,7 @@ impl Venv {
         if fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
             return Ok(());
         }
-        println!("  installing what the tests need");
+        println!("  installing the test requirements");
         let mut pip = self.program("pip");
         pip.args(["install", "--quiet", "--disable-pip-version-check"]);
         run::run(pip.arg("-r").arg(&file))?;
@@ -114,7 +123,7 @@ impl Venv {
     /// Builds the wheel and returns the file.
     fn build_wheel(&self) -> Result<PathBuf> {
         let wheels = root().join("target/wheels");
-        // What an earlier version left there must not be taken for this one.
+        // A wheel of an earlier version must not be mistaken for the new one.
         let _ = fs::remove_dir_all(&wheels);
         self.run(BUILD)?;
         let mut files = fs::read_dir(&wheels).map_err(|e| e.to_string())?.flatten();
@@ -135,13 +144,12 @@ impl Venv {
         run::run(pip.arg(wheel))
     }
 
-    /// Runs one line of the table.
     fn run(&self, line: &str) -> Result {
         println!("  {line}");
         run::run(&mut self.command(line))
     }
 
-    /// Tests with another version of a package, kept beside the environment and put before it.
+    /// Runs tests with another version of a package, which `PYTHONPATH` puts first.
     fn test_with(&self, package: &str, line: &str) -> Result {
         let place = root().join("target/clients").join(package);
         if !place.exists() {
@@ -160,8 +168,7 @@ impl Venv {
         command
     }
 
-    /// A program of the environment, with the environment active, as maturin and the tests' own
-    /// children want it.
+    /// A program of the environment, with the environment activated for maturin and subprocesses.
     fn program(&self, name: &str) -> std::process::Command {
         let bin = self.0.join("bin");
         let mut command = program(bin.join(name));

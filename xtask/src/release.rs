@@ -1,12 +1,10 @@
-//! `cargo xtask release`: packs what a release publishes, and tries it. Publishes nothing.
-//!
-//! Knows the commands. Must not know what is in the packages.
+//! `cargo xtask release`: builds and verifies all release artifacts, without publishing them.
 
 use crate::package;
 use crate::run::{self, Result, cargo, on_path, program};
 
 pub(crate) fn command() -> Result {
-    // All at once: cargo finds the order, and builds each crate from the packages of the others.
+    // One call for all crates: Cargo orders them and builds each against the others' packages.
     run::run(cargo().args(["publish", "--workspace", "--dry-run", "--locked"]))?;
     if on_path("musl-gcc").is_some() {
         package::command(None)?;

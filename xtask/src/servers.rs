@@ -1,7 +1,4 @@
-//! The servers that the tests run against: fetched ones under `target/servers/`, and the
-//! distribution's.
-//!
-//! Knows which flavours there are and where they belong. Must not start any of them.
+//! Finds or downloads the servers for the tests. Downloads go to `target/servers/`.
 
 mod conda;
 mod lock;
@@ -11,7 +8,7 @@ use std::path::PathBuf;
 
 pub(crate) use conda::Flavor;
 pub(crate) use lock::FileLock;
-pub(crate) use system::{INSTALL, install_in_ci, on_path};
+pub(crate) use system::{INSTALL, install_tools, on_path};
 
 use crate::run::{self, Result, root};
 
@@ -31,16 +28,15 @@ pub(crate) fn command() -> Result {
     Err(format!("no server at all to test against. This installs one: {INSTALL}"))
 }
 
-/// `cargo xtask servers --more`: servers that the gate does without. It fails if one is not
-/// available.
+/// `cargo xtask servers --more`: the servers that the gate does not need. Fails if one is
+/// unavailable.
 pub(crate) fn more() -> Result {
     let more = [Flavor::REDIS_7_2, Flavor::REDIS_8, Flavor::VALKEY_9_0];
     let fetched = more.map(|flavor| report(&flavor));
     if fetched.contains(&false) { Err("some of them are not available".to_owned()) } else { Ok(()) }
 }
 
-/// Fetches one flavor and says in one line how that went. A flavor that is not available is no
-/// failure.
+/// Fetches one flavor, prints the outcome, and returns whether the flavor is available.
 fn report(flavor: &Flavor) -> bool {
     match fetch(flavor).and_then(|binary| version(&binary)) {
         Ok(version) => {
@@ -62,12 +58,11 @@ pub(crate) fn fetch(flavor: &Flavor) -> Result<PathBuf> {
     let _lock = FileLock::wait(&root().join("target/servers/.lock"), || {
         println!("  waiting for another xtask that is fetching servers");
     })?;
-    // Somebody may have fetched it while we waited.
+    // Another process may have fetched it while this one waited for the lock.
     flavor.present().map_or_else(|| flavor.install(), Ok)
 }
 
-/// What the server says about itself, such as `Redis server v=7.0.15`. Also shows that it runs on
-/// this machine.
+/// The server's version, such as `Redis server v=7.0.15`. Fails if the binary cannot run here.
 pub(crate) fn version(binary: &std::path::Path) -> Result<String> {
     let line = run::quietly(run::program(binary).arg("--version"))?;
     let build = line.find(" sha=").or_else(|| line.find(" (commit"));

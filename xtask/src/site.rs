@@ -1,6 +1,4 @@
 //! `cargo xtask site`: the documents as a searchable site in `target/site`.
-//!
-//! Knows the site generator and where its input goes. Must not know how links are written.
 
 mod links;
 mod pages;
@@ -10,10 +8,10 @@ use std::path::Path;
 
 use crate::run::{self, Result, program, root};
 
-/// Python-Markdown and Pygments in front of a Rust core: installed in seconds, nothing to compile.
+/// Zensical has binary wheels, so it installs in seconds.
 const GENERATOR: &str = "zensical==0.1.6";
 
-/// Builds the site. A link or an anchor that leads nowhere fails the build.
+/// Builds the site. A broken link or anchor fails the build.
 pub(crate) fn command() -> Result {
     let input = root().join("target/site-input");
     // A page that was deleted must not survive in the site.
@@ -24,7 +22,7 @@ pub(crate) fn command() -> Result {
     write(&input.join("zensical.toml"), read(&root().join("docs/zensical.toml"))?)?;
     let config = input.join("zensical.toml");
     run::run(program(generator()?).args(["build", "--strict", "--clean", "-f"]).arg(config))?;
-    // The generator writes nowhere but beside its input.
+    // The generator can only write next to its input.
     let site = root().join("target/site");
     let _ = fs::remove_dir_all(&site);
     fs::rename(input.join("site"), &site).map_err(|error| error.to_string())?;
@@ -33,7 +31,7 @@ pub(crate) fn command() -> Result {
     Ok(())
 }
 
-/// Whether the site's search knows each question by its title.
+/// Checks that the search index has the title of each question.
 fn questions_are_found(site: &Path) -> Result {
     let text = |file: &Path| read(file).map(|text| String::from_utf8_lossy(&text).into_owned());
     let (index, page) =
@@ -53,12 +51,12 @@ fn questions_are_found(site: &Path) -> Result {
     }
 }
 
-/// Whether every link between the documents leads somewhere. Needs nothing but the files.
+/// Checks the links between the documents, without the generator.
 pub(crate) fn check_links() -> Result {
     pages::all(&root()).map(drop)
 }
 
-/// The generator's program, installed when it is not there or is another version.
+/// The generator's executable, installed if it is missing or has another version.
 fn generator() -> Result<std::path::PathBuf> {
     let venv = root().join("target/site-venv");
     let stamp = venv.join("installed.txt");

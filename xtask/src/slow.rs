@@ -1,6 +1,4 @@
-//! `cargo xtask chaos`, `simulate` and others: what takes minutes to show.
-//!
-//! Knows where these targets are and how long they run. Must not know what they measure.
+//! The commands that take minutes: `chaos`, `simulate`, `mutants`, `failovers` and `fuzz`.
 
 use std::process::Command;
 
@@ -16,12 +14,12 @@ pub(crate) fn chaos(seconds: u64) -> Result {
     run::run(hosts.args(["--", "--ignored", "--nocapture"]))
 }
 
-/// The same for a few seconds, with the test binary that the gate has built.
+/// Runs the chaos test for ten seconds, with the binary that the gate has built.
 pub(crate) fn short_chaos(binary: &mut Command) -> Result {
     run::run(for_seconds(binary, FOR_LONG, 10))
 }
 
-/// Servers fail over, die and stop as well.
+/// Runs the chaos test while servers fail over, crash and pause.
 pub(crate) fn chaos_at(topology: &str, seconds: u64) -> Result {
     if !["sentinel", "cluster", "quorum"].contains(&topology) {
         return Err(format!("--topology takes sentinel, cluster or quorum, not `{topology}`"));
@@ -33,7 +31,7 @@ pub(crate) fn chaos_at(topology: &str, seconds: u64) -> Result {
 const FOR_LONG: &str = "eight_processes_for_long";
 const THROUGH_FAILOVERS: &str = "eight_processes_through_failovers";
 
-/// A test that takes as long as it is told. An empty name means all of its file.
+/// An ignored test that runs for `seconds`. An empty `name` selects all ignored tests of the file.
 fn long_test(file: &str, profile: &[&str], name: &str, seconds: u64) -> Command {
     let mut test = cargo();
     for_seconds(
@@ -48,7 +46,7 @@ fn for_seconds<'a>(test: &'a mut Command, name: &str, seconds: u64) -> &'a mut C
     test.args(["--ignored", "--nocapture", name]).env("CHAOS_SECONDS", seconds.to_string())
 }
 
-/// Runs seeds of the simulation, in virtual time, or one again with all that happened in it.
+/// Runs seeds of the simulation, or replays one seed with a trace.
 pub(crate) fn simulate(options: &[(&str, Option<u64>)], weather: Option<String>) -> Result {
     let mut simulation = simulation();
     simulation.args(weather.iter().flat_map(|name| ["--weather", name]));
@@ -60,20 +58,19 @@ pub(crate) fn simulate(options: &[(&str, Option<u64>)], weather: Option<String>)
     run::run(&mut simulation)
 }
 
-/// Makes mistakes on purpose and writes into `docs/appendix/mutants.md` which promise each of
-/// them breaks.
+/// Runs the mutants and writes the guarantee that each breaks into `docs/appendix/mutants.md`.
 pub(crate) fn mutants() -> Result {
     let copy = root().join("target/mutants");
     run::run(simulation().arg("--copy").arg(&copy))?;
-    let mut hunting = cargo();
-    hunting.args(["run", "--release", "-p", "redismutex-simulation"]).current_dir(&copy);
-    hunting
+    let mut runner = cargo();
+    runner.args(["run", "--release", "-p", "redismutex-simulation"]).current_dir(&copy);
+    runner
         .env("RUSTFLAGS", "-Awarnings")
         .args(["--", "--matrix"])
         .stdout(std::process::Stdio::piped());
-    let output = hunting.spawn().and_then(std::process::Child::wait_with_output);
+    let output = runner.spawn().and_then(std::process::Child::wait_with_output);
     let output =
-        output.map_err(|error| format!("cannot run `{}`: {error}", run::shown(&hunting)))?;
+        output.map_err(|error| format!("cannot run `{}`: {error}", run::shown(&runner)))?;
     let table = String::from_utf8_lossy(&output.stdout);
     if !table.starts_with('|') {
         return Err("the copy of the core with the mutants in it does not build or run".to_owned());
@@ -82,7 +79,7 @@ pub(crate) fn mutants() -> Result {
     run::publish("appendix/mutants.md", "mutants", &table)?;
     match output.status.success() {
         true => Ok(()),
-        false => Err("a mutant lives, or a promise is broken by none (below the table)".to_owned()),
+        false => Err("a mutant survived, or no mutant breaks a guarantee (see above)".to_owned()),
     }
 }
 
@@ -100,7 +97,7 @@ pub(crate) fn failovers(count: u64) -> Result {
     let text = String::from_utf8_lossy(&output.stdout);
     print!("{text}");
     if !output.status.success() {
-        return Err("the failovers did not run to their end (above)".to_owned());
+        return Err("the failover tests failed (see above)".to_owned());
     }
     let head = [
         "| failovers | lock | acquisitions | two holders at once | for up to |",

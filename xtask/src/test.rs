@@ -1,4 +1,4 @@
-//! `cargo xtask test`: the gate. Everything that has to hold before a change goes in.
+//! `cargo xtask test`: the gate, which every change must pass.
 
 mod binaries;
 
@@ -6,86 +6,110 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Instant;
 
-use crate::args::Args;
-use crate::run::{self, Result, cargo};
+use crate::run::{self, Result, WORKSPACE, cargo};
 use crate::{check, demo, matrix, python, servers, site, slow};
 use binaries::Binary;
 
-/// One step of the gate.
+/// The part of the gate to run.
+pub(crate) enum Scope {
+    All,
+    Quick,
+    Only(String),
+    Matrix,
+}
+
 struct Step {
     name: &'static str,
-    /// What it shows, for the progress line.
     about: &'static str,
     run: fn() -> Result,
 }
 
 const SERVERS: Step =
-    Step { name: "servers", about: "fetch the servers to test against", run: all_servers };
+    Step { name: "servers", about: "fetch test servers and tools", run: servers_and_tools };
 
 /// Steps that mostly wait for leases and servers.
 const WAITING: &[Step] = &[
     Step { name: "unit", about: "unit and integration tests", run: tests },
     Step { name: "chaos", about: "holders killed at random, short", run: short_chaos },
+    Step { name: "demo", about: "eight processes, one key, for a second", run: short_demo },
     Step { name: "python", about: "tests of the Python package", run: python::test },
 ];
 
-/// Steps that mostly compile. They run beside [`WAITING`], on the CPU time that it leaves.
+/// Steps that mostly compile. They run beside [`WAITING`], at a lower priority.
 const COMPILING: &[Step] = &[
     Step { name: "wheel", about: "build the Python package, ruff, mypy", run: python::check },
     Step { name: "check", about: "format, clippy, docs, import direction", run: check::command },
     Step { name: "doc", about: "examples in the documentation, and its site", run: documents },
 ];
 
-const DEMO: Step =
-    Step { name: "demo", about: "eight processes, one key, for a second", run: short_demo };
+const QUICK: &[Step] = &[
+    Step { name: "style", about: "format, links, import direction", run: check::quick },
+    Step { name: "rust", about: "libraries, contract, simulation, compat", run: quick_tests },
+    Step { name: "python", about: "core tests of the Python package", run: python::quick_test },
+];
 
-/// Runs all the steps, or the one that `--only` names, or the matrix.
-pub(crate) fn command(mut args: Args) -> Result {
-    let (only, is_matrix) = (args.option::<String>("--only")?, args.flag("--matrix"));
-    args.end()?;
-    signals_are_heard()?;
-    if is_matrix {
-        return matrix::command();
+/// The integration tests of `--quick`: a Cargo target and a filter for its test names.
+const QUICK_TARGETS: &[(&str, &str)] =
+    &[("contract", "one_server::"), ("promises", ""), ("released", "")];
+
+const LEFT_OUT_OF_QUICK: &str = "\
+Left out (`cargo xtask test` runs them): clippy, rustdoc, ruff, mypy, doc tests, the site, the
+command line, other topologies and server versions, faults, failovers, mutants, chaos, the demo,
+the other Rust integration tests, and most Python tests.";
+
+pub(crate) fn command(scope: Scope) -> Result {
+    check_signal_dispositions()?;
+    let start = Instant::now();
+    let failures = match &scope {
+        Scope::Matrix => return matrix::command(),
+        Scope::Only(name) => {
+            return steps().find(|step| step.name == name).ok_or_else(no_such_step)?.run();
+        }
+        Scope::Quick => quick(),
+        Scope::All => all()?,
+    };
+    if !failures.is_empty() {
+        return Err(failures.join("\n"));
     }
-    match only {
-        Some(name) => steps().find(|step| step.name == name).ok_or_else(no_such_step)?.run(),
-        None => all(),
-    }
+    println!("all steps passed in {} s", start.elapsed().as_secs());
+    Ok(())
 }
 
 fn steps() -> impl Iterator<Item = &'static Step> {
-    [&SERVERS].into_iter().chain(WAITING).chain(COMPILING).chain([&DEMO])
+    [&SERVERS].into_iter().chain(WAITING).chain(COMPILING)
 }
 
-/// Runs every step, also after a failure, so that one run shows all that is wrong.
-fn all() -> Result {
-    let start = Instant::now();
+/// Runs every step, even after a failure, and returns the failures.
+fn all() -> Result<Vec<String>> {
     SERVERS.run()?;
     println!("building the tests");
     // Before the other steps, which would hold Cargo's lock.
     test_binaries()?;
-    let failures = |steps: &[Step]| steps.iter().filter_map(|step| step.run().err()).collect();
-    let mut failed: Vec<String> = std::thread::scope(|scope| {
+    let failure = |step: &Step| {
+        let error = step.run().err()?;
+        Some(format!("{error}\nTo repeat it: cargo xtask test --only {}", step.name))
+    };
+    Ok(std::thread::scope(|scope| {
         let compiling = scope.spawn(|| {
-            // On Linux the priority is this thread's own, and its children inherit it.
+            // On Linux the priority belongs to the thread, and child processes inherit it.
             #[cfg(target_os = "linux")]
             let _ = rustix::process::nice(19);
-            failures(COMPILING)
+            COMPILING.iter().filter_map(failure).collect()
         });
-        let waiting: Vec<_> = failures(WAITING);
+        let waiting: Vec<_> = WAITING.iter().filter_map(failure).collect();
         [waiting, compiling.join().expect("no step panics")].concat()
-    });
-    failed.extend(DEMO.run().err());
-    if !failed.is_empty() {
-        return Err(failed.join("\n"));
-    }
-    println!("all {} steps passed in {} s", steps().count(), start.elapsed().as_secs());
-    Ok(())
+    }))
+}
+
+fn quick() -> Vec<String> {
+    let failures = QUICK.iter().filter_map(|step| step.run().err()).collect();
+    println!("{LEFT_OUT_OF_QUICK}");
+    failures
 }
 
 /// Background jobs of a script ignore SIGINT and SIGQUIT, and so do their children: the tests of
 /// signals would wait forever.
-fn signals_are_heard() -> Result {
+fn check_signal_dispositions() -> Result {
     const INT_AND_QUIT: u64 = 0b110;
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -109,21 +133,19 @@ impl Step {
         let outcome = (self.run)();
         let seconds = start.elapsed().as_secs();
         println!("{name}: {}, {seconds} s", if outcome.is_ok() { "ok" } else { "FAILED" });
-        outcome
-            .map_err(|why| format!("{why}\n{name} FAILED. Again: cargo xtask test --only {name}"))
+        outcome.map_err(|error| format!("{name} FAILED: {error}"))
     }
 }
 
-fn all_servers() -> Result {
-    servers::install_in_ci()?;
+fn servers_and_tools() -> Result {
+    servers::install_tools()?;
     servers::command()
 }
 
-/// Built once, however many steps ask.
+/// Built once for all steps, along with the examples.
 fn test_binaries() -> Result<&'static [Binary]> {
     static BUILT: OnceLock<Result<Vec<Binary>>> = OnceLock::new();
-    let targets = ["--lib", "--bins", "--tests", "--examples"];
-    let built = BUILT.get_or_init(|| binaries::build(cargo_test().args(targets)));
+    let built = BUILT.get_or_init(|| binaries::build(&mut cargo_test()));
     built.as_deref().map_err(String::clone)
 }
 
@@ -131,17 +153,24 @@ fn tests() -> Result {
     binaries::run_all(test_binaries()?)
 }
 
+fn quick_tests() -> Result {
+    let targets = QUICK_TARGETS.iter().flat_map(|(target, _)| ["--test", target]);
+    let mut binaries = binaries::build(cargo_test().arg("--lib").args(targets))?;
+    for binary in &mut binaries {
+        let target = QUICK_TARGETS.iter().find(|(target, _)| *target == binary.name);
+        binary.filter = target.map_or("", |(_, filter)| filter);
+    }
+    binaries::run_all(&binaries)
+}
+
 fn documents() -> Result {
     run::run(cargo_test().arg("--doc"))?;
     site::command()
 }
 
-/// With the features that no crate of the workspace switches on: their tests would be empty. The
-/// Python crate links against an interpreter, and its tests are Python's.
 fn cargo_test() -> Command {
     let mut cargo = cargo();
-    cargo.args(["test", "--quiet", "--workspace", "--exclude", "redismutex-python"]);
-    cargo.args(["--features", "redismutex/metrics,redismutex/tokio-util,redismutex/tracing"]);
+    cargo.args(["test", "--quiet"]).args(WORKSPACE.split(' '));
     cargo
 }
 
@@ -151,5 +180,7 @@ fn short_chaos() -> Result {
 }
 
 fn short_demo() -> Result {
-    demo::command(&demo::Options { seconds: 1.0, ..demo::Options::default() })
+    test_binaries()?;
+    let worker = Some(run::built()?.join("debug").join(demo::WORKER));
+    demo::command(&demo::Options { seconds: 1.0, worker, ..demo::Options::default() })
 }

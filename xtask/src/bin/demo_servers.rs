@@ -1,7 +1,4 @@
-//! The private servers of `cargo xtask demo --sentinel` and `--cluster`, and the failover in the
-//! middle of the show.
-//!
-//! Knows how to start them and how one takes over from another. Must not know who uses them.
+//! Runs the servers of `cargo xtask demo --sentinel` and `--cluster`, and fails over on request.
 
 use std::io;
 use std::process::ExitCode;
@@ -33,8 +30,8 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Says where the servers are. Each line of input is a wish for a failover; the end of the input,
-/// which comes with the end of the demo however that ends, is the end of the servers.
+/// Prints the URL, then fails over once for each line of stdin. Returns at the end of stdin, so the
+/// servers stop even if the demo is killed.
 fn serve(url: &str, fail_over: impl Fn()) {
     println!("{url}");
     while io::stdin().read_line(&mut String::new()).is_ok_and(|length| length > 0) {
@@ -44,7 +41,7 @@ fn serve(url: &str, fail_over: impl Fn()) {
     }
 }
 
-/// The clock of the workers.
+/// `CLOCK_MONOTONIC` in nanoseconds, as the workers use it.
 fn now() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64

@@ -1,19 +1,15 @@
-//! What goes into the packages on crates.io.
-//!
-//! Knows what a package has to hold. Cargo knows which files it takes.
+//! Checks the file lists of the packages for crates.io.
 
 use crate::run::{Result, cargo, quietly};
 
-/// The crates that are published.
 const PUBLISHED: &[&str] =
     &["redismutex-core", "redismutex-macros", "redismutex", "redismutex-tower", "redismutex-cli"];
-/// Files without which nobody may pass a package on.
+/// The licences require these files in every package.
 const NEEDED: &[&str] = &["LICENSE-APACHE", "LICENSE-MIT"];
-/// What users have no need of. Tests use crates that are not published.
+/// Tests and benchmarks depend on unpublished crates.
 const UNWANTED: &[&str] = &["tests/", "benches/"];
 
-/// Looks at the list of files of each package.
-pub(super) fn look() -> Result {
+pub(super) fn check() -> Result {
     for name in PUBLISHED {
         let list = quietly(cargo().args(["package", "--list", "--allow-dirty", "-p", name]))?;
         if let Some(fault) = fault(&list) {
@@ -23,7 +19,7 @@ pub(super) fn look() -> Result {
     Ok(())
 }
 
-/// What is wrong with a list of files, one a line.
+/// The first problem in a list of files, one on each line.
 fn fault(list: &str) -> Option<String> {
     let is_there = |needed: &&&str| list.lines().any(|file| file == **needed);
     if let Some(missing) = NEEDED.iter().find(|needed| !is_there(needed)) {

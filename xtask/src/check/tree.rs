@@ -1,23 +1,25 @@
-//! What the files of the tree must not hold, and how long they may grow.
-//!
-//! Knows which directories are not ours. Must not know anything of what the files are about.
+//! Rules for the text of every file: forbidden strings, line width and file length.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Made by tools, or not ours.
+/// Generated or third-party directories.
 const SKIPPED: &[&str] = &["target", ".git", "node_modules", "__pycache__", ".venv", "venv"];
 
-/// Directories of the machine that somebody worked on; spelt so that this file does not hold them.
+/// Paths of a developer's machine, split so that this file passes its own check.
 const MACHINE_PATHS: &[&str] = &[concat!("/", "work", "/"), concat!("/", "root", "/")];
 
-/// Above this a file asks to be split.
+/// URLs that look like the project's but are not, split like [`MACHINE_PATHS`].
+const UNOWNED_URLS: &[&str] =
+    &[concat!("github.com/", "redismutex"), concat!("redismutex", ".github.io")];
+
+/// A source file with more lines gets a note.
 const LONG: usize = 400;
 
 /// Comments and Markdown are wrapped here; rustfmt and ruff wrap the code.
 const PROSE_WIDTH: usize = 100;
 
-/// Every file of the tree below `root`, as paths from there.
+/// Every file below `root`, as relative paths.
 pub(crate) fn files(root: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     collect(root, &mut found);
@@ -35,14 +37,14 @@ fn collect(dir: &Path, found: &mut Vec<PathBuf>) {
             SKIPPED.iter().any(|skip| name == *skip) || name.to_string_lossy().ends_with("_cache");
         match kind {
             Ok(kind) if kind.is_dir() && !skipped => collect(&entry.path(), found),
-            // In a worktree `.git` is a file, which names the repository's place.
+            // In a worktree, `.git` is a file that contains a local path.
             Ok(kind) if kind.is_file() && name != ".git" => found.push(entry.path()),
             _ => {}
         }
     }
 }
 
-/// The lines of a text that name a path of somebody's machine.
+/// The lines that contain a path of a developer's machine.
 pub(crate) fn machine_paths(text: &str) -> Vec<(usize, &'static str)> {
     let lines = text.lines().zip(1..);
     lines
@@ -50,7 +52,13 @@ pub(crate) fn machine_paths(text: &str) -> Vec<(usize, &'static str)> {
         .collect()
 }
 
-/// Whether the line holds the path itself and not a longer one, which only ends in it.
+/// The lines that contain one of [`UNOWNED_URLS`].
+pub(crate) fn unowned_urls(text: &str) -> Vec<(usize, &'static str)> {
+    let find = |line: &str| UNOWNED_URLS.iter().copied().find(|url| line.contains(url));
+    text.to_lowercase().lines().zip(1..).filter_map(|(line, at)| Some((at, find(line)?))).collect()
+}
+
+/// Whether the line contains `path`, other than inside a longer path or URL.
 fn names(line: &str, path: &str) -> bool {
     line.match_indices(path).any(|(at, _)| {
         let before = line[..at].chars().next_back();
@@ -81,18 +89,20 @@ pub(crate) fn too_wide(file: &Path, text: &str) -> Vec<usize> {
     wide
 }
 
-/// The number of lines, if the file is source and has too many.
+/// The number of lines, if the file is source and has too many. `compat/` has frozen copies.
 pub(crate) fn too_long(file: &Path, text: &str) -> Option<usize> {
     let source = file.extension().is_some_and(|end| end == "rs" || end == "py");
     let lines = text.lines().count();
-    (source && lines > LONG).then_some(lines)
+    (source && lines > LONG && !file.starts_with("compat")).then_some(lines)
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::Path;
 
-    use super::{LONG, MACHINE_PATHS, machine_paths, too_long, too_wide};
+    use super::{
+        LONG, MACHINE_PATHS, UNOWNED_URLS, machine_paths, too_long, too_wide, unowned_urls,
+    };
 
     #[test]
     fn machine_paths_are_found_and_look_alikes_are_not() {
@@ -100,6 +110,13 @@ mod tests {
         let text =
             format!("fine\nsee {work}notes\n\"{root}.cargo\"\nhttps://host{work}x ./target{work}y");
         assert_eq!(machine_paths(&text), [(2, work), (3, root)]);
+    }
+
+    #[test]
+    fn unowned_urls_are_found_in_any_case() {
+        let [code, site] = [UNOWNED_URLS[0], UNOWNED_URLS[1]];
+        let text = format!("github.com/redis/redis\nhttps://{code}/x\n{}", site.to_uppercase());
+        assert_eq!(unowned_urls(&text), [(2, code), (3, site)]);
     }
 
     #[test]
@@ -116,6 +133,7 @@ mod tests {
     fn only_source_can_be_too_long() {
         let text = "line\n".repeat(LONG + 1);
         assert_eq!(too_long(Path::new("a.rs"), &text), Some(LONG + 1));
+        assert_eq!(too_long(Path::new("compat/a.rs"), &text), None);
         assert_eq!(too_long(Path::new("a.lock"), &text), None);
         assert_eq!(too_long(Path::new("a.py"), "short"), None);
     }

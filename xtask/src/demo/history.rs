@@ -1,6 +1,4 @@
-//! What happened, from what the workers wrote down: read, checked, and summed up.
-//!
-//! Knows the events' meaning. Must not know how anything is drawn, nor how the lock works.
+//! Reads, checks and summarises the workers' logs.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -9,11 +7,10 @@ use std::path::{Path, PathBuf};
 use super::paint::{Paint, duration, processes};
 use crate::run::Result;
 
-/// One acquisition; times are CLOCK_MONOTONIC in nanoseconds, so those of different processes
-/// compare.
+/// One acquisition. Times are `CLOCK_MONOTONIC` in nanoseconds, comparable between processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hold {
-    /// From 0.
+    /// The worker's index, from 0.
     pub(crate) worker: usize,
     /// `acquire` called.
     pub(crate) waiting: u64,
@@ -26,17 +23,17 @@ pub(crate) struct Hold {
     pub(crate) fence: Option<u64>,
 }
 
-/// All acquisitions of all workers, in the order in which they began; never empty.
+/// All acquisitions of all workers, ordered by start time. Never empty.
 pub(crate) struct History {
     pub(crate) workers: usize,
     pub(crate) holds: Vec<Hold>,
-    /// When another server began to take over, if one did.
+    /// The start time of the failover, if there was one.
     pub(crate) failover: Option<u64>,
 }
 
-/// How many average turns a gap is drawn as long as.
+/// The drawn length of the failover's gap, in average turns.
 const TURNS_PER_GAP: u64 = 4;
-/// The turns that the average is taken of.
+/// The number of turns in that average.
 const TURNS: usize = 16;
 
 impl History {
@@ -47,7 +44,7 @@ impl History {
             holds.extend(read_file(worker, file)?);
         }
         if holds.is_empty() {
-            return Err("nobody ever got the lock".to_owned());
+            return Err("no worker acquired the lock".to_owned());
         }
         Ok(Self::new(files.len(), holds))
     }
@@ -57,20 +54,19 @@ impl History {
         Self { workers, holds, failover: None }
     }
 
-    /// The hold that ended the longest time without a holder since the failover began.
+    /// The index of the hold after the longest gap since the failover began.
     pub(crate) fn first_after_failover(&self) -> Option<usize> {
         let begin = self.failover?;
         let after = (1..self.holds.len()).filter(|at| self.holds[*at].acquired >= begin);
         after.max_by_key(|at| self.gap_before(*at))
     }
 
-    /// For how long nobody had the lock before this hold.
+    /// How long the lock was free before this hold.
     pub(crate) fn gap_before(&self, at: usize) -> u64 {
         self.holds[at].acquired.saturating_sub(self.holds[at - 1].releasing)
     }
 
-    /// The same history with the gap of the failover drawn together: beside it nothing else could
-    /// be seen.
+    /// A copy with the failover's gap shortened, which would otherwise fill the timeline.
     pub(crate) fn folded(&self) -> Self {
         let (workers, failover) = (self.workers, self.failover);
         let mut holds = self.holds.clone();
@@ -92,7 +88,7 @@ impl History {
         Self { workers, holds, failover }
     }
 
-    /// Everything that a mutex must not let happen.
+    /// All violations of mutual exclusion and of fence order.
     pub(crate) fn violations(&self) -> Vec<String> {
         let mut found = self.overlaps();
         found.extend(self.fences_not_growing());
@@ -131,7 +127,7 @@ impl History {
         wrong.map(|pair| format!("fence {} was followed by {}", pair[0], pair[1])).collect()
     }
 
-    /// How many each worker had.
+    /// The number of acquisitions of each worker.
     fn counts(&self) -> Vec<usize> {
         let mut counts = vec![0; self.workers];
         for hold in &self.holds {
@@ -140,7 +136,6 @@ impl History {
         counts
     }
 
-    /// The lines at the end.
     pub(crate) fn summary(&self, paint: &Paint) -> String {
         let mut out = String::new();
         let mut line = |mark: Option<bool>, name: &str, text: String| {
@@ -231,7 +226,7 @@ fn read_file(worker: usize, file: &Path) -> Result<Vec<Hold>> {
     text.lines().map(parse).collect()
 }
 
-/// A line as the worker writes it; times that do not grow are no line of a worker's.
+/// Parses a line of a worker's log. `None` if it is malformed or its times decrease.
 fn parse(worker: usize, line: &str) -> Option<Hold> {
     let words: Vec<_> = line.split(' ').collect();
     let [waiting, acquired, releasing, released, fence] = words.as_slice() else {
@@ -254,12 +249,12 @@ fn sorted(times: impl Iterator<Item = u64>) -> Vec<u64> {
     times
 }
 
-/// Of sorted, at least one.
+/// `times` must be sorted and not empty.
 fn quantile(times: &[u64], q: f64) -> u64 {
     times[((times.len() - 1) as f64 * q).round() as usize]
 }
 
-/// Jain's index: 1 if all had the same, 1/n if one had everything.
+/// Jain's fairness index: 1 if all counts are equal, 1/n if only one is not zero.
 fn jain(counts: &[usize]) -> f64 {
     let sum: f64 = counts.iter().map(|&n| n as f64).sum();
     let squares: f64 = counts.iter().map(|&n| (n as f64).powi(2)).sum();

@@ -1,21 +1,18 @@
-//! Colours, and numbers as people read them.
-//!
-//! Knows the terminal. Must not know what is drawn.
+//! Terminal colours and the formatting of numbers.
 
 use std::io::{IsTerminal as _, stdout};
 
-/// One for each worker. Neighbours also differ in brightness, for people who cannot tell the
-/// colours apart.
+/// One colour for each worker. Neighbours also differ in brightness, for colour-blind readers.
 const PALETTE: &[u8] = &[39, 220, 199, 78, 208, 123, 141, 190];
 
-/// How to draw on what is behind standard output.
+/// The capabilities of standard output.
 pub(crate) struct Paint {
     pub(crate) colours: bool,
     pub(crate) width: usize,
 }
 
 impl Paint {
-    /// Colours only for a person at a terminal who has not said no.
+    /// Uses colours only on a terminal, and only if the user has not disabled them.
     pub(crate) fn of_stdout() -> Self {
         let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let colours = stdout().is_terminal() && !refused;
@@ -42,7 +39,7 @@ impl Paint {
         if self.colours { format!("\x1b[1m{text}\x1b[0m") } else { text.to_owned() }
     }
 
-    /// The mark before something that was checked.
+    /// A tick or a cross for the result of a check.
     pub(crate) fn mark(&self, good: bool) -> String {
         match (self.colours, good) {
             (true, true) => "\x1b[32m✓\x1b[0m".to_owned(),
@@ -53,7 +50,7 @@ impl Paint {
     }
 }
 
-/// Nanoseconds in the unit that leaves few digits.
+/// Formats nanoseconds in the most readable unit.
 pub(crate) fn duration(ns: u64) -> String {
     match ns as f64 {
         ns if ns < 999_500.0 => format!("{:.0} µs", ns / 1e3),
@@ -63,7 +60,7 @@ pub(crate) fn duration(ns: u64) -> String {
     }
 }
 
-/// This many processes.
+/// "1 process" or "N processes".
 pub(crate) fn processes(count: usize) -> String {
     if count == 1 { "1 process".to_owned() } else { format!("{count} processes") }
 }

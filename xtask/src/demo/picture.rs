@@ -1,6 +1,4 @@
-//! The timeline as SVG, for the documents.
-//!
-//! Knows lines of text. Must not know what they mean.
+//! Renders the timeline as SVG, for the documentation.
 
 use std::fmt::Write as _;
 
@@ -9,10 +7,10 @@ const CHARACTER: (usize, usize) = (8, 18);
 const MARGIN: usize = 14;
 const BACKGROUND: &str = "#16181d";
 const FOREGROUND: &str = "#d8dee9";
-/// One after the other for the rows of the workers.
+/// The colours of the workers' rows, used in rotation.
 const ROWS: [&str; 4] = ["#56b6c2", "#e5c07b", "#98c379", "#c678dd"];
 
-/// `text` in one colour for each worker, with `title` for readers who cannot see it.
+/// Renders `text` with one colour for each worker. `title` is for screen readers.
 pub(super) fn of(text: &str, title: &str) -> String {
     let lines: Vec<_> = text.lines().map(str::trim_end).collect();
     let columns = lines.iter().map(|line| line.chars().count()).max().unwrap_or_default();
@@ -40,7 +38,7 @@ pub(super) fn of(text: &str, title: &str) -> String {
             svg,
             "<text x=\"{left}\" y=\"{base}\" textLength=\"{}\" fill=\"{fill}\">{}</text>",
             length * CHARACTER.0,
-            // Spaces would be drawn together by viewers that do not know xml:space.
+            // Viewers without support for xml:space would collapse ordinary spaces.
             written.replace(' ', "\u{a0}")
         );
     }

@@ -1,6 +1,4 @@
-//! The demo's server: the user's own, or a private one that ends with the demo, however that ends.
-//!
-//! Knows how to find, start and stop a server. Must not know what is done with it.
+//! The demo's server: the user's own, or a private one that stops even if the demo is killed.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -15,7 +13,6 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::run::{Result, on_path, program};
 use crate::servers::{self, Flavor};
 
-/// A server to contend on.
 pub(crate) struct Server {
     url: String,
     about: String,
@@ -23,7 +20,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// The one at this address, or a private one.
+    /// Uses the server at `url`, or starts a private one.
     pub(crate) fn of(url: Option<&str>) -> Result<Self> {
         if let Some(url) = url {
             return Ok(Self { url: url.to_owned(), about: without_password(url), _private: None });
@@ -39,7 +36,7 @@ impl Server {
         &self.url
     }
 
-    /// What a person may see of it.
+    /// A description without the password.
     pub(crate) fn about(&self) -> &str {
         &self.about
     }
@@ -98,14 +95,14 @@ impl Private {
 
 impl Drop for Private {
     fn drop(&mut self) {
-        // The keeper sees the end of its input, and the server is gone when the keeper is.
+        // At the end of its stdin the keeper stops the server and exits.
         drop(self.keeper.stdin.take());
         let _ = self.keeper.wait();
     }
 }
 
-/// A new directory that only this user can enter; short, for a socket's path may have about 100
-/// bytes.
+/// Creates a directory with mode 0700. Its name is short, because the path of a unix socket is
+/// limited to about 100 bytes.
 fn private_dir() -> io::Result<PathBuf> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let name = format!("redismutex-{}-{}", std::process::id(), now.subsec_nanos());
@@ -117,16 +114,16 @@ fn private_dir() -> io::Result<PathBuf> {
 fn start_keeper(binary: &Path, dir: &Path) -> io::Result<Child> {
     let mut keeper = Command::new(std::env::current_exe()?);
     keeper.arg("keep-server").arg(binary).arg(dir);
-    // A group of its own: Ctrl-C must end the demo, and then the keeper ends the server.
+    // A separate process group, so that the keeper survives Ctrl-C and stops the server.
     keeper.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).spawn()
 }
 
-/// The hidden command `keep-server`: runs a server until its own input ends, which it does when the
-/// demo ends, also by `kill -9`. Then nothing is left, neither process nor file.
+/// The hidden command `keep-server`: runs a server until stdin ends, then removes its directory.
+/// Stdin ends when the demo exits, even after `kill -9`.
 pub(crate) fn keep(binary: &Path, dir: &Path) -> Result {
     let mut server =
         start_server(binary, dir).map_err(|e| format!("cannot run {}: {e}", binary.display()))?;
-    // Also ends when the read fails; there is nobody to tell.
+    // A read error counts as the end of stdin.
     let _ = io::copy(&mut io::stdin(), &mut io::sink());
     let _ = server.kill();
     let _ = server.wait();
@@ -146,7 +143,7 @@ fn start_server(binary: &Path, dir: &Path) -> io::Result<Child> {
     server.stdin(Stdio::null()).stdout(Stdio::null()).spawn()
 }
 
-/// The address without user and password.
+/// The URL without user and password.
 fn without_password(url: &str) -> String {
     match (url.split_once("://"), url.rfind('@')) {
         (Some((scheme, _)), Some(at)) => format!("{scheme}://{}", &url[at + 1..]),

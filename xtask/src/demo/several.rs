@@ -1,6 +1,4 @@
-//! Several private servers, of which one takes over from another in the middle of the show.
-//!
-//! Knows the program that runs them (`demo-servers`). Must not know what is done with them.
+//! Controls `demo-servers`, which runs a Sentinel service or a cluster for the demo.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -9,7 +7,6 @@ use std::sync::Mutex;
 
 use crate::run::Result;
 
-/// How the servers find out which of them has the locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Sentinel,
@@ -24,7 +21,7 @@ impl Kind {
         }
     }
 
-    /// What a person is told of them.
+    /// A description for the user.
     pub(crate) fn about(self) -> &'static str {
         match self {
             Self::Sentinel => "a private primary with a replica and three Sentinels",
@@ -33,23 +30,22 @@ impl Kind {
     }
 }
 
-/// The running servers. They end with the demo, however that ends.
+/// The running servers, which stop even if the demo is killed.
 pub(crate) struct Several {
     program: Child,
-    says: Mutex<BufReader<ChildStdout>>,
+    stdout: Mutex<BufReader<ChildStdout>>,
     url: String,
 }
 
 impl Several {
-    /// Starts them for a show about `key`.
+    /// Starts the servers. Failovers replace the primary that owns `key`.
     pub(crate) fn start(program: &Path, kind: Kind, key: &str) -> Result<Self> {
         let mut command = Command::new(program);
         command.args([kind.word(), key]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut program =
-            command.spawn().map_err(|e| format!("cannot start the servers' program: {e}"))?;
-        let says = program.stdout.take().ok_or("the servers' program has no output")?;
-        let (says, url) = (Mutex::new(BufReader::new(says)), String::new());
-        let mut this = Self { program, says, url };
+        let mut program = command.spawn().map_err(|e| format!("cannot start demo-servers: {e}"))?;
+        let stdout = program.stdout.take().ok_or("demo-servers has no output")?;
+        let (stdout, url) = (Mutex::new(BufReader::new(stdout)), String::new());
+        let mut this = Self { program, stdout, url };
         this.url = this.line()?;
         Ok(this)
     }
@@ -60,20 +56,20 @@ impl Several {
 
     fn line(&self) -> Result<String> {
         let mut line = String::new();
-        let mut says = self.says.lock().map_err(|_| "nobody listens to the servers' program")?;
-        match says.read_line(&mut line) {
+        let mut stdout = self.stdout.lock().map_err(|_| "a reader of demo-servers panicked")?;
+        match stdout.read_line(&mut line) {
             Ok(1..) => Ok(line.trim().to_owned()),
-            _ => Err("the servers' program ended; see its complaint above".to_owned()),
+            _ => Err("demo-servers exited; see its error above".to_owned()),
         }
     }
 
-    /// Lets a replica take over, and gives the time at which that began.
+    /// Promotes a replica and returns the start time of the failover.
     pub(crate) fn fail_over(&self) -> Result<u64> {
-        let wish = self.program.stdin.as_ref().map(|mut input| input.write_all(b"fail over\n"));
-        if !matches!(wish, Some(Ok(()))) {
+        let request = self.program.stdin.as_ref().map(|mut input| input.write_all(b"fail over\n"));
+        if !matches!(request, Some(Ok(()))) {
             return Err("the servers ended too early".to_owned());
         }
-        self.line()?.parse().map_err(|_| "the servers' program said no time".to_owned())
+        self.line()?.parse().map_err(|_| "demo-servers printed no time".to_owned())
     }
 }
 

@@ -1,44 +1,42 @@
-//! The picture: one row a worker, time to the right, and the holds that are in it as a table.
-//!
-//! Knows how to draw a stretch of the history. Must not judge it.
+//! Draws the timeline, with one row for each worker, and a table of the holds in it.
 
 use std::fmt::Write as _;
 
 use super::history::{History, Hold};
 use super::paint::{Paint, duration};
 
-/// Columns that a hold of average length gets: enough to carry its number.
+/// The width of an average hold: enough for its number.
 const COLUMNS_PER_HOLD: u64 = 6;
 
-/// The table's length, and so the most holds that the picture shows.
+/// The length of the table, which limits the holds in the timeline.
 const ROWS: usize = 16;
 
 /// The holds that are shown before a failover's gap.
 const BEFORE_GAP: usize = 4;
 
-/// Before a row's first column.
+/// The width of the row labels.
 const MARGIN: usize = 12;
 
-/// The stretch that is drawn.
+/// The time range that is drawn.
 struct Window {
     begin: u64,
-    /// Nanoseconds a column.
+    /// Nanoseconds per column.
     step: u64,
     columns: usize,
-    /// The holds with numbers, as places in the history.
+    /// The numbered holds, as indexes into the history.
     shown: std::ops::Range<usize>,
 }
 
-/// Draws a stretch out of the middle, and lists its holds.
+/// Draws the timeline and the table of its holds.
 pub(crate) fn draw(history: &History, paint: &Paint) -> String {
     let window = Window::of_middle(history, paint);
     format!("{}\n{}", rows(history, paint), table(history, &window, paint))
 }
 
-/// Draws a stretch out of the middle.
-pub(crate) fn rows(told: &History, paint: &Paint) -> String {
-    let (history, failover) = (&told.folded(), told.first_after_failover());
-    let window = Window::of_middle(told, paint);
+/// Draws a time range from the middle of the run.
+pub(crate) fn rows(original: &History, paint: &Paint) -> String {
+    let (history, failover) = (&original.folded(), original.first_after_failover());
+    let window = Window::of_middle(original, paint);
     let mut out = String::new();
     let span = duration(window.step * window.columns as u64);
     let legend =
@@ -54,7 +52,7 @@ pub(crate) fn rows(told: &History, paint: &Paint) -> String {
         );
     }
     match failover {
-        Some(at) => out.push_str(&gap(told, history, &window, at)),
+        Some(at) => out.push_str(&gap(original, history, &window, at)),
         None => {
             let _ = writeln!(out, "{:MARGIN$}{}", "", paint.dim(&axis(&window)));
         }
@@ -63,21 +61,21 @@ pub(crate) fn rows(told: &History, paint: &Paint) -> String {
 }
 
 impl Window {
-    /// Around the failover, where there was one.
-    fn of_middle(told: &History, paint: &Paint) -> Self {
-        let failover = told.first_after_failover();
-        let middle = failover.map_or(told.holds.len() / 2, |at| at.saturating_sub(BEFORE_GAP));
-        Self::of(&told.folded(), middle, paint.width)
+    /// The window around the failover, or in the middle of a run without one.
+    fn of_middle(original: &History, paint: &Paint) -> Self {
+        let failover = original.first_after_failover();
+        let middle = failover.map_or(original.holds.len() / 2, |at| at.saturating_sub(BEFORE_GAP));
+        Self::of(&original.folded(), middle, paint.width)
     }
 
-    /// From the hold at `middle` on.
+    /// The window that starts with the hold at index `middle`.
     fn of(history: &History, middle: usize, width: usize) -> Self {
         let holds = &history.holds;
         let columns = width - MARGIN - 1;
         let near = &holds[middle.saturating_sub(ROWS)..(middle + ROWS).min(holds.len())];
         let span = near[near.len() - 1].releasing - near[0].acquired;
         let step = round((span / near.len() as u64 / COLUMNS_PER_HOLD).max(1_000));
-        // Half a block before the first, so that one sees it begin.
+        // Start half a block early, so that the start of the first hold is visible.
         let begin = holds[middle].acquired.saturating_sub(3 * step);
         let end = begin + step * columns as u64;
         let inside =
@@ -88,7 +86,7 @@ impl Window {
     }
 }
 
-/// The next of 1, 2, 5, 10, 20 … microseconds.
+/// Rounds up to 1, 2, 5, 10, 20 … microseconds.
 fn round(ns: u64) -> u64 {
     let mut unit = 1_000;
     loop {
@@ -99,9 +97,9 @@ fn round(ns: u64) -> u64 {
     }
 }
 
-/// What a worker does at the instant of a column.
+/// A worker's state at the instant of a column.
 #[derive(Clone, Copy, PartialEq)]
-enum Doing {
+enum Activity {
     Other,
     Waits,
     Holds(usize),
@@ -118,21 +116,23 @@ fn row(history: &History, window: &Window, worker: usize, paint: &Paint) -> Stri
         .filter(|(_, hold)| hold.worker == worker)
         .filter(|(_, hold)| hold.waiting < end && hold.releasing >= window.begin)
         .collect();
-    let doing = |column: usize| {
+    let activity = |column: usize| {
         let at = window.begin + window.step * column as u64;
         let of = |(place, hold): &(usize, &Hold)| match at {
-            at if (hold.acquired..hold.releasing).contains(&at) => Some(Doing::Holds(*place)),
-            at if (hold.waiting..hold.acquired).contains(&at) => Some(Doing::Waits),
+            at if (hold.acquired..hold.releasing).contains(&at) => Some(Activity::Holds(*place)),
+            at if (hold.waiting..hold.acquired).contains(&at) => Some(Activity::Waits),
             _ => None,
         };
-        own.iter().find_map(of).unwrap_or(Doing::Other)
+        own.iter().find_map(of).unwrap_or(Activity::Other)
     };
-    let columns: Vec<_> = (0..window.columns).map(doing).collect();
+    let columns: Vec<_> = (0..window.columns).map(activity).collect();
     let runs = columns.chunk_by(|a, b| a == b);
     runs.map(|run| match run[0] {
-        Doing::Other => " ".repeat(run.len()),
-        Doing::Waits => paint.dim(&"·".repeat(run.len())),
-        Doing::Holds(place) => paint.worker(worker, true, &block(place, window, run.len(), paint)),
+        Activity::Other => " ".repeat(run.len()),
+        Activity::Waits => paint.dim(&"·".repeat(run.len())),
+        Activity::Holds(place) => {
+            paint.worker(worker, true, &block(place, window, run.len(), paint))
+        }
     })
     .collect()
 }
@@ -146,13 +146,13 @@ fn block(place: usize, window: &Window, length: usize, paint: &Paint) -> String 
     number + &rest
 }
 
-/// Without colours the block itself must be seen.
+/// Without colours, the block needs visible characters.
 fn full(paint: &Paint, length: usize) -> String {
     if paint.colours { " ".repeat(length) } else { "█".repeat(length) }
 }
 
-/// Instead of the times: where nobody held the lock, and for how long in truth.
-fn gap(told: &History, drawn: &History, window: &Window, at: usize) -> String {
+/// Replaces the time axis: marks the failover's gap and gives its real duration.
+fn gap(original: &History, drawn: &History, window: &Window, at: usize) -> String {
     let column = |time: u64| (time.saturating_sub(window.begin) / window.step) as usize;
     let begin = column(drawn.holds[at - 1].releasing).min(window.columns);
     let length = column(drawn.holds[at].acquired).min(window.columns).saturating_sub(begin);
@@ -163,11 +163,10 @@ fn gap(told: &History, drawn: &History, window: &Window, at: usize) -> String {
         "╌".repeat(length),
         "",
         "",
-        duration(told.gap_before(at))
+        duration(original.gap_before(at))
     )
 }
 
-/// Times below the rows.
 fn axis(window: &Window) -> String {
     let mut line = String::new();
     for column in (0..window.columns).step_by(20) {
@@ -194,7 +193,7 @@ fn table(history: &History, window: &Window, paint: &Paint) -> String {
         );
         let waited = duration(hold.acquired - hold.waiting);
         let held = duration(hold.releasing - hold.acquired);
-        // A dash: it was free for a while, so nobody handed it over.
+        // A dash means that the lock was free before this hold.
         let hand_off = history.hand_off(place).map_or("–".to_owned(), duration);
         let fence = hold.fence.map_or("none".to_owned(), |fence| fence.to_string());
         let _ = writeln!(out, "  {number:>3}  {name}{waited:>10}{held:>10}{hand_off:>10}  {fence}");

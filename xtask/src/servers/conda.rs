@@ -9,7 +9,7 @@ use std::process::Command;
 
 use crate::run::{self, Result, is_executable, program, root};
 
-/// One kind of server: where it comes from and what it is called here.
+/// A server version and its package.
 pub(crate) struct Flavor {
     /// Its directory under `target/servers/`.
     pub(crate) name: &'static str,
@@ -19,7 +19,7 @@ pub(crate) struct Flavor {
     package: &'static str,
 }
 
-/// What installs the packages: the library that the tools of conda's makers are built on.
+/// The library that installs conda packages.
 const INSTALLER: &str = "py-rattler==0.28.0";
 
 impl Flavor {
@@ -51,20 +51,20 @@ impl Flavor {
     pub(crate) const ALL: &[Self] =
         &[Self::REDIS_6, Self::REDIS_7_2, Self::REDIS_8, Self::VALKEY_9_0, Self::VALKEY];
 
-    /// Where the server is below the workspace's root.
+    /// The server's path from the workspace's root.
     pub(crate) fn place(&self) -> String {
         format!("target/servers/{}/bin/{}", self.name, self.program)
     }
 
-    /// The server if this very version of it is there.
+    /// The server, if exactly this version is installed.
     pub(crate) fn present(&self) -> Option<PathBuf> {
         let installed = fs::read_to_string(self.directory().join(STAMP)).unwrap_or_default();
         let server = root().join(self.place());
         (installed == self.package && is_executable(&server)).then_some(server)
     }
 
-    /// Installs the package under another name and renames its directory: a test that starts
-    /// meanwhile sees the whole of it or nothing.
+    /// Installs into a temporary directory and renames that, so that a concurrent test never sees a
+    /// partial installation.
     pub(crate) fn install(&self) -> Result<PathBuf> {
         println!("  {:<11} fetching {}", self.name, self.package);
         let work = self.directory().with_file_name(format!(".{}", self.name));
@@ -72,7 +72,7 @@ impl Flavor {
         let script = root().join("xtask/src/servers/install.py");
         let mut install = program(python()?);
         install.env("PYTHONPATH", installer()).arg(script).arg(self.package).arg(&work);
-        run::quietly(&mut install).map_err(|why| last_words(&why))?;
+        run::quietly(&mut install).map_err(|why| without_command(&why))?;
         self.put(&work).map_err(|e| format!("cannot put {} into place: {e}", self.name))
     }
 
@@ -88,7 +88,7 @@ impl Flavor {
     }
 }
 
-/// Says which version lies there, so that a new pin replaces it.
+/// The file that records the installed version, so that a new pin triggers a reinstall.
 const STAMP: &str = ".from";
 
 /// A Python that has [`INSTALLER`].
@@ -98,7 +98,7 @@ fn python() -> Result<PathBuf> {
     if run::quietly(program(&python).env("PYTHONPATH", installer()).args(can_import)).is_err() {
         let mut pip = program(&python);
         pip.args(["-m", "pip", "install", "--quiet", "--upgrade", "--target"]);
-        run::quietly(pip.arg(installer()).arg(INSTALLER)).map_err(|why| last_words(&why))?;
+        run::quietly(pip.arg(installer()).arg(INSTALLER)).map_err(|why| without_command(&why))?;
     }
     Ok(python)
 }
@@ -107,8 +107,8 @@ fn installer() -> PathBuf {
     root().join("target/installer")
 }
 
-/// The machine's Python if it has pip, else a virtual environment's: a distribution's Python often
-/// comes without.
+/// The system's Python if it has pip, else that of a virtual environment: distributions often ship
+/// Python without pip.
 fn with_pip() -> Result<PathBuf> {
     if run::on_path("python3").is_none() {
         return Err("there is no python3 on PATH".to_owned());
@@ -130,7 +130,7 @@ fn has_pip(python: &mut Command) -> bool {
     run::quietly(python.args(["-m", "pip", "--version"])).is_ok()
 }
 
-/// The reason is enough; the command line before it would fill the screen.
-fn last_words(why: &str) -> String {
+/// Strips the long command line from an error of [`run::quietly`].
+fn without_command(why: &str) -> String {
     why.rsplit_once("` failed: ").map_or(why, |(_, reason)| reason).to_owned()
 }

@@ -1,4 +1,4 @@
-"""Installs one package of conda-forge, and what it needs: install.py PACKAGE==VERSION DIRECTORY"""
+"""Installs a conda-forge package with its dependencies: install.py PACKAGE==VERSION DIRECTORY"""
 
 import asyncio
 import os
@@ -15,5 +15,5 @@ async def main(package: str, directory: str) -> None:
 
 
 asyncio.run(main(*sys.argv[1:]))
-# Its threads crash the interpreter now and then when this ends in the usual way.
+# rattler's threads sometimes crash the interpreter during a normal shutdown.
 os._exit(0)

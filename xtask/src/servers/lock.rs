@@ -1,5 +1,4 @@
-//! A lock between the processes of this machine, by `flock`: it ends with the process that holds
-//! it.
+//! A `flock` between xtask processes, released when its holder exits.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,7 +11,7 @@ use crate::run::Result;
 pub(crate) struct FileLock(#[expect(dead_code, reason = "the open file is the lock")] File);
 
 impl FileLock {
-    /// Takes the lock; `busy` is called once if somebody else has it.
+    /// Takes the lock. Calls `busy` once if another process holds it.
     pub(crate) fn wait(path: &Path, busy: impl FnOnce()) -> Result<Self> {
         let cannot = |e: &dyn std::fmt::Display| format!("cannot lock {}: {e}", path.display());
         if let Some(dir) = path.parent() {

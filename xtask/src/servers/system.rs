@@ -1,10 +1,10 @@
-//! The server that the distribution packages, found on PATH.
+//! The server and the tools that come from the distribution's packages.
 
 use std::path::PathBuf;
 
 use crate::run::{self, Result};
 
-/// The one command that installs a server, for people to run; `xtask` runs it only in CI.
+/// The command that installs a server, for error messages.
 pub(crate) const INSTALL: &str = if cfg!(target_os = "macos") {
     "brew install redis"
 } else {
@@ -16,8 +16,7 @@ pub(crate) fn on_path() -> Option<PathBuf> {
     ["redis-server", "valkey-server"].into_iter().find_map(run::on_path)
 }
 
-/// What the tests use, and the package that has it: the column "Redis 7.0", hosts with networks and
-/// clocks of their own, the shells that `hold` supports, the Lua of other servers.
+/// The programs that tests use, and their Debian packages.
 const TOOLS: &[(&str, &str)] = &[
     ("redis-server", "redis-server"),
     ("ip", "iproute2"),
@@ -26,21 +25,30 @@ const TOOLS: &[(&str, &str)] = &[
     ("zsh", "zsh"),
     ("fish", "fish"),
     ("lua5.4", "lua5.4"),
+    ("openssl", "openssl"),
+    ("ps", "procps"),
 ];
 
-/// On a CI machine these are installed; anywhere else that is the user's decision.
-pub(crate) fn install_in_ci() -> Result {
+/// As root, installs the missing [`TOOLS`] with apt. Otherwise only names them.
+pub(crate) fn install_tools() -> Result {
     let missing = TOOLS.iter().filter(|(program, _)| run::on_path(program).is_none());
     let missing: Vec<&str> = missing.map(|(_, package)| *package).collect();
-    let wanted = std::env::var_os("CI").is_some() && !missing.is_empty();
-    if !wanted || run::on_path("apt-get").is_none() || !rustix::process::geteuid().is_root() {
+    if missing.is_empty() {
         return Ok(());
     }
+    let packages = missing.join(" ");
+    if run::on_path("apt-get").is_none() || !rustix::process::geteuid().is_root() {
+        println!("  tests that need these Debian packages are left out: {packages}");
+        return Ok(());
+    }
+    println!("  installing {packages}");
     run::run(apt().arg("update"))?;
-    run::run(apt().args(["install", "-y"]).args(missing))?;
-    // The tests start servers of their own. One on the default port would hide a test that forgot
-    // to.
-    let _ = run::quietly(run::program("service").args(["redis-server", "stop"]));
+    run::run(apt().args(["install", "-y", "--no-install-recommends"]).args(&missing))?;
+    if missing.contains(&"redis-server") {
+        // The package starts a server on the default port, which would hide a test that forgot to
+        // start its own.
+        let _ = run::quietly(run::program("service").args(["redis-server", "stop"]));
+    }
     Ok(())
 }
 

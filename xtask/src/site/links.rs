@@ -1,8 +1,6 @@
-//! Markdown, as far as a site needs it: links, headings, fences.
-//!
-//! Knows the text of one document. Must not know any other file.
+//! Minimal Markdown processing: links, headings and code fences.
 
-/// The text with each link's target replaced by what `to` makes of it. Code is left alone.
+/// Maps each link's target through `to`. Code is unchanged.
 pub(super) fn map_links(text: &str, mut to: impl FnMut(&str) -> String) -> String {
     map_lines(text, |line, fence| {
         if fence.is_some() {
@@ -36,8 +34,7 @@ pub(super) fn anchors(text: &str) -> Vec<String> {
     anchors
 }
 
-/// The text without what only the tests of its examples need: rustdoc's hidden lines and
-/// attributes.
+/// Removes rustdoc's hidden lines and attributes from the examples.
 pub(super) fn for_readers(text: &str) -> String {
     map_lines(text, |line, fence| match fence {
         Some("rust") if line == "#" || line.starts_with("# ") => None,
@@ -46,8 +43,8 @@ pub(super) fn for_readers(text: &str) -> String {
     })
 }
 
-/// Calls `map` with each line and the language of the fence that it stands in; `None` leaves it
-/// out.
+/// Calls `map` with each line and the language of its code fence, if any. A line is dropped if
+/// `map` returns `None`.
 fn map_lines(text: &str, mut map: impl FnMut(&str, Option<&str>) -> Option<String>) -> String {
     let mut fence = None;
     let mut mapped = String::with_capacity(text.len());

@@ -1,6 +1,4 @@
-//! Which document becomes which page, and where the links of a page lead.
-//!
-//! Knows the layout of the repository and of the site. Must not know how the site is built.
+//! Maps documents to pages of the site, and rewrites their links.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,13 +20,12 @@ const FROM_OUTSIDE: &[(&str, &str)] = &[
 
 /// One file of the site's input.
 pub(super) struct Page {
-    /// Its path there.
+    /// The path in the site.
     pub(super) place: String,
     pub(super) content: Vec<u8>,
 }
 
-/// All pages, and the files that they show, with links that work in the site. The error names every
-/// link that leads nowhere.
+/// All pages and their images, with rewritten links. The error lists every broken link.
 pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
     let files: Vec<String> =
         tree::files(root).iter().map(|file| file.to_string_lossy().into_owned()).collect();
@@ -46,7 +43,7 @@ pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
     let mut dead = Vec::new();
     for (file, text) in &documents {
         let text = map_links(text, |target| {
-            lead(file, target, &files, &documents).unwrap_or_else(|why| {
+            rewrite_link(file, target, &files, &documents).unwrap_or_else(|why| {
                 dead.push(format!("{file}: {target}: {why}"));
                 target.to_owned()
             })
@@ -58,7 +55,7 @@ pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
     if dead.is_empty() { Ok(pages) } else { Err(format!("dead links:\n{}", dead.join("\n"))) }
 }
 
-/// The site's menu and its pages, where one lacks the other. Decisions have a menu of their own.
+/// Lists pages without a menu entry, and entries without a page. Decisions have their own menu.
 fn missing_in_menu(root: &Path, pages: &[Page]) -> Result<Vec<String>> {
     let settings = String::from_utf8(read(&root.join("docs/zensical.toml"))?);
     let settings = settings.map_err(|error| error.to_string())?;
@@ -80,8 +77,8 @@ fn place(file: &str) -> Option<String> {
     outside.or(inside).map(str::to_owned)
 }
 
-/// What a link of `file` is in the site: another page, or a file in the repository.
-fn lead(
+/// Rewrites a link in `file` to another page, or to a file in the repository.
+fn rewrite_link(
     file: &str,
     target: &str,
     files: &[String],
@@ -111,7 +108,7 @@ fn lead(
     }
 }
 
-/// The path from the repository's root, and the heading; `None` for a link to elsewhere.
+/// A link's path from the repository's root, and its anchor. `None` for an external link.
 fn in_repository<'a>(file: &str, target: &'a str) -> Option<(String, Option<&'a str>)> {
     if target.contains("://") || target.starts_with("mailto:") {
         return None;
@@ -137,12 +134,12 @@ fn in_repository<'a>(file: &str, target: &'a str) -> Option<(String, Option<&'a 
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::lead;
+    use super::rewrite_link;
 
     fn led(file: &str, target: &str) -> Result<String, String> {
         let files = ["README.md", "docs/cli.md", "docs/decisions/a.md", "crates/core/src/lib.rs"];
         let documents = BTreeMap::from([("docs/cli.md".to_owned(), "# The `run`\n".to_owned())]);
-        lead(file, target, &files.map(str::to_owned), &documents)
+        rewrite_link(file, target, &files.map(str::to_owned), &documents)
     }
 
     #[test]

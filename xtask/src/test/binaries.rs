@@ -15,13 +15,28 @@ use crate::run::{self, Result, program};
 const JOBS: usize = 3;
 const THREADS: &str = "5";
 
-/// These take longest, so they start first.
-const SLOWEST: &[&str] = &["table", "topologies", "settling", "safety", "contract", "tools"];
+/// The slowest binaries start first, so that none runs alone at the end.
+const SLOWEST: &[&str] = &[
+    "macro_errors",
+    "topologies",
+    "settling",
+    "table",
+    "hygiene",
+    "safety",
+    "subscribers",
+    "tools",
+    "contract",
+    "tls",
+    "failovers",
+    "faults",
+    "server_states",
+];
 
-/// One test binary.
 pub(super) struct Binary {
     /// Its Cargo target: `contract` for `tests/contract/main.rs`.
     pub(super) name: String,
+    /// Only tests with this in their name run.
+    pub(super) filter: &'static str,
     executable: PathBuf,
     package: PathBuf,
 }
@@ -38,7 +53,7 @@ pub(super) fn build(cargo_test: &mut Command) -> Result<Vec<Binary>> {
     if binaries.is_empty() { Err("cargo named no test binary".to_owned()) } else { Ok(binaries) }
 }
 
-/// Runs all of them, also after a failure.
+/// Runs all binaries, even after a failure.
 pub(super) fn run_all(binaries: &[Binary]) -> Result {
     let (queue, failed) = (Mutex::new(binaries.iter()), Mutex::new(Vec::new()));
     let next = || queue.lock().expect("no worker panics").next();
@@ -58,13 +73,14 @@ pub(super) fn run_all(binaries: &[Binary]) -> Result {
 }
 
 impl Binary {
-    /// Reads a `compiler-artifact` message of Cargo. `None`: it is about something else.
+    /// Reads a `compiler-artifact` message of Cargo. `None` unless it names a test binary.
     fn parse(message: &str) -> Option<Self> {
         let field = |name: &str| message.split_once(&format!("\"{name}\":\""))?.1.split('"').next();
         let profile = message.split_once("\"profile\":{")?.1.split('}').next()?;
         profile.contains("\"test\":true").then_some(())?;
         Some(Self {
             name: field("name")?.to_owned(),
+            filter: "",
             executable: field("executable")?.into(),
             package: Path::new(field("manifest_path")?).parent()?.to_owned(),
         })
@@ -80,7 +96,7 @@ impl Binary {
     fn run(&self) -> Result {
         let (mut command, start) = (self.command(), Instant::now());
         let output = command
-            .args(["--quiet", "--show-output"])
+            .args(["--quiet", "--show-output", self.filter])
             .env("RUST_TEST_THREADS", THREADS)
             .stdin(Stdio::null())
             .output();
@@ -96,10 +112,17 @@ impl Binary {
         let result =
             text.lines().rfind(|line| line.starts_with("test result:")).unwrap_or_default();
         let counts = result.split("; 0 measured").next().unwrap_or_default();
+        if counts.contains(" 0 passed") {
+            return match self.filter {
+                "" => Ok(()),
+                filter => Err(format!("{name} has no test that matches `{filter}`")),
+            };
+        }
         println!("  {name}: {counts}; {} s", start.elapsed().as_secs());
-        // A test that lacks a server or a tool says so; that must not be swallowed.
-        let skipped =
-            text.lines().filter(|it| it.contains(": not run") || it.contains(" left out"));
+        // Show the notices of tests that lack a server or a tool.
+        let skipped = text.lines().filter(|it| {
+            [": not run", "left out", "NOT TESTED"].iter().any(|mark| it.contains(mark))
+        });
         for line in skipped.collect::<BTreeSet<_>>() {
             println!("    {line}");
         }

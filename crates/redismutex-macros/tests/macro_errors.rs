@@ -2,9 +2,7 @@
 //!
 //! Few files with many mistakes each, as each file is compiled by itself. The compiler stops at
 //! the first stage that finds mistakes, so those of one file belong to one stage. After a change
-//! of the wording: `TRYBUILD=overwrite cargo test -p redismutex --test macro_errors`.
-
-#![cfg(all(feature = "macros", feature = "blocking", feature = "tokio"))]
+//! of the wording: `TRYBUILD=overwrite cargo test -p redismutex-macros`.
 
 use std::process::Command;
 

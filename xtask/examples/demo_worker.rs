@@ -1,7 +1,6 @@
-//! One of the processes that contend in `cargo xtask demo`.
+//! A process that contends for the lock in `cargo xtask demo` and logs when it held the lock.
 //!
-//! Knows the lock and its own clock. Must not know the other workers: that they never hold at the
-//! same time is the lock's doing, and is judged from outside by what each has written down.
+//! It is an example target so that `cargo test` builds it with the dependencies of the tests.
 
 use std::error::Error;
 use std::fs::File;
@@ -20,7 +19,7 @@ fn main() -> ExitCode {
     let mut cause = error.source();
     while let Some(error) = cause {
         let more = error.to_string();
-        // Some errors have put their cause into their own text already.
+        // Some errors already include their source in their message.
         if !text.contains(&more) {
             text = format!("{text}: {more}");
         }
@@ -38,26 +37,26 @@ fn run() -> Result<(), Box<dyn Error>> {
     let mutex = RedisMutex::builder(url)
         .block_time(Duration::from_secs(30))
         .expiry(Duration::from_secs(2))
-        // With Sentinel, a lock that is free at a failover waits for this long.
+        // With Sentinel, a lock that is free at a failover is unavailable for this long.
         .longest_lease(Duration::from_secs(2))
         .connect()?;
     let file = File::create(file)?;
     wait_for_start()?;
     let end = Instant::now() + Duration::try_from_secs_f64(seconds.parse()?)?;
-    contend(&mutex, key, Dice(seed.parse()?), end, file)
+    contend(&mutex, key, Rng(seed.parse()?), end, file)
 }
 
-/// Everybody begins together, once all are connected.
+/// Waits for the start signal, which comes when all workers are connected.
 fn wait_for_start() -> io::Result<()> {
     println!("ready");
     io::stdin().read_line(&mut String::new()).map(drop)
 }
 
-/// Takes the lock, works for some milliseconds, gives it back, does something else, and so on.
+/// Repeatedly acquires the lock, works for a few milliseconds, releases it and pauses.
 fn contend(
     mutex: &RedisMutex,
     key: &str,
-    mut dice: Dice,
+    mut rng: Rng,
     end: Instant,
     mut file: File,
 ) -> Result<(), Box<dyn Error>> {
@@ -66,24 +65,24 @@ fn contend(
         let guard = mutex.acquire(key)?;
         let acquired = now();
         // A worker that loses the lock, which a failover may cause, stops at once.
-        let is_lost = guard.lost_within(dice.between(500, 3_500));
+        let is_lost = guard.lost_within(rng.between(500, 3_500));
         let fence = guard.fence().map_or("-".to_owned(), |fence| fence.0.to_string());
         let releasing = now();
         match guard.release() {
-            Err(error) if !is_lost && !is_passing(&error) => return Err(error.into()),
+            Err(error) if !is_lost && !is_transient(&error) => return Err(error.into()),
             _ => {}
         }
         let released = now();
-        // Written at once, outside of the lock: what a worker that dies has done still counts.
+        // Unbuffered, so that the record survives a crash, and outside the critical section.
         writeln!(file, "{waiting} {acquired} {releasing} {released} {fence}")?;
-        thread::sleep(dice.between(0, 6_000));
+        thread::sleep(rng.between(0, 6_000));
     }
     Ok(())
 }
 
-/// The lock may be lost at the very end of the work, and a release is done in the background while
-/// no server answers.
-fn is_passing(error: &redismutex::Error) -> bool {
+/// Whether a release error is expected in a failover: the lock was lost at the end of the work, or
+/// the release continues in the background because no server responds.
+fn is_transient(error: &redismutex::Error) -> bool {
     matches!(error, redismutex::Error::Lost { .. } | redismutex::Error::Unavailable { .. })
 }
 
@@ -93,10 +92,10 @@ fn now() -> u64 {
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
-/// Varied enough for a picture (xorshift).
-struct Dice(u64);
+/// A xorshift random number generator.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn between(&mut self, low: u64, high: u64) -> Duration {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
