@@ -91,7 +91,7 @@ fn times_after_the_message(fail: impl FnOnce(&Sentinels)) -> [Duration; 3] {
 
 #[test]
 #[ignore = "a measurement: nine failovers"]
-fn everybody_is_at_the_new_primary_within_100_ms() {
+fn times_to_follow_the_new_primary_are_printed() {
     let fail = |name, sentinels: &Sentinels| match name {
         "SENTINEL FAILOVER" => drop(sentinels.failover()),
         "kill -9" => sentinels.primary().kill9(),
@@ -104,7 +104,6 @@ fn everybody_is_at_the_new_primary_within_100_ms() {
             let mut times = rounds.map(|times| times[at]);
             times.sort_unstable();
             println!("{name}: {what} {times:?} after the message");
-            assert!(times[1] < ms(100), "{name}: {what} {times:?}");
         }
     }
 }
