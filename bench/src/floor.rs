@@ -1,4 +1,4 @@
-//! The floors: the least that any lock can send, through the same client crate that everybody uses.
+//! The floors: baselines that send the minimum that any lock needs, through redis-rs.
 
 use redis::{Connection, Script};
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ pub fn compare_and_delete() -> Script {
     )
 }
 
-/// `count` times SET NX PX and EVALSHA, one after the other; the mean of one pair.
+/// Runs `count` sequential pairs of `SET NX PX` and `EVALSHA`, and returns the mean time of a pair.
 pub fn pairs(connection: &mut Connection, script: &Script, count: u32) -> Duration {
     let started = Instant::now();
     for _ in 0..count {
@@ -28,7 +28,7 @@ pub fn pairs(connection: &mut Connection, script: &Script, count: u32) -> Durati
     started.elapsed() / count
 }
 
-/// The same through the multiplexed connection.
+/// Like [`pairs`], through a multiplexed connection.
 pub async fn async_pairs(
     connection: &mut redis::aio::MultiplexedConnection,
     script: &Script,

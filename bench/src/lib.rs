@@ -12,8 +12,7 @@ use nix::{
     unistd::Pid,
 };
 
-/// Puts a process (0: this thread) on one processor. Where the system does not let us, the figures
-/// are of whatever it chose.
+/// Pins a process (0: this thread) to one CPU. If that is not permitted, the scheduler chooses.
 #[cfg(target_os = "linux")]
 pub fn pin(pid: u32, processor: usize) {
     let mut set = CpuSet::new();
@@ -22,7 +21,7 @@ pub fn pin(pid: u32, processor: usize) {
     }
 }
 
-/// Lets a process (0: this thread) run wherever the system likes.
+/// Unpins a process (0: this thread).
 #[cfg(target_os = "linux")]
 pub fn pin_anywhere(pid: u32) {
     let mut set = CpuSet::new();
@@ -32,10 +31,10 @@ pub fn pin_anywhere(pid: u32) {
     let _ = sched_setaffinity(Pid::from_raw(pid.cast_signed()), &set);
 }
 
-/// This system does not let us.
+/// Does nothing: pinning needs Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn pin(_pid: u32, _processor: usize) {}
 
-/// It always does.
+/// Does nothing: pinning needs Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn pin_anywhere(_pid: u32) {}

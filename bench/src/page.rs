@@ -15,7 +15,7 @@ const LEADING: [[&str; 3]; 5] = [
 const COMPARISONS: &str =
     "| workload | case | µs | baseline | µs | ratio |\n|---|---|--:|---|--:|--:|\n";
 
-/// Markdown in which every row stands exactly once.
+/// Markdown tables in which every row appears exactly once.
 pub fn tables(results: &Results) -> String {
     let [mut leading, mut others, mut figures, mut costs] = [const { String::new() }; 4];
     // A table names each workload in its first row only.

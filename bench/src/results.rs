@@ -22,7 +22,7 @@ pub struct Row {
     pub workload: String,
     /// The variant of the workload.
     pub case: String,
-    /// What was measured.
+    /// The measurement.
     #[serde(flatten)]
     pub value: Value,
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The middle one.
+/// The median. Sorts `values`.
 pub fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
@@ -37,7 +37,7 @@ pub fn alternate(
 ) -> Compared {
     let mut times = Vec::new();
     for round in 0..=rounds {
-        // The one that goes first in this round goes second in the next.
+        // Alternate which side goes first.
         let (x, y) = if round % 2 == 0 {
             let x = ours();
             (x, baseline())

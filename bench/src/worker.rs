@@ -1,4 +1,4 @@
-//! Processes that take part in a benchmark: this program again, told by its environment what to do.
+//! Worker processes: this program, started again with a role in its environment.
 
 use nix::time::{ClockId, clock_gettime};
 use std::io::{BufRead, BufReader, Write};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 const ROLE: &str = "REDISMUTEX_BENCH_ROLE";
 
-/// Now, on the clock that all processes of a machine share, in nanoseconds.
+/// `CLOCK_MONOTONIC` in nanoseconds, comparable between processes.
 pub fn now() -> u64 {
     let time = clock_gettime(ClockId::CLOCK_MONOTONIC).unwrap_or_default_time();
     time.0 * 1_000_000_000 + time.1
@@ -23,19 +23,19 @@ impl OrZero for nix::Result<nix::sys::time::TimeSpec> {
     }
 }
 
-/// What this process is to do, if it is a worker: words.
+/// The words of this process's role, if it is a worker.
 pub fn role() -> Option<Vec<String>> {
     Some(std::env::var(ROLE).ok()?.split(' ').map(str::to_owned).collect())
 }
 
-/// A worker. Ended when dropped.
+/// A worker process, stopped on drop.
 pub struct Worker {
     child: Child,
     lines: BufReader<std::process::ChildStdout>,
 }
 
 impl Worker {
-    /// Starts one.
+    /// Starts a worker with this role.
     pub fn start(role: &str) -> Self {
         let program = std::env::current_exe().expect("this program has a path");
         let mut child = Command::new(program)
@@ -48,18 +48,18 @@ impl Worker {
         Self { child, lines }
     }
 
-    /// Its process.
+    /// The process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Says a line to it.
+    /// Writes a line to the worker's stdin.
     pub fn say(&mut self, line: &str) {
         let stdin = self.child.stdin.as_mut().expect("its input is a pipe");
         writeln!(stdin, "{line}").expect("it listens");
     }
 
-    /// The next line of numbers that it says.
+    /// Reads a line of numbers from the worker's stdout.
     pub fn numbers(&mut self) -> Vec<u64> {
         let mut line = String::new();
         self.lines.read_line(&mut line).expect("it speaks");
@@ -74,29 +74,29 @@ impl Drop for Worker {
     }
 }
 
-/// In a worker: waits for a line. `false`: the parent process has ended.
+/// In a worker: waits for a line. Returns `false` if the parent has exited.
 pub fn told() -> bool {
     let mut line = String::new();
     std::io::stdin().read_line(&mut line).is_ok_and(|read| read > 0)
 }
 
-/// In a worker: says numbers.
+/// In a worker: prints a line of numbers for the parent.
 pub fn tell(numbers: impl IntoIterator<Item = u64>) {
     let line: Vec<_> = numbers.into_iter().map(|number| number.to_string()).collect();
     println!("{}", line.join(" "));
 }
 
-/// What a worker does between two turns.
+/// A worker's pause between two turns.
 #[derive(Clone, Copy, Debug)]
 pub enum Pause {
-    /// Keeps its processor.
+    /// Spins on its CPU.
     Busy(Duration),
     /// Sleeps, so that other processes use its processor and caches.
     Asleep(Duration),
 }
 
 impl Pause {
-    /// As it was displayed.
+    /// Parses the output of `Display`.
     pub fn parse(text: &str) -> Self {
         let (busy, micros) = match text.strip_prefix("busy") {
             Some(micros) => (true, micros),
@@ -106,7 +106,7 @@ impl Pause {
         if busy { Self::Busy(length) } else { Self::Asleep(length) }
     }
 
-    /// Lets it pass.
+    /// Spins or sleeps.
     pub fn pass(self) {
         match self {
             Self::Asleep(length) => std::thread::sleep(length),

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Calls in a round: one alone is too short for a clock on a busy machine.
+/// Calls in each round. A single call is too short to time on a busy machine.
 const CALLS: u32 = 20;
 const BUILT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/redismutex");
 
@@ -30,7 +30,7 @@ pub(crate) fn run(run: &Run) {
     run.compared("run KEY true", "no guardian", compared);
 }
 
-/// How long a call takes.
+/// The mean time of a call.
 fn each(command: &mut Command) -> Duration {
     let began = Instant::now();
     for _ in 0..CALLS {

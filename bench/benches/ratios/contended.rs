@@ -1,8 +1,7 @@
 //! Contended throughput: sixteen clients in four processes take one lock and do nothing under it.
 //! The clients are tasks of one runtime in each process, then threads.
 //!
-//! The floor passes one element round sixteen lists, each client a thread with a connection of its
-//! own.
+//! The floor passes one element round sixteen lists, with a thread and a connection for each.
 
 use crate::Run;
 use redismutex::blocking::RedisMutex;
@@ -25,7 +24,7 @@ fn compare(run: &Run, kind: &str) {
     let length = run.length.as_millis();
     let start = |role: &str| -> Vec<_> {
         (0..PROCESSES)
-            .map(|who| Worker::start(&format!("{role} {url} {key} {length} {who}")))
+            .map(|id| Worker::start(&format!("{role} {url} {key} {length} {id}")))
             .collect()
     };
     let (mut ours, mut floor) = (start(&format!("contended-{kind}")), start("contended-list"));
@@ -62,7 +61,7 @@ fn during(length: Duration, work: impl Fn(usize, &AtomicBool) -> u64 + Sync) {
         let counts: Vec<u64> = std::thread::scope(|scope| {
             let (over, work) = (&over, &work);
             let threads: Vec<_> =
-                (0..THREADS).map(|who| scope.spawn(move || work(who, over))).collect();
+                (0..THREADS).map(|id| scope.spawn(move || work(id, over))).collect();
             std::thread::sleep(length);
             over.store(true, Ordering::Relaxed);
             threads.into_iter().map(|thread| thread.join().expect("it ends well")).collect()
@@ -71,7 +70,7 @@ fn during(length: Duration, work: impl Fn(usize, &AtomicBool) -> u64 + Sync) {
     }
 }
 
-/// A process of ours: its tasks share one mutex.
+/// A redismutex worker whose tasks share one mutex.
 pub(crate) fn tasks(words: &[String]) {
     let runtime = crate::runtime();
     let builder = redismutex::RedisMutex::builder(&words[0]).block_time(Duration::from_secs(60));
@@ -95,7 +94,7 @@ pub(crate) fn tasks(words: &[String]) {
     }
 }
 
-/// A process of ours: its threads share one mutex.
+/// A redismutex worker whose threads share one mutex.
 pub(crate) fn threads(words: &[String]) {
     let mutex = RedisMutex::builder(&words[0]).block_time(Duration::from_secs(60)).connect();
     let mutex = Arc::new(mutex.expect("a mutex"));
@@ -110,13 +109,13 @@ pub(crate) fn threads(words: &[String]) {
     });
 }
 
-/// A process of the floor: one connection for each thread, since BLPOP blocks it.
+/// A floor worker, with one connection for each thread because `BLPOP` blocks.
 pub(crate) fn floor_worker(words: &[String]) {
     let client = redis::Client::open(&*words[0]).expect("a client");
     let process: usize = words[3].parse().expect("a number");
     during(length(words), |thread, over| {
         let me = process * THREADS + thread;
-        let list = |who: usize| format!("{}:{}", words[1], who % (PROCESSES * THREADS));
+        let list = |id: usize| format!("{}:{}", words[1], id % (PROCESSES * THREADS));
         let mut connection = client.get_connection().expect("a connection");
         let push = |connection: &mut redis::Connection, to: usize| {
             redis::cmd("RPUSH").arg(list(to)).arg(1).query::<i32>(connection).expect("a push");

@@ -1,8 +1,8 @@
-//! Hand-off: from a release call in one process to the return of acquire in another that waits.
+//! Hand-off: from a release call in one process to the return of acquire in a waiting process.
 //!
-//! Two workers pass one lock to and fro; the floor's pass a list element to and fro by RPUSH and
-//! BLPOP. Each notes when it let go and when it got it. Cold: both sleep before each turn. Warm:
-//! the holder is busy for a moment, so that the other one already waits.
+//! Two workers pass one lock back and forth, and record the time of each acquire and release. The
+//! floor passes a list element with `RPUSH` and `BLPOP`. Cold: both workers sleep before each turn.
+//! Warm: the holder spins briefly, so that the other worker is already waiting.
 
 use crate::Run;
 use redismutex::blocking::RedisMutex;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const WARM: Pause = Pause::Busy(Duration::from_micros(300));
 const COLD: Pause = Pause::Asleep(Duration::from_millis(10));
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after a release. Without it, this worker would compete for the processors with the next
 /// holder: there may be two processors for three processes.
 const APART: Duration = Duration::from_micros(50);
@@ -21,7 +21,7 @@ const APART: Duration = Duration::from_micros(50);
 const FIRST: &str = "1";
 
 pub(crate) fn run(run: &Run) {
-    // Many short ones: the time that waking a core takes changes within a second.
+    // Many short rounds, because the wake-up latency of a core changes within a second.
     let rounds = run.rounds * 3;
     for (how, pause, turns) in [("warm", WARM, 100), ("cold", COLD, 12)] {
         for (what, role, baseline, floor) in [
@@ -40,19 +40,19 @@ pub(crate) fn run(run: &Run) {
 
 fn pair(run: &Run, role: &str, pause: Pause, turns: u32) -> [Worker; 2] {
     let (url, key) = (run.server.url(), redismutex_testkit::random_key());
-    let start = |who| Worker::start(&format!("{role} {url} {key} {pause} {turns} {who}"));
+    let start = |id| Worker::start(&format!("{role} {url} {key} {pause} {turns} {id}"));
     let mut workers = [0, 1].map(start);
-    // Both listen before one of them begins.
+    // Both workers must be ready before either starts.
     workers.iter_mut().for_each(|worker| drop(worker.numbers()));
     workers
 }
 
-/// The median time from a letting go to the next getting.
+/// The median time from a release to the next acquire.
 fn handed(pair: &mut [Worker; 2]) -> Duration {
     pair.iter_mut().for_each(|worker| worker.say("go"));
     let mut events = Vec::new();
     for worker in pair {
-        // got, let go, got, let go, ...
+        // acquired, released, acquired, released, ...
         let times = worker.numbers();
         let id = worker.id();
         events.extend(times.chunks_exact(2).map(|turn| (turn[0], turn[1], id)));
@@ -64,9 +64,9 @@ fn handed(pair: &mut [Worker; 2]) -> Duration {
     Duration::from_nanos(median(&mut times) as u64)
 }
 
-/// A worker of ours.
+/// A blocking redismutex worker.
 pub(crate) fn worker(words: &[String]) {
-    let mutex = RedisMutex::builder(&words[0]).block_time(PATIENCE).connect().expect("a mutex");
+    let mutex = RedisMutex::builder(&words[0]).block_time(TIMEOUT).connect().expect("a mutex");
     in_turns(
         words,
         |_| mutex.acquire(&words[1]).expect("my turn comes"),
@@ -76,16 +76,16 @@ pub(crate) fn worker(words: &[String]) {
     );
 }
 
-/// A worker of ours, async.
+/// An async redismutex worker.
 pub(crate) fn async_worker(words: &[String]) {
     let runtime = crate::runtime();
-    let builder = redismutex::RedisMutex::builder(&words[0]).block_time(PATIENCE);
+    let builder = redismutex::RedisMutex::builder(&words[0]).block_time(TIMEOUT);
     let mutex = runtime.block_on(builder.connect()).expect("a mutex");
     let get = |_| runtime.block_on(mutex.acquire(&words[1])).expect("my turn comes");
     in_turns(words, get, |guard| runtime.block_on(guard.release()).expect("still mine"));
 }
 
-/// A worker of the floor: the lists of both are named after them.
+/// A floor worker. Each of the two workers has its own list.
 pub(crate) fn floor_worker(words: &[String]) {
     let client = redis::Client::open(&*words[0]).expect("a client");
     let connection = RefCell::new(client.get_connection().expect("a connection"));
@@ -104,14 +104,14 @@ pub(crate) fn floor_worker(words: &[String]) {
     });
 }
 
-/// What no hand-off by a script can do without: compare, find the next, give it the record, tell
-/// it. Nothing is queued, fenced, parsed or checked.
+/// The minimal hand-off script: compare the token, find the next waiter, write the lock, publish.
+/// It has no queueing, fencing, parsing or validation.
 const LEAST: &str = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end \
     local next = redis.call('LRANGE', KEYS[2], '0', '0')[1] \
     redis.call('SET', KEYS[1], next, 'PX', '7000') \
     return redis.call('PUBLISH', next, 'yours')";
 
-/// As the floor, through that script and a channel for each of both.
+/// A floor worker that uses [`LEAST`] and one channel for each worker.
 pub(crate) fn least_worker(words: &[String]) {
     let client = redis::Client::open(&*words[0]).expect("a client");
     let connection = RefCell::new(client.get_connection().expect("a connection"));
@@ -146,8 +146,8 @@ pub(crate) fn least_worker(words: &[String]) {
     });
 }
 
-/// Gets and gives back in turn with the other one, as often as is asked for. `get` is told whether
-/// this is the first turn of all, for which nobody gives.
+/// Acquires and releases in turn with the other worker. The argument of `get` is true for the very
+/// first turn, which has no previous holder.
 fn in_turns<T>(words: &[String], get: impl Fn(bool) -> T, give: impl Fn(T)) {
     let pause = Pause::parse(&words[2]);
     let turns: usize = words[3].parse().expect("a number");
@@ -169,6 +169,6 @@ fn in_turns<T>(words: &[String], get: impl Fn(bool) -> T, give: impl Fn(T)) {
 
 /// Names for this worker and the other one.
 fn both(words: &[String]) -> [String; 2] {
-    let name = |who: &str| format!("{who}{}", words[1]);
+    let name = |id: &str| format!("{id}{}", words[1]);
     if words[4] == FIRST { [name(FIRST), name("0")] } else { [name("0"), name(FIRST)] }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 const WAITERS: u32 = 100;
-/// By then all of them wait.
+/// The time until all tasks are queued.
 const SETTLED: Duration = Duration::from_millis(600);
 
 pub(crate) fn run(run: &Run) {
@@ -30,7 +30,7 @@ pub(crate) fn run(run: &Run) {
     run.compared("draining 100", "BLPOP", compared);
 }
 
-/// How often they ask while somebody holds the lock.
+/// Measures the waiters' request rate while the lock is held.
 async fn requests(run: &Run, mutex: &RedisMutex) {
     let (guard, waiting) = crowd(mutex).await;
     tokio::time::sleep(SETTLED).await;
@@ -57,7 +57,7 @@ async fn crowd(mutex: &RedisMutex) -> (Guard, Vec<JoinHandle<()>>) {
     (guard, (0..WAITERS).map(waiter).collect())
 }
 
-/// How long each held it up, from the first letting go to the last.
+/// The mean time for each waiter, from the first release to the last.
 async fn drain(guard: Guard, waiting: Vec<JoinHandle<()>>) -> Duration {
     let started = Instant::now();
     guard.release().await.expect("still ours");

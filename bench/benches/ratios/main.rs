@@ -48,7 +48,7 @@ struct Run {
 }
 
 impl Run {
-    /// Prints a result and keeps it. Workloads report in no other way, so the page has every row.
+    /// Prints and stores a result. All workloads report through this, so the page has every row.
     fn record(&self, case: &str, value: Value) {
         let row = Row { workload: self.workload.to_owned(), case: case.to_owned(), value };
         println!("{row}");
@@ -63,7 +63,7 @@ impl Run {
         self.record(case, Value::Figure { amount, decimals, unit: unit.to_owned() });
     }
 
-    /// Gives the system its choice of processors back.
+    /// Undoes CPU pinning.
     fn anywhere(&self) {
         pin_anywhere(0);
         pin_anywhere(self.server.pid());

@@ -60,14 +60,14 @@ pub(crate) fn run(run: &Run) {
     renewal(run, &runtime);
 }
 
-/// What a grant with a fence cannot do without: look for a queue, write the lock, replace the last
+/// The minimal script for a fenced grant: check for a queue, write the lock, replace the last
 /// fence.
 const LEAST: &str = "local call, keys, tokens = redis.call, KEYS, ARGV local count = #tokens \
     local now = call('TIME')[1] call('EXISTS', unpack(keys, count + 1, 2 * count)) \
     for at = 1, count do call('SET', keys[at], tokens[at], 'NX', 'PX', '20000') \
     call('SET', keys[2 * count + at], now, 'PX', '620000', 'GET') end";
 
-/// The time for each lock by that script. The client does nothing: all is encoded beforehand.
+/// The time for each lock with [`LEAST`]. Requests are encoded beforehand, to exclude the client.
 fn least_batches(client: &redis::Client, keys: &[String]) -> Duration {
     let mut connection = client.get_connection().expect("a connection");
     let digest = redis::Script::new(LEAST).load(&mut connection).expect("a script that loads");
@@ -99,7 +99,7 @@ pub(crate) async fn taken(mutex: &RedisMutex, keys: &[String]) -> Vec<redismutex
     guards
 }
 
-/// The same by rslock.
+/// Acquires the keys with rslock.
 async fn taken_by(peer: &rslock::LockManager, keys: &[String]) -> Vec<rslock::Lock> {
     let lock = |key: &String| {
         let (peer, key) = (peer.clone(), key.clone());
@@ -113,7 +113,7 @@ async fn taken_by(peer: &rslock::LockManager, keys: &[String]) -> Vec<rslock::Lo
     locks
 }
 
-/// Everything that was dropped is gone: requests are answered in order.
+/// Waits until dropped guards are released. One round trip suffices, as replies come in order.
 async fn settled(mutex: &RedisMutex) {
     mutex.holder("bench:0").await.expect("an answer");
 }

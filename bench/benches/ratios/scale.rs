@@ -9,11 +9,11 @@ use redismutex_bench::worker::{Worker, tell, told};
 use redismutex_testkit::Server;
 use std::time::{Duration, Instant};
 
-/// Longer than any of this takes.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// Longer than any workload here.
+const TIMEOUT: Duration = Duration::from_secs(600);
 const PAIRS: u32 = 1000;
 
-/// Of `counts`, as many as there is time for.
+/// The `counts` that fit the duration of this run.
 fn wanted<'a>(run: &Run, counts: &'a [usize]) -> &'a [usize] {
     if run.quick { &counts[..1] } else { counts }
 }
@@ -26,7 +26,7 @@ pub(crate) fn run(run: &Run) {
     for count in wanted(run, &[100, 1_000, 10_000]) {
         in_one_process(run, "waiters", "waiters", *count);
     }
-    // Two pipes to each, more than most systems let a process open at first.
+    // Each worker needs two pipes, which exceeds the usual soft limit of open files.
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).expect("the limit");
     setrlimit(Resource::RLIMIT_NOFILE, most, most).expect("up to the hard limit");
     for count in wanted(run, &[10, 100, 1_000]) {
@@ -44,7 +44,7 @@ fn fresh_server() -> Server {
     server
 }
 
-/// Bytes that the server uses.
+/// The server's `used_memory`.
 fn used(server: &Server) -> u64 {
     let used = server.admin().info("memory", "used_memory");
     used.and_then(|used| used.parse().ok()).expect("the server's memory")
@@ -86,7 +86,7 @@ fn processes(run: &Run, count: usize) {
     row(run, "holding processes", count, started.elapsed() / PAIRS, memory, grown);
 }
 
-/// Bytes that this process has in memory.
+/// This process's resident memory in bytes.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -103,7 +103,7 @@ pub(crate) fn worker(words: &[String]) {
     }
 }
 
-/// Says its memory once it holds a lock.
+/// Acquires a lock, then reports the resident memory.
 fn hold(url: &str, number: usize) {
     let before = resident();
     let mutex = blocking::RedisMutex::connect(url).expect("a mutex");
@@ -112,11 +112,11 @@ fn hold(url: &str, number: usize) {
     told();
 }
 
-/// Takes that many locks, says the memory that they take, and then how long that took. Locks that
-/// are taken at once leave the memory of their tasks in the process, too.
+/// Acquires `count` locks, then reports their memory and the elapsed time. For concurrent acquires,
+/// the memory includes that of the tasks.
 fn guards(url: &str, role: &str, count: usize) {
     let runtime = crate::runtime();
-    let mutex = RedisMutex::builder(url).expiry(PATIENCE);
+    let mutex = RedisMutex::builder(url).expiry(TIMEOUT);
     let mutex = runtime.block_on(mutex.connect()).expect("a mutex");
     let keys: Vec<_> = (0..count).map(|number| format!("{role}:{count}:{number}")).collect();
     let (before, started) = (resident(), Instant::now());
@@ -134,11 +134,11 @@ fn guards(url: &str, role: &str, count: usize) {
     tell([took.as_nanos() as u64]);
 }
 
-/// Lets that many tasks wait for one key, says their memory, and then how long it took until each
-/// had the lock.
+/// Queues `count` tasks for one key, then reports their memory and the time until all have had the
+/// lock.
 fn waiters(url: &str, count: usize) {
     let runtime = crate::runtime();
-    let mutex = RedisMutex::builder(url).expiry(PATIENCE).block_time(PATIENCE);
+    let mutex = RedisMutex::builder(url).expiry(TIMEOUT).block_time(TIMEOUT);
     let mutex = runtime.block_on(mutex.connect()).expect("a mutex");
     let first = runtime.block_on(mutex.acquire("crowd")).expect("a free lock");
     let before = resident();

@@ -1,7 +1,7 @@
 //! Server time: the server's CPU time for each request, which is steadier than any latency.
 //!
-//! Requests are sent in pipelines, so the server spends little on its sockets. The floor is the
-//! least that any lock asks for.
+//! Requests are pipelined, so the server spends little time on its sockets. The floor is the
+//! minimum that any lock needs.
 
 use crate::Run;
 use redis::{Connection, Pipeline};
@@ -30,7 +30,7 @@ pub(crate) fn run(run: &Run) {
             Bench::hand_offs,
             Bench::least_hand_offs,
         ];
-        // In turn: the machine is faster at one time than at another.
+        // Interleave the workloads, because the machine's speed drifts.
         let times: Vec<_> = (0..run.rounds).map(|_| work.map(|work| work(&bench))).collect();
         let (mut pairs, mut checks, mut hand_offs, mut joins) = (vec![], vec![], vec![], vec![]);
         for [pair, floor, looking, queueing, hand_off, least_hand_off] in times {
@@ -50,7 +50,7 @@ struct Bench {
     server: Server,
     url: String,
     keys: Arc<LockKeys>,
-    /// Hears what is published, as every waiter's process does.
+    /// A subscriber, as every waiting process has one.
     _subscribed: std::net::TcpStream,
 }
 
@@ -74,7 +74,7 @@ impl Bench {
         Self { server, url, keys, _subscribed: subscribed }
     }
 
-    /// The server's time for one of `count` things, in microseconds.
+    /// The server's CPU time for one of `count` operations, in microseconds.
     fn measure(&self, count: usize, fill: impl Fn(&mut Pipeline, usize)) -> f64 {
         let mut connection = connect(&self.url);
         let mut pipelines = Vec::new();
@@ -139,7 +139,7 @@ impl Bench {
         })
     }
 
-    /// The same at a server that may have forgotten grants, and has settled: the script looks.
+    /// Acquire and release after the server has settled, when the script must check the era record.
     fn looking_pairs(&self) -> f64 {
         let settle = settle(ERA, EXPIRY, "", Confirmed::NotNeeded, EraScope::Server);
         let mut settled = redis::Cmd::new();
@@ -165,7 +165,7 @@ impl Bench {
         })
     }
 
-    /// One waiter after the other queues: half of what a hand-off in a moving queue takes.
+    /// Enqueues waiters, which is half of the work of a hand-off in a moving queue.
     fn queueings(&self) -> f64 {
         self.measure(10_000, |pipeline, number| {
             self.ask(pipeline, self.acquire(number, true));
@@ -176,7 +176,7 @@ impl Bench {
         })
     }
 
-    /// Each holder hands on to the waiter that came last.
+    /// Each holder hands the lock to the newest waiter.
     fn hand_offs(&self) -> f64 {
         self.measure(10_000, |pipeline, number| {
             self.ask(pipeline, self.acquire(number, true));
