@@ -1,46 +1,122 @@
-//! Where the private server is and how it is started, as the command line has it.
+//! The Python frontend of the private server. `redismutex/local.py` supplies the callbacks.
 
+use crate::errors::named;
 use pyo3::prelude::*;
-use redismutex_core::private_server as agreed;
+use redismutex::unstable::local::{self, Error, Frontend, Launch, LocalServer, StopOutcome};
 use std::ffi::OsString;
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::path::PathBuf;
+use std::time::Duration;
 
-/// What is agreed on about the private server of a user.
+/// Spawns and sleeps in Python, so that gevent's patches apply and signal handlers run.
+struct Interpreter<'py>(Python<'py>);
+
+impl<'py> Interpreter<'py> {
+    fn callbacks(&self) -> PyResult<Bound<'py, PyModule>> {
+        self.0.import("redismutex.local")
+    }
+}
+
+impl Frontend for Interpreter<'_> {
+    const STOP: &'static str = "stop_local_server()";
+    const FORCE_STOP: &'static str = "stop_local_server(force=True)";
+
+    fn program(&self) -> io::Result<Option<PathBuf>> {
+        Ok(Some(self.callbacks()?.call_method0("_program")?.extract()?))
+    }
+
+    fn launch(&self, launch: &Launch<'_>) -> io::Result<bool> {
+        let Launch { wrapper, command, environment, directory, log } = launch;
+        let arguments = (wrapper, command, environment, directory, log.as_raw_fd());
+        Ok(self.callbacks()?.call_method1("_launch", arguments)?.is_truthy()?)
+    }
+
+    fn sleep(&self, pause: Duration) -> io::Result<()> {
+        self.0.import("time")?.call_method1("sleep", (pause.as_secs_f64(),))?;
+        Ok(self.0.check_signals()?)
+    }
+
+    fn blocking<T: Send>(&self, io: impl FnOnce() -> T + Send) -> T {
+        self.0.detach(io)
+    }
+}
+
+/// The operations on the user's private server.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct PrivateServer;
 
 #[pymethods]
 impl PrivateServer {
     #[classattr]
-    const VARIABLE: &str = agreed::VARIABLE;
-    #[classattr]
-    const LOCK: &str = agreed::LOCK;
-    #[classattr]
-    const SOCKET: &str = agreed::SOCKET;
-    #[classattr]
-    const LOG: &str = agreed::LOG;
-    #[classattr]
-    const PROGRAMS: [&str; 2] = agreed::PROGRAMS;
-    #[classattr]
-    const OPTIONS: [&str; 12] = agreed::OPTIONS;
-    #[classattr]
-    const SCOPE: [&str; 3] = agreed::SCOPE;
-    #[classattr]
-    const LINGERING: &str = agreed::LINGERING;
+    const OPTIONS: [&str; 12] = local::OPTIONS;
 
-    /// Its directory. `own`: the value of `VARIABLE`; `user`: the number of the user.
     #[staticmethod]
-    fn directory(own: Option<OsString>, user: u32) -> OsString {
-        agreed::directory(own, user).into()
+    fn socket(py: Python<'_>) -> PyResult<OsString> {
+        Ok(open(py)?.socket().into())
     }
 
-    /// Where earlier releases kept it, by the values of `XDG_RUNTIME_DIR` and `TMPDIR`.
     #[staticmethod]
-    fn former_directories(
-        runtime_dir: Option<OsString>,
-        temp_dir: Option<OsString>,
-        user: u32,
-    ) -> Vec<OsString> {
-        let directories = agreed::former_directories(runtime_dir, temp_dir, user);
-        directories.into_iter().map(Into::into).collect()
+    fn legacy_warnings(py: Python<'_>) -> PyResult<Vec<String>> {
+        Ok(open(py)?.legacy_warnings())
     }
+
+    #[staticmethod]
+    fn ensure_running(py: Python<'_>) -> PyResult<()> {
+        open(py)?.ensure_running().map_err(|error| exception(py, error))
+    }
+
+    #[staticmethod]
+    fn stop(py: Python<'_>, force: bool) -> PyResult<bool> {
+        match open(py)?.stop(force).map_err(|error| exception(py, error))? {
+            StopOutcome::Stopped => Ok(true),
+            StopOutcome::NotRunning => Ok(false),
+            StopOutcome::InUse(held) => {
+                let (count, example, stop) = (held.len(), &held[0], Interpreter::FORCE_STOP);
+                let message = format!(
+                    "the private server is in use, locks held: {count} ({example:?} is one). To \
+                     stop it anyway: {stop}"
+                );
+                Err(named(py, "MutexError", message, None))
+            }
+        }
+    }
+
+    #[staticmethod]
+    #[pyo3(signature = (directory, timeout=None))]
+    fn wait_until_ready(
+        py: Python<'_>,
+        directory: PathBuf,
+        timeout: Option<f64>,
+    ) -> PyResult<OsString> {
+        let server = LocalServer::in_directory(Interpreter(py), directory);
+        let timeout = timeout.map_or(local::START_STOP_TIMEOUT, Duration::from_secs_f64);
+        server.wait_until_ready(timeout).map_err(|error| exception(py, error))?;
+        Ok(server.socket().into())
+    }
+
+    #[staticmethod]
+    fn program(py: Python<'_>, fallback: Option<PathBuf>) -> PyResult<OsString> {
+        let program = local::program_on_path().or(fallback);
+        program.map(Into::into).ok_or_else(|| exception(py, Error::NoProgram))
+    }
+
+    #[staticmethod]
+    fn pids(directory: PathBuf) -> Vec<i32> {
+        local::server_pids(&directory)
+    }
+}
+
+fn open(py: Python<'_>) -> PyResult<LocalServer<Interpreter<'_>>> {
+    LocalServer::open(Interpreter(py)).map_err(|error| exception(py, error))
+}
+
+fn exception(py: Python<'_>, error: Error) -> PyErr {
+    let class = match error {
+        // Also restores an exception that a callback raised.
+        Error::Io(error) => return error.into(),
+        Error::Directory(_) | Error::NoProgram => "MutexConfigError",
+        Error::Unavailable(_) => "MutexUnavailableError",
+    };
+    named(py, class, error.to_string(), None)
 }

@@ -16,9 +16,14 @@ from freezegun import freeze_time
 import redismutex
 from conftest import run_script
 from redismutex import MutexConfigError, MutexError, MutexUnavailableError, RedisMutex, local
+from redismutex._core import PrivateServer
 
 # Elsewhere nobody can tell where a process works.
 linux = pytest.mark.skipif(not Path("/proc/self/cwd").exists(), reason="needs /proc")
+
+
+def server_pids(directory: Path) -> list[int]:
+    return PrivateServer.pids(str(directory))
 
 
 @pytest.fixture(autouse=True)
@@ -41,11 +46,11 @@ def test_it_starts_once_and_is_shared(key: str, place: Path) -> None:
 
 def test_it_is_the_one_of_the_command_line(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, place: Path) -> None:
     """Two would each grant the same lock. The command line has the rest from the core, too."""
-    assert local._directory() == place
+    assert Path(PrivateServer.socket()).parent == place
     monkeypatch.delenv("REDISMUTEX_LOCAL_DIR")
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    assert local._directory() == Path(f"/tmp/redismutex-{os.getuid()}")
+    assert Path(PrivateServer.socket()).parent == Path(f"/tmp/redismutex-{os.getuid()}")
     monkeypatch.setenv("REDISMUTEX_LOCAL_DIR", str(place))
 
 
@@ -57,20 +62,20 @@ def test_no_second_server_where_the_files_of_the_first_are_gone(key: str, place:
         redismutex.local_server()
     with pytest.raises(MutexUnavailableError, match="force=True"):
         redismutex.stop_local_server()
-    assert len(local._running(place)) == 1
+    assert len(server_pids(place)) == 1
     assert redismutex.stop_local_server(force=True)
-    assert not local._running(place)
+    assert not server_pids(place)
 
 
 @linux
 def test_no_second_server_where_the_first_stands_still(key: str, place: Path) -> None:
     guard = RedisMutex.local(expiry=60).acquire(key)
-    (server,) = local._running(place)
+    (server,) = server_pids(place)
     os.kill(server, signal.SIGSTOP)
     try:
         with pytest.raises(MutexUnavailableError, match="does not answer"):
             redismutex.local_server()
-        assert local._running(place) == [server]
+        assert server_pids(place) == [server]
     finally:
         os.kill(server, signal.SIGCONT)
     assert guard.is_valid()
@@ -94,7 +99,7 @@ def test_no_server_is_started_whose_socket_nobody_can_reach(
         long.chmod(0o700)
         with pytest.raises(MutexConfigError, match="REDISMUTEX_LOCAL_DIR"):
             redismutex.local_server()
-    assert not local._running(long)
+    assert not server_pids(long)
 
 
 @linux
@@ -106,7 +111,7 @@ resource.setrlimit(resource.RLIMIT_NOFILE, (64, resource.getrlimit(resource.RLIM
 redismutex.local_server()
 """
     assert run_script(script, env={**os.environ, "SECRET": "hush"}).returncode == 0
-    (server,) = local._running(place)
+    (server,) = server_pids(place)
     assert b"hush" not in Path(f"/proc/{server}/environ").read_bytes()
     limits = Path(f"/proc/{server}/limits").read_text()
     assert not re.search(r"open files\s+64\s", limits)
@@ -126,7 +131,7 @@ def test_it_has_its_own_cgroup_where_systemd_gives_one(
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     redismutex.local_server()
     assert (tmp_path / "systemd-run.done").read_text().startswith("--scope ")
-    assert len(local._running(place)) == 1
+    assert len(server_pids(place)) == 1
 
 
 def test_it_starts_where_systemd_refuses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -137,10 +142,19 @@ def test_it_starts_where_systemd_refuses(tmp_path: Path, monkeypatch: pytest.Mon
     assert redismutex.local_server()
 
 
-def test_the_wait_for_its_start_ends_where_the_clock_is_frozen(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(local, "_LONGEST_START_SECONDS", 0.1)
-    with freeze_time("2026-01-01"), pytest.raises(MutexUnavailableError, match="never"):
-        local._until(lambda: False, "never")
+def test_the_wait_for_its_start_ends_where_the_clock_is_frozen(place: Path) -> None:
+    with freeze_time("2026-01-01"), pytest.raises(MutexUnavailableError, match="does not start"):
+        PrivateServer.wait_until_ready(str(place), 0.1)
+
+
+def test_greenlets_start_one_server() -> None:
+    script = """
+from gevent import monkey; monkey.patch_all()
+import gevent, redismutex
+starts = [gevent.spawn(redismutex.local_server) for _ in range(3)]
+print(len({start.get() for start in starts}))
+"""
+    assert run_script(script).stdout == "1\n"
 
 
 def test_it_is_nobody_s_child(key: str, place: Path) -> None:

@@ -7,7 +7,6 @@
 //! - [`protocol`]: what is said to a server and what its replies mean.
 //! - [`machine`]: what to do next, as functions of times and replies.
 //! - [`engine`]: the loops around the machines, generic over [`engine::Env`].
-//! - [`private_server`]: where the server of `--local` is, for every program that shares it.
 //!
 //! What `redismutex` re-exports is as stable as that crate. The rest may change with every release:
 //! depend on one exact version.
@@ -21,7 +20,6 @@ mod fence;
 mod instant;
 pub mod lease;
 pub mod machine;
-pub mod private_server;
 pub mod protocol;
 pub mod quorum;
 mod settings;

@@ -7,6 +7,10 @@ use redismutex_core::Deployment;
 pub use crate::net::pem::Pem;
 pub use crate::net::text_file::{describe_file, read_text};
 pub use crate::net::url::{split_urls, unquote_url};
+pub use crate::runtime::token::new_token;
+
+#[cfg(feature = "unstable-local")]
+pub mod local;
 
 /// What a URL says, without its secrets.
 #[derive(Clone, Debug)]

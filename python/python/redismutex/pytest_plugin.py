@@ -41,7 +41,7 @@ def _redismutex_server() -> Iterator[str]:
     # about 100 characters.
     place = Path(tempfile.mkdtemp(prefix="redismutex-", dir="/tmp" if os.access("/tmp", os.W_OK) else None))
     try:
-        with (place / "log").open("wb") as log:
+        with (place / "server.log").open("wb") as log:
             process = subprocess.Popen(local.command(), cwd=place, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         try:
             yield "unix://" + str(local.wait_until_it_answers(place))

@@ -1,10 +1,6 @@
-//! The private server of `--local`: one for all processes of this user, found or started.
-//!
-//! Knows where it lives and that there is never more than one. Must not know what it is used for.
+//! `redismutex local` and `--local`: the command line's frontend of the private server.
 
 mod start;
-mod stop;
-mod strays;
 
 #[cfg(target_os = "linux")]
 pub(crate) use start::close_inherited;
@@ -12,55 +8,44 @@ pub(crate) use start::step;
 
 use crate::args::{LocalAction, LocalArgs};
 use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};
-use nix::fcntl::{Flock, FlockArg};
-use nix::unistd::Uid;
-use redismutex_core::private_server::{LOCK, LOG, SOCKET, VARIABLE, directory, former_directories};
-use std::fs::{DirBuilder, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
-use std::os::unix::net::{SocketAddr, UnixStream};
-use std::path::{Path, PathBuf};
+use crate::text;
+use redismutex::unstable::local::{Error, Frontend, Launch, LocalServer, StopOutcome};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Once;
-use std::time::{Duration, Instant};
 
-/// Longest time for a server to begin or to end; either takes some 10 ms.
-const START_STOP_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// How many held locks `local stop` lists.
+const MAX_LISTED_LOCKS: usize = 3;
 
-/// The URL of the private server, which runs when this returns.
-pub(crate) fn ensure() -> Result<String, Failure> {
-    let home = home()?;
-    let socket = home.join(SOCKET);
-    fits(&socket)?;
-    static CHECKED: Once = Once::new();
-    CHECKED.call_once(|| warn_of_former_servers(&home));
-    if !answers(&socket) {
-        // The process that has the file lock starts the server; the next one finds it running.
-        let _alone = alone(&home)?;
-        if !answers(&socket) {
-            strays::refuse(&home)?;
-            start::start(&home)?;
-            until(|| answers(&socket)).ok_or_else(|| {
-                let log = home.join(LOG);
-                unusable(format!("the private server does not start: see {}", log.display()))
-            })?;
-        }
+struct CommandLine;
+
+impl Frontend for CommandLine {
+    const STOP: &str = "`redismutex local stop`";
+    const FORCE_STOP: &str = "redismutex local stop --force";
+
+    fn launch(&self, launch: &Launch<'_>) -> io::Result<bool> {
+        start::launch(launch)
     }
-    Ok(url(&socket))
 }
 
-fn warn_of_former_servers(home: &Path) {
-    let [runtime_dir, temp_dir] = ["XDG_RUNTIME_DIR", "TMPDIR"].map(std::env::var_os);
-    for former in former_directories(runtime_dir, temp_dir, Uid::current().as_raw()) {
-        if former.canonicalize().ok() != home.canonicalize().ok() && answers(&former.join(SOCKET)) {
-            let former = former.display();
-            warn(&format!(
-                "the private server of an earlier release runs in {former}, and its locks do not \
-                 exclude ours. Set {VARIABLE}={former} to share it; with that, `redismutex local \
-                 stop` ends it"
-            ));
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Directory(_) | Error::Io(_) => Self::new(OTHER, error.to_string()),
+            Error::NoProgram => {
+                Self::new(UNAVAILABLE, format!("{error}, or name a server with --url"))
+            }
+            Error::Unavailable(message) => Self::new(UNAVAILABLE, message),
         }
     }
+}
+
+/// Starts the private server unless it is running, and returns its URL.
+pub(crate) fn ensure() -> Result<String, Failure> {
+    static WARNED: Once = Once::new();
+    let server = LocalServer::open(CommandLine)?;
+    WARNED.call_once(|| server.legacy_warnings().iter().for_each(|warning| warn(warning)));
+    server.ensure_running()?;
+    Ok(server.url())
 }
 
 /// Prints a warning on standard error, unless that is closed.
@@ -70,105 +55,38 @@ pub(crate) fn warn(message: &str) {
 
 /// `redismutex local`.
 pub(crate) fn run(args: &LocalArgs) -> Result<u8, Failure> {
-    let home = home()?;
-    let socket = home.join(SOCKET);
-    match args.action {
-        LocalAction::Start => say(&ensure()?),
-        LocalAction::Status if answers(&socket) => say(&url(&socket)),
+    let server = LocalServer::open(CommandLine)?;
+    let url = match args.action {
+        LocalAction::Start => ensure()?,
+        LocalAction::Status if server.is_ready() => server.url(),
         LocalAction::Status => {
             let message = "no private server runs: `redismutex local start` starts it";
             return Err(Failure::new(BUSY, message));
         }
-        LocalAction::Stop => return stop::stop(&home, &socket, args.force),
-    }
+        LocalAction::Stop => {
+            if let StopOutcome::InUse(held) = server.stop(args.force)? {
+                if !confirm_stop(&held)? {
+                    return Ok(BUSY);
+                }
+                server.stop(true)?;
+            }
+            return Ok(0);
+        }
+    };
+    let _ = writeln!(io::stdout(), "{url}");
     Ok(0)
 }
 
-fn say(line: &str) {
-    // Nobody reads it: then nobody misses it.
-    let _ = writeln!(io::stdout(), "{line}");
-}
-
-fn url(socket: &Path) -> String {
-    // What would end a path in a URL.
-    let path = socket.display().to_string();
-    let path = path.replace('%', "%25").replace('?', "%3F").replace('#', "%23");
-    format!("redis+unix://{path}")
-}
-
-/// A server that is started in its directory takes any; who connects needs the whole path.
-fn fits(socket: &Path) -> Result<(), Failure> {
-    let fits = SocketAddr::from_pathname(socket).map(drop);
-    fits.map_err(|error| {
-        let shown = socket.display();
-        let message =
-            format!("{shown} cannot be a socket: {error}; set {VARIABLE} to a shorter name");
-        Failure::new(OTHER, message)
-    })
-}
-
-/// Whether a server is there and ready: one that still loads or already ends lets itself be
-/// connected to.
-fn answers(socket: &Path) -> bool {
-    let ask = || -> io::Result<bool> {
-        let mut server = UnixStream::connect(socket)?;
-        server.set_read_timeout(Some(Duration::from_secs(1)))?;
-        server.write_all(b"PING\r\n")?;
-        let mut answer = [0; 5];
-        server.read_exact(&mut answer)?;
-        Ok(&answer == b"+PONG")
-    };
-    ask().unwrap_or(false)
-}
-
-fn until(mut done: impl FnMut() -> bool) -> Option<()> {
-    let end = Instant::now() + START_STOP_TIMEOUT;
-    while !done() {
-        if Instant::now() > end {
-            return None;
-        }
-        std::thread::sleep(POLL_INTERVAL);
+/// Asks on the terminal whether to stop the server although locks are held.
+fn confirm_stop(held: &[String]) -> Result<bool, Failure> {
+    let names = text::clean(&held[..held.len().min(MAX_LISTED_LOCKS)].join(", "));
+    let more = if held.len() > MAX_LISTED_LOCKS { ", \u{2026}" } else { "" };
+    let usage = format!("the private server is in use, locks held: {} ({names}{more})", held.len());
+    if !io::stdin().is_terminal() {
+        return Err(Failure::usage(format!("{usage}; to stop it anyway, pass --force")));
     }
-    Some(())
-}
-
-/// The directory of the server, ours alone.
-fn home() -> Result<PathBuf, Failure> {
-    let home = directory(std::env::var_os(VARIABLE), Uid::current().as_raw());
-    // Its clients may be elsewhere.
-    let home = std::path::absolute(&home).map_err(|error| of_file(&home, &error))?;
-    let made = DirBuilder::new().mode(0o700).create(&home);
-    if let Err(error) = made.or_else(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => Ok(()),
-        _ => Err(error),
-    }) {
-        return Err(of_file(&home, &error));
-    }
-    // In a directory that others can write to, others can have been first.
-    let found = home.symlink_metadata().map_err(|error| of_file(&home, &error))?;
-    let is_ours =
-        found.is_dir() && found.uid() == Uid::current().as_raw() && found.mode() & 0o077 == 0;
-    if !is_ours {
-        let message =
-            format!("{} is open to others: give it mode 700, or delete it", home.display());
-        return Err(Failure::new(OTHER, message));
-    }
-    Ok(home)
-}
-
-/// Keeps other processes from starting or stopping the server for as long as it lives.
-fn alone(home: &Path) -> Result<Flock<File>, Failure> {
-    let path = home.join(LOCK);
-    let failed = |error: io::Error| of_file(&path, &error);
-    let file = File::options().create(true).truncate(false).write(true).open(&path);
-    Flock::lock(file.map_err(failed)?, FlockArg::LockExclusive)
-        .map_err(|(_, error)| failed(error.into()))
-}
-
-fn of_file(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(OTHER, format!("{}: {error}", path.display()))
-}
-
-fn unusable(message: String) -> Failure {
-    Failure::new(UNAVAILABLE, message)
+    let _ = write!(io::stderr(), "{usage}. Stop it, so that others can get them? [y/N] ");
+    let mut answer = String::new();
+    let _ = io::stdin().read_line(&mut answer);
+    Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }

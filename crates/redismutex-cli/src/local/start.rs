@@ -1,79 +1,54 @@
-//! Finding a server program, and starting it so that it stays.
+//! The launcher of the private server: a hidden subcommand that detaches, spawns it and exits.
 
-use super::{of_file, unusable};
-use crate::exit::Failure;
+use crate::exit::{Failure, UNAVAILABLE};
 use crate::identity::ourselves;
-use nix::unistd::{Uid, User};
-use redismutex_core::private_server::{LINGERING, LOG, OPTIONS, PROGRAMS, SCOPE};
-use std::ffi::OsString;
-use std::fs::File;
-use std::path::{Path, PathBuf};
+use redismutex::unstable::local::Launch;
+use std::io;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
-const NO_PROGRAM: &str = "there is no valkey-server or redis-server on the PATH: install Valkey or Redis, or name a \
-                          server with --url";
+const SUBCOMMAND: &str = "__serve";
 
-/// Starts a server in `home`. It goes on when we have ended.
-pub(super) fn start(home: &Path) -> Result<(), Failure> {
-    let log_path = home.join(LOG);
-    let log = File::create(&log_path).map_err(|error| of_file(&log_path, &error))?;
-    let program =
-        PROGRAMS.into_iter().find_map(on_path).ok_or_else(|| unusable(NO_PROGRAM.to_owned()))?;
-    // By way of this very program, which cuts the ties to the process that needed a server first.
-    let serve = |mut command: Command| {
-        command.arg(WORD).arg(&program).args(OPTIONS).current_dir(home);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log.try_clone()?);
-        command.status()
+/// Runs the launcher, and returns whether it succeeded.
+pub(super) fn launch(launch: &Launch<'_>) -> io::Result<bool> {
+    let run = |command: &mut Command| {
+        command.arg(SUBCOMMAND).args(&launch.command).current_dir(launch.directory);
+        command.env_clear().envs(launch.environment.iter().cloned()).stdin(Stdio::null());
+        command.stdout(launch.log.try_clone()?).stderr(launch.log.try_clone()?);
+        command.status().map(|status| status.success())
     };
-    if in_own_cgroup().is_some_and(|it| serve(it).is_ok_and(|status| status.success())) {
-        return Ok(());
-    }
-    let mut command = Command::new(ourselves()?);
-    // The environment may hold the passwords of others.
-    command.env_clear();
-    serve(command).map(drop).map_err(|error| unusable(format!("{}: {error}", program.display())))
+    let Some((wrapper, arguments)) = launch.wrapper.split_first() else {
+        return run(&mut Command::new(ourselves().map_err(|it| io::Error::other(it.message))?));
+    };
+    // Not `/proc/self/exe`, which would be the wrapper.
+    let wrapped = |exe| run(Command::new(wrapper).args(arguments).arg(exe));
+    Ok(std::env::current_exe().and_then(wrapped).unwrap_or(false))
 }
 
-/// This program in a cgroup of its own. `None` where systemd gives none, or would end the server
-/// with the last log-out.
-fn in_own_cgroup() -> Option<Command> {
-    let user = Uid::current();
-    let mut command = Command::new(on_path("systemd-run")?);
-    command.env_clear().args(SCOPE);
-    if !user.is_root() {
-        let name = User::from_uid(user).ok()??.name;
-        Path::new(LINGERING).join(name).exists().then_some(())?;
-        command.arg("--user").env("XDG_RUNTIME_DIR", format!("/run/user/{user}"));
-    }
-    command.arg("--").arg(std::env::current_exe().ok()?);
-    Some(command)
-}
-
-const WORD: &str = "__serve";
-
-/// Where this process is the one that starts the server.
+/// Returns the exit code if this process is the launcher.
 pub(crate) fn step() -> Option<u8> {
     let mut words = std::env::args_os().skip(1);
-    if words.next()? != WORD {
+    if words.next()? != SUBCOMMAND {
         return None;
     }
     let program = words.next()?;
-    // What the caller's terminal or supervisor sends to its group is not meant for it.
+    // Signals to the caller's process group must not reach the server.
     let _ = nix::unistd::setsid();
     #[cfg(target_os = "linux")]
     close_inherited(&[]);
-    have_own_limits();
-    // It outlives us, so that it is nobody's child who ends all of theirs.
+    reset_limits();
+    // The launcher exits at once, so killing the caller's descendants spares the server.
     match Command::new(&program).args(words).spawn() {
         Ok(_) => Some(0),
         Err(error) => {
-            Some(unusable(format!("{}: {error}", Path::new(&program).display())).report())
+            let message = format!("{}: {error}", Path::new(&program).display());
+            Some(Failure::new(UNAVAILABLE, message).report())
         }
     }
 }
 
-/// As far as this user may: a job that runs with little is no reason for all others to wait.
-fn have_own_limits() {
+/// Lifts the limits as far as permitted: the shared server must not inherit one job's limits.
+fn reset_limits() {
     use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
     let limits = [
         Resource::RLIMIT_AS,
@@ -83,12 +58,12 @@ fn have_own_limits() {
         Resource::RLIMIT_NOFILE,
     ];
     for limit in limits {
-        let Ok((_, most)) = getrlimit(limit) else { continue };
-        // Files have a limit everywhere.
-        let is_free = limit != Resource::RLIMIT_NOFILE
+        let Ok((_, hard)) = getrlimit(limit) else { continue };
+        // `RLIMIT_NOFILE` cannot be infinite.
+        let is_unlimited = limit != Resource::RLIMIT_NOFILE
             && setrlimit(limit, RLIM_INFINITY, RLIM_INFINITY).is_ok();
-        if !is_free {
-            let _ = setrlimit(limit, most, most);
+        if !is_unlimited {
+            let _ = setrlimit(limit, hard, hard);
         }
     }
     let _ = rustix::process::setpriority_process(None, 0);
@@ -96,9 +71,8 @@ fn have_own_limits() {
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
 }
 
-/// A descriptor of the caller's, say the pipe of a status report, would never end for its reader:
-/// the server outlives the caller by days. `read`: files that are still to be read, of which a
-/// shell names some by their descriptors.
+/// Closes inherited descriptors, or the reader of a caller's pipe would wait days for EOF. Keeps
+/// the descriptors that the paths in `read` refer to, such as `/dev/fd/63`.
 #[cfg(target_os = "linux")]
 pub(crate) fn close_inherited(read: &[&Path]) {
     let number_of = |file: &&Path| {
@@ -110,12 +84,7 @@ pub(crate) fn close_inherited(read: &[&Path]) {
     let numbers: Vec<i32> =
         open.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     for number in numbers.into_iter().filter(|number| *number > 2 && !kept.contains(number)) {
-        // The listing's own is closed by now.
+        // Fails harmlessly for the descriptor that `read_dir` has already closed.
         let _ = nix::unistd::close(number);
     }
-}
-
-fn on_path(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_else(|| OsString::from("/usr/bin:/bin"));
-    std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file())
 }

@@ -49,7 +49,7 @@ impl Core {
     /// `voters`: the way to the locks, or several that vote.
     pub(crate) fn new(voters: Vec<Topology>, reader: Reader) -> io::Result<Self> {
         let (threads, tokens) = (Threads::shared()?, Tokens::default());
-        let (inbox, process) = (Arc::new(Inbox::default()), tokens.word()?.into());
+        let (inbox, process) = (Arc::new(Inbox::default()), tokens.short_id()?.into());
         // A waiting thread can read one connection at a time, not those of several voters.
         let reader = if voters.len() == 1 { reader } else { reader.of_several() };
         let os = |target| Os::new(threads.clone(), target, reader.clone());

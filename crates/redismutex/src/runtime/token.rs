@@ -1,49 +1,39 @@
-//! Owner tokens: random UUIDs, as the seed writes them.
+//! Owner tokens: version 4 UUIDs, formatted as redismutex 1.0.0 formats them.
 
 use redismutex_core::engine::lock;
 use std::io;
 use std::sync::{Arc, Mutex};
 
 const TOKEN_BYTES: usize = 16;
-/// The system is asked for this many tokens at a time: each question costs as much as a lock held
-/// locally.
+/// Random bytes are read in batches, because one system call costs as much as a local hand-off.
 const TOKENS_PER_READ: usize = 32;
 
-/// A source of owner tokens. Not to be used on both sides of a fork.
+/// A new owner token. Buffers nothing, so a forked child never repeats a token of its parent.
+///
+/// # Errors
+/// If the system provides no random bytes.
+pub fn new_token() -> io::Result<String> {
+    Ok(format_uuid(random_bytes()?).into_iter().map(char::from).collect())
+}
+
+/// A faster source of owner tokens that buffers random bytes. Must not be used after a fork.
 #[derive(Default)]
 pub(crate) struct Tokens(Mutex<Vec<u8>>);
 
 impl Tokens {
-    /// A new one, that nobody can guess.
     pub(crate) fn token(&self) -> io::Result<Arc<str>> {
-        let mut bytes = self.random()?;
-        bytes[6] = bytes[6] & 0x0f | 0x40;
-        bytes[8] = bytes[8] & 0x3f | 0x80;
-        let mut text = [b'-'; 36];
-        let mut at = 0;
-        for (index, byte) in bytes.iter().enumerate() {
-            if matches!(index, 4 | 6 | 8 | 10) {
-                at += 1;
-            }
-            text[at] = hex_digit(byte >> 4);
-            text[at + 1] = hex_digit(byte & 15);
-            at += 2;
-        }
-        std::str::from_utf8(&text).map(Arc::from).map_err(io::Error::other)
+        std::str::from_utf8(&format_uuid(self.random()?)).map(Arc::from).map_err(io::Error::other)
     }
 
-    /// A word that no other process has.
-    pub(crate) fn word(&self) -> io::Result<String> {
+    /// A random id of 16 hex digits.
+    pub(crate) fn short_id(&self) -> io::Result<String> {
         Ok(self.random()?[..8].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
     fn random(&self) -> io::Result<[u8; TOKEN_BYTES]> {
         let mut pool = lock(&self.0);
         if pool.len() < TOKEN_BYTES {
-            // Not read into the pool: a failure would leave zeros there, and equal tokens.
-            let mut fresh = [0; TOKEN_BYTES * TOKENS_PER_READ];
-            getrandom::fill(&mut fresh).map_err(|error| io::Error::other(error.to_string()))?;
-            pool.extend(fresh);
+            pool.extend(random_bytes::<{ TOKEN_BYTES * TOKENS_PER_READ }>()?);
         }
         let rest = pool.len() - TOKEN_BYTES;
         let mut bytes = [0; TOKEN_BYTES];
@@ -53,8 +43,27 @@ impl Tokens {
     }
 }
 
-fn hex_digit(nibble: u8) -> u8 {
-    b"0123456789abcdef"[usize::from(nibble)]
+fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(bytes)
+}
+
+fn format_uuid(mut bytes: [u8; TOKEN_BYTES]) -> [u8; 36] {
+    let hex_digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+    bytes[6] = bytes[6] & 0x0f | 0x40;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
+    let mut text = [b'-'; 36];
+    let mut at = 0;
+    for (index, byte) in bytes.iter().enumerate() {
+        if matches!(index, 4 | 6 | 8 | 10) {
+            at += 1;
+        }
+        text[at] = hex_digit(byte >> 4);
+        text[at + 1] = hex_digit(byte & 15);
+        at += 2;
+    }
+    text
 }
 
 #[cfg(test)]

@@ -1,0 +1,80 @@
+//! Finds the server program and builds its command line.
+
+use super::{Error, Frontend, SOCKET_FILE};
+use nix::unistd::{AccessFlags, Uid, User, access};
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+/// The server's arguments. Eviction would give a lock two holders, and locks need no persistence.
+#[rustfmt::skip]
+pub const OPTIONS: [&str; 12] = [
+    "--unixsocket", SOCKET_FILE,
+    "--unixsocketperm", "700",
+    "--port", "0",
+    "--maxmemory-policy", "noeviction",
+    "--save", "",
+    "--appendonly", "no",
+];
+
+/// Has a file for each user whose processes survive the last logout (`loginctl enable-linger`).
+const LINGER_DIRECTORY: &str = "/var/lib/systemd/linger";
+
+/// One attempt to start the server. The frontend runs `wrapper`, then its own launcher, then
+/// `command`, as a single command line.
+pub struct Launch<'a> {
+    /// `systemd-run` and its arguments, or empty.
+    pub wrapper: Vec<OsString>,
+    /// The server program and its arguments.
+    pub command: Vec<OsString>,
+    /// The whole environment. This process's own may contain passwords.
+    pub environment: Vec<(&'static str, String)>,
+    /// The working directory.
+    pub directory: &'a Path,
+    /// Receives standard output and standard error.
+    pub log: &'a File,
+}
+
+/// `valkey-server`, or else `redis-server`.
+#[must_use]
+pub fn program_on_path() -> Option<PathBuf> {
+    ["valkey-server", "redis-server"].into_iter().find_map(which)
+}
+
+/// Prefers a separate cgroup, because systemd kills and limits a service's whole cgroup.
+pub(super) fn start(frontend: &impl Frontend, directory: &Path, log: &File) -> Result<(), Error> {
+    let program = frontend.program()?.ok_or(Error::NoProgram)?;
+    let command: Vec<_> = [program.into()].into_iter().chain(OPTIONS.map(Into::into)).collect();
+    let launch = |wrapper, environment| {
+        frontend.launch(&Launch { wrapper, command: command.clone(), environment, directory, log })
+    };
+    if let Some(wrapper) = systemd_scope() {
+        let runtime_directory = ("XDG_RUNTIME_DIR", format!("/run/user/{}", Uid::current()));
+        if launch(wrapper, vec![runtime_directory])? {
+            return Ok(());
+        }
+    }
+    launch(Vec::new(), Vec::new())?;
+    Ok(())
+}
+
+/// The `systemd-run` command for a new cgroup. `None` without systemd, or if systemd would kill the
+/// server at the user's last logout.
+fn systemd_scope() -> Option<Vec<OsString>> {
+    let mut command = vec![which("systemd-run")?.into()];
+    command.extend(["--scope", "--collect", "--quiet"].map(OsString::from));
+    if !Uid::current().is_root() {
+        let user = User::from_uid(Uid::current()).ok()??;
+        Path::new(LINGER_DIRECTORY).join(user.name).exists().then_some(())?;
+        command.push("--user".into());
+    }
+    command.push("--".into());
+    Some(command)
+}
+
+fn which(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
+    let is_program = |file: &PathBuf| file.is_file() && access(file, AccessFlags::X_OK).is_ok();
+    let found = std::env::split_paths(&path).map(|it| it.join(name)).find(is_program)?;
+    std::path::absolute(found).ok()
+}
