@@ -7,10 +7,8 @@ use redismutex::unstable::{UrlSummary, split_urls};
 use redismutex_core::protocol::{Fault, GrantRecord, LastRun, Push, Value, Waiter};
 
 // The RESP parser is private to the library.
-#[path = "../../crates/redismutex/src/net/resp.rs"]
+#[path = "../../crates/redismutex/src/net/resp/mod.rs"]
 mod resp;
-#[path = "../../crates/redismutex/src/net/resp_scan.rs"]
-mod resp_scan;
 
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;

@@ -18,9 +18,9 @@ mod server;
 pub use guard::{Guard, Turn};
 pub use server::Server;
 
-use crate::builder::{Plan, builder_settings};
 use crate::face::MutexInner;
 use crate::inspect_all::inspect_all;
+use crate::mutex::builder::{Plan, builder_settings};
 use crate::mutex::mutex_settings;
 use crate::once::once;
 use crate::runtime::block_on;

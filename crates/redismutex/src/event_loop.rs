@@ -19,8 +19,8 @@
 //! # Ok::<(), Error>(())
 //! ```
 
-use crate::net::attempt::Attach;
 use crate::net::connection::Connection as Link;
+use crate::net::dial::attempt::Attach;
 use crate::runtime::os::Reader;
 use crate::{Builder, Error, RedisMutex};
 use redismutex_core::engine::Connection as _;

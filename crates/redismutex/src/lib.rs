@@ -5,12 +5,12 @@
     allow(dead_code, reason = "some of the runtime serves threads that block, and nothing else")
 )]
 
-pub use builder::Builder;
 pub use error::{Cause, Error, Loss};
 pub use guard::Guard;
 pub use inspect::{Holder, Inspection, Waiter};
 pub use lease::Lease;
 pub use mutex::RedisMutex;
+pub use mutex::builder::Builder;
 pub use once::{LastRun, Once, Turn};
 pub use redismutex_core::protocol::{Key, Value};
 pub use redismutex_core::{AfterRestart, Fence};
@@ -22,7 +22,6 @@ pub use redismutex_macros::with_redismutex;
 
 #[cfg(feature = "blocking")]
 pub mod blocking;
-mod builder;
 #[cfg(feature = "cron")]
 mod calendar;
 mod error;

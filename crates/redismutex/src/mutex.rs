@@ -1,6 +1,8 @@
 //! The async API.
 
-use crate::builder::{Builder, Plan};
+pub(crate) mod builder;
+
+use self::builder::{Builder, Plan};
 use crate::face::{MutexInner, until_lost};
 use crate::inspect_all::inspect_all;
 use crate::once::once;

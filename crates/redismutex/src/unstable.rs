@@ -1,11 +1,11 @@
 //! What the command line and the Python package share with this crate, so that URLs and files are
 //! parsed in one place. Not part of the API: it may change with every release.
 
-use crate::net::address::Topology;
+use crate::net::config::Topology;
 use redismutex_core::Deployment;
 
-pub use crate::net::pem::Pem;
-pub use crate::net::text_file::{describe_file, read_text};
+pub use crate::net::config::pem::Pem;
+pub use crate::net::config::text_file::{describe_file, read_text};
 pub use crate::net::url::{split_urls, unquote_url};
 pub use crate::runtime::token::new_token;
 

@@ -2,10 +2,10 @@
 
 use super::os::{Os, Reader, waited_for};
 use super::token::Tokens;
-use crate::net::address::{Address, Place, Topology};
+use crate::net::config::{Address, Place, Topology};
 use crate::net::connection::Connection;
+use crate::net::connector::identity::Members;
 use crate::net::dial::Target;
-use crate::net::identity::Members;
 use crate::net::sentinel::Sentinels;
 use crate::sys::reactor::TaskId;
 use crate::sys::threads::Threads;

@@ -1,11 +1,12 @@
 //! `Env` for the operating system.
 
 use super::telemetry;
-use crate::net::address::{Address, HostPort, Place};
-use crate::net::attempt::{Attach, Dial};
+use crate::net::config::{Address, HostPort, Place};
 use crate::net::connection::{Connection, ReadBy};
-use crate::net::dial::{Connector, Target};
-use crate::net::warnings::Warnings;
+use crate::net::connector::Connector;
+use crate::net::connector::warnings::Warnings;
+use crate::net::dial::Target;
+use crate::net::dial::attempt::{Attach, Dial};
 use crate::sys::clock;
 use crate::sys::process::Origin;
 use crate::sys::sleep::Sleep;

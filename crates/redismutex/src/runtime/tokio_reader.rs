@@ -1,7 +1,7 @@
 //! Reading a connection in tokio's reactor.
 
-use crate::net::attempt::{Attach, can_attach};
 use crate::net::connection::{Connection, ReadBy};
+use crate::net::dial::attempt::{Attach, can_attach};
 use crate::sys::reactor::Reactor;
 use redismutex_core::engine::{Connection as _, lock};
 use std::future::poll_fn;

@@ -1,6 +1,6 @@
 //! Which Sentinels are trusted, and which primary follows from their answers. No I/O.
 
-use super::address::HostPort;
+use crate::net::config::HostPort;
 use redismutex_core::Instant;
 use redismutex_core::protocol::Fault;
 use std::time::Duration;
@@ -216,5 +216,5 @@ impl View {
 }
 
 #[cfg(test)]
-#[path = "sentinel_tests.rs"]
+#[path = "tests.rs"]
 mod tests;

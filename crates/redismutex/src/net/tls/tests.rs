@@ -1,5 +1,5 @@
 use super::*;
-use crate::net::address::Topology;
+use crate::net::config::Topology;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;

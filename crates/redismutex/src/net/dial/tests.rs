@@ -1,5 +1,7 @@
 use super::*;
+use crate::net::connector::warnings::Warnings;
 use crate::runtime::block_on::park_until;
+use crate::sys::clock;
 use crate::sys::threads::Threads;
 use redismutex_core::engine::Lane;
 use redismutex_testkit::Server;
@@ -29,7 +31,7 @@ fn each_weaker_guarantee_is_reported_once() {
         let (target, opening) = (Target::Server(Arc::new(address)), opening());
         for _ in 0..2 {
             let until = clock::now() + Duration::from_secs(30);
-            let opened = park_until(until, connector.open(&target, &opening)).expect("it ends");
+            let opened = park_until(until, open(&connector, &target, &opening)).expect("it ends");
             opened.unwrap().close("the test is over");
         }
         let reported: Vec<_> = reported.try_iter().collect();
@@ -55,7 +57,7 @@ fn every_address_is_tried_until_one_is_a_primary() {
     let (opening, login) = (opening(), Login::default());
     let peer = Peer { address: &address, login: &login, identity: Identity::Any };
     let open = |places| {
-        let opening = connector.open_any(places, &peer, &opening);
+        let opening = open_any(&connector, places, &peer, &opening);
         park_until(clock::now() + Duration::from_secs(30), opening).expect("it ends")
     };
     let refused = open(&places[..3]).err().expect("none of them grants locks");

@@ -1,6 +1,6 @@
 //! Warnings about guarantees that a server is too limited to give.
 
-use super::address::Address;
+use crate::net::config::Address;
 use redismutex_core::engine::lock;
 use redismutex_core::protocol::Fault;
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ impl Warnings {
         Self { report: Box::new(report), reported: Mutex::default() }
     }
 
-    pub(super) fn once(&self, warning: &'static str, address: &Address) {
+    pub(crate) fn once(&self, warning: &'static str, address: &Address) {
         let is_new = lock(&self.reported).insert(warning);
         if is_new {
             (self.report)(Fault::not_sent(warning).at(address));

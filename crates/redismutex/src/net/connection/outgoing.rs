@@ -1,6 +1,6 @@
 //! The requests of a connection that are not written yet, and the replies that it expects.
 
-use super::encode;
+use super::codec;
 use redismutex_core::Instant;
 use redismutex_core::engine::{CallMode, ReplySlot};
 use redismutex_core::protocol::{Batch, Fault, FaultKind, Request, Script, Value};
@@ -106,13 +106,13 @@ impl Outgoing {
         let (batch, slots) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.slots));
         if slots.len() < MIN_LOCKS_IN_BATCH {
             for ((script, request), slot) in batch.requests().iter().zip(slots) {
-                encode::call(&mut self.pending, *script, request, CallMode::ByDigest, false);
+                codec::call(&mut self.pending, *script, request, CallMode::ByDigest, false);
                 expected.push_back(Expected::Script(slot, *script));
             }
             return;
         }
         let in_full = !std::mem::replace(&mut self.has_sent_batch_script, true);
-        encode::batch(&mut self.pending, &batch, in_full);
+        codec::batch(&mut self.pending, &batch, in_full);
         expected.push_back(Expected::Batch(slots));
     }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The size limit of a PEM file. A system's bundle of authorities takes some 250 KiB.
-pub(super) const MAX_PEM_BYTES: usize = 4 * 1024 * 1024;
+pub(crate) const MAX_PEM_BYTES: usize = 4 * 1024 * 1024;
 
 /// PEM text or a PEM file, and the setting that it came from.
 #[derive(Clone, PartialEq, Eq)]
@@ -53,14 +53,14 @@ impl Pem {
     }
 
     /// The setting and the file, for messages.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match &self.source {
             Source::Text(_) => self.origin.clone(),
             Source::File(path) => describe_file(&self.origin, path),
         }
     }
 
-    pub(super) fn error(&self, cause: impl std::fmt::Display) -> String {
+    pub(crate) fn error(&self, cause: impl std::fmt::Display) -> String {
         format!("{}: {cause}", self.name())
     }
 }

@@ -1,6 +1,6 @@
 //! Verification of a server's certificate, and explanations of why it failed.
 
-use super::address::Checks;
+use crate::net::config::Checks;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};

@@ -2,7 +2,11 @@
 //!
 //! Knows no syntax of URLs (`url.rs`) and opens no connection.
 
-use super::pem::Pem;
+#[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
+pub(crate) mod pem;
+pub(crate) mod text_file;
+
+use self::pem::Pem;
 use redismutex_core::Deployment;
 use std::fmt;
 use std::path::PathBuf;

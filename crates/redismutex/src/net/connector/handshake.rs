@@ -1,8 +1,8 @@
 //! The handshake: log in, and find out which server this is and what it supports.
 
-use super::address::{Address, Login, Place};
-use super::connection::Connection;
-use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts, lock};
+use crate::net::config::{Address, Login, Place};
+use crate::net::connection::Connection;
+use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
 use redismutex_core::protocol::settling::{self, ERA, info_field};
 use redismutex_core::protocol::{Fault, FaultKind, Script, Value};
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How much the handshake asks. Some proxies close the connection at a command that they do not
 /// know; the next variant is for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HandshakeLevel {
+pub(crate) enum HandshakeLevel {
     /// Everything, over the newest protocol.
     Full,
     /// Without HELLO, for old servers.
@@ -23,7 +23,7 @@ pub(super) enum HandshakeLevel {
 }
 
 /// Greets a server.
-pub(super) async fn greet(
+pub(crate) async fn greet(
     connection: &Arc<Connection>,
     address: &Address,
     login: &Login,
@@ -82,7 +82,7 @@ pub(super) async fn greet(
     if let Some(client) = client {
         // Batches only save time, so any error will do as a refusal.
         let client = sent(client).await.ok().and_then(|it| text(&it)).unwrap_or_default();
-        lock(&connection.outgoing).takes_batches = is_direct(connection, &address.place, &client);
+        connection.set_takes_batches(is_direct(connection, &address.place, &client));
     }
     for subscription in subscriptions {
         // If it is refused, the next waiter subscribes again.
@@ -152,15 +152,15 @@ fn is_direct(connection: &Connection, place: &Place, client: &str) -> bool {
 
 /// What an introduction brought to light.
 #[derive(Default)]
-pub(super) struct Introduced {
+pub(crate) struct Introduced {
     /// What the server is, where it says so.
-    pub(super) role: Option<String>,
+    pub(crate) role: Option<String>,
     /// It says that it is Redis or Valkey, and not part of a cluster.
     is_standalone: bool,
 }
 
 /// Logs in. The error holds no password, though a proxy may quote the command that it rejects.
-pub(super) async fn introduce(
+pub(crate) async fn introduce(
     connection: &Connection,
     login: &Login,
     plainly: bool,
@@ -233,7 +233,7 @@ async fn log_in(connection: &Connection, words: &[&str]) -> Result<Value, Fault>
 }
 
 /// Adds the remedy for a TLS port, which answers plain text with silence, an alert or a reset.
-pub(super) fn suggest_tls(fault: Fault, peer: &Connection, to: &Address, scheme: &str) -> Fault {
+pub(crate) fn suggest_tls(fault: Fault, peer: &Connection, to: &Address, scheme: &str) -> Fault {
     if peer.has_replied() || to.access.tls.is_some() || matches!(to.place, Place::Unix(_)) {
         return fault;
     }
@@ -247,12 +247,12 @@ fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
     pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
 }
 
-pub(super) fn text(value: &Value) -> Option<String> {
+pub(crate) fn text(value: &Value) -> Option<String> {
     Some(String::from_utf8_lossy(value.bytes()?).into_owned())
 }
 
 /// Nothing that is said in the greeting has to be undone, so silence means that nothing was sent.
-pub(super) async fn sent(reply: Reply) -> Result<Value, Fault> {
+pub(crate) async fn sent(reply: Reply) -> Result<Value, Fault> {
     reply.await.0.map_err(|fault| match fault.kind {
         FaultKind::Unknown => Fault::not_sent(fault.message),
         _ => fault,
@@ -263,7 +263,7 @@ pub(super) async fn sent(reply: Reply) -> Result<Value, Fault> {
 ///
 /// # Errors
 /// A failure that may pass. It says nothing about the command, so the greeting has to be repeated.
-pub(super) async fn optional(reply: Reply) -> Result<Option<Value>, Fault> {
+pub(crate) async fn optional(reply: Reply) -> Result<Option<Value>, Fault> {
     unless_refused(sent(reply).await)
 }
 
@@ -278,6 +278,6 @@ fn unless_refused(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
 }
 
 /// [`optional`] for a command that returns text.
-pub(super) async fn optional_text(reply: Reply) -> Result<Option<String>, Fault> {
+pub(crate) async fn optional_text(reply: Reply) -> Result<Option<String>, Fault> {
     Ok(optional(reply).await?.as_ref().and_then(text))
 }

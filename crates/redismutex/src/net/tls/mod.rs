@@ -1,9 +1,11 @@
 //! Encryption by rustls.
 
-use super::address::TlsSettings;
-use super::stream::Socket;
-use super::tls_config::config;
-use super::tls_verify::remedy;
+pub(crate) mod config;
+mod verify;
+
+use self::config::config;
+use self::verify::remedy;
+use crate::net::config::TlsSettings;
 use redismutex_core::engine::lock;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Error};
@@ -29,7 +31,7 @@ impl Session {
     pub(super) fn read(
         &self,
         mut reader: impl Read,
-        socket: &Socket,
+        mut socket: impl Write,
         buffer: &mut [u8],
     ) -> io::Result<usize> {
         // rustls keeps 16 KiB of decrypted bytes and then takes no more: a piece this small cannot
@@ -52,12 +54,12 @@ impl Session {
             }
             if session.wants_write() {
                 // A handshake answers what it reads.
-                let _ = write_sealed(&mut session, socket);
+                let _ = write_sealed(&mut session, &mut socket);
             }
         }
     }
 
-    pub(super) fn write(&self, socket: &Socket, pending: &mut Vec<u8>) -> io::Result<()> {
+    pub(super) fn write(&self, socket: impl Write, pending: &mut Vec<u8>) -> io::Result<()> {
         let mut session = lock(&self.0);
         session.writer().write_all(pending)?;
         pending.clear();
@@ -69,7 +71,7 @@ impl Session {
     }
 }
 
-fn write_sealed(session: &mut ClientConnection, mut socket: &Socket) -> io::Result<()> {
+fn write_sealed(session: &mut ClientConnection, mut socket: impl Write) -> io::Result<()> {
     while session.wants_write() {
         session.write_tls(&mut socket)?;
     }

@@ -1,12 +1,14 @@
 //! Sentinels: they know which server is the primary of a service, and tell when that changes.
 
-use super::address::{Access, Address, HostPort, Login, Place};
-use super::cell::Cell;
-use super::connection::Connection;
-use super::dial::{Connector, Unfinished};
-use super::greeting::{self, optional, optional_text, sent, text};
-use super::identity::PrimaryIds;
-use super::sentinel_view::{Answer, Peer, Primary, View};
+mod view;
+
+use self::view::{Answer, Peer, Primary, View};
+use crate::net::config::{Access, Address, HostPort, Login, Place};
+use crate::net::connection::Connection;
+use crate::net::connector::handshake::{self, optional, optional_text, sent, text};
+use crate::net::connector::identity::PrimaryIds;
+use crate::net::connector::{Connector, Unfinished};
+use crate::net::oneshot::Cell;
 use crate::sys::clock;
 use crate::sys::sleep::Sleep;
 use redismutex_core::engine::{Connection as _, Inbox, Lane, lock};
@@ -182,11 +184,11 @@ impl Sentinels {
                         continue;
                     }
                 };
-                match greeting::introduce(&sentinel, &address.access.login, false).await {
+                match handshake::introduce(&sentinel, &address.access.login, false).await {
                     Ok(_) => return Ok((sentinel, open)),
                     Err(fault) => {
                         let scheme = "rediss+sentinel";
-                        let fault = greeting::suggest_tls(fault, &sentinel, &address, scheme);
+                        let fault = handshake::suggest_tls(fault, &sentinel, &address, scheme);
                         why = met_at(host, fault);
                     }
                 }

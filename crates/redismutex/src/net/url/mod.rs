@@ -3,8 +3,10 @@
 //! A login is exactly the one that the URL tells, or the URL is refused: another user may see other
 //! keys. No error repeats the URL: in text that does not parse, any part may be a password.
 
-use super::address::{Access, Address, Checks, HostPort, Login, Place, Topology};
-use super::query::{self, Query, agree, decoded};
+mod query;
+
+use self::query::{Query, agree, decoded};
+use crate::net::config::{Access, Address, Checks, HostPort, Login, Place, Topology};
 use std::net::Ipv6Addr;
 
 const PORT: u16 = 6379;
@@ -346,5 +348,4 @@ fn ipv6(text: &str) -> Result<String, String> {
 }
 
 #[cfg(test)]
-#[path = "url_tests.rs"]
 mod tests;

@@ -1,9 +1,9 @@
 //! The rustls configuration for a connection's settings. Files are read anew for each connection.
 
-use super::address::{Checks, Identity, TlsSettings};
-use super::pem::{MAX_PEM_BYTES, Pem};
-use super::text_file::{describe_file, read_text};
-use super::tls_verify::Verifier;
+use super::verify::Verifier;
+use crate::net::config::pem::{MAX_PEM_BYTES, Pem};
+use crate::net::config::text_file::{describe_file, read_text};
+use crate::net::config::{Checks, Identity, TlsSettings};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -88,5 +88,5 @@ fn system_roots() -> Result<RootCertStore, String> {
 }
 
 #[cfg(test)]
-#[path = "tls_tests.rs"]
+#[path = "tests.rs"]
 mod tests;

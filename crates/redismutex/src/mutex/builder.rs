@@ -1,11 +1,12 @@
 //! The builders.
 
+use super::RedisMutex;
+use crate::Error;
 use crate::face::MutexInner;
-use crate::net::address::{Credentials, Identity, Topology};
-use crate::net::pem::Pem;
+use crate::net::config::pem::Pem;
+use crate::net::config::{Credentials, Identity, Topology};
 use crate::runtime::core::Core;
 use crate::runtime::os::Reader;
-use crate::{Error, RedisMutex};
 use redismutex_core::protocol::Fault;
 use redismutex_core::{DEFAULT_EXPIRY, Deployment, Settings};
 use std::fmt;
@@ -73,7 +74,7 @@ impl Plan {
             access.credentials = self.credentials.clone();
             #[cfg(feature = "tls-rustls")]
             if let Some(tls) = access.tls_settings().next() {
-                crate::net::tls_config::check(tls)?;
+                crate::net::tls::config::check(tls)?;
             }
             Ok(topology)
         };
@@ -177,7 +178,7 @@ macro_rules! builder_settings {
         /// trusts. A file that may be renewed is named in the URL: `?ssl_ca_certs=/path/to/ca.pem`.
         #[cfg(feature = "tls-rustls")]
         pub fn tls_roots(mut self, pem: impl Into<Vec<u8>>) -> Self {
-            self.0.roots = Some($crate::net::pem::Pem::text("tls_roots", pem));
+            self.0.roots = Some($crate::net::config::pem::Pem::text("tls_roots", pem));
             self
         }
 
@@ -186,9 +187,9 @@ macro_rules! builder_settings {
         /// again at every connection.
         #[cfg(feature = "tls-rustls")]
         pub fn tls_client(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
-            self.0.client = Some($crate::net::address::Identity {
-                chain: $crate::net::pem::Pem::text("the chain of tls_client", chain),
-                key: $crate::net::pem::Pem::text("the key of tls_client", key),
+            self.0.client = Some($crate::net::config::Identity {
+                chain: $crate::net::config::pem::Pem::text("the chain of tls_client", chain),
+                key: $crate::net::config::pem::Pem::text("the key of tls_client", key),
             });
             self
         }
@@ -201,7 +202,7 @@ macro_rules! builder_settings {
             client: Option<($crate::unstable::Pem, $crate::unstable::Pem)>,
         ) -> Self {
             self.0.roots = roots;
-            self.0.client = client.map(|(chain, key)| $crate::net::address::Identity { chain, key });
+            self.0.client = client.map(|(chain, key)| $crate::net::config::Identity { chain, key });
             self
         }
 

@@ -1,7 +1,7 @@
 //! Connecting a socket without blocking the reactor.
 
-use super::address::Address;
-use super::dial::{Connector, unreachable};
+use super::{Connector, unreachable};
+use crate::net::config::Address;
 use crate::sys::clock;
 use crate::sys::reactor::Source;
 use crate::sys::sleep::Sleep;

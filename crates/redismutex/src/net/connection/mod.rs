@@ -4,11 +4,16 @@
 //! reads it, or something outside that calls [`Connection::read_ready`] whenever there is something
 //! to read: an executor's reactor, an event loop.
 
-use super::encode;
-use super::outgoing::{Expected, Outgoing};
-use super::read_turn::ReadTurn;
-use super::reading::{Incoming, is_passing};
-use super::stream::Stream;
+mod codec;
+mod incoming;
+mod outgoing;
+mod read_turn;
+pub(super) mod stream;
+
+use self::incoming::{Incoming, is_passing};
+use self::outgoing::{Expected, Outgoing};
+use self::read_turn::ReadTurn;
+use self::stream::Stream;
 use crate::sys::clock;
 use crate::sys::reactor::Source;
 use redismutex_core::engine::{self, CallMode, Inbox, Reply, lock};
@@ -47,11 +52,11 @@ type OnNotice = Box<dyn Fn(&str) + Send + Sync>;
 
 pub(crate) struct Connection {
     id: ConnectionId,
-    pub(super) stream: Stream,
-    pub(super) outgoing: Mutex<Outgoing>,
-    pub(super) expected: Mutex<VecDeque<Expected>>,
-    pub(super) incoming: Mutex<Incoming>,
-    pub(super) turn: ReadTurn,
+    stream: Stream,
+    outgoing: Mutex<Outgoing>,
+    expected: Mutex<VecDeque<Expected>>,
+    incoming: Mutex<Incoming>,
+    turn: ReadTurn,
     read_by: AtomicU8,
     /// Its greeting has succeeded: somebody may rely on it.
     is_open: AtomicBool,
@@ -127,6 +132,10 @@ impl Connection {
         let _ = self.on_notice.set(Box::new(call));
     }
 
+    pub(super) fn set_takes_batches(&self, takes_batches: bool) {
+        lock(&self.outgoing).takes_batches = takes_batches;
+    }
+
     /// The socket, for a reactor to watch.
     pub(crate) fn socket(&self) -> BorrowedFd<'_> {
         self.stream.socket()
@@ -134,13 +143,13 @@ impl Connection {
 
     /// Sends one command whose reply nobody wants.
     pub(super) fn send_unread<W: AsRef<[u8]>>(&self, words: &[W]) {
-        self.write(&encode::pack(words), [Expected::Ignored]);
+        self.write(&codec::pack(words), [Expected::Ignored]);
     }
 
     /// Sends one command.
     pub(crate) fn command<W: AsRef<[u8]>>(&self, words: &[W]) -> Reply {
         let (slot, reply) = Reply::new();
-        self.write(&encode::pack(words), [Expected::One(slot)]);
+        self.write(&codec::pack(words), [Expected::One(slot)]);
         reply
     }
 
@@ -265,7 +274,7 @@ impl engine::Connection for Connection {
         };
         if let Some(slot) = alone {
             outgoing.close_batch(&mut line);
-            if encode::call(&mut outgoing.pending, script, request, how, may_hand_off) {
+            if codec::call(&mut outgoing.pending, script, request, how, may_hand_off) {
                 line.push_back(Expected::Ignored);
             }
             line.push_back(Expected::Script(slot, script));
@@ -276,7 +285,7 @@ impl engine::Connection for Connection {
     }
 
     fn send(&self, commands: &[RawCommand]) -> Vec<Reply> {
-        let bytes: Vec<u8> = commands.iter().flat_map(|words| encode::pack(words)).collect();
+        let bytes: Vec<u8> = commands.iter().flat_map(|words| codec::pack(words)).collect();
         let (slots, replies): (Vec<_>, Vec<_>) = commands.iter().map(|_| Reply::new()).unzip();
         self.write(&bytes, slots.into_iter().map(Expected::One));
         replies
@@ -285,7 +294,7 @@ impl engine::Connection for Connection {
     fn subscribe(&self, channel: &str) -> Reply {
         let (slot, reply) = Reply::new();
         let verb: &[u8] = if channel.contains('{') { b"SSUBSCRIBE" } else { b"SUBSCRIBE" };
-        let bytes = encode::pack(&[verb, channel.as_bytes()]);
+        let bytes = codec::pack(&[verb, channel.as_bytes()]);
         self.write(&bytes, [Expected::Subscription(slot, channel.into())]);
         reply
     }
@@ -394,5 +403,4 @@ fn closed() -> Fault {
 }
 
 #[cfg(test)]
-#[path = "connection_tests.rs"]
 mod tests;

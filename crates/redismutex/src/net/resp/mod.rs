@@ -3,7 +3,9 @@
 //! Knows the syntax. Must not know sockets, nor what a reply means. Not the client crate's parser:
 //! that is general and long, and after a wait it would run with a cold cache (decision 7).
 
-use super::resp_scan::Scan;
+mod scan;
+
+use self::scan::Scan;
 use std::io::{self, ErrorKind};
 
 /// One value, as it lies in the buffer.
@@ -240,8 +242,6 @@ pub(super) fn length(line: &[u8]) -> Result<Option<usize>, Stop> {
 }
 
 #[cfg(test)]
-#[path = "resp_property_tests.rs"]
 mod property_tests;
 #[cfg(test)]
-#[path = "resp_tests.rs"]
 mod tests;

@@ -3,8 +3,8 @@
 //! What could change where, as whom or how safely we connect is understood or refused: a database
 //! that is overlooked would be a lock in another one.
 
-use super::address::{Checks, Identity, Login, TlsSettings};
-use super::pem::Pem;
+use crate::net::config::pem::Pem;
+use crate::net::config::{Checks, Identity, Login, TlsSettings};
 use percent_encoding::percent_decode_str;
 use redismutex_core::{AfterRestart, Deployment};
 use std::time::Duration;

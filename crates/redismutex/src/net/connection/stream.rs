@@ -14,7 +14,7 @@ const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 const NO_SIGNAL: SendFlags = SendFlags::empty();
 
 /// A connected socket.
-pub(super) struct Socket(OwnedFd);
+pub(crate) struct Socket(OwnedFd);
 
 impl Socket {
     fn new(socket: OwnedFd) -> Self {
@@ -52,14 +52,14 @@ impl Write for &Socket {
 
 /// A socket and the encryption on it. Reading and writing may go on at the same time in two
 /// threads.
-pub(super) struct Stream {
+pub(crate) struct Stream {
     socket: Socket,
     #[cfg(feature = "tls-rustls")]
-    tls: Option<super::tls::Session>,
+    tls: Option<crate::net::tls::Session>,
 }
 
 impl Stream {
-    pub(super) fn plain(socket: OwnedFd) -> Self {
+    pub(crate) fn plain(socket: OwnedFd) -> Self {
         Self {
             socket: Socket::new(socket),
             #[cfg(feature = "tls-rustls")]
@@ -68,26 +68,26 @@ impl Stream {
     }
 
     #[cfg(feature = "tls-rustls")]
-    pub(super) fn encrypted(socket: OwnedFd, tls: super::tls::Session) -> Self {
+    pub(crate) fn encrypted(socket: OwnedFd, tls: crate::net::tls::Session) -> Self {
         Self { socket: Socket::new(socket), tls: Some(tls) }
     }
 
-    pub(super) fn socket(&self) -> BorrowedFd<'_> {
+    pub(crate) fn socket(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 
     /// How long a read that may block does.
-    pub(super) fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
+    pub(crate) fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         Ok(set_socket_timeout(&self.socket.0, Timeout::Recv, Some(timeout))?)
     }
 
     /// An error means that it is closed already.
-    pub(super) fn shut_down(&self) {
+    pub(crate) fn shut_down(&self) {
         let _ = shutdown(&self.socket.0, Shutdown::Both);
     }
 
     /// Reads into `buffer`, decrypted; zero bytes mean that the other side closed.
-    pub(super) fn read(&self, buffer: &mut [u8], may_block: bool) -> io::Result<usize> {
+    pub(crate) fn read(&self, buffer: &mut [u8], may_block: bool) -> io::Result<usize> {
         let flags = if may_block { RecvFlags::empty() } else { RecvFlags::DONTWAIT };
         let mut reader = Reader(&self.socket, flags);
         #[cfg(feature = "tls-rustls")]
@@ -98,7 +98,7 @@ impl Stream {
     }
 
     /// Writes as much as goes now, from the front of `pending`.
-    pub(super) fn write(&self, pending: &mut Vec<u8>) -> io::Result<()> {
+    pub(crate) fn write(&self, pending: &mut Vec<u8>) -> io::Result<()> {
         #[cfg(feature = "tls-rustls")]
         if let Some(tls) = &self.tls {
             return tls.write(&self.socket, pending);
@@ -106,7 +106,7 @@ impl Stream {
         write_some(&self.socket, pending)
     }
 
-    pub(super) fn is_encrypted(&self) -> bool {
+    pub(crate) fn is_encrypted(&self) -> bool {
         #[cfg(feature = "tls-rustls")]
         return self.tls.is_some();
         #[cfg(not(feature = "tls-rustls"))]
@@ -114,7 +114,7 @@ impl Stream {
     }
 
     /// Whether something is waiting to be written that the caller does not see.
-    pub(super) fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         #[cfg(feature = "tls-rustls")]
         if let Some(tls) = &self.tls {
             return tls.has_backlog();

@@ -1,5 +1,5 @@
 use super::*;
-use crate::net::pem::Pem;
+use crate::net::config::pem::Pem;
 use percent_encoding::percent_decode_str;
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,9 +1,9 @@
 //! The reading half of a connection.
 
-use super::connection::Connection;
-use super::encode::{self, PushMessage};
+use super::Connection;
+use super::codec::{self, PushMessage};
 use super::outgoing::Expected;
-use super::resp::{Buffer, Value as Resp};
+use crate::net::resp::{Buffer, Value as Resp};
 use crate::sys::clock;
 use crate::sys::thread_waker::ThreadWaker;
 use redismutex_core::Instant;
@@ -49,7 +49,7 @@ impl Connection {
     }
 
     /// Whether the peer has answered any request in RESP.
-    pub(super) fn has_replied(&self) -> bool {
+    pub(crate) fn has_replied(&self) -> bool {
         lock(&self.incoming).has_replied
     }
 
@@ -149,14 +149,12 @@ impl Connection {
         // Each has an instant of its own: which was read first decides what a message is worth.
         let now = clock::now();
         let received = match value {
-            Resp::Push(values) => self.match_push(encode::parse_push(&values)),
+            Resp::Push(values) => self.match_push(codec::parse_push(&values)),
             // Kvrocks sends messages as arrays, also in RESP3.
-            Resp::List(values)
-                if encode::channel_of(&values).is_some_and(|it| self.listens(it)) =>
-            {
-                self.match_push(encode::parse_push(&values))
+            Resp::List(values) if codec::channel_of(&values).is_some_and(|it| self.listens(it)) => {
+                self.match_push(codec::parse_push(&values))
             }
-            reply => self.match_reply(encode::reply(reply)),
+            reply => self.match_reply(codec::reply(reply)),
         };
         incoming.is_out_of_step = received.is_none();
         let received = received.ok_or_else(out_of_step)?;

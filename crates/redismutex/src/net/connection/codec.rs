@@ -1,6 +1,6 @@
 //! Between the protocol's words and RESP.
 
-use super::resp::Value as Resp;
+use crate::net::resp::Value as Resp;
 use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::{Batch, Fault, FaultKind, Push, Request, Script, Value};
 

@@ -3,10 +3,10 @@
 //! Addresses change hands, as those of pods do, and mean different hosts on the two sides of a NAT.
 //! The hosts of the URL define which deployment is meant.
 
-use super::address::{Address, HostPort, Place};
-use super::connection::Connection;
-use super::greeting::optional_text;
+use super::handshake::optional_text;
 use super::warnings::Warnings;
+use crate::net::config::{Address, HostPort, Place};
+use crate::net::connection::Connection;
 use redismutex_core::engine::{Connection as _, lock};
 use redismutex_core::protocol::Fault;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another c
                            announced address is not noticed and may grant a lock twice";
 
 /// What the server at an address has to be.
-pub(super) enum Identity<'a> {
+pub(crate) enum Identity<'a> {
     /// Any server: the URL names the address.
     Any,
     /// The primary that the Sentinels name.
@@ -26,7 +26,7 @@ pub(super) enum Identity<'a> {
 }
 
 impl Identity<'_> {
-    pub(super) async fn verify(
+    pub(crate) async fn verify(
         &self,
         connection: &Connection,
         address: &Address,
@@ -41,7 +41,7 @@ impl Identity<'_> {
     }
 
     /// The scheme of a URL that encrypts the connection to this server.
-    pub(super) fn tls_scheme(&self) -> &'static str {
+    pub(crate) fn tls_scheme(&self) -> &'static str {
         match self {
             Self::Any => "rediss",
             Self::Primary(_) => "rediss+sentinel",
@@ -50,7 +50,7 @@ impl Identity<'_> {
     }
 
     /// Who announced the address, and the settings that change it; `None` if the URL names it.
-    pub(super) fn origin(&self, address: &Address) -> Option<&'static str> {
+    pub(crate) fn origin(&self, address: &Address) -> Option<&'static str> {
         match self {
             Self::Primary(_) => Some(
                 "the Sentinels announce this address; behind NAT or port mapping, correct it in \
@@ -66,10 +66,10 @@ impl Identity<'_> {
 }
 
 /// What identifies a primary that Sentinels monitor.
-pub(super) struct PrimaryIds {
+pub(crate) struct PrimaryIds {
     /// Its run id according to each Sentinel. Empty from a failover until their next INFO.
-    pub(super) run_ids: Vec<String>,
-    pub(super) sentinel_ids: Vec<String>,
+    pub(crate) run_ids: Vec<String>,
+    pub(crate) sentinel_ids: Vec<String>,
 }
 
 impl PrimaryIds {

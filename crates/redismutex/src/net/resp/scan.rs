@@ -2,7 +2,7 @@
 //!
 //! Knows lengths only. Nonsense is left to the parser, which names it.
 
-use super::resp::{LONGEST_LINE, MOST_VALUES, length, within_limit};
+use super::{LONGEST_LINE, MOST_VALUES, length, within_limit};
 
 /// The place in a value at which scanning stopped, counted from the value's first byte.
 pub(super) struct Scan {

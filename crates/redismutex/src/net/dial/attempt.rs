@@ -1,9 +1,10 @@
 //! An attempt to connect that goes on in the reactor while its caller waits, and what becomes of
 //! the connection.
 
-use super::cell::Cell;
-use super::connection::{Connection, ReadBy};
-use super::dial::{Connector, Outcome, Target};
+use super::{Outcome, Target};
+use crate::net::connection::{Connection, ReadBy};
+use crate::net::connector::Connector;
+use crate::net::oneshot::Cell;
 use crate::sys::pacing::LastReply;
 use crate::sys::reactor::TaskId;
 use redismutex_core::engine::{ConnectOptions, Connection as _, lock};
@@ -42,7 +43,7 @@ impl Dial {
                 connector.begins("the pause after attempts that failed");
                 connector.pacing.turn(&server, &connector.timer).await;
             }
-            let opened = connector.open(&target, &opening).await;
+            let opened = super::open(&connector, &target, &opening).await;
             match &opened {
                 Ok(connection) => connector.pacing.opened(&server, last_reply(connection)),
                 Err(_) => connector.pacing.failed(&server),

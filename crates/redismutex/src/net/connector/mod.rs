@@ -1,0 +1,175 @@
+//! The steps of connecting: credentials, name lookup, socket, TLS, handshake and identity check.
+//!
+//! Each step has its own timeout, which the error names. The steps run on the reactor's thread,
+//! except for blocking calls, which get a short-lived thread each.
+
+pub(super) mod handshake;
+pub(crate) mod identity;
+mod socket;
+pub(crate) mod warnings;
+
+use self::warnings::Warnings;
+use super::config::{Address, HostPort, Login, Place};
+use super::connection::Connection;
+use super::connection::stream::Stream;
+use super::oneshot::Cell;
+use crate::sys::clock;
+use crate::sys::pacing::Pacing;
+use crate::sys::reactor::Reactor;
+use crate::sys::sleep::Sleep;
+use crate::sys::threads::Threads;
+use crate::sys::timer::Timer;
+use redismutex_core::engine::{Connection as _, Inbox, lock};
+use redismutex_core::protocol::Fault;
+use socket2::SockAddr;
+use std::future::{Future, poll_fn};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::os::fd::OwnedFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use std::time::Duration;
+
+/// How long looking up a name may take.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the credentials callback may take.
+const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Connects to servers.
+#[derive(Clone)]
+pub(crate) struct Connector {
+    pub(crate) reactor: Reactor,
+    pub(crate) timer: Timer,
+    pub(super) pacing: Arc<Pacing>,
+    pub(super) warnings: Arc<Warnings>,
+    /// What the attempt to connect is waiting for.
+    pub(crate) step: Arc<Mutex<String>>,
+}
+
+impl Connector {
+    pub(crate) fn new(threads: &Threads, warnings: Arc<Warnings>) -> Self {
+        let Threads { reactor, timer, pacing, .. } = threads;
+        let (reactor, timer, pacing) = (reactor.clone(), timer.clone(), pacing.clone());
+        Self { reactor, timer, pacing, warnings, step: Arc::default() }
+    }
+
+    pub(super) fn begins(&self, step: &str) {
+        step.clone_into(&mut lock(&self.step));
+    }
+
+    /// A connection that was not greeted yet, read by the reactor. It ends with the second value,
+    /// unless that is emptied.
+    pub(super) async fn connect(
+        &self,
+        place: &SockAddr,
+        address: &Address,
+        inbox: &Arc<Inbox>,
+    ) -> Result<(Arc<Connection>, Unfinished), Fault> {
+        let socket = self.socket(place, address).await?;
+        let stream = self.encrypt(socket, address).await?;
+        let connection = Connection::new(stream, inbox.clone());
+        self.reactor.watch(connection.clone());
+        Ok((connection.clone(), Unfinished(Some(connection))))
+    }
+
+    pub(super) async fn within<T>(
+        &self,
+        limit: Duration,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut future = pin!(future);
+        let mut sleep = Sleep::new(clock::now() + limit, self.timer.clone());
+        poll_fn(|cx| {
+            if let Poll::Ready(value) = future.as_mut().poll(cx) {
+                return Poll::Ready(Some(value));
+            }
+            Pin::new(&mut sleep).poll(cx).map(|()| None)
+        })
+        .await
+    }
+
+    /// Runs code that may block on a thread of its own, and waits no longer than `limit` for it.
+    async fn elsewhere<T: Send + 'static>(
+        &self,
+        address: &Address,
+        what: &str,
+        limit: Duration,
+        run: impl FnOnce() -> Result<T, String> + Send + 'static,
+    ) -> Result<T, Fault> {
+        self.begins(what);
+        let cell = Cell::new();
+        let put = cell.clone();
+        let thread = std::thread::Builder::new().name("redismutex-helper".into());
+        let spawned = thread.spawn(move || {
+            let outcome = catch_unwind(AssertUnwindSafe(run));
+            drop(put.put(outcome.unwrap_or_else(|_| Err("it panicked".into()))));
+        });
+        spawned.map_err(|error| unreachable(address, format!("no thread for {what}: {error}")))?;
+        match self.within(limit, poll_fn(|cx| cell.poll(cx))).await {
+            Some(outcome) => outcome.map_err(|why| unreachable(address, format!("{what}: {why}"))),
+            None => Err(unreachable(address, format!("{what} took longer than {limit:?}"))),
+        }
+    }
+
+    pub(super) async fn login(&self, address: &Address) -> Result<Login, Fault> {
+        if address.access.credentials.is_none() {
+            return Ok(address.access.login.clone());
+        }
+        let access = address.access.clone();
+        self.elsewhere(address, "the credentials", CREDENTIALS_TIMEOUT, move || access.login())
+            .await
+    }
+
+    pub(super) async fn places(&self, address: &Address) -> Result<Vec<SockAddr>, Fault> {
+        let HostPort { host, port } = match &address.place {
+            Place::Unix(path) => {
+                let place = SockAddr::unix(path).map_err(|error| unreachable(address, error))?;
+                return Ok(vec![place]);
+            }
+            Place::Tcp(host) => host.clone(),
+        };
+        if let Ok(ip) = host.parse::<IpAddr>() {
+            return Ok(vec![SocketAddr::new(ip, port).into()]);
+        }
+        let name = format!("looking up the name {host}");
+        let look_up = move || match (&*host, port).to_socket_addrs() {
+            Ok(places) => Ok(places.map(SockAddr::from).collect()),
+            Err(error) => Err(error.to_string()),
+        };
+        self.elsewhere(address, &name, LOOKUP_TIMEOUT, look_up).await
+    }
+
+    #[cfg(feature = "tls-rustls")]
+    async fn encrypt(&self, socket: OwnedFd, address: &Address) -> Result<Stream, Fault> {
+        let (Place::Tcp(HostPort { host, .. }), Some(tls)) = (&address.place, &address.access.tls)
+        else {
+            return Ok(Stream::plain(socket));
+        };
+        // Certificates are read from files, which may be slow.
+        let (host, tls) = (host.clone(), tls.clone());
+        let session = move || crate::net::tls::Session::new(&host, &tls);
+        let session = self.elsewhere(address, "the certificates", LOOKUP_TIMEOUT, session).await?;
+        Ok(Stream::encrypted(socket, session))
+    }
+
+    #[cfg(not(feature = "tls-rustls"))]
+    async fn encrypt(&self, socket: OwnedFd, _: &Address) -> Result<Stream, Fault> {
+        Ok(Stream::plain(socket))
+    }
+}
+
+pub(super) fn unreachable(address: &Address, why: impl std::fmt::Display) -> Fault {
+    Fault::not_sent(format!("no connection to {address}: {why}"))
+}
+
+/// A connection in the middle of its greeting. Dropped, it ends.
+pub(super) struct Unfinished(pub(super) Option<Arc<Connection>>);
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if let Some(connection) = &self.0 {
+            connection.close("its greeting did not succeed");
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Opens a connection to the first address of a server that grants locks, with its handshake.
+
+pub(crate) mod attempt;
+
+use super::config::{Address, HostPort, Login, Place};
+use super::connection::Connection;
+use super::connector::handshake::{self, HandshakeLevel};
+use super::connector::identity::{Identity, Members};
+use super::connector::{Connector, unreachable};
+use super::sentinel::Sentinels;
+use redismutex_core::engine::{ConnectOptions, Connection as _};
+use redismutex_core::protocol::{Fault, FaultKind};
+use socket2::SockAddr;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long the handshake with one server may take.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
+
+const NO_RESP3: &str = "the server does not speak RESP3: waiters poll";
+const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node: set \
+                                cluster-announce-hostname on it, or \
+                                cluster-preferred-endpoint-type ip";
+
+/// How the server is found.
+#[derive(Clone)]
+pub(crate) enum Target {
+    Server(Arc<Address>),
+    /// A node of a cluster.
+    Node(Arc<Address>, Arc<Members>),
+    /// The server that the Sentinels name.
+    Sentinel(Arc<Sentinels>),
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Server(address) | Self::Node(address, _) => address.fmt(f),
+            Self::Sentinel(sentinels) => sentinels.fmt(f),
+        }
+    }
+}
+
+/// The connection, or why there is none.
+pub(super) type Outcome = Result<Arc<Connection>, Fault>;
+
+/// The server that an attempt to connect is for.
+struct Peer<'a> {
+    address: &'a Address,
+    login: &'a Login,
+    identity: Identity<'a>,
+}
+
+async fn open(connector: &Connector, target: &Target, opening: &ConnectOptions) -> Outcome {
+    let (address, identity) = match target {
+        Target::Server(address) => (address.clone(), Identity::Any),
+        Target::Node(address, members) => (address.clone(), Identity::Node(members)),
+        Target::Sentinel(sentinels) => {
+            let (address, ids) = sentinels.primary(connector, opening.lane).await?;
+            (Arc::new(address), Identity::Primary(ids))
+        }
+    };
+    if matches!(&address.place, Place::Tcp(HostPort { host, .. }) if host == "?") {
+        return Err(unreachable(&address, UNKNOWN_ENDPOINT));
+    }
+    let login = connector.login(&address).await?;
+    let peer = Peer { address: &address, login: &login, identity };
+    let opened =
+        async { open_any(connector, &connector.places(&address).await?, &peer, opening).await };
+    opened.await.map_err(|fault| match peer.identity.origin(&address) {
+        Some(origin) if fault.kind == FaultKind::NotSent => {
+            Fault { message: format!("{fault} ({origin})"), ..fault }
+        }
+        _ => fault,
+    })
+}
+
+/// The first of `places` that grants locks.
+async fn open_any(
+    connector: &Connector,
+    places: &[SockAddr],
+    peer: &Peer<'_>,
+    opening: &ConnectOptions,
+) -> Outcome {
+    let mut refused: Option<Fault> = None;
+    for place in places {
+        match open_at(connector, place, peer, opening).await {
+            Ok(connection) => return Ok(connection),
+            // A replica, or a server that refuses, says more than one that cannot be reached.
+            Err(fault) if refused.as_ref().is_none_or(|it| it.code.is_empty()) => {
+                refused = Some(fault);
+            }
+            Err(_) => {}
+        }
+    }
+    Err(refused.unwrap_or_else(|| unreachable(peer.address, "its name has no address")))
+}
+
+/// Opens a connection with the fullest handshake that the server takes.
+///
+/// Some proxies close the connection at a command that they do not know, but so does a server
+/// that restarts. A handshake counts as refused only if it ends a connection on which the bare
+/// handshake has just succeeded.
+async fn open_at(
+    connector: &Connector,
+    place: &SockAddr,
+    peer: &Peer<'_>,
+    opening: &ConnectOptions,
+) -> Outcome {
+    use HandshakeLevel::{Bare, Full, Plain};
+    let Peer { address, identity, .. } = peer;
+    let mut attempts = [&[Full][..], &[Bare, Full], &[Bare, Plain], &[Bare]].into_iter();
+    let mut levels = attempts.next().unwrap_or_default();
+    loop {
+        connector.begins(&match identity.origin(address) {
+            Some(origin) => format!("connecting ({origin})"),
+            None => "connecting".to_owned(),
+        });
+        let (connection, mut unfinished) =
+            connector.connect(place, address, &opening.inbox).await?;
+        connector.begins("the greeting");
+        let mut level = Full;
+        let handshake = async {
+            for next in levels {
+                level = *next;
+                handshake::greet(&connection, address, peer.login, opening, level).await?;
+            }
+            identity.verify(&connection, address, &connector.warnings).await
+        };
+        let hint =
+            address.access.tls.as_ref().map(|_| " (if this port has no TLS, write redis://)");
+        let silent = || {
+            Fault::not_sent(format!(
+                "no greeting within {GREETING_TIMEOUT:?}{}",
+                hint.unwrap_or_default()
+            ))
+        };
+        let outcome = connector.within(GREETING_TIMEOUT, handshake).await;
+        let Err(fault) = outcome.unwrap_or_else(|| Err(silent())) else {
+            if !connection.takes_messages() {
+                connector.warnings.once(NO_RESP3, address);
+            }
+            unfinished.0 = None;
+            connection.opened();
+            return Ok(connection);
+        };
+        // A server that took the full handshake before is in trouble now.
+        if opening.takes_messages {
+            return Err(fault.at(address));
+        }
+        let was_closed = connection.is_closed() && fault.kind == FaultKind::NotSent;
+        levels = match attempts.next() {
+            Some(next) if was_closed && level != Bare => next,
+            _ => {
+                let scheme = identity.tls_scheme();
+                let fault = handshake::suggest_tls(fault, &connection, address, scheme);
+                return Err(fault.at(address));
+            }
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests;
