@@ -1,25 +1,15 @@
-//! Exactly one run in each period, on however many hosts.
-//!
-//! Knows how to ask the server and to take the lock; [`RunRequest`] says when. Which run is due,
-//! [`Schedule`] says; whether it had its turn, the server does.
+//! Runs a job once in each period, on any number of hosts.
 
 use crate::face::{MutexInner, keys_of, until_lost};
 use crate::hold::Hold;
 use crate::inspect::at_ms;
 use crate::{Error, Guard, Schedule};
 use redismutex_core::engine::Env as _;
-use redismutex_core::machine::{RunRequest, RunStep};
+use redismutex_core::machine::{self, ONCE_RETRY_PAUSE, OnceStep};
 use redismutex_core::protocol::{BeginReply, Command, Key, LastRun as Noted, LockKeys, OwnerReply};
 use redismutex_core::{DEFAULT_EXPIRY, Settings};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
-
-/// While waiting for the lock, asks now and then whether the run has had its turn: first after this
-/// time.
-const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(20);
-const LONGEST_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A server that is away is asked again after this time, for as long as the lock is ours.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+use std::time::SystemTime;
 
 /// The result of [`once`](crate::RedisMutex::once).
 ///
@@ -174,28 +164,30 @@ pub(crate) async fn once(
             "`once` needs one server that remembers the last run: several servers that vote do not agree on it",
         ));
     }
-    let asker = Asker { face, keys: keys_of(key)?, schedule };
-    let mut request = RunRequest::new(face.settings.label.clone(), schedule.tries());
-    request.set_max_late(schedule.max_late);
-    // Hosts whose turn is over do not stand in line.
-    asker.look(&mut request).await?;
+    let machine = machine::Once::new(face.settings.label.clone(), schedule.tries());
+    let machine = machine.max_late(schedule.max_late);
+    let mut driver = Driver { face, keys: keys_of(key)?, schedule, machine };
     loop {
-        if let RunStep::Done { last, is_running } = request.step() {
-            let last = LastRun::of(last.clone(), *is_running);
-            return Ok(Once::Done { last, next: at_ms(request.due().next_ms) });
+        if let OnceStep::Done { last, is_running, due } = driver.advance(None).await? {
+            return Ok(Once::Done {
+                last: LastRun::of(last, is_running),
+                next: at_ms(due.next_ms),
+            });
         }
-        // An acquisition that was given up may still be giving back what it took: the next one has
-        // another token.
-        match until_lost(asker.until_done(&mut request), face.acquire(key)).await {
+        // Each call of `acquire` takes a new owner token.
+        match until_lost(driver.until_done(), face.acquire(key)).await {
             Some(Ok(hold)) => {
-                if let Some(run) = asker.begin(&mut request, hold).await? {
-                    return Ok(Once::Run(run));
+                driver.machine.acquired(hold.value().into());
+                match driver.advance(Some(&hold)).await? {
+                    OnceStep::Run(due) => return Ok(Once::Run((hold, at_ms(due.since_ms)))),
+                    OnceStep::Release { retries: true } => drop(hold.release().await),
+                    _ => hold.release_later(),
                 }
+                driver.machine.released(face.core.env().now());
             }
             Some(Err(busy @ Error::BlockTimeExceeded { .. })) => {
-                request.busy();
-                asker.look(&mut request).await?;
-                if *request.step() == RunStep::Busy {
+                driver.machine.busy();
+                if let OnceStep::Busy = driver.advance(None).await? {
                     return Err(busy);
                 }
             }
@@ -205,63 +197,60 @@ pub(crate) async fn once(
     }
 }
 
-/// Puts the questions of a request to the server.
-struct Asker<'a> {
+/// Does the I/O for a [`machine::Once`].
+struct Driver<'a> {
     face: &'a MutexInner,
     keys: Arc<LockKeys>,
     schedule: &'a Schedule,
+    machine: machine::Once,
 }
 
-impl Asker<'_> {
-    async fn ask(&self, request: &RunRequest, token: &str) -> Result<BeginReply, Error> {
-        let reply = self.face.ask(&self.keys, request.command(token)).await?;
+impl Driver<'_> {
+    /// Sends requests and sleeps until the machine has another kind of step, and returns that step.
+    async fn advance(&mut self, hold: Option<&Hold>) -> Result<OnceStep, Error> {
+        let env = self.face.core.env();
+        loop {
+            match self.machine.step(env.now()) {
+                OnceStep::Send(command) => match self.send(command).await {
+                    Ok(reply) => {
+                        self.machine.on_reply(env.now(), reply, |ms| self.schedule.due_at(ms))?;
+                    }
+                    Err(error) => {
+                        let may_retry = hold.is_some_and(|hold| may_retry(hold, &error));
+                        if !self.machine.on_fault(env.now(), may_retry) {
+                            return Err(error);
+                        }
+                    }
+                },
+                OnceStep::Wait(until) => env.sleep_until(until).await,
+                step => return Ok(step),
+            }
+        }
+    }
+
+    async fn send(&self, command: Command) -> Result<BeginReply, Error> {
+        let reply = self.face.ask(&self.keys, command).await?;
         BeginReply::parse(&reply).map_err(|fault| Error::of_fault(Some(&self.keys.lock), fault))
     }
 
-    async fn look(&self, request: &mut RunRequest) -> Result<(), Error> {
-        while *request.step() == RunStep::Look {
-            let reply = self.ask(request, "").await?;
-            request.answered(reply, |now_ms| self.schedule.due_at(now_ms))?;
-        }
-        Ok(())
-    }
-
-    /// Completes when the run has had its turn while we wait for the lock.
-    async fn until_done(&self, request: &mut RunRequest) {
-        let env = self.face.core.env();
-        let mut pause = FIRST_POLL_INTERVAL;
-        while !matches!(request.step(), RunStep::Done { .. }) {
-            env.sleep_until(env.now() + pause).await;
-            // A server that does not answer is the acquisition's trouble.
-            if let Ok(reply) = self.ask(request, "").await {
-                let _ = request.answered(reply, |now_ms| self.schedule.due_at(now_ms));
+    /// Checks the run during the acquisition. Completes once the lock is no longer needed.
+    async fn until_done(&mut self) {
+        loop {
+            match self.advance(None).await {
+                Ok(OnceStep::Acquire { check_at }) => {
+                    self.face.core.env().sleep_until(check_at).await;
+                }
+                Ok(_) => return,
+                // An error of the schedule occurs again after the acquisition.
+                Err(_) => {}
             }
-            pause = (pause * 2).min(LONGEST_POLL_INTERVAL);
         }
     }
+}
 
-    /// Begins the run under this lock. `None`: there is nothing to do under it.
-    async fn begin(
-        &self,
-        request: &mut RunRequest,
-        hold: Hold,
-    ) -> Result<Option<(Hold, SystemTime)>, Error> {
-        request.acquired();
-        while *request.step() == RunStep::Begin {
-            let reply = while_held(&hold, || self.ask(request, hold.value())).await?;
-            request.answered(reply, |now_ms| self.schedule.due_at(now_ms))?;
-        }
-        if *request.step() == RunStep::Run {
-            return Ok(Some((hold, at_ms(request.due().since_ms))));
-        }
-        request.released();
-        if *request.step() == RunStep::Acquire {
-            drop(hold.release().await);
-        } else {
-            hold.release_later();
-        }
-        Ok(None)
-    }
+/// Whether a request that records the start or the end of a run is sent again after `error`.
+fn may_retry(hold: &Hold, error: &Error) -> bool {
+    matches!(error, Error::Unavailable { .. }) && hold.is_valid()
 }
 
 /// Notes the end of the run under this lock, and gives the lock back. No exit code: the run did not
@@ -276,25 +265,15 @@ pub(crate) async fn note_end(hold: &Hold, exit_code: Option<u8>) -> Result<(), E
     let face = MutexInner::new(hold.core.clone(), Settings::default(), DEFAULT_EXPIRY);
     let (keys, key): (_, &Key) = (hold.keys(), hold.key());
     let command = Command::OnceEnd { token: hold.value().into(), exit_code };
-    let reply = while_held(hold, || face.ask(keys, command.clone())).await?;
-    // Another run may have begun since the lock was lost: the release tells.
-    OwnerReply::parse(&reply).map(drop).map_err(|fault| Error::of_fault(Some(key), fault))
-}
-
-/// Retries until the server answers or the lock is lost. Otherwise a run might be noted as begun
-/// although nobody does it.
-async fn while_held<T, A: Future<Output = Result<T, Error>>>(
-    hold: &Hold,
-    // Not `AsyncFn`: its future would be `Send` for one lifetime only.
-    ask: impl Fn() -> A,
-) -> Result<T, Error> {
     let env = hold.core.env();
-    loop {
-        match ask().await {
-            Err(Error::Unavailable { .. }) if hold.is_valid() => {
-                env.sleep_until(env.now() + RETRY_PAUSE).await;
+    let reply = loop {
+        match face.ask(keys, command.clone()).await {
+            Err(error) if may_retry(hold, &error) => {
+                env.sleep_until(env.now() + ONCE_RETRY_PAUSE).await;
             }
-            answer => return answer,
+            reply => break reply?,
         }
-    }
+    };
+    // If the lock was lost, another run may have started. The release reports the loss.
+    OwnerReply::parse(&reply).map(drop).map_err(|fault| Error::of_fault(Some(key), fault))
 }

@@ -22,6 +22,11 @@ impl Grant {
         Self(self.0.clone())
     }
 
+    /// The owner token.
+    pub fn token(&self) -> &str {
+        &self.0.token
+    }
+
     /// The fencing token; `None` on a server that runs no scripts.
     pub fn fence(&self) -> Option<Fence> {
         self.0.fence

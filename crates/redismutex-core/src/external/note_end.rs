@@ -1,9 +1,9 @@
 //! Telling the server how a run went.
 
-use super::once::ASK_AGAIN;
 use super::{Error, Reply, Step};
 use crate::Instant;
 use crate::engine::Lease;
+use crate::machine::ONCE_RETRY_PAUSE;
 use crate::protocol::{Command, OwnerReply, Request};
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl NoteEnd {
             // Another run may have begun since the lock was lost: the release tells.
             Ok(_) => self.over = Some(Ok(())),
             Err(fault) if fault.may_pass() && self.lease.is_valid(now) => {
-                self.ask_at = now + ASK_AGAIN;
+                self.ask_at = now + ONCE_RETRY_PAUSE;
             }
             Err(fault) => {
                 let key = self.lease.keys.lock.clone();

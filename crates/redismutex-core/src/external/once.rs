@@ -1,75 +1,68 @@
-//! Exactly one run in each period, over a client that polls.
+//! Drives [`machine::Once`] over the driver's client.
 
 use super::{Acquisition, Cleanup, Error, Grant, Release, Reply, Step, keys_of};
-use crate::machine::{RunRequest, RunStep};
+use crate::machine::{self, OnceStep};
 use crate::protocol::{BeginReply, Due, LastRun, LockKeys, Request};
 use crate::{Instant, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// While it waits for the lock it asks whether the run has had its turn: first after this time.
-const FIRST_LOOK: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// A server that is away is asked again after this time, for as long as the lock is ours.
-pub(super) const ASK_AGAIN: Duration = Duration::from_millis(50);
-
-/// The run that is due when the server's clock shows this many milliseconds since 1970, or a
-/// sentence that says why there is none.
+/// Returns the run that is due at a server time in Unix milliseconds, or an error message.
 pub type DueAt = Box<dyn Fn(u64) -> Result<Due, String> + Send>;
 
-/// What an [`Once`] is done with.
+/// The result of a [`Once`].
 pub enum Begun {
-    /// The run is ours, under this lock.
+    /// The caller must do the run.
     Run {
-        /// The lock; [`Grant::note_end`] says how the run went.
+        /// The lock for the run. [`Grant::note_end`] records the exit code.
         grant: Grant,
-        /// Which run it is.
+        /// The period of the run.
         due: Due,
     },
-    /// The run had its turn.
+    /// The run was already started, or it is too late to start.
     Done {
-        /// The run.
+        /// The server's record of the run.
         last: LastRun,
-        /// It has not ended yet, and its host has the lock.
+        /// The run has not ended, and its host holds the lock.
         is_running: bool,
-        /// Which run it is.
+        /// The period of the run.
         due: Due,
     },
 }
 
-/// A request to do the run that is due, unless it had its turn. Done with [`Begun`].
+/// Starts the run of the current period, unless a host already has. Ends with [`Begun`].
 ///
-/// It is driven as an [`Acquisition`] is, and needs a server that runs scripts.
+/// Driven like an [`Acquisition`]. Needs a server that runs scripts.
 pub struct Once {
-    request: RunRequest,
+    machine: machine::Once,
     due_at: DueAt,
     keys: Arc<LockKeys>,
-    token: Arc<str>,
+    first_token: Arc<str>,
+    acquisitions: u32,
     settings: Settings,
     started: Instant,
     lock: Lock,
-    /// The request under way is about the run, not about the lock.
-    asks_about_run: bool,
-    /// When to ask about the run again.
-    ask_at: Instant,
-    /// How long to wait before that while somebody else has the lock.
-    pause: Duration,
-    failed: Option<Error>,
+    /// The request in flight is for `machine`, not for `lock`.
+    is_machine_request: bool,
+    error: Option<Error>,
 }
 
 enum Lock {
-    Wanted(Box<Acquisition>),
+    Acquiring(Box<Acquisition>),
     Held(Grant),
-    GivenBack(Release),
-    /// The run goes on under it.
-    HandedOver(Grant),
+    Releasing(Release),
+    /// The grant was returned in [`Begun::Run`].
+    Returned(Grant),
 }
 
 impl Once {
-    /// Begins. `tries`: how often the run may begin.
+    /// `tries` is how often the run may start in one period.
+    ///
+    /// The first acquisition uses `owner_token`. If that lock is lost before the run starts, each
+    /// further acquisition appends its number: read the final token from [`Grant::token`].
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a key or settings that cannot be.
+    /// [`Error::Invalid`] for an invalid key or invalid settings.
     pub fn new(
         key: &[u8],
         owner_token: &str,
@@ -80,154 +73,122 @@ impl Once {
     ) -> Result<Self, Error> {
         let acquisition = Acquisition::new(key, owner_token, settings, true, now)?;
         Ok(Self {
-            request: RunRequest::new(settings.label.clone(), tries),
+            machine: machine::Once::new(settings.label.clone(), tries),
             due_at,
             keys: keys_of(key)?,
-            token: owner_token.into(),
+            first_token: owner_token.into(),
+            acquisitions: 1,
             settings: settings.clone(),
             started: now,
-            lock: Lock::Wanted(acquisition.into()),
-            asks_about_run: true,
-            ask_at: now,
-            pause: FIRST_LOOK,
-            failed: None,
+            lock: Lock::Acquiring(acquisition.into()),
+            is_machine_request: true,
+            error: None,
         })
     }
 
-    /// See [`RunRequest::set_max_late`].
+    /// See [`machine::Once::max_late`].
     #[must_use]
-    pub fn max_late(mut self, max_late: Option<Duration>) -> Self {
-        self.request.set_max_late(max_late);
-        self
+    pub fn max_late(self, max_late: Option<Duration>) -> Self {
+        Self { machine: self.machine.max_late(max_late), ..self }
     }
 
-    /// What to do now; see [`Acquisition::step`].
+    /// Returns the next action; see [`Acquisition::step`].
     ///
     /// # Errors
-    /// Why nobody knows whether the run had its turn, or why there will be no lock.
+    /// The run could not be checked or recorded, or the lock was not acquired.
     pub fn step(&mut self, now: Instant, is_first: bool) -> Result<Step<Begun>, Error> {
         loop {
-            if let Some(error) = &self.failed {
+            if let Some(error) = &self.error {
                 return Err(error.clone());
             }
-            let next = match self.request.step() {
-                RunStep::Look => {
-                    self.ask_at = now + FIRST_LOOK;
-                    Some(self.ask(""))
+            let step = self.machine.step(now);
+            self.is_machine_request = matches!(step, OnceStep::Send(_));
+            match (step, &mut self.lock) {
+                (OnceStep::Send(command), _) => {
+                    return Ok(Step::Ask(Request { keys: self.keys.clone(), command }));
                 }
-                RunStep::Acquire if now >= self.ask_at => {
-                    self.ask_at = now + self.pause;
-                    self.pause = (self.pause * 2).min(LONGEST_PAUSE);
-                    Some(self.ask(""))
+                (OnceStep::Wait(until), _) => return Ok(Step::Wait(now.until(until))),
+                (OnceStep::Acquire { check_at }, Lock::Acquiring(acquisition)) => {
+                    match acquisition.step(now, is_first) {
+                        Ok(Step::Ask(request)) => return Ok(Step::Ask(request)),
+                        Ok(Step::Wait(pause)) => {
+                            return Ok(Step::Wait(pause.min(now.until(check_at))));
+                        }
+                        Ok(Step::Done(grant)) => {
+                            self.machine.acquired(grant.token().into());
+                            self.lock = Lock::Held(grant);
+                        }
+                        Err(Error::Busy { .. }) => self.machine.busy(),
+                        Err(error) => return Err(error),
+                    }
                 }
-                RunStep::Begin if now < self.ask_at => Some(Step::Wait(now.until(self.ask_at))),
-                RunStep::Begin => Some(self.ask(&self.token.clone())),
-                RunStep::Acquire | RunStep::Release => self.lock_step(now, is_first)?,
-                RunStep::Run => {
-                    let Lock::Held(grant) = &self.lock else { return Err(self.no_longer_ours()) };
-                    let (grant, kept) = (grant.shared(), grant.shared());
-                    self.lock = Lock::HandedOver(kept);
-                    Some(Step::Done(Begun::Run { grant, due: self.request.due() }))
+                (OnceStep::Release { .. }, Lock::Held(grant)) => {
+                    self.lock = Lock::Releasing(grant.release(now));
                 }
-                RunStep::Done { last, is_running } => Some(Step::Done(Begun::Done {
-                    last: last.clone(),
-                    is_running: *is_running,
-                    due: self.request.due(),
-                })),
-                RunStep::Busy => {
+                (OnceStep::Release { .. }, Lock::Releasing(release)) => match release.step(now) {
+                    Ok(Step::Ask(request)) => return Ok(Step::Ask(request)),
+                    Ok(Step::Wait(pause)) => return Ok(Step::Wait(pause)),
+                    Ok(Step::Done(())) | Err(Error::Lost { .. }) => {
+                        self.lock = Lock::Acquiring(self.next_acquisition(now)?.into());
+                        self.machine.released(now);
+                    }
+                    Err(error) => return Err(error),
+                },
+                (OnceStep::Run(due), Lock::Held(grant)) => {
+                    let grant = grant.shared();
+                    self.lock = Lock::Returned(grant.shared());
+                    return Ok(Step::Done(Begun::Run { grant, due }));
+                }
+                (OnceStep::Done { last, is_running, due }, _) => {
+                    return Ok(Step::Done(Begun::Done { last, is_running, due }));
+                }
+                (OnceStep::Busy, _) => {
                     let (key, waited) = (self.keys.lock.clone(), self.started.until(now));
                     return Err(Error::Busy { key, waited });
                 }
-            };
-            if let Some(next) = next {
-                return Ok(next);
+                // Called again after `Begun::Run`.
+                (OnceStep::Acquire { .. } | OnceStep::Release { .. } | OnceStep::Run(_), _) => {
+                    return Err(Error::Lost { key: self.keys.lock.clone(), reason: None });
+                }
             }
         }
     }
 
-    /// What the lock needs; `None` where it has come or gone.
-    fn lock_step(&mut self, now: Instant, is_first: bool) -> Result<Option<Step<Begun>>, Error> {
-        self.asks_about_run = false;
-        let release = match &mut self.lock {
-            Lock::Wanted(acquisition) => {
-                match acquisition.step(now, is_first) {
-                    Ok(Step::Ask(request)) => return Ok(Some(Step::Ask(request))),
-                    Ok(Step::Wait(pause)) => {
-                        return Ok(Some(Step::Wait(pause.min(now.until(self.ask_at)))));
-                    }
-                    Ok(Step::Done(grant)) => {
-                        self.lock = Lock::Held(grant);
-                        self.ask_at = now;
-                        self.request.acquired();
-                    }
-                    Err(Error::Busy { .. }) => self.request.busy(),
-                    Err(error) => return Err(error),
-                }
-                return Ok(None);
-            }
-            Lock::Held(grant) => grant.release(now),
-            Lock::GivenBack(release) => match release.step(now) {
-                Ok(Step::Ask(request)) => return Ok(Some(Step::Ask(request))),
-                Ok(Step::Wait(pause)) => return Ok(Some(Step::Wait(pause))),
-                Ok(Step::Done(())) | Err(Error::Lost { .. }) => {
-                    let (key, settings) = (self.keys.lock.as_bytes(), &self.settings);
-                    let again = Acquisition::new(key, &self.token, settings, true, now)?;
-                    self.lock = Lock::Wanted(again.into());
-                    self.request.released();
-                    return Ok(None);
-                }
-                Err(error) => return Err(error),
-            },
-            Lock::HandedOver(_) => return Err(self.no_longer_ours()),
-        };
-        self.lock = Lock::GivenBack(release);
-        Ok(None)
+    fn next_acquisition(&mut self, now: Instant) -> Result<Acquisition, Error> {
+        self.acquisitions += 1;
+        let token = format!("{}.{}", self.first_token, self.acquisitions);
+        Acquisition::new(self.keys.lock.as_bytes(), &token, &self.settings, true, now)
     }
 
-    fn no_longer_ours(&self) -> Error {
-        Error::Lost { key: self.keys.lock.clone(), reason: None }
-    }
-
-    fn ask(&mut self, token: &str) -> Step<Begun> {
-        self.asks_about_run = true;
-        Step::Ask(Request { keys: self.keys.clone(), command: self.request.command(token) })
-    }
-
-    /// What came of the request.
+    /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
         match &mut self.lock {
-            _ if self.asks_about_run => self.told(now, reply),
-            Lock::Wanted(acquisition) => acquisition.answered(now, reply),
-            Lock::GivenBack(release) => release.answered(now, reply),
-            Lock::Held(_) | Lock::HandedOver(_) => {}
+            _ if self.is_machine_request => self.error = self.on_begin_reply(now, reply).err(),
+            Lock::Acquiring(acquisition) => acquisition.answered(now, reply),
+            Lock::Releasing(release) => release.answered(now, reply),
+            Lock::Held(_) | Lock::Returned(_) => {}
         }
     }
 
-    fn told(&mut self, now: Instant, reply: Reply) {
-        let told = match reply.and_then(|value| BeginReply::parse(&value)) {
-            Ok(reply) => self.request.answered(reply, &self.due_at),
-            Err(fault) => {
-                let may_pass = match (self.request.step(), &self.lock) {
-                    // It is the acquisition's trouble.
-                    (RunStep::Acquire, _) => true,
-                    // A run that has begun without our knowing would have had its turn for nothing.
-                    (RunStep::Begin, Lock::Held(grant)) => fault.may_pass() && grant.is_valid(now),
-                    _ => false,
-                };
-                if may_pass {
-                    self.ask_at = self.ask_at.max(now + ASK_AGAIN);
-                } else {
-                    self.failed = Some(Error::Fault { key: self.keys.lock.clone(), fault });
-                }
-                return;
+    fn on_begin_reply(&mut self, now: Instant, reply: Reply) -> Result<(), Error> {
+        match reply.and_then(|value| BeginReply::parse(&value)) {
+            Ok(reply) => {
+                let handled = self.machine.on_reply(now, reply, &self.due_at);
+                handled.map_err(|message| Error::Invalid { message })
             }
-        };
-        self.failed = told.err().map(|message| Error::Invalid { message });
+            Err(fault) => {
+                let is_held = matches!(&self.lock, Lock::Held(grant) if grant.is_valid(now));
+                match self.machine.on_fault(now, is_held && fault.may_pass()) {
+                    true => Ok(()),
+                    false => Err(Error::Fault { key: self.keys.lock.clone(), fault }),
+                }
+            }
+        }
     }
 
     /// The lock may be free; see [`Acquisition::look`].
     pub fn look(&mut self, now: Instant) {
-        if let Lock::Wanted(acquisition) = &mut self.lock {
+        if let Lock::Acquiring(acquisition) = &mut self.lock {
             acquisition.look(now);
         }
     }
@@ -236,9 +197,9 @@ impl Once {
     /// user; `None`: there is nothing.
     pub fn cleanup(&self, now: Instant) -> Option<Cleanup> {
         match &self.lock {
-            Lock::Wanted(acquisition) => acquisition.cleanup(now),
-            Lock::Held(grant) | Lock::HandedOver(grant) => Some(grant.release(now).cleanup()),
-            Lock::GivenBack(release) => Some(release.cleanup()),
+            Lock::Acquiring(acquisition) => acquisition.cleanup(now),
+            Lock::Held(grant) | Lock::Returned(grant) => Some(grant.release(now).cleanup()),
+            Lock::Releasing(release) => Some(release.cleanup()),
         }
     }
 }
@@ -246,6 +207,7 @@ impl Once {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::machine::ONCE_RETRY_PAUSE;
     use crate::protocol::{Fault, Value};
 
     const START: Instant = Instant(1_000_000_000);
@@ -284,8 +246,8 @@ mod tests {
         asked(&mut once, START, "Acquire", GRANTED);
         let silence = Err(Fault::unknown("connection reset"));
         asked(&mut once, START, "OnceBegin { token: \"token\"", silence);
-        assert!(matches!(once.step(START, true), Ok(Step::Wait(ASK_AGAIN))));
-        asked(&mut once, START + ASK_AGAIN, "OnceBegin { token: \"token\"", told("run"));
+        assert!(matches!(once.step(START, true), Ok(Step::Wait(ONCE_RETRY_PAUSE))));
+        asked(&mut once, START + ONCE_RETRY_PAUSE, "OnceBegin { token: \"token\"", told("run"));
         let Ok(Step::Done(Begun::Run { grant, due })) = once.step(START, true) else {
             panic!("no run")
         };
@@ -304,12 +266,28 @@ mod tests {
         assert!(matches!(done, Ok(Step::Done(Begun::Done { last, .. })) if last.label == "host"));
     }
 
+    /// The first release may still arrive, and must not free the second lock.
+    #[test]
+    fn second_acquisition_has_a_new_owner_token() {
+        let mut once = once(&Settings::default());
+        asked(&mut once, START, "OnceBegin", told("wait"));
+        asked(&mut once, START, "Acquire { token: \"token\"", GRANTED);
+        asked(&mut once, START, "OnceBegin", told("wait"));
+        asked(&mut once, START, "Release { token: \"token\"", Ok(Value::Int(0)));
+        asked(&mut once, START, "Acquire { token: \"token.2\"", GRANTED);
+        asked(&mut once, START, "OnceBegin { token: \"token.2\"", told("run"));
+        let Ok(Step::Done(Begun::Run { grant, .. })) = once.step(START, true) else {
+            panic!("no run")
+        };
+        assert_eq!(grant.token(), "token.2");
+    }
+
     #[test]
     fn waiter_learns_that_another_host_does_the_run() {
         let mut once = once(&Settings::default());
         asked(&mut once, START, "OnceBegin", told("wait"));
         asked(&mut once, START, "Acquire", BUSY);
-        let later = START + LONGEST_PAUSE;
+        let later = START + Duration::from_secs(1);
         asked(&mut once, later, "OnceBegin", told("done"));
         assert!(matches!(once.step(later, true), Ok(Step::Done(Begun::Done { .. }))));
         assert!(once.cleanup(later).is_some(), "its acquisition may still take the lock");

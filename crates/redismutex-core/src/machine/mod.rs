@@ -7,9 +7,9 @@ mod acquire;
 mod cleanup;
 mod jitter;
 mod lease;
+mod once;
 mod release;
 mod round_trip;
-mod run;
 
 pub use acquire::{
     Acquisition, Failure, Granted, Message, REPLY_TIMEOUT, Requester, Step, Subscription,
@@ -19,9 +19,9 @@ pub use cleanup::{Doubt, DroppedGuard, Notified, PendingRelease};
 pub(crate) use jitter::Jitter;
 pub(crate) use lease::LATE_REPLY_WINDOW;
 pub use lease::{Extended, Extension, LeaseState, LossReason, Phase};
+pub use once::{ONCE_RETRY_PAUSE, Once, OnceStep};
 pub use release::{Next, Outcome, Release};
 pub use round_trip::RoundTrip;
-pub use run::{RunRequest, RunStep};
 
 use crate::protocol::{Fault, Value};
 use crate::{ConnectionId, Instant};

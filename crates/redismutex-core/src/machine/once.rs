@@ -1,0 +1,198 @@
+//! The state machine of `once`: checks whether the run of this period is still to do, acquires the
+//! lock, and records the start of the run.
+
+use crate::Instant;
+use crate::protocol::{BeginReply, Command, Due, LastRun, Turn};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// While waiting for the lock, the pause between two checks doubles from the first to the longest.
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+const LONGEST_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause before retrying a request that records the start or the end of a run.
+pub const ONCE_RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The next action for the driver of a [`Once`].
+#[derive(Clone, Debug)]
+pub enum OnceStep {
+    /// Send this command, then call [`Once::on_reply`] or [`Once::on_fault`].
+    Send(Command),
+    /// Sleep until this instant.
+    Wait(Instant),
+    /// Start or continue to acquire the lock, then call [`Once::acquired`] or [`Once::busy`]. Each
+    /// acquisition needs a new owner token: a late release of an earlier token must not free it.
+    Acquire {
+        /// When to call [`Once::step`] again, because another host may do the run meanwhile.
+        check_at: Instant,
+    },
+    /// Release the lock, then call [`Once::released`].
+    Release {
+        /// Another acquisition follows.
+        retries: bool,
+    },
+    /// Do the run under the lock.
+    Run(Due),
+    /// The run was already started, or it is too late to start: then `last.tries` is 0.
+    Done {
+        /// The server's record of the run.
+        last: LastRun,
+        /// The run has not ended, and its host holds the lock.
+        is_running: bool,
+        /// The period of the run.
+        due: Due,
+    },
+    /// The lock was busy for the whole block time, and the run is still to do.
+    Busy,
+}
+
+#[derive(Debug)]
+enum State {
+    /// Checks the run before the first acquisition, and after one that timed out.
+    Checking {
+        was_busy: bool,
+    },
+    /// Waits for the lock. `interval` is the pause before the check at `send_at`.
+    Acquiring {
+        interval: Duration,
+    },
+    /// Holds the lock with this owner token, and records the start of the run.
+    Starting(Arc<str>),
+    /// Releases the lock. Ends with this step, or else acquires again.
+    Releasing(Option<OnceStep>),
+    Ended(OnceStep),
+}
+
+/// One call of `once`.
+#[derive(Debug)]
+pub struct Once {
+    label: Arc<str>,
+    tries: u32,
+    max_late: Option<Duration>,
+    /// Unknown until the first reply brings the server's time.
+    due: Due,
+    state: State,
+    /// The earliest time for the next request.
+    send_at: Instant,
+}
+
+impl Once {
+    /// `tries` is how often the run may start in one period.
+    pub fn new(label: Arc<str>, tries: u32) -> Self {
+        let (due, state) = (Due::default(), State::Checking { was_busy: false });
+        Self { label, tries, max_late: None, due, state, send_at: Instant(0) }
+    }
+
+    /// Limits how late the first try of a run may start. `None`: until the next run is due.
+    #[must_use]
+    pub fn max_late(self, max_late: Option<Duration>) -> Self {
+        Self { max_late, ..self }
+    }
+
+    /// Returns the next action.
+    pub fn step(&self, now: Instant) -> OnceStep {
+        let token = match &self.state {
+            State::Acquiring { .. } if now < self.send_at => {
+                return OnceStep::Acquire { check_at: self.send_at };
+            }
+            State::Starting(_) if now < self.send_at => return OnceStep::Wait(self.send_at),
+            State::Releasing(end) => return OnceStep::Release { retries: end.is_none() },
+            State::Ended(step) => return step.clone(),
+            State::Starting(token) => token.clone(),
+            // Without an owner token the script only reads.
+            State::Checking { .. } | State::Acquiring { .. } => "".into(),
+        };
+        let label = self.label.clone();
+        OnceStep::Send(Command::OnceBegin { token, label, due: self.due, tries: self.tries })
+    }
+
+    /// Handles the reply to [`OnceStep::Send`]. `due_at` returns the run that is due at a server
+    /// time in milliseconds.
+    ///
+    /// # Errors
+    /// The error of `due_at`.
+    pub fn on_reply<E>(
+        &mut self,
+        now: Instant,
+        reply: BeginReply,
+        due_at: impl FnOnce(u64) -> Result<Due, E>,
+    ) -> Result<(), E> {
+        self.back_off(now);
+        let (due, is_missed) = (self.due, self.is_missed(&reply));
+        let done = |last, is_running| OnceStep::Done { last, is_running, due };
+        self.state = match (reply.turn, reply.last, &self.state) {
+            (Turn::Other, ..) => return due_at(reply.now_ms).map(|due| self.due = due),
+            (Turn::Run, ..) => State::Ended(OnceStep::Run(due)),
+            (Turn::Done, Some(last), State::Starting(_)) => {
+                State::Releasing(Some(done(last, reply.is_running)))
+            }
+            (Turn::Done, Some(last), _) => State::Ended(done(last, reply.is_running)),
+            // The lock was lost or released by force before the run started.
+            (.., State::Starting(_)) => State::Releasing(None),
+            _ if is_missed => State::Ended(done(self.missed_run(), false)),
+            (.., State::Checking { was_busy: true }) => State::Ended(OnceStep::Busy),
+            (.., State::Checking { was_busy: false }) => self.start_acquiring(now),
+            _ => return Ok(()),
+        };
+        Ok(())
+    }
+
+    /// Handles a failed [`OnceStep::Send`]. `may_retry`: the fault is transient and the lease is
+    /// still valid. Returns `false` if `once` must fail with the fault.
+    #[must_use]
+    pub fn on_fault(&mut self, now: Instant, may_retry: bool) -> bool {
+        match self.state {
+            // The acquisition reports an unavailable server.
+            State::Acquiring { .. } => self.back_off(now),
+            // The server may have recorded the start: giving up would skip the run.
+            State::Starting(_) if may_retry => self.send_at = now + ONCE_RETRY_PAUSE,
+            _ => return false,
+        }
+        true
+    }
+
+    /// The lock was acquired with this owner token.
+    pub fn acquired(&mut self, token: Arc<str>) {
+        (self.state, self.send_at) = (State::Starting(token), Instant(0));
+    }
+
+    /// The acquisition timed out. The holder may have done the run, so one more check follows.
+    pub fn busy(&mut self) {
+        self.state = State::Checking { was_busy: true };
+    }
+
+    /// The lock was released, or found to be lost.
+    pub fn released(&mut self, now: Instant) {
+        self.state = match &self.state {
+            State::Releasing(Some(end)) => State::Ended(end.clone()),
+            _ => self.start_acquiring(now),
+        };
+    }
+
+    fn start_acquiring(&mut self, now: Instant) -> State {
+        self.send_at = now + FIRST_CHECK_INTERVAL;
+        State::Acquiring { interval: FIRST_CHECK_INTERVAL }
+    }
+
+    /// Schedules the next check while waiting for the lock.
+    fn back_off(&mut self, now: Instant) {
+        if let State::Acquiring { interval } = &mut self.state {
+            *interval = (*interval * 2).min(LONGEST_CHECK_INTERVAL);
+            self.send_at = now + *interval;
+        }
+    }
+
+    fn is_missed(&self, reply: &BeginReply) -> bool {
+        let is_retry = reply.last.as_ref().is_some_and(|last| last.due_ms == self.due.since_ms);
+        let late = Duration::from_millis(reply.now_ms.saturating_sub(self.due.since_ms));
+        !is_retry && self.max_late.is_some_and(|max_late| late > max_late)
+    }
+
+    fn missed_run(&self) -> LastRun {
+        let (due_ms, token, label) = (self.due.since_ms, String::new(), String::new());
+        LastRun { due_ms, started_ms: due_ms, ended: None, tries: 0, token, label }
+    }
+}
+
+#[cfg(test)]
+#[path = "once_tests.rs"]
+mod tests;

@@ -1,0 +1,111 @@
+use super::*;
+
+const NOW: Instant = Instant(1_000_000_000);
+
+fn last() -> LastRun {
+    let (token, label) = ("token".into(), "host".into());
+    LastRun { due_ms: 1000, started_ms: 1001, ended: Some((1002, 0)), tries: 1, token, label }
+}
+
+fn reply_with(once: &mut Once, turn: Turn, last: Option<LastRun>) -> OnceStep {
+    let reply = BeginReply { turn, now_ms: 1500, last, is_running: false };
+    let due_at = |now_ms| Ok::<_, ()>(Due { since_ms: now_ms - 500, next_ms: now_ms + 500 });
+    once.on_reply(NOW, reply, due_at).unwrap();
+    once.step(NOW)
+}
+
+fn reply(once: &mut Once, turn: Turn) -> OnceStep {
+    reply_with(once, turn, Some(last()))
+}
+
+fn sends(step: &OnceStep, owner: &str) -> bool {
+    matches!(step, OnceStep::Send(Command::OnceBegin { token, .. }) if &**token == owner)
+}
+
+fn is_done(step: &OnceStep) -> bool {
+    matches!(step, OnceStep::Done { last: run, is_running: false, .. } if *run == last())
+}
+
+fn once() -> Once {
+    let mut once = Once::new("us".into(), 1);
+    assert!(sends(&reply(&mut once, Turn::Other), ""));
+    once
+}
+
+fn holding() -> Once {
+    let mut once = once();
+    assert!(matches!(reply(&mut once, Turn::Wait), OnceStep::Acquire { .. }));
+    once.acquired("token".into());
+    once
+}
+
+#[test]
+fn run_begins_under_the_lock() {
+    let mut once = holding();
+    assert!(sends(&reply(&mut once, Turn::Other), "token"));
+    let step = reply(&mut once, Turn::Run);
+    assert!(matches!(step, OnceStep::Run(Due { since_ms: 1000, next_ms: 2000 })));
+}
+
+#[test]
+fn run_of_another_host_ends_the_call_at_any_time() {
+    assert!(is_done(&reply(&mut once(), Turn::Done)));
+    let mut waits = once();
+    reply(&mut waits, Turn::Wait);
+    assert!(is_done(&reply(&mut waits, Turn::Done)));
+    let mut holds = holding();
+    assert!(matches!(reply(&mut holds, Turn::Done), OnceStep::Release { retries: false }));
+    holds.released(NOW);
+    assert!(is_done(&holds.step(NOW)));
+}
+
+#[test]
+fn busy_lock_is_an_error_only_if_the_run_is_still_to_do() {
+    let after_timeout = |turn| {
+        let mut once = once();
+        once.busy();
+        reply(&mut once, turn)
+    };
+    assert!(matches!(after_timeout(Turn::Wait), OnceStep::Busy));
+    assert!(is_done(&after_timeout(Turn::Done)));
+}
+
+#[test]
+fn late_run_is_missed_unless_it_is_a_retry() {
+    let step = |max_late, last| {
+        reply_with(&mut once().max_late(Some(Duration::from_millis(max_late))), Turn::Wait, last)
+    };
+    assert!(matches!(step(500, None), OnceStep::Acquire { .. }));
+    assert!(matches!(step(499, Some(last())), OnceStep::Acquire { .. }));
+    for earlier in [None, Some(LastRun { due_ms: 0, ..last() })] {
+        let OnceStep::Done { last, .. } = step(499, earlier) else { panic!("not missed") };
+        assert_eq!((last.due_ms, last.tries), (1000, 0));
+    }
+}
+
+#[test]
+fn lock_lost_before_the_start_is_acquired_again() {
+    let mut once = holding();
+    assert!(matches!(reply(&mut once, Turn::Wait), OnceStep::Release { retries: true }));
+    once.released(NOW);
+    assert!(matches!(once.step(NOW), OnceStep::Acquire { .. }));
+}
+
+#[test]
+fn checks_back_off_while_waiting_and_ignore_faults() {
+    let mut once = once();
+    reply(&mut once, Turn::Wait);
+    for pause in [20, 40, 80, 160, 320, 640, 1000, 1000] {
+        let OnceStep::Acquire { check_at } = once.step(NOW) else { panic!("not waiting") };
+        assert_eq!(NOW.until(check_at).as_millis(), pause);
+        assert!(sends(&once.step(check_at), "") && once.on_fault(NOW, false));
+    }
+}
+
+#[test]
+fn only_the_start_is_retried_after_a_fault() {
+    assert!(!once().on_fault(NOW, true) && !holding().on_fault(NOW, false));
+    let mut once = holding();
+    assert!(once.on_fault(NOW, true) && matches!(once.step(NOW), OnceStep::Wait(_)));
+    assert!(sends(&once.step(NOW + ONCE_RETRY_PAUSE), "token"));
+}
