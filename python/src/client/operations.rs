@@ -98,6 +98,11 @@ impl Grant {
 #[pymethods]
 impl Grant {
     #[getter]
+    fn token(&self) -> &str {
+        self.grant.token()
+    }
+
+    #[getter]
     fn fence(&self) -> Option<u64> {
         self.grant.fence().map(u64::from)
     }

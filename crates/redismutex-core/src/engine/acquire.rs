@@ -1,14 +1,16 @@
 //! Acquiring: the loop around [`Acquisition`].
 
+mod fault_reporter;
+
 use super::holding::claim::Claim;
-use super::quorum::local_queue::ReleaseNotice;
 use super::quorum::waiting::Waiter;
-use super::waiting::faults::WaitFault;
+use super::waiting::local_queue::ReleaseNotice;
 use super::waiting::mailboxes::{Mail, MailboxGuard};
 use super::{Env, Event, EventKind, HeldLock, Lease, Route, Servers, within};
 use crate::machine::{Acquisition, Failure, Jitter, LeaseState, Requester, Step};
 use crate::protocol::{Fault, LockKeys};
 use crate::{Instant, Settings};
+use fault_reporter::FaultReporter;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +67,7 @@ async fn acquire_from<E: Env>(
 ) -> Result<HeldLock<E>, NotAcquired> {
     let env = servers.env();
     let started = env.now();
-    let mut trouble = WaitFault::new(&servers, keys.clone(), settings.label.clone());
+    let mut trouble = FaultReporter::new(&servers, keys.clone(), settings.label.clone());
     let outcome = match servers.is_quorum() {
         false => acquire_once(giver, &servers, settings, &keys, token, started, &mut trouble).await,
         // In a box: every caller's future has room for what is awaited here.
@@ -98,10 +100,11 @@ async fn acquire_by_vote<E: Env>(
     keys: &Arc<LockKeys>,
     token: Arc<str>,
     started: Instant,
-    trouble: &mut WaitFault<'_, E>,
+    trouble: &mut FaultReporter<'_, E>,
 ) -> Result<HeldLock<E>, Failure> {
     let give_up = started + settings.block_time;
-    let (mailboxes, lines) = (&servers.inbox().mailboxes, &servers.inbox().lines);
+    let (mailboxes, lines) = (&servers.inbox().mailboxes, &servers.inbox().local_queues);
+    let channel = servers.release_channel();
     let join = || {
         let (id, random) = (mailboxes.new_id(), Jitter::new(&token, started.0));
         Waiter::new(lines.join(&keys.lock, id), settings, random)
@@ -110,7 +113,7 @@ async fn acquire_by_vote<E: Env>(
     // it released the lock.
     let waits = !settings.block_time.is_zero();
     let is_behind = waits && lines.has(&keys.lock);
-    let takes_again = waits && !is_behind && servers.is_next_for_others(keys).await;
+    let takes_again = waits && !is_behind && channel.has_remote_waiters(keys).await;
     let mut has_to_wait = is_behind || takes_again;
     // In line before the first request: the lock may be released while that is on its way.
     let mut waiter = waits.then(join);
@@ -119,7 +122,7 @@ async fn acquire_by_vote<E: Env>(
     }
     for round in 1u32.. {
         if let Some(waiter) = waiter.as_mut().filter(|_| has_to_wait) {
-            servers.wait_for_release(keys, waiter, give_up).await;
+            channel.wait_for_release(keys, waiter, give_up).await;
         }
         let token = if round == 1 { token.clone() } else { format!("{token}.{round}").into() };
         let once = Settings { block_time: Duration::ZERO, ..settings.clone() };
@@ -130,7 +133,7 @@ async fn acquire_by_vote<E: Env>(
             }
             Ok(held) => {
                 if has_to_wait {
-                    servers.tell_of_grant(keys, settings.expiry);
+                    channel.announce_grant(keys, settings.expiry);
                 }
                 waiter.into_iter().for_each(|waiter| waiter.place.served());
                 return Ok(held);
@@ -149,7 +152,7 @@ async fn acquire_once<E: Env>(
     keys: &Arc<LockKeys>,
     token: Arc<str>,
     started: Instant,
-    trouble: &mut WaitFault<'_, E>,
+    trouble: &mut FaultReporter<'_, E>,
 ) -> Result<HeldLock<E>, Failure> {
     let env = servers.env();
     let id = servers.inbox().mailboxes.new_id();
@@ -221,12 +224,11 @@ async fn acquire_once<E: Env>(
                 if servers.replaces_leases(keys) {
                     state.may_be_cut(now, settings.expiry, claim.doubt());
                 }
-                let (label, fence) = (settings.label.clone(), granted.fence);
-                let lease = Lease::new(keys.clone(), token, label.clone(), fence, state);
+                let fence = granted.fence;
+                let lease = Lease::new(keys.clone(), token, settings.label.clone(), fence, state);
                 let held = HeldLock::new(claim, mailbox, lease, now);
                 let (waited, requests) = (started.until(now), acquisition.requests());
-                let what = EventKind::Acquired { waited, requests, fence };
-                env.report(Event { key: keys.lock.clone(), label, what });
+                env.report(held.lease().event(EventKind::Acquired { waited, requests, fence }));
                 return Ok(held);
             }
             Step::Failed(failure) => return Err(failure),

@@ -1,9 +1,9 @@
 //! What the engine needs from its environment.
 
 use super::Event;
-use super::holding::lease::Lease;
+use super::lease::Lease;
 use super::reply::Reply;
-use super::waiting::mailboxes::Inbox;
+use super::waiting::inbox::Inbox;
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script};
 use crate::{ConnectionId, Instant};

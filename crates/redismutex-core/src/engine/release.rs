@@ -2,11 +2,11 @@
 
 use super::failover::restore_claim::RestoreClaim;
 use super::holding::claim::after_first_poll;
-use super::{Dispatch, Env, Event, EventKind, HeldLock, Lane, Lease};
+use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease};
 use crate::machine::{
     Extended, Extension, LossReason, Next, Outcome, REPLY_TIMEOUT, Release, Response,
 };
-use crate::protocol::{Fault, Request};
+use crate::protocol::Fault;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::time::Duration;
@@ -22,9 +22,7 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> Outcome {
     let HeldLock { keeper, mut claim, .. } = held;
     let (servers, lease) = (claim.servers().clone(), keeper.lease.clone());
     let env = servers.env();
-    let report = |what| {
-        env.report(Event { key: lease.keys.lock.clone(), label: lease.label.clone(), what });
-    };
+    let report = |kind| env.report(lease.event(kind));
     let lost = |reason| EventKind::Lost { reason, fence: lease.fence };
     let (now, deadline) = (env.now(), lease.deadline());
     let is_valid = lease.is_valid(now);
@@ -54,7 +52,7 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> Outcome {
     };
     match &outcome {
         Outcome::Released => {
-            servers.tell_of_release(&lease.keys);
+            servers.release_channel().announce_release(&lease.keys);
             report(EventKind::Released);
         }
         Outcome::Lost(reason) if is_valid => report(lost(reason.clone())),
@@ -108,8 +106,7 @@ pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendO
         if lease.deadline() < before {
             held.keeper.reschedule();
         }
-        let command = extension.command(&lease.token);
-        let request = Request { keys: lease.keys.clone(), command };
+        let request = lease.request(&extension);
         // Half of what is left: where the connection is silent, there has to be time for another
         // one.
         let patience = lease.remaining(now) / 2;
@@ -119,8 +116,7 @@ pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendO
         let under_way = UnderWay { env, lease: &lease, extension: Some(extension), ask };
         let (extended, news) = under_way.answered(patience).await;
         if let Some(reason) = news {
-            let what = EventKind::Lost { reason, fence: lease.fence };
-            env.report(Event { key: lease.keys.lock.clone(), label: lease.label.clone(), what });
+            env.report(lease.event(EventKind::Lost { reason, fence: lease.fence }));
         }
         match extended {
             Extended::Lasts(_) => {

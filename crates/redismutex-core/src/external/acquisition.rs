@@ -6,7 +6,8 @@
 use super::{Cleanup, Error, Grant, Reply, Step, answered, keys_of};
 use crate::engine::{Lease, NotAcquired};
 use crate::machine::{
-    self, AFTER_LEASE, Doubt, Failure, Granted, LeaseState, PendingRelease, Requester, Subscription,
+    self, AFTER_LEASE, Doubt, Failure, Granted, LeaseState, PendingRelease, Requester,
+    Subscription, WaiterId,
 };
 use crate::protocol::{AcquireReply, Fault};
 use crate::{Instant, Settings};
@@ -102,7 +103,7 @@ impl Acquisition {
     ) -> Result<Self, Error> {
         settings.check_values().map_err(|message| Error::Invalid { message })?;
         let (keys, token, label) = (keys_of(key)?, owner_token.into(), settings.label.clone());
-        let requester = Requester { keys, token, label, id: 0, giver };
+        let requester = Requester { keys, token, label, id: WaiterId::NONE, giver };
         let queues = has_scripts && !settings.block_time.is_zero();
         let mut acquisition = Self {
             machine: machine::Acquisition::new(requester.clone(), settings, now, None),

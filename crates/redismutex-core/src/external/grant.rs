@@ -3,7 +3,7 @@
 use super::{Cleanup, Error, NoteEnd, Reply, Step, answered};
 use crate::engine::Lease;
 use crate::machine::{self, AFTER_LEASE, Extended, LossReason, Next, PendingRelease};
-use crate::protocol::{Fault, Request};
+use crate::protocol::Fault;
 use crate::{Fence, Instant, Settings};
 use std::fmt;
 use std::sync::Arc;
@@ -137,9 +137,9 @@ impl Extension {
         };
         let Some(extension) = begun else { return Ok(Step::Done(None)) };
         self.lease.written(now, &extension, None);
-        let command = extension.command(&self.lease.token);
+        let request = self.lease.request(&extension);
         self.asked = Some((extension, now));
-        Ok(Step::Ask(Request { keys: self.lease.keys.clone(), command }))
+        Ok(Step::Ask(request))
     }
 
     /// What came of the request.

@@ -5,7 +5,7 @@
 
 mod event;
 
-pub use event::{Failure, Granted, Message, Requester, Step, Subscription};
+pub use event::{Failure, Granted, Message, Requester, Step, Subscription, WaiterId};
 
 use super::{Jitter, Response};
 use crate::lease::{self, ClockReading};
@@ -94,7 +94,7 @@ impl Acquisition {
         channel: Option<Arc<str>>,
     ) -> Self {
         let waits = !settings.block_time.is_zero();
-        let random = Jitter::new(&requester.token, requester.id);
+        let random = Jitter::new(&requester.token, requester.id.0);
         let mut this = Self {
             requester,
             expiry: settings.expiry,
@@ -385,7 +385,7 @@ impl Acquisition {
 
     fn entry(&self, reached: Result<&str, Duration>) -> Arc<[u8]> {
         let Requester { token, label, id, .. } = &self.requester;
-        waiter_entry(self.expiry, reached, *id, token, label).into()
+        waiter_entry(self.expiry, reached, id.0, token, label).into()
     }
 }
 

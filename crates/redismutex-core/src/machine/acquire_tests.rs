@@ -12,7 +12,7 @@ const fn ms(n: u64) -> Duration {
 
 fn requester() -> Requester {
     let keys = Arc::new(LockKeys::of(b"key").unwrap());
-    Requester { keys, token: "token".into(), label: "".into(), id: 7, giver: None }
+    Requester { keys, token: "token".into(), label: "".into(), id: WaiterId(7), giver: None }
 }
 
 fn with_block_time(block_time: Duration) -> Acquisition {

@@ -12,7 +12,7 @@ mod release;
 mod round_trip;
 
 pub use acquire::{
-    Acquisition, Failure, Granted, Message, REPLY_TIMEOUT, Requester, Step, Subscription,
+    Acquisition, Failure, Granted, Message, REPLY_TIMEOUT, Requester, Step, Subscription, WaiterId,
 };
 pub(crate) use cleanup::AFTER_LEASE;
 pub use cleanup::{Doubt, DroppedGuard, Notified, PendingRelease};

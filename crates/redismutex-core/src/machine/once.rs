@@ -121,7 +121,7 @@ impl Once {
         let done = |last, is_running| OnceStep::Done { last, is_running, due };
         self.state = match (reply.turn, reply.last, &self.state) {
             (Turn::Other, ..) => return due_at(reply.now_ms).map(|due| self.due = due),
-            (Turn::Run, ..) => State::Ended(OnceStep::Run(due)),
+            (Turn::Run, _, State::Starting(_)) => State::Ended(OnceStep::Run(due)),
             (Turn::Done, Some(last), State::Starting(_)) => {
                 State::Releasing(Some(done(last, reply.is_running)))
             }

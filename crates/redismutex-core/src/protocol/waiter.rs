@@ -91,9 +91,14 @@ for _, channel in ipairs(channels) do redis.pcall(publish, channel, ARGV[2]) end
 ";
 
 impl Push {
+    /// Encodes a hint for all waiters of a lock. `left` is the holder's remaining lease.
+    pub(crate) fn hint_for_all(keys: &LockKeys, left: Duration) -> Vec<u8> {
+        [format!("0 0 0 {} 0 ", left.as_millis()).as_bytes(), keys.lock.as_bytes()].concat()
+    }
+
     /// Sends a hint for everybody who waits for a lock of a cluster.
     pub fn hint_all(keys: &LockKeys) -> RawCommand {
-        let message = [b"0 0 0 0 0 ", keys.lock.as_bytes()].concat();
+        let message = Self::hint_for_all(keys, Duration::ZERO);
         let channels = keys.sharded_channel("*");
         words(&[b"EVAL", HINT_ALL.as_bytes(), b"0", channels.as_bytes(), &message])
     }

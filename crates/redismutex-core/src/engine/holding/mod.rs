@@ -1,7 +1,5 @@
-//! Keeping a granted lock: its lease, its renewals, and its release when the guard is dropped.
+//! Holding a lock: renewing the lease, and releasing the lock when its guard is dropped.
 
-pub(super) mod background;
 pub(super) mod claim;
 pub(super) mod held_lock;
-pub(super) mod lease;
 pub(super) mod watchdog;

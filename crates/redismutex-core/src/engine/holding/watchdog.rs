@@ -4,11 +4,10 @@
 //! for a release.
 
 use crate::engine::failover::restore_claim::RestoreClaim;
-use crate::engine::holding::background::Job;
+use crate::engine::lease::background::Job;
 use crate::engine::servers::dispatch::Detached;
 use crate::engine::{Dispatch, Env, Event, EventKind, Lane, Lease, Servers};
 use crate::machine::{Extended, Extension, PendingRelease, Response, RoundTrip};
-use crate::protocol::Request;
 use crate::{ConnectionId, Instant};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -42,6 +41,12 @@ struct UnderWay<E: Env> {
     is_new: bool,
 }
 
+impl<E: Env> UnderWay<E> {
+    fn new(ask: Dispatch<E>, work: Work, since: Instant, timeout: Duration) -> Self {
+        Self { ask, work, since, timeout, is_new: true }
+    }
+}
+
 enum Work {
     Renew(u64, Arc<Lease>, Extension),
     /// Over the callers' connection. An executor may not read it, so a missing reply does not mean
@@ -67,13 +72,7 @@ impl<E: Env> Watchdog<E> {
         let mut due = self.servers.inbox().background.take_due(now, room);
         for Detached { ask, release } in self.servers.take_detached() {
             let work = release.map_or(Work::Nothing, |(id, pending)| Work::Release(id, pending));
-            self.under_way.push_back(UnderWay {
-                ask,
-                work,
-                since: now,
-                timeout: RELEASE_TIMEOUT,
-                is_new: true,
-            });
+            self.under_way.push_back(UnderWay::new(ask, work, now, RELEASE_TIMEOUT));
         }
         let began = !due.is_empty();
         // Renewals first: a late release harms less than a late renewal.
@@ -105,8 +104,7 @@ impl<E: Env> Watchdog<E> {
                     return self.servers.inbox().background.forget(id);
                 };
                 holder = Some(RestoreClaim { lease: lease.clone(), releases: false });
-                let command = extension.command(&lease.token);
-                let request = Request { keys: lease.keys.clone(), command };
+                let request = lease.request(&extension);
                 let timeout = self.round_trip.renewal_timeout(lease.expiry(), lease.remaining(now));
                 // The lease may end before the background has a connection.
                 if has_few
@@ -116,13 +114,7 @@ impl<E: Env> Watchdog<E> {
                     let ask = self.servers.ask(Lane::Callers, request.clone(), Instant::NEVER);
                     let ask = ask.made_for(holder.clone());
                     let work = Work::Spare(id, lease.clone(), spare);
-                    self.under_way.push_back(UnderWay {
-                        ask,
-                        work,
-                        since: now,
-                        timeout,
-                        is_new: true,
-                    });
+                    self.under_way.push_back(UnderWay::new(ask, work, now, timeout));
                 }
                 (request, Work::Renew(id, lease, extension), timeout)
             }
@@ -131,7 +123,7 @@ impl<E: Env> Watchdog<E> {
             }
         };
         let ask = self.servers.ask(Lane::Background, request, Instant::NEVER).made_for(holder);
-        self.under_way.push_back(UnderWay { ask, work, since: now, timeout, is_new: true });
+        self.under_way.push_back(UnderWay::new(ask, work, now, timeout));
     }
 
     /// Handles the replies that have arrived and the requests that have timed out. Returns whether
@@ -230,8 +222,7 @@ impl<E: Env> Watchdog<E> {
             }
         };
         if let Some(what) = what {
-            let (key, label) = (lease.keys.lock.clone(), lease.label.clone());
-            self.servers.env().report(Event { key, label, what });
+            self.servers.env().report(lease.event(what));
         }
     }
 
@@ -239,7 +230,7 @@ impl<E: Env> Watchdog<E> {
         let background = &self.servers.inbox().background;
         self.servers.tell_end(&mut pending, answered);
         if answered.reply.is_ok() {
-            self.servers.tell_waiters_of(&mut pending);
+            self.servers.release_channel().announce_pending(&mut pending);
         }
         if let Some(when) = pending.answered(now, answered) {
             return background.again(id, Job::Release(pending.into()), when);

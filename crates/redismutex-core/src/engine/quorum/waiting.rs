@@ -4,10 +4,12 @@
 //! release a lock, which ends the pause before the next poll, and when a waiter has acquired it,
 //! which saves the others from asking.
 
-use crate::engine::quorum::local_queue::{LocalWaiter, ReleaseNotice};
-use crate::engine::{Connection, Env, Lane, Reply, Servers, within};
+use crate::engine::waiting::local_queue::{
+    FIRST_PAUSE_AFTER_RELEASE, LastRelease, LocalQueues, LocalWaiter, Notice, ReleaseNotice,
+};
+use crate::engine::{Connection, Env, Lane, Route, within};
 use crate::machine::{Jitter, Notified, PendingRelease};
-use crate::protocol::LockKeys;
+use crate::protocol::{LockKeys, Push};
 use crate::{ConnectionId, Instant, Settings};
 use std::future::{Future as _, poll_fn};
 use std::pin::Pin;
@@ -21,34 +23,12 @@ const CHANNELS: u16 = 16;
 /// not the first one waits for longer the next time, so that few ask at once however many wait; who
 /// did not come to ask waits for less.
 const SHORTEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(2);
-const FIRST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(320);
 /// Where they split the votes, each pause after that is this many times as long.
 const BACK_OFF: u32 = 4;
 
 fn channel(keys: &LockKeys) -> Arc<str> {
     format!("redismutex:released:{}", keys.slot() % CHANNELS).into()
-}
-
-/// A release of a lock of a quorum by this process.
-pub(crate) struct LastRelease {
-    pub(crate) at: Instant,
-    told: Vec<Notice>,
-}
-
-/// A message to those that listen at one server.
-struct Notice {
-    /// Whether this process listens there.
-    is_heard_here: bool,
-    /// How many connections hear it.
-    reply: Reply,
-}
-
-impl LastRelease {
-    /// Whether waiters that heard of it may still be about to ask.
-    pub(crate) fn is_recent(&self, now: Instant) -> bool {
-        now < self.at + FIRST_PAUSE_AFTER_RELEASE
-    }
 }
 
 /// A waiter for a lock of a quorum.
@@ -82,29 +62,37 @@ impl Waiter {
     }
 }
 
-impl<E: Env> Servers<E> {
+/// The Pub/Sub channel on which the clients of a quorum announce releases and grants. With a single
+/// server nothing is announced.
+pub(crate) struct ReleaseChannel<'a, E: Env> {
+    pub(crate) env: &'a E,
+    pub(crate) voters: &'a [Route<E>],
+    pub(crate) local: &'a LocalQueues,
+}
+
+impl<E: Env> ReleaseChannel<'_, E> {
     /// Tells those that wait for the lock of this release, unless they know or need not know.
-    pub(crate) fn tell_waiters_of(&self, pending: &mut PendingRelease) {
+    pub(crate) fn announce_pending(&self, pending: &mut PendingRelease) {
         if pending.told == Notified::NotYet {
             pending.told = Notified::Released;
-            self.tell_of_release(&pending.keys);
+            self.announce_release(&pending.keys);
         }
     }
 
     /// A lock of a quorum was released: tells those that wait for it. The connections carry this
     /// behind the release.
-    pub(crate) fn tell_of_release(&self, keys: &LockKeys) {
-        let told = self.tell_waiters(keys, Duration::ZERO);
+    pub(crate) fn announce_release(&self, keys: &LockKeys) {
+        let told = self.publish(keys, Duration::ZERO);
         if !told.is_empty() {
-            self.inbox().lines.released(&keys.lock, LastRelease { at: self.env().now(), told });
+            self.local.released(&keys.lock, LastRelease { at: self.env.now(), told });
         }
     }
 
     /// Whether this process has just released the lock, and others may be waiting for it: they hear
     /// of it only now.
-    pub(crate) async fn is_next_for_others(&self, keys: &LockKeys) -> bool {
-        let Some(last) = self.inbox().lines.last_release(&keys.lock) else { return false };
-        if !last.is_recent(self.env().now()) {
+    pub(crate) async fn has_remote_waiters(&self, keys: &LockKeys) -> bool {
+        let Some(last) = self.local.last_release(&keys.lock) else { return false };
+        if !last.is_recent(self.env.now()) {
             return false;
         }
         let (until, mut told) = (last.at + FIRST_PAUSE_AFTER_RELEASE, last.told);
@@ -126,24 +114,23 @@ impl<E: Env> Servers<E> {
             }
             if answered >= majority { Poll::Ready(false) } else { Poll::Pending }
         });
-        self.env().waits_for(None);
-        within(self.env(), until, others_hear).await.unwrap_or(false)
+        self.env.waits_for(None);
+        within(self.env, until, others_hear).await.unwrap_or(false)
     }
 
     /// A waiter has acquired a lock of a quorum, for a lease of this length: tells the others.
-    pub(crate) fn tell_of_grant(&self, keys: &LockKeys, expiry: Duration) {
-        self.tell_waiters(keys, expiry);
+    pub(crate) fn announce_grant(&self, keys: &LockKeys, expiry: Duration) {
+        self.publish(keys, expiry);
     }
 
-    fn tell_waiters(&self, keys: &LockKeys, left: Duration) -> Vec<Notice> {
-        if !self.is_quorum() {
+    fn publish(&self, keys: &LockKeys, left: Duration) -> Vec<Notice> {
+        if self.voters.len() == 1 {
             return Vec::new();
         }
-        let head = format!("0 0 0 {} 0 ", left.as_millis());
-        let message = [head.as_bytes(), keys.lock.as_bytes()].concat();
+        let message = Push::hint_for_all(keys, left);
         let channel = channel(keys);
         let words = [vec![b"PUBLISH".to_vec(), channel.as_bytes().to_vec(), message]];
-        let open = self.voters().iter().filter_map(|it| it.node(keys).current(Lane::Callers));
+        let open = self.voters.iter().filter_map(|it| it.node(keys).current(Lane::Callers));
         let told = open.filter_map(|connection| {
             let reply = connection.send(&words).pop()?;
             let is_heard_here = connection.is_subscribed(&channel);
@@ -159,14 +146,14 @@ impl<E: Env> Servers<E> {
         waiter: &mut Waiter,
         give_up: Instant,
     ) {
-        let env = self.env();
+        let env = self.env;
         let mut until = waiter.next_poll(env.now()).min(give_up);
         waiter.longest_pause = (waiter.longest_pause * BACK_OFF).min(waiter.delay);
         let mut was_released = false;
         waiter.place.relies_on(None);
         loop {
             if waiter.place.source().is_none() {
-                let source = within(env, until, self.source_of_news(keys)).await;
+                let source = within(env, until, self.subscribe(keys)).await;
                 let (source, is_new) = source.unwrap_or_default();
                 waiter.place.relies_on(source);
                 if is_new && (source.is_some() || waiter.place.ahead() == 0) {
@@ -204,9 +191,9 @@ impl<E: Env> Servers<E> {
 
     /// Subscribes at one server: its connection, and whether nobody had before. `None`: none takes a
     /// subscription, or none is connected yet, which is new, too.
-    async fn source_of_news(&self, keys: &LockKeys) -> (Option<ConnectionId>, bool) {
+    async fn subscribe(&self, keys: &LockKeys) -> (Option<ConnectionId>, bool) {
         let (channel, mut is_connected) = (channel(keys), false);
-        for route in self.voters() {
+        for route in self.voters {
             let node = route.node(keys);
             is_connected |= node.current(Lane::Callers).is_some();
             let stood = node.current(Lane::Callers).is_some_and(|it| it.is_subscribed(&channel));

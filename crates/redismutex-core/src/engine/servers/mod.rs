@@ -3,6 +3,7 @@
 pub(super) mod dispatch;
 
 use crate::engine::quorum::same_server::{Voter, find_duplicate};
+use crate::engine::quorum::waiting::ReleaseChannel;
 use crate::engine::sync::lock;
 use crate::engine::transport::route::Route;
 use crate::engine::{Connection as _, Env, Event, EventKind, Inbox, Lane, Node, WaitFaults};
@@ -56,6 +57,10 @@ impl<E: Env> Servers<E> {
     /// The waits that get no answer.
     pub fn troubles(&self) -> &WaitFaults {
         &self.troubles
+    }
+
+    pub(crate) fn release_channel(&self) -> ReleaseChannel<'_, E> {
+        ReleaseChannel { env: &self.env, voters: &self.voters, local: &self.inbox.local_queues }
     }
 
     pub(crate) fn voters(&self) -> &[Route<E>] {
@@ -238,7 +243,7 @@ impl<E: Env> Servers<E> {
         let mut ask = self.ask(Lane::Callers, pending.request(), Instant::NEVER);
         let polled = Pin::new(&mut ask).poll(&mut Context::from_waker(Waker::noop()));
         // Before this process can take the lock again.
-        self.tell_waiters_of(&mut pending);
+        self.release_channel().announce_pending(&mut pending);
         // Nobody may get round to it: the process may be about to end.
         let open = |route: &Route<E>| route.node(&pending.keys).current(Lane::Callers);
         self.voters.iter().filter_map(open).for_each(|connection| connection.write_now());

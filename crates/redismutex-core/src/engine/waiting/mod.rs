@@ -1,4 +1,6 @@
-//! Waiting in a server's queue: the delivery of pushed grants and hints.
+//! The waiters of one mutex, and the delivery of Pub/Sub messages to them. Does no I/O.
 
 pub(super) mod faults;
+pub(super) mod inbox;
+pub(super) mod local_queue;
 pub(super) mod mailboxes;

@@ -63,6 +63,15 @@ pub struct Message {
     pub push: Push,
 }
 
+/// Identifies a waiter among those of one mutex. A later waiter has a greater id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaiterId(pub u64);
+
+impl WaiterId {
+    /// For a driver that matches messages by owner token. Less than any other id.
+    pub const NONE: Self = Self(0);
+}
+
 /// Who asks, and for what.
 #[derive(Clone, Debug)]
 pub struct Requester {
@@ -72,8 +81,8 @@ pub struct Requester {
     pub token: Arc<str>,
     /// For people who look at the lock.
     pub label: Arc<str>,
-    /// Tells the waiters of one process apart.
-    pub id: u64,
+    /// Addresses the messages for this acquisition.
+    pub id: WaiterId,
     /// The owner token under which the lock stands, where it is to be taken over.
     pub giver: Option<Arc<str>>,
 }

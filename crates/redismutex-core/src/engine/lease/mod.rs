@@ -1,11 +1,15 @@
 //! The lease of one guard, as all see it who share it: the guard, the timer, the watchdog, and
 //! those that wait for its loss.
 
-use crate::engine::quorum::missing_votes::MissingVotes;
+pub(super) mod background;
+mod missing_votes;
+
+use super::{Event, EventKind};
 use crate::engine::sync::{lock, wake};
-use crate::machine::{Extended, Extension, LeaseState, LossReason, Phase};
-use crate::protocol::{Fault, LockKeys};
+use crate::machine::{Extended, Extension, LeaseState, LossReason, Phase, Response};
+use crate::protocol::{Fault, LockKeys, Request};
 use crate::{ConnectionId, Fence, Instant};
+use missing_votes::MissingVotes;
 use std::any::Any;
 use std::future::Future;
 use std::pin::Pin;
@@ -51,6 +55,15 @@ impl Lease {
     /// What a face keeps for as long as the lease: made by the first call, the same for all others.
     pub fn attached<T: Any + Send + Sync>(&self, make: impl FnOnce() -> T) -> Option<Arc<T>> {
         self.attached.get_or_init(|| Arc::new(make())).clone().downcast().ok()
+    }
+
+    pub(crate) fn event(&self, what: EventKind) -> Event {
+        Event { key: self.keys.lock.clone(), label: self.label.clone(), what }
+    }
+
+    /// The request that carries out `extension`.
+    pub(crate) fn request(&self, extension: &Extension) -> Request {
+        Request { keys: self.keys.clone(), command: extension.command(&self.token) }
     }
 
     fn read<T>(&self, read: impl FnOnce(&LeaseState) -> T) -> T {
@@ -158,7 +171,7 @@ impl Lease {
         &self,
         now: Instant,
         extension: &Extension,
-        answered: crate::machine::Response,
+        answered: Response,
     ) -> (Extended, Option<LossReason>) {
         self.change(|lease| lease.answered(now, extension, answered))
     }

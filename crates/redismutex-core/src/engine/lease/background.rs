@@ -1,7 +1,7 @@
 //! The schedule of the background: renewals and late releases.
 
+use super::Lease;
 use crate::Instant;
-use crate::engine::holding::lease::Lease;
 use crate::engine::sync::lock;
 use crate::machine::PendingRelease;
 use std::collections::BTreeMap;

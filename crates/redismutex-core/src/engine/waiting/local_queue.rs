@@ -3,13 +3,18 @@
 //! No server keeps a queue for them. Only the first one asks when the lock is released, so that a
 //! release costs the servers the same however many wait in a process.
 
-use crate::ConnectionId;
-use crate::engine::quorum::waiting::LastRelease;
+use crate::engine::Reply;
 use crate::engine::sync::{lock, wake};
+use crate::machine::WaiterId;
 use crate::protocol::Key;
+use crate::{ConnectionId, Instant};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// After a release, waiters at first spread their requests over this time.
+pub(crate) const FIRST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(10);
 
 /// What a waiter is told of its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,24 +34,48 @@ struct QueuePosition {
     waker: Option<Waker>,
 }
 
+/// A release of a lock of a quorum by this process.
+pub(crate) struct LastRelease {
+    pub(crate) at: Instant,
+    pub(crate) told: Vec<Notice>,
+}
+
+/// A message to those that listen at one server.
+pub(crate) struct Notice {
+    /// Whether this process listens there.
+    pub(crate) is_heard_here: bool,
+    /// How many connections hear it.
+    pub(crate) reply: Reply,
+}
+
+impl LastRelease {
+    /// Whether waiters that heard of it may still be about to ask.
+    pub(crate) fn is_recent(&self, now: Instant) -> bool {
+        now < self.at + FIRST_PAUSE_AFTER_RELEASE
+    }
+}
+
 /// The lines of all locks.
 #[derive(Default)]
 pub(crate) struct LocalQueues {
-    places: Mutex<BTreeMap<(Key, u64), QueuePosition>>,
+    places: Mutex<BTreeMap<(Key, WaiterId), QueuePosition>>,
     /// What this process has released just now.
     releases: Mutex<BTreeMap<Key, LastRelease>>,
 }
 
 impl LocalQueues {
     /// Joins the line for a lock. `id` is greater than that of everybody who stands there.
-    pub(crate) fn join(self: &Arc<Self>, key: &Key, id: u64) -> LocalWaiter {
+    pub(crate) fn join(self: &Arc<Self>, key: &Key, id: WaiterId) -> LocalWaiter {
         lock(&self.places).insert((key.clone(), id), QueuePosition::default());
         LocalWaiter { lines: self.clone(), place: (key.clone(), id), has_lock: false }
     }
 
     /// Whether anybody waits for the lock.
     pub(crate) fn has(&self, key: &Key) -> bool {
-        lock(&self.places).range((key.clone(), 0)..).next().is_some_and(|((of, _), _)| of == key)
+        lock(&self.places)
+            .range((key.clone(), WaiterId::NONE)..)
+            .next()
+            .is_some_and(|((of, _), _)| of == key)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -68,7 +97,10 @@ impl LocalQueues {
     /// Tells the first who waits for the lock.
     pub(crate) fn tell(&self, key: &Key, news: ReleaseNotice) {
         let mut places = lock(&self.places);
-        let first = places.range_mut((key.clone(), 0)..).next().filter(|((of, _), _)| of == key);
+        let first = places
+            .range_mut((key.clone(), WaiterId::NONE)..)
+            .next()
+            .filter(|((of, _), _)| of == key);
         let waker = first.and_then(|(_, place)| {
             place.news = Some(news);
             place.waker.take()
@@ -95,14 +127,14 @@ impl LocalQueues {
 /// A place in the line for a lock, left when this is dropped.
 pub(crate) struct LocalWaiter {
     lines: Arc<LocalQueues>,
-    place: (Key, u64),
+    place: (Key, WaiterId),
     has_lock: bool,
 }
 
 impl LocalWaiter {
     /// How many of this process came before.
     pub(crate) fn ahead(&self) -> usize {
-        let first = (self.place.0.clone(), 0);
+        let first = (self.place.0.clone(), WaiterId::NONE);
         lock(&self.lines.places).range(first..self.place.clone()).count()
     }
 
@@ -139,7 +171,7 @@ impl Drop for LocalWaiter {
     fn drop(&mut self) {
         let was_first = {
             let mut places = lock(&self.lines.places);
-            let first = (self.place.0.clone(), 0);
+            let first = (self.place.0.clone(), WaiterId::NONE);
             let was_first = places.range(first..self.place.clone()).next().is_none();
             places.remove(&self.place);
             was_first
@@ -164,8 +196,8 @@ mod tests {
     fn release_wakes_the_first_waiter_of_its_lock_alone() {
         let lines: Arc<LocalQueues> = Arc::default();
         let [key, other] = [Key::new(b"key"), Key::new(b"other")];
-        let [first, next] = [1, 2].map(|id| lines.join(&key, id));
-        let of_other = lines.join(&other, 3);
+        let [first, next] = [1, 2].map(|id| lines.join(&key, WaiterId(id)));
+        let of_other = lines.join(&other, WaiterId(3));
         assert_eq!([&first, &next, &of_other].map(LocalWaiter::ahead), [0, 1, 0]);
         lines.tell(&key, ReleaseNotice::MayBeFree);
         lines.tell(&other, ReleaseNotice::Taken);
@@ -179,7 +211,7 @@ mod tests {
     fn waiter_that_gives_up_leaves_the_news_to_the_next() {
         let lines: Arc<LocalQueues> = Arc::default();
         let key = Key::new(b"key");
-        let [first, second, third] = [1, 2, 3].map(|id| lines.join(&key, id));
+        let [first, second, third] = [1, 2, 3].map(|id| lines.join(&key, WaiterId(id)));
         lines.tell(&key, ReleaseNotice::MayBeFree);
         drop(first);
         assert_eq!(look(&second), Poll::Ready(ReleaseNotice::MayBeFree));
@@ -192,7 +224,7 @@ mod tests {
     #[test]
     fn end_of_a_connection_is_told_to_those_who_rely_on_it() {
         let lines: Arc<LocalQueues> = Arc::default();
-        let places = [1, 2].map(|id| lines.join(&Key::new(b"key"), id));
+        let places = [1, 2].map(|id| lines.join(&Key::new(b"key"), WaiterId(id)));
         places[1].relies_on(Some(ConnectionId(7)));
         lines.closed(Some(ConnectionId(7)));
         assert!(look(&places[0]).is_pending());

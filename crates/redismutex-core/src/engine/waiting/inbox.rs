@@ -1,0 +1,145 @@
+//! Routes messages and disconnects from the connections to waiters and leases.
+
+use super::local_queue::{LocalQueues, ReleaseNotice};
+use super::mailboxes::Mailboxes;
+use crate::engine::Background;
+use crate::machine::{Message, PendingRelease};
+use crate::protocol::{Key, LockKeys, Push, slot_of};
+use crate::{ConnectionId, Instant};
+use std::sync::Arc;
+
+/// What the connections of a mutex report to.
+#[derive(Default)]
+pub struct Inbox {
+    /// The waiters.
+    pub mailboxes: Arc<Mailboxes>,
+    /// Those of a quorum.
+    pub(crate) local_queues: Arc<LocalQueues>,
+    /// Renewals and late releases.
+    pub background: Arc<Background>,
+}
+
+impl Inbox {
+    /// Whether nobody waits.
+    pub fn is_empty(&self) -> bool {
+        self.mailboxes.is_empty() && self.local_queues.is_empty()
+    }
+
+    /// A message was read. A grant for a waiter that has gone is given back, so that the next one
+    /// gets it.
+    pub fn message(&self, received: Instant, connection: ConnectionId, push: Push) {
+        if push.is_for_all() {
+            let news =
+                if push.expiry.is_zero() { ReleaseNotice::MayBeFree } else { ReleaseNotice::Taken };
+            self.local_queues.tell(&Key::new(&push.lock), news);
+        }
+        let Some(unclaimed) = self.mailboxes.deliver(Message { received, connection, push }) else {
+            return;
+        };
+        if unclaimed.push.is_hint() {
+            return;
+        }
+        let Push { token, lock, expiry, .. } = unclaimed.push;
+        if let Ok(keys) = LockKeys::of(&lock) {
+            let pending = PendingRelease::new(keys.into(), token.into(), received + expiry);
+            self.background.give_back(pending, received);
+        }
+    }
+
+    /// A connection has ended: its waiters ask again, and every lease is renewed now, so that a
+    /// loss is noticed early. `None` wakes the waiters that have no connection.
+    pub fn closed(&self, connection: Option<ConnectionId>) {
+        self.mailboxes.disconnect(connection, |_| true);
+        self.local_queues.closed(connection);
+        self.background.renew_now(|_| true);
+    }
+
+    /// The server has ended a subscription, because the slot of the channel has moved: its waiters
+    /// ask again and its leases are renewed, and so both learn where.
+    pub fn unsubscribed(&self, connection: ConnectionId, channel: &[u8]) {
+        let slot = slot_of(channel);
+        self.mailboxes.disconnect(Some(connection), |key| slot_of(key.as_bytes()) == slot);
+        self.background.renew_now(|lease| lease.keys.slot() == slot);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Fence;
+    use crate::engine::{Mail, MailboxGuard};
+    use crate::machine::WaiterId;
+    use std::task::{Context, Poll, Waker};
+    use std::time::Duration;
+
+    fn push(id: u64, fence: u64) -> Push {
+        let (token, lock) = ("token".to_owned(), b"key".to_vec());
+        Push { id, granted_us: 1, fence: Fence(fence), expiry: Duration::ZERO, token, lock }
+    }
+
+    fn register(inbox: &Inbox, id: u64) -> MailboxGuard {
+        inbox.mailboxes.register(WaiterId(id), &Key::new(b"key"))
+    }
+
+    fn look(place: &MailboxGuard) -> Poll<Mail> {
+        place.poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn end_of_the_connection_is_told_before_a_message() {
+        let inbox = Inbox::default();
+        let (one, other) = (register(&inbox, 1), register(&inbox, 2));
+        one.relies_on(Some(ConnectionId(7)));
+        other.relies_on(Some(ConnectionId(8)));
+        inbox.message(Instant(0), ConnectionId(9), push(1, 9));
+        inbox.closed(Some(ConnectionId(7)));
+        assert!(matches!(look(&one), Poll::Ready(Mail::Disconnected)));
+        assert!(matches!(look(&one), Poll::Ready(Mail::Message(_))));
+        assert!(look(&one).is_pending());
+        assert!(look(&other).is_pending(), "it relies on another connection");
+    }
+
+    #[test]
+    fn hint_for_all_reaches_everybody_and_replaces_no_grant() {
+        let inbox = Inbox::default();
+        let (granted, other) = (register(&inbox, 1), register(&inbox, 2));
+        inbox.message(Instant(0), ConnectionId(1), push(1, 9));
+        inbox.message(Instant(0), ConnectionId(1), push(0, 0));
+        let Poll::Ready(Mail::Message(kept)) = look(&granted) else { panic!() };
+        assert_eq!(kept.push.fence, Fence(9));
+        assert!(matches!(look(&other), Poll::Ready(Mail::Message(_))));
+    }
+
+    /// All waiters asked again for each slot that moved.
+    #[test]
+    fn end_of_a_subscription_is_told_to_the_waiters_of_its_slot() {
+        let inbox = Inbox::default();
+        let keys = ["{a}:1", "{a}:2", "{b}"].map(|key| LockKeys::of(key.as_bytes()).unwrap());
+        let waiters =
+            [0, 1, 2].map(|at| inbox.mailboxes.register(WaiterId(at as u64 + 1), &keys[at].lock));
+        waiters.iter().for_each(|waiter| waiter.relies_on(Some(ConnectionId(7))));
+        inbox.unsubscribed(ConnectionId(7), keys[0].sharded_channel("process").as_bytes());
+        assert_eq!([true, true, false], waiters.each_ref().map(|it| look(it).is_ready()));
+    }
+
+    /// A mailbox has room for one message.
+    #[test]
+    fn hint_for_another_lock_replaces_no_message() {
+        let inbox = Inbox::default();
+        let waiter = register(&inbox, 1);
+        inbox.message(Instant(0), ConnectionId(1), push(0, 0));
+        inbox.message(Instant(0), ConnectionId(1), Push { lock: b"other".to_vec(), ..push(0, 0) });
+        let Poll::Ready(Mail::Message(kept)) = look(&waiter) else { panic!() };
+        assert_eq!(kept.push.lock, b"key");
+        assert!(look(&waiter).is_pending());
+    }
+
+    #[test]
+    fn grant_for_a_waiter_that_has_gone_is_given_back() {
+        let inbox = Inbox::default();
+        inbox.message(Instant(0), ConnectionId(1), push(1, 0));
+        assert!(inbox.background.is_idle(), "a hint grants nothing");
+        inbox.message(Instant(0), ConnectionId(1), push(1, 9));
+        assert!(!inbox.background.is_idle());
+    }
+}
