@@ -342,6 +342,8 @@ class Grant:
     """A lock that is held."""
 
     @property
+    def token(self) -> str: ...
+    @property
     def fence(self) -> int | None: ...
     @property
     def due(self) -> float | None:

@@ -128,7 +128,7 @@ class ClientTransport(Transport):
         finally:
             place.leave(isinstance(result, _core.Grant))
         if isinstance(result, _core.Grant):
-            return ClientGrant(self._dialect, result, key, value, settings["renew"])
+            return ClientGrant(self._dialect, result, key, settings["renew"])
         await self._clean_up(wanted, None)
         return result
 
@@ -200,14 +200,14 @@ class _Renewing:
 class ClientGrant(Grant):
     """A lock that is held through a client."""
 
-    def __init__(self, dialect: Dialect, grant: _core.Grant, key: Name, value: str, renew: bool) -> None:
+    def __init__(self, dialect: Dialect, grant: _core.Grant, key: Name, renew: bool) -> None:
         loop = asyncio.get_running_loop()
         renewing = _Renewing(dialect, grant) if renew else None
 
         def owe(release: _core.Release) -> None:
             _clean_up_later(loop, dialect, key, release.cleanup)
 
-        super().__init__(dialect, grant, key, value, renewing, owe)
+        super().__init__(dialect, grant, key, renewing, owe)
 
     async def wait_lost(self) -> None:
         while not self.is_lost():

@@ -85,7 +85,6 @@ class Grant:
         dialect: Dialect,
         grant: _core.Grant,
         key: Name,
-        value: str,
         renewing: Optional[Renewing],
         owe: Callable[[_core.Release], None],
     ) -> None:
@@ -96,7 +95,7 @@ class Grant:
         self._key = key
         self._renewing = renewing
         self._process = process = os.getpid()
-        self.value: str = value
+        self.value: str = grant.token
         self.fence: Optional[int] = grant.fence
         self.due: Optional[float] = grant.due
         self.renewal_fault: Callable[[], Optional[str]] = grant.renewal_fault

@@ -68,7 +68,7 @@ class ClientTransport(Transport):
             )
             place.leave(isinstance(result, _core.Grant))
             if isinstance(result, _core.Grant):
-                return ClientGrant(self._dialect, result, key, value, settings["renew"])
+                return ClientGrant(self._dialect, result, key, settings["renew"])
             self._clean_up(wanted, None)
             return result
         except BaseException as error:
@@ -95,12 +95,12 @@ class ClientTransport(Transport):
 class ClientGrant(Grant):
     """A lock that is held through a client."""
 
-    def __init__(self, dialect: Dialect, grant: _core.Grant, key: Name, value: str, renew: bool) -> None:
+    def __init__(self, dialect: Dialect, grant: _core.Grant, key: Name, renew: bool) -> None:
         renewing: Optional[Job] = None
         if renew:
             server = server_of(dialect.client)
             renewing = renewals().add(grant.renewal_due(), lambda: _step(dialect, grant.renew()), server)
-        super().__init__(dialect, grant, key, value, renewing, partial(_owe, dialect, key))
+        super().__init__(dialect, grant, key, renewing, partial(_owe, dialect, key))
 
     def lost_within(self, seconds: float) -> bool:
         if not self.is_lost():
