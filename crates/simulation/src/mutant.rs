@@ -1,6 +1,6 @@
 //! What a mistake made on purpose is, and how it is made.
 
-use crate::plan::Weather;
+use crate::weather::Weather;
 use redismutex_core::protocol::settling::{self, Confirmed, ERA, EraScope};
 use redismutex_core::protocol::{Batch, Script};
 use std::path::Path;

@@ -1,16 +1,19 @@
 //! The engine's `Env` for a process of the simulated world.
 
+use crate::clients::connection::Link;
+use crate::judge::Judge;
 use crate::mutant::Twist;
-use crate::world::client::{Client, Link, Phase};
-use crate::world::network::Up;
+use crate::sim::Sim;
+use crate::world::client::{Client, Phase};
+use crate::world::message::Up;
 use crate::world::slots::{address_of, member_at};
-use crate::world::{Alarm, Sim};
+use crate::world::{Alarm, World};
 use redismutex_core::Instant;
-use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease};
+use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease, Node};
 use redismutex_core::protocol::Fault;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -39,6 +42,10 @@ pub(crate) enum Place {
 }
 
 impl SimEnv {
+    pub(crate) fn judge<T>(&self, observe: impl FnOnce(&mut Judge, &World) -> T) -> T {
+        self.sim.judge(observe)
+    }
+
     fn alarm(&self, when: Instant, what: Alarm) -> Set {
         let alarm = self.sim.with(|world| world.set_alarm(self.process, when, what));
         Set { sim: self.sim.clone(), alarm }
@@ -61,8 +68,8 @@ impl Env for SimEnv {
 
     fn dial(&self, opening: ConnectOptions) -> Dial {
         let ConnectOptions { lane, channels, inbox, .. } = opening;
+        self.sim.judge(|judge, world| judge.connects(world, self.process, &inbox));
         let wire = self.sim.with(|world| {
-            world.connects(self.process, &inbox);
             let client = Client::new(lane, inbox, world.clock(self.process));
             let server = match self.place {
                 Place::Address => world.behind_the_address(),
@@ -93,7 +100,6 @@ impl Env for SimEnv {
                 EventKind::Renewed => tally.renewals += 1,
                 EventKind::Lost { .. } => {
                     tally.losses += 1;
-                    world.has_lost();
                 }
                 _ => {}
             }
@@ -216,4 +222,22 @@ pub(crate) async fn for_at_most<T>(
     future: impl Future<Output = T>,
 ) -> Option<T> {
     redismutex_core::engine::within(env, env.now() + longest, future).await
+}
+
+/// Makes a node leave its server when the Sentinels name another one.
+pub(crate) async fn follow(env: SimEnv, node: Weak<Node<SimEnv>>) {
+    loop {
+        let news = |cx: &mut Context<'_>| {
+            env.sim.with(|world| {
+                let known = &mut world.processes[env.process].known;
+                (known.waker, known.has_follower) = (Some(cx.waker().clone()), true);
+                known.news.take().map_or(Poll::Pending, Poll::Ready)
+            })
+        };
+        let finder = poll_fn(news).await;
+        let Some(node) = node.upgrade() else {
+            return env.sim.with(|world| world.processes[env.process].known.has_follower = false);
+        };
+        node.replaced("the Sentinels name another primary", finder);
+    }
 }

@@ -1,11 +1,11 @@
 //! The workers of the processes: they want locks, and hold, extend, release, drop and leak them.
 
+use crate::clients::connection::Link;
 use crate::clients::env::{SimEnv, for_at_most, pause};
 use crate::plan::{Plan, Weather};
 use crate::time::ms;
 use crate::world::World;
-use crate::world::client::Link;
-use crate::world::network::Call;
+use crate::world::message::Call;
 use redismutex_core::engine::{
     ConnectOptions, Connection as _, Env as _, HeldLock, Inbox, Lane, Lease, Lost, Servers,
     acquire, adopt, extend, leak, release,
@@ -36,9 +36,9 @@ impl SimEnv {
     /// A lock, and an owner token for it.
     fn some_lock(&self, prefix: &str) -> (usize, Arc<LockKeys>, Arc<str>) {
         self.sim.with(|world| {
-            let key = world.rng.below(world.judge.keys.len());
+            let key = world.rng.below(world.keys.len());
             let token = format!("{prefix}{}", world.unique());
-            (key, world.judge.keys[key].clone(), token.into())
+            (key, world.keys[key].clone(), token.into())
         })
     }
 
@@ -67,12 +67,13 @@ impl Worker {
         let (settings, giver) = match given {
             None => (settings, None),
             Some((of, giver)) => {
-                (key, keys) = (of, env.sim.with(|world| world.judge.keys[of].clone()));
+                (key, keys) = (of, env.sim.with(|world| world.keys[of].clone()));
                 // It is taken over at once, or not at all.
                 (Settings { block_time: Duration::ZERO, ..settings }, Some(giver))
             }
         };
-        let wait = env.sim.with(|world| world.begins_to_wait(env.process, key, &token, &settings));
+        let wait = env
+            .judge(|judge, world| judge.begins_to_wait(world, env.process, key, &token, &settings));
         let cancelled = env.draw(|rng, _| rng.chance(0.1).then(|| rng.between(ms(1), ms(3_000))));
         let acquiring = async {
             let (servers, token) = (self.servers.clone(), token.clone());
@@ -85,11 +86,11 @@ impl Worker {
             None => Some(acquiring.await),
             Some(after) => for_at_most(env, after, acquiring).await,
         };
-        env.sim.with(|world| world.ends_to_wait(wait, outcome.is_some()));
+        env.judge(|judge, world| judge.ends_to_wait(world, wait, outcome.is_some()));
         let is_leaked = match outcome {
             Some(Ok(held)) => {
-                env.sim.with(|world| {
-                    world.believes(env.process, key, held.lease(), settings.max_hold);
+                env.judge(|judge, world| {
+                    judge.believes(world, env.process, key, held.lease(), settings.max_hold);
                 });
                 self.hold(key, held).await
             }
@@ -103,9 +104,9 @@ impl Worker {
                 false
             }
         };
-        env.sim.with(|world| match is_leaked {
-            true => world.may_come_back(token),
-            false => world.should_be_given_back(key, &token),
+        env.judge(|judge, world| match is_leaked {
+            true => judge.may_come_back(token),
+            false => judge.should_be_given_back(world, key, &token),
         });
     }
 
@@ -131,7 +132,7 @@ impl Worker {
             _ => 1,
         });
         let (token, lease) = (held.lease().token.clone(), held.lease().clone());
-        env.sim.with(|world| world.had(&lease));
+        env.judge(|judge, world| judge.had(world, &lease));
         let is_given = how == 13 && leaks == 1;
         match how {
             _ if how < leaks => leak(held),
@@ -145,7 +146,9 @@ impl Worker {
             11 | 12 => drop(for_at_most(env, brief, release(held)).await),
             _ => {
                 let outcome = release(held).await;
-                env.sim.with(|world| world.released(env.process, &token, &lease, &outcome));
+                env.judge(|judge, world| {
+                    judge.released(world, env.process, &token, &lease, &outcome)
+                });
             }
         }
         how < leaks || is_given
@@ -156,7 +159,7 @@ impl Worker {
             let shortest = if plan.weather == Weather::Calm { 2_000 } else { 20 };
             rng.between(ms(shortest), plan.longest_expiry)
         });
-        self.env.sim.with(|world| world.extends(key, held.lease(), to));
+        self.env.judge(|judge, world| judge.extends(world, key, held.lease(), to));
         let cancelled =
             self.env.draw(|rng, _| rng.chance(0.3).then(|| rng.between(ms(1), ms(500))));
         let token = held.lease().token.clone();
@@ -245,7 +248,7 @@ async fn take_plainly(env: &SimEnv, link: &Link) {
     }
     let state = LeaseState::new(lease::deadline(sent, expiry), expiry, None);
     let lease = Arc::new(Lease::new(keys, token.clone(), "".into(), None, state));
-    env.sim.with(|world| world.believes(env.process, key, &lease, None));
+    env.judge(|judge, world| judge.believes(world, env.process, key, &lease, None));
     pause(env, env.draw(|rng, _| rng.between(ms(1), expiry))).await;
     lease.end();
     for_at_most(env, ms(1_000), link.ask(Call::CompareAndDelete { key: lock, token })).await;

@@ -4,11 +4,11 @@
 //! handed out that has ended. P4: loss is told at the deadline. P9: `max_hold` ends every renewal.
 //! P7: a release tells the truth.
 
-use super::Judge;
+use super::{Check, Judge, holder_of, one_way};
 use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
+use crate::world::World;
 use crate::world::server::Server;
-use crate::world::{Event, World};
 use redismutex_core::engine::Lease;
 use redismutex_core::machine::{LossReason, Outcome};
 use std::sync::Arc;
@@ -23,104 +23,94 @@ pub(super) struct Belief {
     begun: Nanos,
     /// Since when the lease has had its length.
     extended: Nanos,
-    process: usize,
+    pub(super) process: usize,
     key: usize,
     lease: Arc<Lease>,
     /// By when it has to end whatever renews it.
     hold_until: Nanos,
 }
 
-impl World {
+impl Judge {
     /// An acquisition returned a guard.
     pub(crate) fn believes(
         &mut self,
+        world: &World,
         process: usize,
         key: usize,
         lease: &Arc<Lease>,
         max_hold: Option<Duration>,
     ) {
-        let number = self.unique();
+        let number = world.unique();
         // The clock of the process may be slow.
         let hold_until =
-            max_hold.map_or(Nanos::MAX, |longest| self.now + nanos(longest) * 101 / 100 + 1);
+            max_hold.map_or(Nanos::MAX, |longest| world.now + nanos(longest) * 101 / 100 + 1);
         let belief = Belief {
-            begun: self.now,
-            extended: self.now,
+            begun: world.now,
+            extended: world.now,
             process,
             key,
             lease: lease.clone(),
             hold_until,
         };
-        self.note(|_| {
+        world.note(|_| {
             format!("p{process} holds key{key} as {}, fence {:?}", lease.token, lease.fence)
         });
-        self.judge.beliefs.retain(|_, belief| belief.lease.is_held());
-        let is_valid = self.is_valid(&belief);
-        if lease.fence.is_some() && !is_valid {
+        self.beliefs.retain(|_, belief| belief.lease.is_held());
+        let is_valid_now = is_valid(world, &belief);
+        if lease.fence.is_some() && !is_valid_now {
             let text = format!("{} was handed out when it had ended", lease.token);
-            self.accuse("P2 (a lease counts from before its request)", &text);
+            self.accuse(world, "P2 (a lease counts from before its request)", &text);
         }
-        let mut others = self.judge.beliefs.values();
-        if self.judge.is_exclusive
-            && is_valid
-            && let Some(other) = others.find(|it| it.key == key && self.is_valid(it))
+        let mut others = self.beliefs.values();
+        if self.is_exclusive
+            && is_valid_now
+            && let Some(other) = others.find(|it| it.key == key && is_valid(world, it))
         {
             let text = format!(
                 "p{} believes in {} and p{process} in {} on key{key}",
                 other.process, other.lease.token, lease.token
             );
-            self.accuse(Judge::one_at_a_time(&self.plan), &text);
+            self.accuse(world, Self::one_at_a_time(&world.plan), &text);
         }
-        self.judge.beliefs.insert(number, belief);
-        self.compare(number, "begins to believe in it");
-        self.audit_later(number, 1);
-    }
-
-    fn is_valid(&self, belief: &Belief) -> bool {
-        self.processes[belief.process].is_alive && belief.lease.is_valid(self.clock(belief.process))
+        self.beliefs.insert(number, belief);
+        self.compare(world, number, "begins to believe in it");
+        self.audit_later(world, number, 1);
     }
 
     /// The holder of a lock gives its lease another length.
-    pub(crate) fn extends(&mut self, key: usize, lease: &Lease, length: Duration) {
+    pub(crate) fn extends(&mut self, world: &World, key: usize, lease: &Lease, length: Duration) {
         self.tally.extensions += 1;
-        self.wants_interval(key, length);
-        let now = self.now;
-        let mut beliefs = self.judge.beliefs.values_mut();
+        self.wants_interval(world, key, length);
+        let now = world.now;
+        let mut beliefs = self.beliefs.values_mut();
         if let Some(belief) = beliefs.find(|it| std::ptr::eq(&*it.lease, lease)) {
             belief.extended = now;
         }
     }
 
-    /// A lock was lost.
-    pub(crate) fn has_lost(&mut self) {
-        if self.plan.weather == Weather::Calm {
-            self.accuse("P3 (a renewed lease lasts)", "a lock was lost though nothing went wrong");
-        }
-    }
-
     /// A guard is about to be given back: no server may have taken it away before.
-    pub(crate) fn had(&mut self, lease: &Lease) {
-        let mut beliefs = self.judge.beliefs.values();
+    pub(crate) fn had(&mut self, world: &World, lease: &Lease) {
+        let mut beliefs = self.beliefs.values();
         let belief = beliefs.find(|it| std::ptr::eq(&*it.lease, lease));
         if let Some((key, begun)) = belief.map(|it| (it.key, it.begun)) {
-            self.allows_requests(key, begun);
+            self.allows_requests(world, key, begun);
         }
-        if self.judge.survives && lease.loss() == Some(LossReason::TakenAway) {
+        if self.survives && lease.loss() == Some(LossReason::TakenAway) {
             let text = format!("{} was called lost within its lease", lease.token);
-            self.accuse("P16 (a living holder keeps its lock)", &text);
+            self.accuse(world, "P16 (a living holder keeps its lock)", &text);
         }
     }
 
     /// Whether the server agrees with a belief.
-    fn compare(&mut self, number: u64, when: &str) {
-        let Some(belief) = self.judge.beliefs.get(&number).filter(|it| self.is_valid(it)) else {
+    fn compare(&mut self, world: &World, number: u64, when: &str) {
+        let Some(belief) = self.beliefs.get(&number).filter(|it| is_valid(world, it)) else {
             return;
         };
-        if !self.judge.remembers {
+        if !self.remembers {
             return;
         }
-        self.server().look(self.now);
-        let holder = self.holder(&self.judge.keys[belief.key]);
+        world.server().look(world.now);
+        let holder = holder_of(world, &world.keys[belief.key]);
         if holder.as_deref() != Some(belief.lease.token.as_bytes()) {
             let shown = holder.map(|holder| String::from_utf8_lossy(&holder).into_owned());
             let Belief { process, lease, key, .. } = belief;
@@ -128,118 +118,118 @@ impl World {
             let text = format!(
                 "p{process} {when} as {token}, but the server's record of key{key} is {shown:?}"
             );
-            self.accuse("P1 (the server lets go first)", &text);
+            self.accuse(world, "P1 (the server lets go first)", &text);
         }
     }
 
     /// Looks once more `before` the end of a lease.
-    fn audit_later(&mut self, number: u64, before: Nanos) {
-        let Some(belief) = self.judge.beliefs.get(&number) else { return };
-        let end = self.processes[belief.process].clock.when(belief.lease.deadline());
-        self.at(end.saturating_sub(before), Event::Audit { belief: number });
+    fn audit_later(&mut self, world: &World, number: u64, before: Nanos) {
+        let Some(belief) = self.beliefs.get(&number) else { return };
+        let end = world.processes[belief.process].clock.when(belief.lease.deadline());
+        self.at(world, end.saturating_sub(before), Check::Audit { belief: number });
     }
 
-    pub(crate) fn audit(&mut self, number: u64) {
-        let Some(belief) = self.judge.beliefs.get(&number) else { return };
+    pub(crate) fn audit(&mut self, world: &World, number: u64) {
+        let Some(belief) = self.beliefs.get(&number) else { return };
         if !belief.lease.is_held() {
-            self.judge.beliefs.remove(&number);
+            self.beliefs.remove(&number);
             return;
         }
-        let process = &self.processes[belief.process];
+        let process = &world.processes[belief.process];
         let end = process.clock.when(belief.lease.deadline());
         let able = end.max(process.paused_until) + TOLD_WITHIN;
         // A lock that is taken by plain commands has no timer.
         let has_timer = belief.lease.fence.is_some();
-        if self.now.min(end) > belief.hold_until {
+        if world.now.min(end) > belief.hold_until {
             let text = format!("{} is held for longer than max_hold", belief.lease.token);
-            self.accuse("P9 (no renewal after the end)", &text);
-        } else if self.now < end {
-            self.compare(number, "believes to the last");
-            self.look_for_votes(number);
-            let next = if end > self.now + 1 { end - 1 } else { able };
-            self.at(next, Event::Audit { belief: number });
-        } else if self.now < able {
-            self.at(able, Event::Audit { belief: number });
+            self.accuse(world, "P9 (no renewal after the end)", &text);
+        } else if world.now < end {
+            self.compare(world, number, "believes to the last");
+            self.look_for_votes(world, number);
+            let next = if end > world.now + 1 { end - 1 } else { able };
+            self.at(world, next, Check::Audit { belief: number });
+        } else if world.now < able {
+            self.at(world, able, Check::Audit { belief: number });
         } else if has_timer && process.is_alive {
             let text =
                 format!("p{} was not told that {} is lost", belief.process, belief.lease.token);
-            self.accuse("P4 (loss is told in time)", &text);
+            self.accuse(world, "P4 (loss is told in time)", &text);
         }
     }
 
     /// Every renewal brings the votes that were missing. Where nothing has gone wrong, one of many
     /// has reached each server while nobody else had its vote for a moment.
-    fn look_for_votes(&mut self, number: u64) {
-        let Some(belief) = self.judge.beliefs.get(&number).filter(|it| self.is_valid(it)) else {
+    fn look_for_votes(&mut self, world: &World, number: u64) {
+        let Some(belief) = self.beliefs.get(&number).filter(|it| is_valid(world, it)) else {
             return;
         };
         let expiry = nanos(belief.lease.expiry());
         // A request that takes as long as the lease may come when the record has ended.
-        let is_short = expiry < 2 * self.one_way();
+        let is_short = expiry < 2 * one_way(world);
         // The background may have to connect first.
-        let in_time = |since| since + RENEWED_OFTEN * expiry + SECOND < self.now;
+        let in_time = |since| since + RENEWED_OFTEN * expiry + SECOND < world.now;
         if is_short
             || !in_time(belief.extended)
-            || self.plan.late_turns > 0.0
-            || self.tally.faults() > 0
-            || self.plan.weather != Weather::Quorum
+            || world.plan.late_turns > 0.0
+            || world.tally.faults() > 0
+            || world.plan.weather != Weather::Quorum
         {
             return;
         }
-        let lock = self.judge.keys[belief.key].lock.as_bytes();
-        self.servers.iter().for_each(|server| server.look(self.now));
+        let lock = world.keys[belief.key].lock.as_bytes();
+        world.servers.iter().for_each(|server| server.look(world.now));
         let lacks_it = |server: &&Server| {
             in_time(server.cut_off_from.1) && server.machine.peek(lock).is_none()
         };
-        if let Some(server) = self.servers.iter().find(lacks_it) {
+        if let Some(server) = world.servers.iter().find(lacks_it) {
             let text = format!(
                 "{} never got the vote of server {}",
                 belief.lease.token,
                 server.number + 1
             );
-            self.accuse("P14 (a majority decides)", &text);
+            self.accuse(world, "P14 (a majority decides)", &text);
         }
     }
 
     /// The server has done something to a key.
-    pub(super) fn compare_all(&mut self, key: usize) {
-        let of_key = self.judge.beliefs.iter().filter(|(_, belief)| belief.key == key);
+    pub(super) fn compare_all(&mut self, world: &World, key: usize) {
+        let of_key = self.beliefs.iter().filter(|(_, belief)| belief.key == key);
         for number in of_key.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.compare(number, "still believes");
+            self.compare(world, number, "still believes");
         }
     }
 
     /// A release returned.
     pub(crate) fn released(
         &mut self,
+        world: &World,
         process: usize,
         token: &str,
         lease: &Lease,
         outcome: &Outcome,
     ) {
-        self.note(|_| format!("p{process} has released {token}: {outcome:?}"));
-        let is_given_back = self.judge.given_back.contains(token.as_bytes());
-        let is_early = self.clock(process) < lease.deadline();
+        world.note(|_| format!("p{process} has released {token}: {outcome:?}"));
+        let is_given_back = self.given_back.contains(token.as_bytes());
+        let is_early = world.clock(process) < lease.deadline();
         match outcome {
-            Outcome::Lost(_) if is_early && lease.loss().is_none() && self.judge.survives => {
+            Outcome::Lost(_) if is_early && lease.loss().is_none() && self.survives => {
                 let text = format!("{token} could not be released within its lease");
-                self.accuse("P16 (a living holder keeps its lock)", &text);
+                self.accuse(world, "P16 (a living holder keeps its lock)", &text);
             }
-            _ if !self.judge.remembers => {}
+            _ if !self.remembers => {}
             Outcome::Released if !is_given_back => {
                 let text = format!("{token} is called released, and the server never took it back");
-                self.accuse("P7 (a release tells the truth)", &text);
+                self.accuse(world, "P7 (a release tells the truth)", &text);
             }
             Outcome::Lost(_) if is_early && lease.loss().is_none() => {
                 let text = format!("{token} is called lost within its lease");
-                self.accuse("P7 (a release tells the truth)", &text);
+                self.accuse(world, "P7 (a release tells the truth)", &text);
             }
             _ => {}
         }
     }
+}
 
-    pub(crate) fn forget_the_dead(&mut self, process: usize) {
-        self.judge.beliefs.retain(|_, belief| belief.process != process);
-        self.judge.waits.retain(|_, wait| wait.process != process);
-    }
+fn is_valid(world: &World, belief: &Belief) -> bool {
+    world.processes[belief.process].is_alive && belief.lease.is_valid(world.clock(belief.process))
 }

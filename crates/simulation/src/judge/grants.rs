@@ -2,12 +2,12 @@
 //!
 //! P8: every fence is greater than all before. P11: no waiter that lives is passed over.
 
-use crate::plan::conditions::Condition;
-use crate::world::World;
-use crate::world::network::Call;
-use redismutex_core::protocol::{Command, LockKeys, Push, Request, Script, Waiter};
+use super::{Judge, holder_of, waiters};
+use crate::plan::Condition;
+use crate::world::message::Call;
+use crate::world::{Observer, World};
+use redismutex_core::protocol::{Command, Push, Request, Script, Waiter};
 use redismutex_testkit::{Members, Published, Reply};
-use std::rc::Rc;
 use std::sync::Arc;
 
 /// How things stood before a request ran.
@@ -20,81 +20,53 @@ pub(crate) struct Before {
     seen: Members,
 }
 
-impl World {
-    fn key_of(&self, call: &Call) -> Option<usize> {
-        let lock = match call {
-            Call::Script { request, .. } => request.keys.lock.as_bytes(),
-            Call::Command(words) => words.get(1)?,
-            Call::CompareAndDelete { key, .. } => key,
-        };
-        self.judge.keys.iter().position(|keys| keys.lock.as_bytes() == lock)
-    }
+impl Observer for Judge {
+    type Snapshot = Before;
 
-    pub(crate) fn before(&mut self, call: &Call) -> Option<Before> {
-        let key = self.key_of(call)?;
-        let keys = self.judge.keys[key].clone();
-        let holder = self.holder(&keys);
-        self.free_if_ended(key, holder.is_none());
-        let machine = &self.server().machine;
+    fn before(&mut self, world: &World, call: &Call) -> Option<Before> {
+        let key = key_of(world, call)?;
+        let keys = world.keys[key].clone();
+        let holder = holder_of(world, &keys);
+        self.free_if_ended(world, key, holder.is_none());
+        let machine = &world.server().machine;
         let (queue, seen) = (machine.members(keys.queue()), machine.members(keys.seen()));
-        self.judge.longest_queue = self.judge.longest_queue.max(queue.len() + 1);
+        self.longest_queue = self.longest_queue.max(queue.len() + 1);
         Some(Before { key, holder, queue, seen })
     }
 
-    pub(super) fn holder(&self, keys: &LockKeys) -> Option<Vec<u8>> {
-        self.server().machine.peek(keys.lock.as_bytes()).map(|(holder, _)| holder)
-    }
-
-    /// The waiters, and whether each is alive.
-    pub(super) fn waiters(&self, queue: &Members, seen: &Members) -> Vec<(Waiter, bool)> {
-        let now_ms = self.server().script_us(self.now) / 1000;
-        let is_alive = |entry: &[u8], waiter: &Waiter| match &waiter.channel {
-            Some(channel) => self.server().machine.listeners(channel.as_bytes()) > 0,
-            None => seen.iter().any(|(until, other)| **other == *entry && *until > now_ms as f64),
-        };
-        let read = |(_, entry): &(f64, Rc<[u8]>)| {
-            let waiter = Waiter::parse(entry)?;
-            let is_alive = is_alive(entry, &waiter);
-            Some((waiter, is_alive))
-        };
-        queue.iter().filter_map(read).collect()
-    }
-
-    pub(crate) fn after(
+    fn after(
         &mut self,
-        wire: usize,
+        world: &World,
         call: &Call,
-        before: Option<Before>,
+        before: Before,
         reply: &Reply,
         published: &[Published],
     ) {
-        self.note(|world| world.told(wire, call, reply, published));
-        let Some(before) = before else { return };
         let key = before.key;
         if matches!(call, Call::Script { script: Script::LockOnly, .. }) && !reply.is_error() {
-            self.judge.is_unordered = true;
+            self.is_unordered = true;
         }
         let request = match call {
             Call::Script { request, .. } => Some(request),
             _ => None,
         };
-        self.fences(key, request, reply, published);
+        self.fences(world, key, request, reply, published);
         match request.map(|it| &it.command) {
             Some(Command::Release { token, .. }) if *reply == Reply::Int(1) => {
-                self.judge.given_back.insert(token.as_bytes().to_vec());
+                self.given_back.insert(token.as_bytes().to_vec());
             }
             Some(Command::Acquire { token, .. }) => {
-                self.note_late(token);
+                self.note_late(world, token);
                 let is_busy = reply.int().map_or(!reply.parts().is_empty(), |reply| reply < 0);
                 // While the server settles, its record begins no belief.
                 if is_busy
-                    && self.judge.remembers
-                    && self.holder(&self.judge.keys[key]).as_deref() == Some(token.as_bytes())
+                    && self.remembers
+                    && holder_of(world, &world.keys[key]).as_deref() == Some(token.as_bytes())
                 {
                     let text = format!(
                         "{token} is told that somebody else has key{key}, and has it itself"
                     );
-                    self.accuse("P10 (no lost wake-up)", &text);
+                    self.accuse(world, "P10 (no lost wake-up)", &text);
                 }
                 if let [_, _, ahead, _] = reply.parts() {
                     self.placed(token, ahead.int().unwrap_or(-1));
@@ -102,37 +74,40 @@ impl World {
             }
             _ => {}
         }
-        let keys = self.judge.keys[key].clone();
-        let holder = self.holder(&keys);
+        let keys = world.keys[key].clone();
+        let holder = holder_of(world, &keys);
         if let Some(holder) = &holder
             && Some(holder) != before.holder.as_ref()
         {
-            let queue = self.waiters(&before.queue, &before.seen);
+            let queue = waiters(world, &before.queue, &before.seen);
             if before.holder.is_none() {
                 let first = queue.iter().find(|(_, is_alive)| *is_alive);
-                self.watched_over(key, first.map(|(waiter, _)| &*waiter.token));
+                self.watched_over(world, key, first.map(|(waiter, _)| &*waiter.token));
             }
             if let Some(request) = request {
-                self.in_order(key, &queue, holder, &request.command);
-                self.granted_late(key, holder);
+                self.in_order(world, key, &queue, holder, &request.command);
+                self.granted_late(world, key, holder);
             }
         }
         if holder.is_some() || holder != before.holder {
-            self.note_record(key, &keys);
+            self.note_record(world, key, &keys);
         }
-        self.compare_all(key);
+        self.compare_all(world, key);
     }
+}
 
+impl Judge {
     /// A request that comes when its process has stopped to look after it may take a lease or a
     /// place in the queue: nobody can undo what is still under way.
-    fn note_late(&mut self, token: &Arc<str>) {
-        if self.judge.ended.get(token).is_some_and(|(.., until)| *until < self.now) {
-            self.judge.late.insert(token.clone());
+    fn note_late(&mut self, world: &World, token: &Arc<str>) {
+        if self.ended.get(token).is_some_and(|(.., until)| *until < world.now) {
+            self.late.insert(token.clone());
         }
     }
 
     fn fences(
         &mut self,
+        world: &World,
         key: usize,
         request: Option<&Request>,
         reply: &Reply,
@@ -146,21 +121,32 @@ impl World {
             fences.extend(reply.int().and_then(|fence| u64::try_from(fence).ok()));
         }
         let has_clocks_apart =
-            self.plan.has_clocks_apart || self.plan.lacks(Condition::SteadyClock);
+            world.plan.has_clocks_apart || world.plan.lacks(Condition::SteadyClock);
         for fence in fences {
-            let last = self.judge.records[key].fence;
+            let last = self.records[key].fence;
             if fence <= last && !has_clocks_apart {
-                self.accuse("P8 (fences grow)", &format!("{fence} follows {last} on key{key}"));
+                self.accuse(
+                    world,
+                    "P8 (fences grow)",
+                    &format!("{fence} follows {last} on key{key}"),
+                );
             }
-            self.judge.records[key].fence = fence;
+            self.records[key].fence = fence;
         }
     }
 
     /// Every waiter before the new holder was dead, or has just given up.
-    fn in_order(&mut self, key: usize, queue: &[(Waiter, bool)], holder: &[u8], command: &Command) {
+    fn in_order(
+        &mut self,
+        world: &World,
+        key: usize,
+        queue: &[(Waiter, bool)],
+        holder: &[u8],
+        command: &Command,
+    ) {
         // Who takes a lock over does not wait for it.
         let is_given = matches!(command, Command::Acquire { giver: Some(_), .. });
-        if self.judge.is_unordered || is_given {
+        if self.is_unordered || is_given {
             return;
         }
         let leaving: Option<&Arc<str>> = match command {
@@ -173,7 +159,7 @@ impl World {
             && !asks
         {
             let text = format!("{} got key{key} and is dead", waiter.token);
-            self.accuse("P11 (the dead are passed over)", &text);
+            self.accuse(world, "P11 (the dead are passed over)", &text);
         }
         let ahead = queue.iter().take_while(|(waiter, _)| waiter.token.as_bytes() != holder);
         let mut ahead =
@@ -181,64 +167,16 @@ impl World {
         if let Some((passed, _)) = ahead.find(|(_, is_alive)| *is_alive) {
             let holder = String::from_utf8_lossy(holder);
             let text = format!("{holder} got key{key} before {}", passed.token);
-            self.accuse("P11 (first come, first served)", &text);
+            self.accuse(world, "P11 (first come, first served)", &text);
         }
     }
+}
 
-    pub(crate) fn told(
-        &self,
-        wire: usize,
-        call: &Call,
-        reply: &Reply,
-        published: &[Published],
-    ) -> String {
-        let process = self.wires[wire].process;
-        let asked = match call {
-            Call::Script { script, how, request } => {
-                let lock = &request.keys.lock;
-                let command = match &request.command {
-                    Command::Acquire { token, expiry, entry, ticket, .. } => {
-                        let queues = entry.is_some();
-                        format!(
-                            "acquire {lock} {token} for {expiry:?}, queues {queues}, ticket {ticket}"
-                        )
-                    }
-                    Command::Renew { token, expiry } => {
-                        format!("renew {lock} {token} to {expiry:?}")
-                    }
-                    Command::Extend { token, expiry } => {
-                        format!("extend {lock} {token} to {expiry:?}")
-                    }
-                    Command::Release { token, entry } => {
-                        format!("release {lock} {token}, queued {}", entry.is_some())
-                    }
-                    Command::Inspect { .. } => format!("inspect {lock}"),
-                    Command::OnceBegin { token, .. } => {
-                        format!("begin the run of {lock} as {token}")
-                    }
-                    Command::OnceEnd { token, .. } => format!("end the run of {lock} as {token}"),
-                };
-                format!("{command} ({script:?}, {how:?})")
-            }
-            Call::Command(words) => words
-                .iter()
-                .map(|word| match word.len() {
-                    ..200 => String::from_utf8_lossy(word).into_owned(),
-                    length => format!("<{length} bytes>"),
-                })
-                .collect::<Vec<_>>()
-                .join(" "),
-            Call::CompareAndDelete { token, .. } => format!("delete the record of {token}"),
-        };
-        let pushes: String = published
-            .iter()
-            .map(|it| {
-                let (channel, message) =
-                    (String::from_utf8_lossy(&it.channel), String::from_utf8_lossy(&it.message));
-                format!(", publishes {message:?} on {channel}")
-            })
-            .collect();
-        let (server, wire) = (self.wires[wire].server + 1, wire + 1);
-        format!("   server {server}, for p{process} over {wire}: {asked}: {reply:?}{pushes}")
-    }
+fn key_of(world: &World, call: &Call) -> Option<usize> {
+    let lock = match call {
+        Call::Script { request, .. } => request.keys.lock.as_bytes(),
+        Call::Command(words) => words.get(1)?,
+        Call::CompareAndDelete { key, .. } => key,
+    };
+    world.keys.iter().position(|keys| keys.lock.as_bytes() == lock)
 }

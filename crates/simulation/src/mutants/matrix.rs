@@ -1,11 +1,11 @@
 //! Which mutant breaks which promise.
 
-use crate::cases::steps::wrong_steps;
+use crate::cases::steps::{STEPS, wrong_steps};
 use crate::mutant::{Mutant, Place};
 use crate::mutants::copy::SWITCH;
 use crate::mutants::mutants;
+use crate::plan::Condition;
 use crate::plan::Plan;
-use crate::plan::conditions::Condition;
 use crate::run::run;
 use crate::run::shrink::promise;
 use std::collections::BTreeMap;
@@ -13,9 +13,6 @@ use std::fmt::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-
-/// The column of what only certain steps show, in the place of a promise.
-pub(crate) const STEPS: &str = "steps";
 
 /// Random runs for a mistake that certain steps have shown already.
 const MOST_RUNS_BESIDE_STEPS: u64 = 60;

@@ -1,9 +1,6 @@
 //! What the promises across failovers rely on. Without any one of these, two guards of one key are
 //! valid at once sooner or later: so each of them is necessary.
 
-use crate::plan::{Plan, Weather};
-use std::time::Duration;
-
 /// A condition of mutual exclusion across failovers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
@@ -59,35 +56,5 @@ impl Condition {
     /// The one of that name.
     pub fn named(name: &str) -> Option<Self> {
         Self::every().find(|it| format!("{it:?}").eq_ignore_ascii_case(name))
-    }
-}
-
-impl Plan {
-    /// The same run without one condition, in the weather that it matters in.
-    #[must_use]
-    pub fn without(self, condition: Condition) -> Self {
-        let weather = match condition {
-            Condition::SettledBeforeMove => Weather::Slots,
-            _ => Weather::Failovers,
-        };
-        let foreigners = usize::from(condition == Condition::NoForeignClients);
-        let without = Some(condition);
-        Self { without, foreigners, acknowledged_by: 0, ..self.under(weather) }
-    }
-
-    /// Whether somebody may go on with a former primary for a while.
-    pub(crate) fn has_partitions(&self) -> bool {
-        self.lacks(Condition::FormerPrimaryIsLeft) || self.acknowledged_by > 0
-    }
-
-    /// For how long servers settle, where they do.
-    pub(crate) fn longest_lease(&self) -> Option<Duration> {
-        let divisor = if self.lacks(Condition::LongestLease) { 10 } else { 1 };
-        let settles = self.weather.forgets_grants() && !self.lacks(Condition::Settling);
-        settles.then(|| self.longest_expiry / divisor)
-    }
-
-    pub(crate) fn lacks(&self, condition: Condition) -> bool {
-        self.without == Some(condition)
     }
 }

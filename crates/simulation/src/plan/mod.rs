@@ -1,44 +1,14 @@
 //! Everything that a seed decides before a run begins.
 
-pub(crate) mod conditions;
+mod conditions;
 
 use crate::mutant::{Mutant, Twist};
-use crate::plan::conditions::Condition;
+pub use crate::weather::Weather;
+pub use conditions::Condition;
+
 use crate::time::{Nanos, SECOND, WORST_PPM, ms};
 use redismutex_testkit::Rng;
 use std::time::Duration;
-
-/// What goes wrong, and so what is promised all the same.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Weather {
-    /// Nothing goes wrong: every promise holds, and a hand-off takes no longer than its messages.
-    Calm,
-    /// One process after the other dies: the first waiter that lives knows when to look.
-    Deadly,
-    /// Requests lie on their way for seconds and arrive after their connection was given up:
-    /// nothing that they bring stays.
-    Late,
-    /// Processes crash and stand still, connections break and stall, the server restarts with its
-    /// data: every promise holds.
-    Rough,
-    /// As in [`Rough`](Self::Rough), and the server's clock is set back.
-    SetBack,
-    /// As in [`Rough`](Self::Rough), and the server loses its data: fences grow and waits end, no
-    /// more is promised.
-    Forgetful,
-    /// Sentinels name another primary again and again, which has not heard of the last grants:
-    /// no two guards are valid at once, and no living holder loses its lock to a server's memory.
-    Failovers,
-    /// Several servers vote. They restart with all data, with old data and without any, and some
-    /// processes reach only some of them: no two guards are valid at once.
-    Quorum,
-    /// One server that nobody replaces restarts with all data, with old data and without any: those
-    /// that were there before keep their locks, and nobody else gets them.
-    Restarts,
-    /// Two primaries of a cluster. Slots move between them, and each is replaced again and again by
-    /// a replica that has not heard of the last grants.
-    Slots,
-}
 
 /// One run before it begins.
 #[derive(Clone, Debug)]
@@ -86,32 +56,6 @@ pub struct Plan {
     pub(crate) mutant: Option<&'static Mutant>,
     /// The condition that is not kept.
     pub(crate) without: Option<Condition>,
-}
-
-impl Weather {
-    /// The one of that name.
-    pub fn named(name: &str) -> Option<Self> {
-        let all = [
-            Self::Calm,
-            Self::Deadly,
-            Self::Late,
-            Self::Rough,
-            Self::SetBack,
-            Self::Forgetful,
-            Self::Failovers,
-            Self::Quorum,
-            Self::Restarts,
-            Self::Slots,
-        ];
-        all.into_iter().find(|it| format!("{it:?}").eq_ignore_ascii_case(name))
-    }
-}
-
-impl Weather {
-    /// Whether a server may lose grants that it has made, and settles for that.
-    pub(crate) fn forgets_grants(self) -> bool {
-        matches!(self, Self::Failovers | Self::Quorum | Self::Restarts | Self::Slots)
-    }
 }
 
 impl Plan {
@@ -286,5 +230,33 @@ impl Plan {
 
     pub(crate) fn is(&self, twist: Twist) -> bool {
         self.mutant.is_some_and(|mutant| mutant.twist() == Some(twist))
+    }
+
+    /// The same run without one condition, in the weather that it matters in.
+    #[must_use]
+    pub fn without(self, condition: Condition) -> Self {
+        let weather = match condition {
+            Condition::SettledBeforeMove => Weather::Slots,
+            _ => Weather::Failovers,
+        };
+        let foreigners = usize::from(condition == Condition::NoForeignClients);
+        let without = Some(condition);
+        Self { without, foreigners, acknowledged_by: 0, ..self.under(weather) }
+    }
+
+    /// Whether somebody may go on with a former primary for a while.
+    pub(crate) fn has_partitions(&self) -> bool {
+        self.lacks(Condition::FormerPrimaryIsLeft) || self.acknowledged_by > 0
+    }
+
+    /// For how long servers settle, where they do.
+    pub(crate) fn longest_lease(&self) -> Option<Duration> {
+        let divisor = if self.lacks(Condition::LongestLease) { 10 } else { 1 };
+        let settles = self.weather.forgets_grants() && !self.lacks(Condition::Settling);
+        settles.then(|| self.longest_expiry / divisor)
+    }
+
+    pub(crate) fn lacks(&self, condition: Condition) -> bool {
+        self.without == Some(condition)
     }
 }

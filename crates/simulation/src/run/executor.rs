@@ -1,8 +1,9 @@
 //! An executor in virtual time: a task that is woken gets its turn at once, or late where the
 //! machine is busy.
 
+use crate::sim::Sim;
 use crate::time::{ms, nanos};
-use crate::world::{Event, Sim};
+use crate::world::Event;
 use redismutex_core::engine::lock;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

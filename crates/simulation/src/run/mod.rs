@@ -3,15 +3,15 @@
 pub(crate) mod executor;
 pub(crate) mod shrink;
 
-use crate::clients::env::{Place, SimEnv};
+use crate::clients::env::{Place, SimEnv, follow};
 use crate::clients::worker::{Worker, foreign};
 use crate::plan::{Plan, Weather};
 use crate::run::executor::Tasks;
+use crate::sim::Sim;
 use crate::tally::Tally;
 use crate::time::SECOND;
-use crate::world::failover::follow;
 use crate::world::trace::Trace;
-use crate::world::{Event, Sim, World};
+use crate::world::{Event, World};
 use redismutex_core::Deployment;
 use redismutex_core::engine::{Route, Servers, Watchdog};
 use std::future::Future;
@@ -156,15 +156,15 @@ impl Run {
     fn to_the_end(&self) -> Outcome {
         let seed = self.sim.with(|world| world.plan.seed);
         let _named = Named(seed);
-        while let Some(event) = self.sim.with(World::next) {
-            self.happen(event);
+        while self.step() {
             self.tasks.schedule(&self.sim);
-            let is_over = self.sim.with(|world| {
+            let is_over = self.sim.judge(|judge, world| {
+                judge.after_event(world);
                 let is_late = world.now > world.plan.length + REST;
                 if is_late {
-                    world.accuse("P5 (every wait ends)", "something goes on forever");
+                    judge.accuse(world, "P5 (every wait ends)", "something goes on forever");
                 }
-                is_late || world.judge.verdict().is_some()
+                is_late || judge.verdict().is_some()
             });
             if is_over {
                 break;
@@ -173,21 +173,37 @@ impl Run {
         let busy = (0..self.sim.with(|world| world.processes.len())).find(|it| {
             self.sim.with(|world| world.processes[*it].is_alive) && self.tasks.has_any(*it)
         });
-        let outcome = self.sim.with(|world| {
-            if world.judge.verdict().is_none() {
-                world.search(busy);
+        let outcome = self.sim.judge(|judge, world| {
+            if judge.verdict().is_none() {
+                judge.search(world, busy);
             }
-            let verdict = world.judge.verdict().map(str::to_owned);
-            Outcome { verdict, tally: world.tally, trace: world.trace.text() }
+            let verdict = judge.verdict().map(str::to_owned);
+            let mut tally = world.tally;
+            tally.add(&judge.tally);
+            Outcome { verdict, tally, trace: world.trace.borrow().text() }
         });
         self.tasks.end(&self.sim);
         outcome
     }
 
+    /// Runs the next event or scheduled check. Returns `false` if there is none.
+    fn step(&self) -> bool {
+        if let Some(event) = self.sim.with_both(|world, judge| world.next(judge.checks.peek())) {
+            self.happen(event);
+            return true;
+        }
+        self.sim.with_both(|world, judge| {
+            let Some((when, number, check)) = judge.checks.next() else { return false };
+            world.advance(when, number);
+            judge.check(world, check);
+            true
+        })
+    }
+
     fn happen(&self, event: Event) {
         match event {
             Event::ToServer { wire, up, landed } => {
-                self.sim.with(|world| world.at_server(wire, up, landed));
+                self.sim.with_both(|world, judge| world.at_server(wire, up, landed, judge));
             }
             Event::ToProcess { wire, down, landed } => {
                 self.sim.with(|world| world.at_process(wire, down, landed));
@@ -210,10 +226,6 @@ impl Run {
             }
             Event::Birth if self.sim.with(|world| world.goes_on()) => self.begin_process(),
             Event::Birth => {}
-            Event::Audit { belief } => self.sim.with(|world| world.audit(belief)),
-            Event::Orphan { key, token, from } => {
-                self.sim.with(|world| world.find_orphan(key, &token, from));
-            }
         }
     }
 }

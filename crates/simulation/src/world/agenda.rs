@@ -28,6 +28,11 @@ impl<T> Agenda<T> {
         self.order.push(Reverse((when, number, place)));
     }
 
+    /// The time and number of the first item.
+    pub(crate) fn peek(&self) -> Option<(Nanos, u64)> {
+        self.order.peek().map(|Reverse((when, number, _))| (*when, *number))
+    }
+
     /// The first thing, with its time and number.
     pub(crate) fn next(&mut self) -> Option<(Nanos, u64, T)> {
         let Reverse((when, number, place)) = self.order.pop()?;

@@ -3,14 +3,11 @@
 use crate::mutant::Twist;
 use crate::plan::Weather;
 use crate::time::{Nanos, SECOND};
-use crate::world::network::{Call, Down, Met, Up};
-use crate::world::serve::names_history;
-use crate::world::{Event, Sim, World};
-use redismutex_core::engine::{CallMode, Connection, Inbox, Lane, Reply, ReplySlot};
-use redismutex_core::protocol::plain::RawCommand;
-use redismutex_core::protocol::{Fault, Push, Request, Script, Value};
+use crate::world::message::{Down, Met, Up, names_history, value};
+use crate::world::{Event, World};
+use redismutex_core::engine::{Inbox, Lane, ReplySlot};
+use redismutex_core::protocol::{Fault, Push, Value};
 use redismutex_core::{ConnectionId, Instant};
-use redismutex_testkit::Reply as Answer;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
@@ -32,8 +29,8 @@ pub(crate) struct Client {
     pub(crate) dialler: Option<Waker>,
     /// The replies that are to come, in order.
     expected: VecDeque<ReplySlot>,
-    channels: Vec<Arc<str>>,
-    last_reply: Instant,
+    pub(crate) channels: Vec<Arc<str>>,
+    pub(crate) last_reply: Instant,
 }
 
 impl Client {
@@ -51,83 +48,9 @@ impl Client {
     }
 }
 
-/// A connection that the engine holds.
-pub(crate) struct Link {
-    pub(crate) sim: Sim,
-    pub(crate) wire: usize,
-    pub(crate) server: Met,
-}
-
-impl Link {
-    fn client<T>(&self, read: impl FnOnce(&Client) -> T) -> T {
-        self.sim.with(|world| read(&world.wires[self.wire].client))
-    }
-
-    pub(crate) fn ask(&self, call: Call) -> Reply {
-        self.put(Up::Ask(call))
-    }
-
-    fn put(&self, up: Up) -> Reply {
-        let (slot, reply) = Reply::new();
-        self.sim.with(|world| world.put(self.wire, up, slot));
-        reply
-    }
-}
-
-impl Connection for Link {
-    fn id(&self) -> ConnectionId {
-        ConnectionId(self.wire as u64)
-    }
-
-    fn server(&self) -> Option<&str> {
-        Some(&self.server.run)
-    }
-
-    fn settles(&self) -> bool {
-        self.server.settles
-    }
-
-    fn call(&self, script: Script, request: &Request, how: CallMode) -> Reply {
-        // Every third connection sends as a batch whatever can be one.
-        let is_alone = how == CallMode::MayBatch && !self.wire.is_multiple_of(3);
-        let how = if is_alone { CallMode::ByDigest } else { how };
-        self.ask(Call::Script { script, how, request: request.clone() })
-    }
-
-    fn send(&self, commands: &[RawCommand]) -> Vec<Reply> {
-        commands.iter().map(|words| self.ask(Call::Command(words.clone()))).collect()
-    }
-
-    fn subscribe(&self, channel: &str) -> Reply {
-        self.put(Up::Subscribe(channel.into()))
-    }
-
-    fn is_subscribed(&self, channel: &str) -> bool {
-        self.client(|it| it.channels.iter().any(|known| **known == *channel))
-    }
-
-    fn takes_messages(&self) -> bool {
-        self.sim.with(|world| world.processes[world.wires[self.wire].process].takes_messages)
-    }
-
-    fn is_closed(&self) -> bool {
-        self.client(|it| it.phase == Phase::Closed)
-    }
-
-    fn close(&self, why: &str) {
-        self.sim.with(|world| world.close(self.wire, why));
-    }
-
-    fn last_reply(&self) -> Instant {
-        self.client(|it| it.last_reply)
-    }
-
-    fn read_if_idle(&self) {}
-}
-
 impl World {
     /// Writes a request whose reply goes to `slot`.
-    fn put(&mut self, wire: usize, up: Up, slot: ReplySlot) {
+    pub(crate) fn put(&mut self, wire: usize, up: Up, slot: ReplySlot) {
         let process = self.wires[wire].process;
         if !self.processes[process].is_alive {
             return;
@@ -138,7 +61,7 @@ impl World {
         }
         self.wires[wire].client.expected.push_back(slot);
         if Arc::ptr_eq(&self.wires[wire].client.inbox, &self.processes[process].inbox) {
-            self.asks();
+            self.tally.requests += 1;
         }
         let lag = self.lag();
         self.send_up(wire, up, lag);
@@ -256,18 +179,4 @@ impl World {
     pub(crate) fn has_channels(&mut self, wire: usize, channels: &[Arc<str>]) {
         self.wires[wire].client.channels.extend_from_slice(channels);
     }
-}
-
-/// A reply as the engine reads it.
-pub(crate) fn value(reply: Answer) -> Result<Value, Fault> {
-    Ok(match reply {
-        Answer::Nil => Value::Nil,
-        Answer::Int(number) => Value::Int(number),
-        Answer::Bulk(bytes) => Value::Bytes(bytes),
-        Answer::Simple(text) => Value::Bytes(text.into_bytes()),
-        Answer::Error(text) => return Err(Fault::of_server(&text)),
-        Answer::Array(parts) | Answer::Push(parts) => {
-            Value::List(parts.into_iter().map(value).collect::<Result<_, _>>()?)
-        }
-    })
 }

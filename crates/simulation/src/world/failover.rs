@@ -1,65 +1,13 @@
 //! Replicas that lag, the Sentinels that make one of them the primary, and the news of it.
 
-use crate::clients::env::SimEnv;
+use crate::plan::Condition;
 use crate::plan::Weather;
-use crate::plan::conditions::Condition;
 use crate::time::{MILLISECOND, Nanos, SECOND};
 use crate::world::process::Process;
 use crate::world::server::Server;
 use crate::world::{Event, World};
-use redismutex_core::engine::{Lane, Node};
+use redismutex_core::engine::Lane;
 use redismutex_testkit::Replication;
-use std::future::poll_fn;
-use std::sync::Weak;
-use std::task::{Context, Poll, Waker};
-
-/// What a process knows from its Sentinels.
-#[derive(Default)]
-pub(crate) struct Known {
-    /// The server that they named last.
-    pub(crate) primary: usize,
-    /// They name another one; with the lane whose attempt to connect found that out.
-    news: Option<Option<Lane>>,
-    waker: Option<Waker>,
-    /// Something leaves the server at the news.
-    has_follower: bool,
-}
-
-impl Known {
-    pub(crate) fn of(primary: usize) -> Self {
-        Self { primary, ..Self::default() }
-    }
-
-    /// Whether the process has left every other server.
-    fn is_at(&self, primary: usize) -> bool {
-        !self.has_follower || self.primary == primary && self.news.is_none()
-    }
-
-    fn learn(&mut self, primary: usize, finder: Option<Lane>) {
-        if std::mem::replace(&mut self.primary, primary) != primary {
-            self.news = Some(finder);
-            self.waker.take().into_iter().for_each(Waker::wake);
-        }
-    }
-}
-
-/// Makes a node leave its server when the Sentinels name another one.
-pub(crate) async fn follow(env: SimEnv, node: Weak<Node<SimEnv>>) {
-    loop {
-        let news = |cx: &mut Context<'_>| {
-            env.sim.with(|world| {
-                let known = &mut world.processes[env.process].known;
-                (known.waker, known.has_follower) = (Some(cx.waker().clone()), true);
-                known.news.take().map_or(Poll::Pending, Poll::Ready)
-            })
-        };
-        let finder = poll_fn(news).await;
-        let Some(node) = node.upgrade() else {
-            return env.sim.with(|world| world.processes[env.process].known.has_follower = false);
-        };
-        node.replaced("the Sentinels name another primary", finder);
-    }
-}
 
 /// As servers say it that come from no other history.
 pub(crate) const NO_HISTORY: &str = "0000000000000000000000000000000000000000";
@@ -86,8 +34,8 @@ impl World {
             let longest = if is_late { 5 * SECOND } else { 100 * MILLISECOND };
             let told = self.now + self.latency() + self.rng.number() % longest;
             self.at(told, Event::News { process });
-            self.processes[process].dials.clear();
         }
+        self.disruptions += 1;
     }
 
     /// The primary has been promoted or has restarted. Its replicas take in all of its data.

@@ -1,7 +1,7 @@
 //! What goes wrong, and when.
 
+use crate::plan::Condition;
 use crate::plan::Weather;
-use crate::plan::conditions::Condition;
 use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::client::Phase;
 use crate::world::server::Refusal;
@@ -36,7 +36,7 @@ impl World {
         }
         let process = *self.rng.pick(&alive);
         // A lost connection may be replaced at once.
-        self.processes.iter_mut().for_each(|process| process.dials.clear());
+        self.disruptions += 1;
         let weather = self.plan.weather;
         if weather == Weather::Deadly {
             return Some(self.crash(process));
@@ -128,7 +128,7 @@ impl World {
                 self.server().machine.copy_data(&self.servers[other].machine);
             }
             Some(Condition::NoEviction) => {
-                for keys in &self.judge.keys {
+                for keys in &self.keys {
                     let _ = self.server().machine.command(&[b"DEL", keys.lock.as_bytes()]);
                 }
             }
@@ -232,7 +232,6 @@ impl World {
                 self.cut(wire);
             }
         }
-        self.forget_the_dead(process);
         let pause = self.some_time(50, 3_000);
         self.at(self.now + pause, Event::Birth);
         process

@@ -4,6 +4,7 @@ pub(crate) mod agenda;
 pub(crate) mod client;
 pub(crate) mod failover;
 pub(crate) mod faults;
+pub(crate) mod message;
 pub(crate) mod network;
 pub(crate) mod peers;
 pub(crate) mod process;
@@ -13,20 +14,20 @@ pub(crate) mod server;
 pub(crate) mod slots;
 pub(crate) mod trace;
 
-use crate::judge::Judge;
 use crate::plan::Plan;
 use crate::tally::Tally;
 use crate::time::Nanos;
 use crate::world::agenda::Agenda;
-use crate::world::network::{Down, Up, Wire};
+use crate::world::message::{Call, Down, Up};
+use crate::world::network::Wire;
 use crate::world::process::Process;
 use crate::world::server::Server;
 use crate::world::trace::Trace;
 use redismutex_core::engine::Lease;
-use redismutex_testkit::Rng;
-use std::cell::RefCell;
+use redismutex_core::protocol::LockKeys;
+use redismutex_testkit::{Published, Reply, Rng};
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -58,10 +59,6 @@ pub(crate) enum Event {
     Fault,
     /// A process begins in the place of a dead one.
     Birth,
-    /// The judge looks at a guard whose lease is about to end.
-    Audit { belief: u64 },
-    /// The judge looks whether a lock was given back.
-    Orphan { key: usize, token: Arc<str>, from: Nanos },
 }
 
 /// What an alarm is for.
@@ -69,6 +66,22 @@ pub(crate) enum Alarm {
     Wake(Waker),
     /// The deadline of a lease.
     Expire(Arc<Lease>),
+}
+
+/// Sees each request that the only primary runs.
+pub(crate) trait Observer {
+    type Snapshot;
+
+    fn before(&mut self, world: &World, call: &Call) -> Option<Self::Snapshot>;
+
+    fn after(
+        &mut self,
+        world: &World,
+        call: &Call,
+        before: Self::Snapshot,
+        reply: &Reply,
+        published: &[Published],
+    );
 }
 
 pub(crate) struct World {
@@ -89,12 +102,14 @@ pub(crate) struct World {
     pub(crate) misled_until: Nanos,
     /// Locks whose holders gave their owner tokens away, for others to take over.
     pub(crate) given: Vec<(usize, Arc<str>)>,
-    pub(crate) judge: Judge,
-    pub(crate) trace: Trace,
+    pub(crate) keys: Vec<Arc<LockKeys>>,
+    /// Counts the faults and promotions after which processes may reconnect at once.
+    pub(crate) disruptions: u64,
+    pub(crate) trace: RefCell<Trace>,
     pub(crate) tally: Tally,
     alarms: HashMap<u64, Alarm>,
     agenda: Agenda<Event>,
-    last_number: u64,
+    last_number: Cell<u64>,
     /// The number of the event that happens now.
     current: u64,
 }
@@ -111,6 +126,8 @@ impl World {
             let replicas: Vec<_> = replicas.collect();
             std::iter::once(first).chain(replicas).collect()
         };
+        let named =
+            |key| Arc::new(LockKeys::of(format!("key{key}").as_bytes()).expect("a valid key"));
         Self {
             now: 0,
             servers,
@@ -122,21 +139,22 @@ impl World {
             rng,
             processes: Vec::new(),
             wires: Vec::new(),
-            judge: Judge::new(&plan),
-            trace,
+            keys: (0..plan.keys).map(named).collect(),
+            disruptions: 0,
+            trace: trace.into(),
             tally: Tally::default(),
             alarms: HashMap::new(),
             agenda: Agenda::default(),
-            last_number: 0,
+            last_number: Cell::new(0),
             current: 0,
             plan,
         }
     }
 
     /// A number that nothing else has.
-    pub(crate) fn unique(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
+    pub(crate) fn unique(&self) -> u64 {
+        self.last_number.set(self.last_number.get() + 1);
+        self.last_number.get()
     }
 
     pub(crate) fn at(&mut self, when: Nanos, event: Event) {
@@ -159,20 +177,25 @@ impl World {
         stands_still
     }
 
-    /// The next event, at its time.
-    pub(crate) fn next(&mut self) -> Option<Event> {
+    /// Advances to the next event, unless that is ordered after `limit`.
+    pub(crate) fn next(&mut self, limit: Option<(Nanos, u64)>) -> Option<Event> {
         loop {
+            self.agenda.peek().filter(|next| limit.is_none_or(|limit| *next < limit))?;
             let (when, number, event) = self.agenda.next()?;
             if let Event::Alarm { alarm, .. } = &event
                 && !self.alarms.contains_key(alarm)
             {
                 continue;
             }
-            (self.now, self.current) = (when, number);
-            self.tally.events += 1;
-            self.tally.simulated = when;
+            self.advance(when, number);
             return Some(event);
         }
+    }
+
+    pub(crate) fn advance(&mut self, when: Nanos, number: u64) {
+        (self.now, self.current) = (when, number);
+        self.tally.events += 1;
+        self.tally.simulated = when;
     }
 
     /// Sets an alarm for when the clock of a process shows `when`.
@@ -222,7 +245,6 @@ impl World {
             Ok(Some(reason)) => {
                 self.tally.losses += 1;
                 self.note(|_| format!("p{process} has lost {}: {reason:?}", lease.token));
-                self.has_lost();
             }
             Ok(None) => {}
         }
@@ -234,31 +256,10 @@ impl World {
     }
 
     /// Writes a line into the trace, if there is one.
-    pub(crate) fn note(&mut self, line: impl FnOnce(&Self) -> String) {
-        if self.trace.is_on() {
+    pub(crate) fn note(&self, line: impl FnOnce(&Self) -> String) {
+        if self.trace.borrow().is_on() {
             let text = line(self);
-            self.trace.line(self.now, &text);
+            self.trace.borrow_mut().line(self.now, &text);
         }
-    }
-
-    /// A promise is broken.
-    pub(crate) fn accuse(&mut self, promise: &'static str, text: &str) {
-        self.note(|_| format!("!! {promise}: {text}"));
-        self.judge.accuse(self.now, promise, text);
-    }
-}
-
-/// A handle on the world.
-#[derive(Clone)]
-pub(crate) struct Sim(Rc<RefCell<World>>);
-
-impl Sim {
-    pub(crate) fn new(world: World) -> Self {
-        Self(Rc::new(RefCell::new(world)))
-    }
-
-    /// Does something with the world. Nothing in there may poll or drop a task.
-    pub(crate) fn with<T>(&self, what: impl FnOnce(&mut World) -> T) -> T {
-        what(&mut self.0.borrow_mut())
     }
 }

@@ -3,60 +3,10 @@
 use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::client::Client;
-use crate::world::replicas::Waits;
+use crate::world::message::{Down, Up};
 use crate::world::{Event, World};
-use redismutex_core::engine::CallMode;
-use redismutex_core::protocol::plain::RawCommand;
-use redismutex_core::protocol::{Request, Script};
-use redismutex_testkit::Reply;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// From a process to the server.
-#[derive(Clone, Debug)]
-pub(crate) enum Up {
-    Open { channels: Vec<Arc<str>>, loads_scripts: bool },
-    Subscribe(Arc<str>),
-    Ask(Call),
-    Closed,
-}
-
-/// What is asked.
-#[derive(Clone, Debug)]
-pub(crate) enum Call {
-    Script {
-        script: Script,
-        how: CallMode,
-        request: Request,
-    },
-    Command(RawCommand),
-    /// How a lock that knows nothing of queues is given back.
-    CompareAndDelete {
-        key: Vec<u8>,
-        token: Arc<str>,
-    },
-}
-
-/// From the server to a process.
-#[derive(Clone, Debug)]
-pub(crate) enum Down {
-    Opened(Met),
-    /// The server does not let us in, and says why; empty: it is not there.
-    Refused(String),
-    Subscribed(Arc<str>),
-    /// The slot of the channel has moved.
-    Unsubscribed(Arc<str>),
-    Reply(Reply),
-    Message(Vec<u8>),
-    Closed,
-}
-
-/// What a server says of itself to those that connect.
-#[derive(Clone, Debug)]
-pub(crate) struct Met {
-    pub(crate) run: String,
-    pub(crate) settles: bool,
-}
 
 /// One direction.
 struct Pipe {
@@ -74,6 +24,14 @@ impl Pipe {
         self.last = self.last.max(sent.max(self.stalled_until) + delay);
         self.last
     }
+}
+
+/// What a connection waits for.
+pub(crate) struct Waits {
+    pub(crate) since: Nanos,
+    pub(crate) replicas: usize,
+    /// What came after the question.
+    pub(crate) behind: Vec<Up>,
 }
 
 /// One connection.

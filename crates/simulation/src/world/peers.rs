@@ -1,8 +1,8 @@
 //! Several servers beside each other, which vote or share the locks of a cluster: what each of them
 //! forgets, and who does not reach it.
 
+use crate::plan::Condition;
 use crate::plan::Weather;
-use crate::plan::conditions::Condition;
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
 use crate::world::failover::NO_HISTORY;

@@ -1,12 +1,12 @@
 //! A process: its clock, and how it is doing.
 
 use crate::time::{Clock, Nanos};
-use crate::world::failover::Known;
 use crate::world::{Event, World};
 use redismutex_core::Instant;
-use redismutex_core::engine::Inbox;
-use std::collections::{BTreeSet, VecDeque};
+use redismutex_core::engine::{Inbox, Lane};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::task::Waker;
 
 pub(crate) struct Process {
     pub(crate) is_alive: bool,
@@ -27,8 +27,36 @@ pub(crate) struct Process {
     pub(crate) known: Known,
     /// The servers that have told it their history.
     pub(crate) knows_history_of: BTreeSet<usize>,
-    /// When it last began to connect, and the times before that.
-    pub(crate) dials: VecDeque<Nanos>,
+}
+
+/// What a process knows from its Sentinels.
+#[derive(Default)]
+pub(crate) struct Known {
+    /// The server that they named last.
+    pub(crate) primary: usize,
+    /// They name another one; with the lane whose attempt to connect found that out.
+    pub(crate) news: Option<Option<Lane>>,
+    pub(crate) waker: Option<Waker>,
+    /// Something leaves the server at the news.
+    pub(crate) has_follower: bool,
+}
+
+impl Known {
+    pub(crate) fn of(primary: usize) -> Self {
+        Self { primary, ..Self::default() }
+    }
+
+    /// Whether the process has left every other server.
+    pub(crate) fn is_at(&self, primary: usize) -> bool {
+        !self.has_follower || self.primary == primary && self.news.is_none()
+    }
+
+    pub(crate) fn learn(&mut self, primary: usize, finder: Option<Lane>) {
+        if std::mem::replace(&mut self.primary, primary) != primary {
+            self.news = Some(finder);
+            self.waker.take().into_iter().for_each(Waker::wake);
+        }
+    }
 }
 
 impl World {
@@ -50,7 +78,6 @@ impl World {
             at_work,
             known: Known::of(self.primary),
             knows_history_of: BTreeSet::new(),
-            dials: VecDeque::new(),
         });
         self.note(|_| format!("p{number} begins: {clock:?}, takes messages: {takes_messages}"));
         number
@@ -60,6 +87,15 @@ impl World {
     pub(crate) fn begin_process_later(&mut self) {
         let when = self.now + self.some_time(50, 1_000);
         self.at(when, Event::Birth);
+    }
+
+    /// A worker wants no more locks.
+    pub(crate) fn finishes_work(&mut self, process: usize) {
+        let it = &mut self.processes[process];
+        it.at_work -= 1;
+        if it.at_work == 0 {
+            it.inbox.background.close();
+        }
     }
 
     /// What a process's clock shows.

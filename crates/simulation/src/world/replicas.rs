@@ -2,17 +2,10 @@
 
 use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND};
-use crate::world::network::{Down, Up};
+use crate::world::message::Down;
+use crate::world::network::Waits;
 use crate::world::{Event, World};
 use redismutex_testkit::{Published, Reply};
-
-/// What a connection waits for.
-pub(crate) struct Waits {
-    since: Nanos,
-    replicas: usize,
-    /// What came after the question.
-    pub(crate) behind: Vec<Up>,
-}
 
 impl World {
     /// What is written and published reaches each replica a little later, all together.

@@ -1,22 +1,18 @@
 //! What becomes of a request at a server: it is served, refused, or lies there while the server
 //! stands still.
 
+use crate::plan::Condition;
 use crate::plan::Weather;
-use crate::plan::conditions::Condition;
 use crate::time::SECOND;
-use crate::world::network::{Call, Down, Met, Up};
+use crate::world::message::{Call, Down, Met, Up, names_history};
 use crate::world::peers::Kept;
 use crate::world::server::{Refusal, Server};
 use crate::world::slots::is_sharded;
-use crate::world::{Event, World};
+use crate::world::trace::describe;
+use crate::world::{Event, Observer, World};
 use redismutex_core::protocol::Script;
-use redismutex_testkit::{Published, Reply};
+use redismutex_testkit::Published;
 use std::sync::Arc;
-
-/// Whether a server says which history it is in.
-pub(crate) fn names_history(reply: &Reply) -> bool {
-    reply.parts().first().and_then(Reply::text).is_some_and(|it| it.len() == 40)
-}
 
 impl World {
     /// The server that grants locks.
@@ -34,7 +30,13 @@ impl World {
     }
 
     /// Bytes come to the server.
-    pub(crate) fn at_server(&mut self, wire: usize, up: Up, landed: bool) {
+    pub(crate) fn at_server(
+        &mut self,
+        wire: usize,
+        up: Up,
+        landed: bool,
+        observer: &mut impl Observer,
+    ) {
         if !landed && self.is_lost_up(wire) {
             return;
         }
@@ -86,11 +88,11 @@ impl World {
                     self.send_down(wire, Down::Subscribed(channel));
                 }
             },
-            Up::Ask(call) => self.serve(wire, &call),
+            Up::Ask(call) => self.serve(wire, &call, observer),
         }
     }
 
-    fn serve(&mut self, wire: usize, call: &Call) {
+    fn serve(&mut self, wire: usize, call: &Call, observer: &mut impl Observer) {
         let (now, has_no_info) = (self.now, self.plan.lacks(Condition::Info));
         let server = self.server_of(wire);
         server.begin_request(now);
@@ -116,17 +118,20 @@ impl World {
         let server = self.server_of(wire);
         let (number, is_primary) = (server.number, server.is_primary());
         let grants = number == self.primary && self.plan.peers == 0;
-        let before = if grants { self.before(call) } else { None };
+        let before = if grants { observer.before(self, call) } else { None };
         let reply = self.servers[number].run(call);
         self.tally.scripts += 1;
         if names_history(&reply) {
             self.servers[number].has_no_past = false;
         }
         let mut published = self.servers[number].machine.published();
-        if grants {
-            self.after(wire, call, before, &reply, &published);
-        } else {
-            self.note(|world| world.told(wire, call, &reply, &published));
+        let process = self.wires[wire].process;
+        self.note(|_| {
+            let request = describe(call, &reply, &published);
+            format!("   server {}, for p{process} over {}: {request}", number + 1, wire + 1)
+        });
+        if let Some(before) = before {
+            observer.after(self, call, before, &reply, &published);
         }
         if !is_primary {
             // What a script published before it met its first write is heard by nobody else.

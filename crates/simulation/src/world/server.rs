@@ -4,7 +4,7 @@
 use crate::mutant::Mutant;
 use crate::plan::Plan;
 use crate::time::{Clock, Nanos, SECOND};
-use crate::world::network::Call;
+use crate::world::message::Call;
 use redismutex_core::Instant;
 use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::settling::{self, ERA};
@@ -261,7 +261,8 @@ impl Server {
     /// The reply to the only request of a batch.
     fn run_batch(&mut self, batch: &Batch) -> Reply {
         let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();
-        let reply = crate::world::client::value(self.machine.run(self.batch, &keys, &batch.args()));
+        let reply =
+            crate::world::message::value(self.machine.run(self.batch, &keys, &batch.args()));
         let number = Batch::replies(&reply).next().and_then(|reply| reply.ok()?.int());
         number.map_or(Reply::Nil, Reply::Int)
     }

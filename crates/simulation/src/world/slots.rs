@@ -2,7 +2,7 @@
 
 use crate::plan::Weather;
 use crate::world::World;
-use crate::world::network::{Call, Down};
+use crate::world::message::{Call, Down};
 use crate::world::server::Server;
 use redismutex_core::protocol::slot_of;
 use redismutex_testkit::Reply;
@@ -80,8 +80,8 @@ impl World {
 
     /// The slot of a lock, or a home slot, moves to the other server, with all of its keys.
     pub(crate) fn move_slot(&mut self) {
-        let key = self.rng.below(self.judge.keys.len() + 1);
-        let (slot, name) = match self.judge.keys.get(key) {
+        let key = self.rng.below(self.keys.len() + 1);
+        let (slot, name) = match self.keys.get(key) {
             Some(keys) => (keys.slot(), format!("key{key}")),
             None => (HOME_SLOTS[self.rng.below(HOME_SLOTS.len())], "no lock".into()),
         };

@@ -1,6 +1,9 @@
 //! What happened, as lines for people. Written only where somebody will read them.
 
 use crate::time::{MILLISECOND, Nanos};
+use crate::world::message::Call;
+use redismutex_core::protocol::Command;
+use redismutex_testkit::{Published, Reply};
 use std::collections::VecDeque;
 
 pub(crate) enum Trace {
@@ -34,4 +37,54 @@ impl Trace {
             Self::On(_, lines) => lines.iter().map(|line| format!("{line}\n")).collect(),
         }
     }
+}
+
+/// Formats a request, its reply and the messages that it published.
+pub(crate) fn describe(call: &Call, reply: &Reply, published: &[Published]) -> String {
+    let asked = match call {
+        Call::Script { script, how, request } => {
+            let lock = &request.keys.lock;
+            let command = match &request.command {
+                Command::Acquire { token, expiry, entry, ticket, .. } => {
+                    let queues = entry.is_some();
+                    format!(
+                        "acquire {lock} {token} for {expiry:?}, queues {queues}, ticket {ticket}"
+                    )
+                }
+                Command::Renew { token, expiry } => {
+                    format!("renew {lock} {token} to {expiry:?}")
+                }
+                Command::Extend { token, expiry } => {
+                    format!("extend {lock} {token} to {expiry:?}")
+                }
+                Command::Release { token, entry } => {
+                    format!("release {lock} {token}, queued {}", entry.is_some())
+                }
+                Command::Inspect { .. } => format!("inspect {lock}"),
+                Command::OnceBegin { token, .. } => {
+                    format!("begin the run of {lock} as {token}")
+                }
+                Command::OnceEnd { token, .. } => format!("end the run of {lock} as {token}"),
+            };
+            format!("{command} ({script:?}, {how:?})")
+        }
+        Call::Command(words) => words
+            .iter()
+            .map(|word| match word.len() {
+                ..200 => String::from_utf8_lossy(word).into_owned(),
+                length => format!("<{length} bytes>"),
+            })
+            .collect::<Vec<_>>()
+            .join(" "),
+        Call::CompareAndDelete { token, .. } => format!("delete the record of {token}"),
+    };
+    let pushes: String = published
+        .iter()
+        .map(|it| {
+            let (channel, message) =
+                (String::from_utf8_lossy(&it.channel), String::from_utf8_lossy(&it.message));
+            format!(", publishes {message:?} on {channel}")
+        })
+        .collect();
+    format!("{asked}: {reply:?}{pushes}")
 }

@@ -11,7 +11,7 @@ use crate::run::shrink::promise;
 use crate::run::{Outcome, play};
 use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::World;
-use crate::world::network::Down;
+use crate::world::message::Down;
 use crate::world::peers::Kept;
 use crate::world::server::Refusal;
 use redismutex_core::Settings;
@@ -78,19 +78,21 @@ impl Worker {
     ) -> Option<HeldLock<SimEnv>> {
         let settings = Settings { block_time, expiry, ..Settings::default() };
         let (process, token) = (self.env.process, token.into());
-        let wait = self.with(|world| world.begins_to_wait(process, 0, &token, &settings));
-        let keys = self.with(|world| world.judge.keys[0].clone());
+        let wait = self
+            .env
+            .judge(|judge, world| judge.begins_to_wait(world, process, 0, &token, &settings));
+        let keys = self.with(|world| world.keys[0].clone());
         let held = acquire(self.servers.clone(), &settings, keys, token).await.ok();
-        self.with(|world| {
-            world.ends_to_wait(wait, true);
-            held.iter().for_each(|it| world.believes(process, 0, it.lease(), None));
+        self.env.judge(|judge, world| {
+            judge.ends_to_wait(world, wait, true);
+            held.iter().for_each(|it| judge.believes(world, process, 0, it.lease(), None));
         });
         held
     }
 
     async fn releases(&self, held: Option<HeldLock<SimEnv>>) {
         if let Some(held) = held {
-            self.with(|world| world.had(held.lease()));
+            self.env.judge(|judge, world| judge.had(world, held.lease()));
             release(held).await;
         }
     }
@@ -193,7 +195,7 @@ async fn survives_those_who_asked([first, second, third]: [Worker; 3]) {
     second.with(|world| {
         world.crash(first.env.process);
         world.processes[second.env.process].offline_until = world.now + 2 * SECOND;
-        world.primary = world.owner_of(world.judge.keys[0].slot());
+        world.primary = world.owner_of(world.keys[0].slot());
         world.restart_peer(Kept::Nothing);
     });
     let none = third.takes("third", ms(1_000)).await;
@@ -209,7 +211,7 @@ async fn refuses_the_first_question([first, second, third]: [Worker; 3]) {
     pause(&second.env, ms(600)).await;
     let refused_after = second.with(|world| {
         world.processes[first.env.process].offline_until = world.now + 10 * SECOND;
-        world.primary = world.owner_of(world.judge.keys[0].slot());
+        world.primary = world.owner_of(world.keys[0].slot());
         world.restart_peer(Kept::Nothing);
         world.server_mut().away_until = 0;
         world.server_mut().refuses = Some((Refusal::CLUSTER_DOWN, world.now + SECOND));
@@ -236,7 +238,7 @@ async fn misses_a_vote([first, second, third]: [Worker; 3]) {
     let last_server = |words: &[&[u8]]| {
         first.with(|world| drop(world.servers[2].machine.command(words)));
     };
-    let lock = first.with(|world| world.judge.keys[0].lock.clone());
+    let lock = first.with(|world| world.keys[0].lock.clone());
     last_server(&[b"SET", lock.as_bytes(), b"the holder before"]);
     let held = first.takes("first", ms(1_000)).await;
     pause(&first.env, ms(500)).await;
@@ -253,7 +255,7 @@ async fn misses_a_vote([first, second, third]: [Worker; 3]) {
 /// it back.
 async fn share_the_last_vote([first, second, third]: [Worker; 3]) {
     first.with(|world| {
-        let lock = world.judge.keys[0].lock.as_bytes();
+        let lock = world.keys[0].lock.as_bytes();
         for server in &world.servers[..2] {
             server.look(world.now);
             drop(server.machine.command(&[b"SET", lock, b"another holder", b"PX", b"3000"]));
@@ -278,10 +280,10 @@ async fn restores_what_was_extended([first, second, third]: [Worker; 3]) {
     });
     pause(&first.env, ms(100)).await;
     if let Some(held) = &mut held {
-        first.with(|world| world.extends(0, held.lease(), LONGEST));
+        first.env.judge(|judge, world| judge.extends(world, 0, held.lease(), LONGEST));
         extend(held, LONGEST).await;
     }
-    let lock = first.with(|world| world.judge.keys[0].lock.clone());
+    let lock = first.with(|world| world.keys[0].lock.clone());
     let is_restored = || first.with(|world| world.server().machine.peek(lock.as_bytes()).is_some());
     let restored_by = first.with(|world| world.now) + SECOND / 2;
     while !is_restored() && first.with(|world| world.now) < restored_by {

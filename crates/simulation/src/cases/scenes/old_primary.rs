@@ -58,7 +58,7 @@ async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
     let reinstate = async {
         let until = stale.with(|world| world.now) + SECOND / 10;
         let has_granted = |world: &mut World| {
-            let lock = world.judge.keys[0].lock.as_bytes();
+            let lock = world.keys[0].lock.as_bytes();
             world.servers[OLD].machine.peek(lock).is_some() || world.now >= until
         };
         while !stale.with(has_granted) {

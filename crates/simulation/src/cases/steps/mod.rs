@@ -7,11 +7,10 @@ mod queue;
 
 use crate::cases::scenes::wrong_scenes;
 use crate::mutant::Mutant;
-use crate::mutants::matrix::STEPS;
 use crate::plan::{Plan, Weather};
 use crate::time::{MILLISECOND, Nanos, SECOND, ms};
-use crate::world::client::value;
-use crate::world::network::Call;
+use crate::world::message::Call;
+use crate::world::message::value;
 use crate::world::server::Server;
 use redismutex_core::Fence;
 use redismutex_core::engine::CallMode;
@@ -24,6 +23,9 @@ use redismutex_core::protocol::{
 use redismutex_testkit::{Replication, Rng};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The column of what only certain steps show, in the place of a promise.
+pub(crate) const STEPS: &str = "steps";
 
 /// No lease is longer.
 const LONGEST: Duration = ms(3_000);

@@ -1,7 +1,7 @@
 //! Cases about the queue.
 
 use super::{Case, LONGEST, Steps};
-use crate::world::network::Call;
+use crate::world::message::Call;
 use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::{AcquireReply, Busy, Command, Request, Script, waiter_entry};
 use std::time::Duration;

@@ -1,0 +1,83 @@
+//! The engine's `Connection` over the simulated network.
+
+use crate::sim::Sim;
+use crate::world::client::{Client, Phase};
+use crate::world::message::{Call, Met, Up};
+use redismutex_core::engine::{CallMode, Connection, Reply};
+use redismutex_core::protocol::plain::RawCommand;
+use redismutex_core::protocol::{Request, Script};
+use redismutex_core::{ConnectionId, Instant};
+
+/// A connection that the engine holds.
+pub(crate) struct Link {
+    pub(crate) sim: Sim,
+    pub(crate) wire: usize,
+    pub(crate) server: Met,
+}
+
+impl Link {
+    fn client<T>(&self, read: impl FnOnce(&Client) -> T) -> T {
+        self.sim.with(|world| read(&world.wires[self.wire].client))
+    }
+
+    pub(crate) fn ask(&self, call: Call) -> Reply {
+        self.put(Up::Ask(call))
+    }
+
+    fn put(&self, up: Up) -> Reply {
+        let (slot, reply) = Reply::new();
+        self.sim.with(|world| world.put(self.wire, up, slot));
+        reply
+    }
+}
+
+impl Connection for Link {
+    fn id(&self) -> ConnectionId {
+        ConnectionId(self.wire as u64)
+    }
+
+    fn server(&self) -> Option<&str> {
+        Some(&self.server.run)
+    }
+
+    fn settles(&self) -> bool {
+        self.server.settles
+    }
+
+    fn call(&self, script: Script, request: &Request, how: CallMode) -> Reply {
+        // Every third connection sends as a batch whatever can be one.
+        let is_alone = how == CallMode::MayBatch && !self.wire.is_multiple_of(3);
+        let how = if is_alone { CallMode::ByDigest } else { how };
+        self.ask(Call::Script { script, how, request: request.clone() })
+    }
+
+    fn send(&self, commands: &[RawCommand]) -> Vec<Reply> {
+        commands.iter().map(|words| self.ask(Call::Command(words.clone()))).collect()
+    }
+
+    fn subscribe(&self, channel: &str) -> Reply {
+        self.put(Up::Subscribe(channel.into()))
+    }
+
+    fn is_subscribed(&self, channel: &str) -> bool {
+        self.client(|it| it.channels.iter().any(|known| **known == *channel))
+    }
+
+    fn takes_messages(&self) -> bool {
+        self.sim.with(|world| world.processes[world.wires[self.wire].process].takes_messages)
+    }
+
+    fn is_closed(&self) -> bool {
+        self.client(|it| it.phase == Phase::Closed)
+    }
+
+    fn close(&self, why: &str) {
+        self.sim.with(|world| world.close(self.wire, why));
+    }
+
+    fn last_reply(&self) -> Instant {
+        self.client(|it| it.last_reply)
+    }
+
+    fn read_if_idle(&self) {}
+}
