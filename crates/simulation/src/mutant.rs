@@ -39,6 +39,10 @@ pub enum Twist {
     SilenceIsNotSent,
     /// A replica of the new primary goes back to the old one, which was never demoted.
     ReplicaReturns,
+    /// The user's own client reports every renewal as successful.
+    ExternalRenewalNeverFails,
+    /// No `external::Cleanup` is run.
+    ExternalCleanupIsSkipped,
 }
 
 pub(crate) const fn script(

@@ -11,8 +11,12 @@ pub struct Tally {
     pub events: u64,
     /// Scripts that a server ran.
     pub scripts: u64,
-    /// Locks that were acquired.
+    /// Locks that the engine acquired.
     pub acquisitions: u64,
+    /// Locks that the driver for the user's own client acquired.
+    pub external_acquisitions: u64,
+    /// Leases that the driver for the user's own client renewed.
+    pub external_renewals: u64,
     /// Locks that a release handed to a waiter by a message.
     pub by_message: u64,
     pub(crate) given_up: u64,
@@ -59,12 +63,14 @@ impl Tally {
 
     /// Adds another run.
     pub fn add(&mut self, other: &Self) {
-        let sums: [(&mut u64, u64); 20] = [
+        let sums: [(&mut u64, u64); 22] = [
             (&mut self.simulated, other.simulated),
             (&mut self.events, other.events),
             (&mut self.scripts, other.scripts),
             (&mut self.requests, other.requests),
             (&mut self.acquisitions, other.acquisitions),
+            (&mut self.external_acquisitions, other.external_acquisitions),
+            (&mut self.external_renewals, other.external_renewals),
             (&mut self.by_message, other.by_message),
             (&mut self.given_up, other.given_up),
             (&mut self.cancelled, other.cancelled),
@@ -101,6 +107,10 @@ impl fmt::Display for Tally {
             "{acquisitions} acquisitions ({by_message} by message), {given_up} given up, {cancelled} cancelled, \
              {renewals} renewals, {extensions} extensions, {losses} losses"
         )?;
+        if self.external_acquisitions > 0 {
+            let (acquisitions, renewals) = (self.external_acquisitions, self.external_renewals);
+            writeln!(f, "external driver: {acquisitions} acquisitions, {renewals} renewals")?;
+        }
         writeln!(
             f,
             "{} faults: {cuts} connections cut, {stalls} stalled, {pauses} standstills, {crashes} crashes, \

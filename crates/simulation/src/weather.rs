@@ -30,6 +30,9 @@ pub enum Weather {
     /// Two primaries of a cluster. Slots move between them, and each is replaced again and again by
     /// a replica that has not heard of the last grants.
     Slots,
+    /// As [`Rough`](Self::Rough) without failovers, and every second process uses the driver for
+    /// the user's own client. No seed selects this weather by itself.
+    External,
 }
 
 impl Weather {
@@ -46,6 +49,7 @@ impl Weather {
             Self::Quorum,
             Self::Restarts,
             Self::Slots,
+            Self::External,
         ];
         all.into_iter().find(|it| format!("{it:?}").eq_ignore_ascii_case(name))
     }

@@ -46,6 +46,18 @@ impl SimEnv {
         self.sim.judge(observe)
     }
 
+    /// Opens a connection whose requests and attempts do not count as the engine's.
+    pub(super) fn dial_without_engine(&self) -> Dial {
+        let (lane, channels, inbox) = (Lane::Callers, Vec::new(), Arc::default());
+        self.dial(ConnectOptions {
+            lane,
+            channels,
+            inbox,
+            takes_messages: false,
+            is_repeated: false,
+        })
+    }
+
     fn alarm(&self, when: Instant, what: Alarm) -> Set {
         let alarm = self.sim.with(|world| world.set_alarm(self.process, when, what));
         Set { sim: self.sim.clone(), alarm }

@@ -4,14 +4,12 @@
 //! handed out that has ended. P4: loss is told at the deadline. P9: `max_hold` ends every renewal.
 //! P7: a release tells the truth.
 
-use super::{Check, Judge, holder_of, one_way};
+use super::{Check, Guard, Judge, holder_of, one_way};
 use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::World;
 use crate::world::server::Server;
-use redismutex_core::engine::Lease;
 use redismutex_core::machine::{LossReason, Outcome};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Much more than the timer takes.
@@ -25,7 +23,7 @@ pub(super) struct Belief {
     extended: Nanos,
     pub(super) process: usize,
     key: usize,
-    lease: Arc<Lease>,
+    guard: Guard,
     /// By when it has to end whatever renews it.
     hold_until: Nanos,
 }
@@ -37,7 +35,7 @@ impl Judge {
         world: &World,
         process: usize,
         key: usize,
-        lease: &Arc<Lease>,
+        guard: Guard,
         max_hold: Option<Duration>,
     ) {
         let number = world.unique();
@@ -49,16 +47,16 @@ impl Judge {
             extended: world.now,
             process,
             key,
-            lease: lease.clone(),
+            guard: guard.clone(),
             hold_until,
         };
         world.note(|_| {
-            format!("p{process} holds key{key} as {}, fence {:?}", lease.token, lease.fence)
+            format!("p{process} holds key{key} as {}, fence {:?}", guard.token(), guard.fence())
         });
-        self.beliefs.retain(|_, belief| belief.lease.is_held());
+        self.beliefs.retain(|_, belief| belief.guard.is_held());
         let is_valid_now = is_valid(world, &belief);
-        if lease.fence.is_some() && !is_valid_now {
-            let text = format!("{} was handed out when it had ended", lease.token);
+        if guard.fence().is_some() && !is_valid_now {
+            let text = format!("{} was handed out when it had ended", guard.token());
             self.accuse(world, "P2 (a lease counts from before its request)", &text);
         }
         let mut others = self.beliefs.values();
@@ -68,7 +66,9 @@ impl Judge {
         {
             let text = format!(
                 "p{} believes in {} and p{process} in {} on key{key}",
-                other.process, other.lease.token, lease.token
+                other.process,
+                other.guard.token(),
+                guard.token()
             );
             self.accuse(world, Self::one_at_a_time(&world.plan), &text);
         }
@@ -78,25 +78,24 @@ impl Judge {
     }
 
     /// The holder of a lock gives its lease another length.
-    pub(crate) fn extends(&mut self, world: &World, key: usize, lease: &Lease, length: Duration) {
+    pub(crate) fn extends(&mut self, world: &World, key: usize, token: &str, length: Duration) {
         self.tally.extensions += 1;
         self.wants_interval(world, key, length);
         let now = world.now;
         let mut beliefs = self.beliefs.values_mut();
-        if let Some(belief) = beliefs.find(|it| std::ptr::eq(&*it.lease, lease)) {
+        if let Some(belief) = beliefs.find(|it| **it.guard.token() == *token) {
             belief.extended = now;
         }
     }
 
     /// A guard is about to be given back: no server may have taken it away before.
-    pub(crate) fn had(&mut self, world: &World, lease: &Lease) {
+    pub(crate) fn had(&mut self, world: &World, process: usize, guard: &Guard) {
         let mut beliefs = self.beliefs.values();
-        let belief = beliefs.find(|it| std::ptr::eq(&*it.lease, lease));
-        if let Some((key, begun)) = belief.map(|it| (it.key, it.begun)) {
-            self.allows_requests(world, key, begun);
+        if let Some(belief) = beliefs.find(|it| it.guard.token() == guard.token()) {
+            self.allows_requests(world, belief.key, belief.begun);
         }
-        if self.survives && lease.loss() == Some(LossReason::TakenAway) {
-            let text = format!("{} was called lost within its lease", lease.token);
+        if self.survives && guard.loss(world.clock(process)) == Some(LossReason::TakenAway) {
+            let text = format!("{} was called lost within its lease", guard.token());
             self.accuse(world, "P16 (a living holder keeps its lock)", &text);
         }
     }
@@ -111,10 +110,10 @@ impl Judge {
         }
         world.server().look(world.now);
         let holder = holder_of(world, &world.keys[belief.key]);
-        if holder.as_deref() != Some(belief.lease.token.as_bytes()) {
+        if holder.as_deref() != Some(belief.guard.token().as_bytes()) {
             let shown = holder.map(|holder| String::from_utf8_lossy(&holder).into_owned());
-            let Belief { process, lease, key, .. } = belief;
-            let token = &lease.token;
+            let Belief { process, guard, key, .. } = belief;
+            let token = guard.token();
             let text = format!(
                 "p{process} {when} as {token}, but the server's record of key{key} is {shown:?}"
             );
@@ -125,23 +124,23 @@ impl Judge {
     /// Looks once more `before` the end of a lease.
     fn audit_later(&mut self, world: &World, number: u64, before: Nanos) {
         let Some(belief) = self.beliefs.get(&number) else { return };
-        let end = world.processes[belief.process].clock.when(belief.lease.deadline());
+        let end = world.processes[belief.process].clock.when(belief.guard.deadline());
         self.at(world, end.saturating_sub(before), Check::Audit { belief: number });
     }
 
     pub(crate) fn audit(&mut self, world: &World, number: u64) {
         let Some(belief) = self.beliefs.get(&number) else { return };
-        if !belief.lease.is_held() {
+        if !belief.guard.is_held() {
             self.beliefs.remove(&number);
             return;
         }
         let process = &world.processes[belief.process];
-        let end = process.clock.when(belief.lease.deadline());
+        let end = process.clock.when(belief.guard.deadline());
         let able = end.max(process.paused_until) + TOLD_WITHIN;
         // A lock that is taken by plain commands has no timer.
-        let has_timer = belief.lease.fence.is_some();
+        let has_timer = belief.guard.fence().is_some();
         if world.now.min(end) > belief.hold_until {
-            let text = format!("{} is held for longer than max_hold", belief.lease.token);
+            let text = format!("{} is held for longer than max_hold", belief.guard.token());
             self.accuse(world, "P9 (no renewal after the end)", &text);
         } else if world.now < end {
             self.compare(world, number, "believes to the last");
@@ -150,9 +149,12 @@ impl Judge {
             self.at(world, next, Check::Audit { belief: number });
         } else if world.now < able {
             self.at(world, able, Check::Audit { belief: number });
-        } else if has_timer && process.is_alive {
+        } else if has_timer
+            && process.is_alive
+            && belief.guard.loss(process.clock.shows(world.now)).is_none()
+        {
             let text =
-                format!("p{} was not told that {} is lost", belief.process, belief.lease.token);
+                format!("p{} was not told that {} is lost", belief.process, belief.guard.token());
             self.accuse(world, "P4 (loss is told in time)", &text);
         }
     }
@@ -163,7 +165,7 @@ impl Judge {
         let Some(belief) = self.beliefs.get(&number).filter(|it| is_valid(world, it)) else {
             return;
         };
-        let expiry = nanos(belief.lease.expiry());
+        let Some(expiry) = belief.guard.expiry().map(nanos) else { return };
         // A request that takes as long as the lease may come when the record has ended.
         let is_short = expiry < 2 * one_way(world);
         // The background may have to connect first.
@@ -184,7 +186,7 @@ impl Judge {
         if let Some(server) = world.servers.iter().find(lacks_it) {
             let text = format!(
                 "{} never got the vote of server {}",
-                belief.lease.token,
+                belief.guard.token(),
                 server.number + 1
             );
             self.accuse(world, "P14 (a majority decides)", &text);
@@ -205,14 +207,14 @@ impl Judge {
         world: &World,
         process: usize,
         token: &str,
-        lease: &Lease,
+        in_lease: bool,
         outcome: &Outcome,
     ) {
         world.note(|_| format!("p{process} has released {token}: {outcome:?}"));
         let is_given_back = self.given_back.contains(token.as_bytes());
-        let is_early = world.clock(process) < lease.deadline();
+
         match outcome {
-            Outcome::Lost(_) if is_early && lease.loss().is_none() && self.survives => {
+            Outcome::Lost(_) if in_lease && self.survives => {
                 let text = format!("{token} could not be released within its lease");
                 self.accuse(world, "P16 (a living holder keeps its lock)", &text);
             }
@@ -221,7 +223,7 @@ impl Judge {
                 let text = format!("{token} is called released, and the server never took it back");
                 self.accuse(world, "P7 (a release tells the truth)", &text);
             }
-            Outcome::Lost(_) if is_early && lease.loss().is_none() => {
+            Outcome::Lost(_) if in_lease => {
                 let text = format!("{token} is called lost within its lease");
                 self.accuse(world, "P7 (a release tells the truth)", &text);
             }
@@ -231,5 +233,5 @@ impl Judge {
 }
 
 fn is_valid(world: &World, belief: &Belief) -> bool {
-    world.processes[belief.process].is_alive && belief.lease.is_valid(world.clock(belief.process))
+    world.processes[belief.process].is_alive && belief.guard.is_valid(world.clock(belief.process))
 }

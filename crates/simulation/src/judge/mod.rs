@@ -4,8 +4,11 @@
 mod beliefs;
 mod cost;
 mod grants;
+mod guard;
 mod leftovers;
 mod waits;
+
+pub(crate) use guard::Guard;
 
 use crate::plan::Condition;
 use crate::plan::{Plan, Weather};

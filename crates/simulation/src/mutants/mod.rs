@@ -11,7 +11,7 @@ mod scripts;
 mod settling;
 
 use crate::mutant::{Mutant, Twist, world};
-use crate::plan::Weather::{Failovers, Late, Rough};
+use crate::plan::Weather::{External, Failovers, Late, Rough};
 
 /// In the world around the engine.
 const WORLD: &[Mutant] = &[
@@ -19,6 +19,8 @@ const WORLD: &[Mutant] = &[
     world("silence is success", Rough, Twist::SilenceIsSuccess),
     world("silence is called not sent (S3)", Late, Twist::SilenceIsNotSent),
     world("replica returns to the old primary", Failovers, Twist::ReplicaReturns),
+    world("external renewal never fails", External, Twist::ExternalRenewalNeverFails),
+    world("external cleanup is skipped", External, Twist::ExternalCleanupIsSkipped),
 ];
 
 /// All of them. Their order is that of the table, and numbers them.

@@ -136,6 +136,7 @@ impl Plan {
             Weather::Quorum => plan.quorum(),
             Weather::Restarts => plan.several(weather, 1),
             Weather::Slots => plan.several(weather, 2),
+            Weather::External => plan.external(),
         }
     }
 
@@ -150,6 +151,24 @@ impl Plan {
             replicas: 0,
             ..self
         }
+    }
+
+    /// Few workers and a short run, because the external driver polls every few milliseconds.
+    fn external(self) -> Self {
+        Self {
+            weather: Weather::External,
+            processes: self.processes.max(2),
+            workers: self.workers.min(3),
+            length: self.length.min(30 * SECOND),
+            peace: self.peace.min(ms(3_000)),
+            replicas: 0,
+            ..self
+        }
+    }
+
+    /// Whether a process uses `redismutex_core::external` instead of the engine.
+    pub(crate) fn is_external(&self, process: usize) -> bool {
+        self.weather == Weather::External && process.is_multiple_of(2)
     }
 
     fn failovers(self) -> Self {

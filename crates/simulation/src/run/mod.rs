@@ -1,12 +1,13 @@
 //! One run, from its seed to its verdict. The same plan gives the same run, to the last event.
 
-pub(crate) mod executor;
 pub(crate) mod shrink;
 
 use crate::clients::env::{Place, SimEnv, follow};
-use crate::clients::worker::{Worker, foreign};
+use crate::clients::executor::Tasks;
+use crate::clients::external::ExternalWorker;
+use crate::clients::foreign::foreign;
+use crate::clients::worker::Worker;
 use crate::plan::{Plan, Weather};
-use crate::run::executor::Tasks;
 use crate::sim::Sim;
 use crate::tally::Tally;
 use crate::time::SECOND;
@@ -103,6 +104,14 @@ impl Run {
     /// A process whose workers want locks.
     fn begin_process(&self) {
         let workers = self.sim.with(|world| world.plan.workers_of(world.processes.len()));
+        if self.sim.with(|world| world.plan.is_external(world.processes.len())) {
+            let env = self.env(workers);
+            let worker = ExternalWorker::new(env.clone(), self.tasks.clone());
+            for _ in 0..workers {
+                self.tasks.spawn(&self.sim, env.process, worker.clone().work());
+            }
+            return;
+        }
         let worker = self.new_process(workers);
         for _ in 0..workers {
             self.tasks.spawn(&self.sim, worker.env.process, worker.clone().work());

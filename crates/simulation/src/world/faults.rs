@@ -51,7 +51,11 @@ impl World {
         if self.plan.peers > 0 {
             return self.fault_of_peers(process);
         }
-        match self.rng.below(if weather == Weather::Rough { 13 } else { 14 }) {
+        match self.rng.below(if matches!(weather, Weather::Rough | Weather::External) {
+            13
+        } else {
+            14
+        }) {
             0..=2 => self.cut_one(process),
             3 | 4 => self.stall_one(process),
             5 | 6 => self.pause(process),
@@ -268,7 +272,8 @@ impl World {
     /// The server answers, and refuses.
     fn refuse(&mut self) {
         self.tally.refusals += 1;
-        let kinds = Refusal::KINDS.len() - usize::from(self.plan.weather == Weather::SetBack);
+        let allows_scripts = matches!(self.plan.weather, Weather::SetBack | Weather::External);
+        let kinds = Refusal::KINDS.len() - usize::from(allows_scripts);
         let refusal = *self.rng.pick(&Refusal::KINDS[..kinds]);
         let until = self.now + self.some_time(20, 4_000);
         self.note(|_| format!("** the server refuses until {until}: {refusal:?}"));

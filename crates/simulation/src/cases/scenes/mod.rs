@@ -5,6 +5,7 @@ mod old_primary;
 
 use crate::clients::env::{SimEnv, pause};
 use crate::clients::worker::Worker;
+use crate::judge::Guard;
 use crate::mutant::Mutant;
 use crate::plan::{Plan, Weather};
 use crate::run::shrink::promise;
@@ -85,14 +86,18 @@ impl Worker {
         let held = acquire(self.servers.clone(), &settings, keys, token).await.ok();
         self.env.judge(|judge, world| {
             judge.ends_to_wait(world, wait, true);
-            held.iter().for_each(|it| judge.believes(world, process, 0, it.lease(), None));
+            held.iter().for_each(|it| {
+                judge.believes(world, process, 0, Guard::Engine(it.lease().clone()), None)
+            });
         });
         held
     }
 
     async fn releases(&self, held: Option<HeldLock<SimEnv>>) {
         if let Some(held) = held {
-            self.env.judge(|judge, world| judge.had(world, held.lease()));
+            self.env.judge(|judge, world| {
+                judge.had(world, self.env.process, &Guard::Engine(held.lease().clone()))
+            });
             release(held).await;
         }
     }
@@ -280,7 +285,7 @@ async fn restores_what_was_extended([first, second, third]: [Worker; 3]) {
     });
     pause(&first.env, ms(100)).await;
     if let Some(held) = &mut held {
-        first.env.judge(|judge, world| judge.extends(world, 0, held.lease(), LONGEST));
+        first.env.judge(|judge, world| judge.extends(world, 0, "first", LONGEST));
         extend(held, LONGEST).await;
     }
     let lock = first.with(|world| world.keys[0].lock.clone());

@@ -1,0 +1,210 @@
+//! Workers that drive `redismutex_core::external` over a connection pool, as the Python package
+//! does with the user's own client. Their waiters queue and poll.
+
+use crate::clients::env::{SimEnv, for_at_most, pause};
+use crate::clients::executor::Tasks;
+use crate::clients::pool::Pool;
+use crate::clients::workload::Attempt;
+use crate::judge::Guard;
+use crate::mutant::Twist;
+use crate::time::ms;
+use redismutex_core::Instant;
+use redismutex_core::engine::Env as _;
+use redismutex_core::external::{
+    Acquisition, Cleanup, Error, Extension, Grant, Release, Reply, Step,
+};
+use redismutex_core::machine::Outcome;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The two methods that every operation of the driver has.
+trait Operation {
+    type Output;
+
+    fn next(&mut self, now: Instant) -> Result<Step<Self::Output>, Error>;
+    fn on_reply(&mut self, now: Instant, reply: Reply);
+}
+
+macro_rules! operation {
+    ($type:ty, $output:ty, $step:expr) => {
+        impl Operation for $type {
+            type Output = $output;
+
+            fn next(&mut self, now: Instant) -> Result<Step<$output>, Error> {
+                $step(self, now)
+            }
+
+            fn on_reply(&mut self, now: Instant, reply: Reply) {
+                self.answered(now, reply);
+            }
+        }
+    };
+}
+
+operation!(Acquisition, Grant, |it: &mut Self, now| it.step(now, true));
+operation!(Extension, Option<Duration>, Self::step);
+operation!(Release, (), Self::step);
+
+#[derive(Clone)]
+pub(crate) struct ExternalWorker {
+    env: SimEnv,
+    pool: Rc<Pool>,
+    tasks: Tasks,
+}
+
+impl ExternalWorker {
+    pub(crate) fn new(env: SimEnv, tasks: Tasks) -> Self {
+        Self { pool: Pool::new(env.clone()).into(), env, tasks }
+    }
+
+    /// Acquires one lock after another until the run is over.
+    pub(crate) async fn work(self) {
+        while self.env.rest(ms(1)).await {
+            self.take_one().await;
+        }
+        self.env.sim.with(|world| world.finishes_work(self.env.process));
+    }
+
+    async fn drive<O: Operation>(&self, operation: &mut O) -> Result<O::Output, Error> {
+        loop {
+            match operation.next(self.env.now())? {
+                Step::Ask(request) => {
+                    let reply = self.pool.run(request).await;
+                    operation.on_reply(self.env.now(), reply);
+                }
+                Step::Wait(time) => pause(&self.env, time).await,
+                Step::Done(output) => return Ok(output),
+            }
+        }
+    }
+
+    async fn take_one(&self) {
+        let env = &self.env;
+        let attempt = env.begin_attempt("external");
+        let Attempt { key, keys, token, settings, giver, .. } = &attempt;
+        let (lock, now) = (keys.lock.as_bytes(), env.now());
+        let acquisition = match giver {
+            None => Acquisition::new(lock, token, settings, true, now),
+            Some(giver) => Acquisition::adopt(lock, giver, token, settings, true, now),
+        };
+        let mut acquisition = acquisition.expect("the settings are valid");
+        let Some(grant) = attempt.run(env, self.drive(&mut acquisition)).await else {
+            self.clean_up(token, acquisition.cleanup(env.now()));
+            return env.ends_attempt(*key, token, false);
+        };
+        let grant = Rc::new(grant);
+        env.sim.with(|world| world.tally.external_acquisitions += 1);
+        let guard = Guard::External(grant.clone(), token.clone());
+        env.judge(|judge, world| {
+            judge.believes(world, env.process, *key, guard.clone(), settings.max_hold)
+        });
+        self.hold(&attempt, &grant).await;
+        env.judge(|judge, world| judge.had(world, env.process, &guard));
+        let is_leaked = self.end(&attempt, &grant).await;
+        env.ends_attempt(*key, token, is_leaked);
+    }
+
+    async fn hold(&self, attempt: &Attempt, grant: &Rc<Grant>) {
+        let (env, Attempt { key, token, settings, .. }) = (&self.env, attempt);
+        let schedule = Rc::new(Cell::new(0));
+        let schedule_renewals = || {
+            schedule.set(schedule.get() + 1);
+            if settings.renew {
+                let renewing = self.clone().renew(grant.clone(), schedule.clone(), schedule.get());
+                self.tasks.spawn(&env.sim, env.process, renewing);
+            }
+        };
+        schedule_renewals();
+        for _ in 0..env.draw(|rng, _| 1 + rng.below(3)) {
+            pause(env, env.draw(|rng, _| rng.between(ms(1), settings.expiry.mul_f64(1.2)))).await;
+            if grant.loss(env.now()).is_some() {
+                return env.sim.with(|world| world.tally.losses += 1);
+            }
+            while env.draw(|rng, _| rng.chance(0.25)) {
+                let (length, timeout) = env.begin_extension(*key, token);
+                let mut extension = grant.extend(length).expect("the length is valid");
+                if let Some(Ok(Some(_))) =
+                    env.cancel_after(timeout, self.drive(&mut extension)).await
+                {
+                    schedule_renewals();
+                }
+            }
+        }
+    }
+
+    /// Renews in the background until the lease ends, or an extension starts a newer `schedule`.
+    async fn renew(self, grant: Rc<Grant>, schedule: Rc<Cell<u32>>, own: u32) {
+        let mut due = grant.renewal_due(self.env.now());
+        loop {
+            pause(&self.env, due).await;
+            if schedule.get() != own {
+                return;
+            }
+            let Ok(Some(next)) = self.drive(&mut grant.renew()).await else { return };
+            self.env.sim.with(|world| world.tally.external_renewals += 1);
+            due = next;
+        }
+    }
+
+    /// Releases, drops or leaks the lock. Returns whether it was leaked.
+    async fn end(&self, Attempt { key, token, .. }: &Attempt, grant: &Grant) -> bool {
+        let env = &self.env;
+        let (choice, timeout) = env.draw(|rng, _| (rng.below(10), rng.between(ms(1) / 20, ms(50))));
+        if choice == 0 {
+            grant.leak();
+            env.sim.with(|world| world.given.push((*key, token.clone())));
+            return true;
+        }
+        let deadline = env.now() + grant.remaining(env.now());
+        let mut release = grant.release(env.now());
+        let result = match choice {
+            1 | 2 => None,
+            3 => for_at_most(env, timeout, self.drive(&mut release)).await,
+            _ => Some(self.drive(&mut release).await),
+        };
+        let outcome = match result {
+            Some(Ok(())) => Outcome::Released,
+            Some(Err(Error::Lost { reason: Some(reason), .. })) => Outcome::Lost(reason),
+            _ => {
+                self.clean_up(token, Some(release.cleanup()));
+                return false;
+            }
+        };
+        let in_lease = env.now() < deadline;
+        env.judge(|judge, world| judge.released(world, env.process, token, in_lease, &outcome));
+        false
+    }
+
+    fn clean_up(&self, token: &Arc<str>, cleanup: Option<Cleanup>) {
+        let env = &self.env;
+        let is_skipped = env.sim.with(|world| world.plan.is(Twist::ExternalCleanupIsSkipped));
+        if let Some(cleanup) = cleanup.filter(|_| !is_skipped) {
+            self.tasks.spawn(
+                &env.sim,
+                env.process,
+                self.clone().run_cleanup(token.clone(), cleanup),
+            );
+        }
+    }
+
+    async fn run_cleanup(self, token: Arc<str>, mut cleanup: Cleanup) {
+        let mut has_failed = false;
+        loop {
+            match cleanup.step(self.env.now()) {
+                Step::Ask(request) => {
+                    let reply = self.pool.run(request).await;
+                    has_failed = reply.is_err();
+                    cleanup.answered(self.env.now(), reply);
+                }
+                Step::Wait(time) => pause(&self.env, time).await,
+                Step::Done(()) => break,
+            }
+        }
+        // The server was unreachable until the end of the lease.
+        if has_failed {
+            self.env.judge(|judge, _| judge.may_come_back(token));
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The random choices that all workers make: which lock, which settings, when to cancel.
+
+use crate::clients::env::{SimEnv, for_at_most, pause};
+use crate::plan::{Plan, Weather};
+use crate::time::ms;
+use crate::world::World;
+use redismutex_core::Settings;
+use redismutex_core::protocol::LockKeys;
+use redismutex_testkit::Rng;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// One acquisition, which the judge already knows about.
+pub(super) struct Attempt {
+    pub(super) key: usize,
+    pub(super) keys: Arc<LockKeys>,
+    pub(super) token: Arc<str>,
+    pub(super) settings: Settings,
+    /// The owner token of the lock to adopt.
+    pub(super) giver: Option<Arc<str>>,
+    wait: u64,
+    timeout: Option<Duration>,
+}
+
+impl Attempt {
+    /// Awaits the acquisition. Returns `None` if it fails or is cancelled.
+    pub(super) async fn run<T, E>(
+        &self,
+        env: &SimEnv,
+        acquiring: impl Future<Output = Result<T, E>>,
+    ) -> Option<T> {
+        let outcome = env.cancel_after(self.timeout, acquiring).await;
+        env.judge(|judge, world| judge.ends_to_wait(world, self.wait, outcome.is_some()));
+        match outcome {
+            Some(Ok(held)) => return Some(held),
+            Some(Err(_)) => env.sim.with(|world| world.tally.given_up += 1),
+            None => {
+                env.note(|| format!("cancels {}", self.token));
+                env.sim.with(|world| world.tally.cancelled += 1);
+            }
+        }
+        None
+    }
+}
+
+impl SimEnv {
+    pub(super) fn draw<T>(&self, draw: impl FnOnce(&mut Rng, &Plan) -> T) -> T {
+        self.sim.with(|world| draw(&mut world.rng, &world.plan))
+    }
+
+    pub(super) fn note(&self, line: impl FnOnce() -> String) {
+        self.sim.with(|world| world.note(|_| format!("p{} {}", self.process, line())));
+    }
+
+    /// A lock, and an owner token for it.
+    pub(super) fn some_lock(&self, prefix: &str) -> (usize, Arc<LockKeys>, Arc<str>) {
+        self.sim.with(|world| {
+            let key = world.rng.below(world.keys.len());
+            let token = format!("{prefix}{}", world.unique());
+            (key, world.keys[key].clone(), token.into())
+        })
+    }
+
+    /// Rests. Returns whether there is more to do.
+    pub(super) async fn rest(&self, shortest: Duration) -> bool {
+        pause(self, self.draw(|rng, plan| rng.between(shortest, plan.longest_rest))).await;
+        self.sim.with(|world| world.goes_on())
+    }
+
+    pub(super) async fn cancel_after<T>(
+        &self,
+        timeout: Option<Duration>,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
+        match timeout {
+            None => Some(future.await),
+            Some(timeout) => for_at_most(self, timeout, future).await,
+        }
+    }
+
+    pub(super) fn begin_attempt(&self, prefix: &str) -> Attempt {
+        let mut settings = self.draw(settings);
+        assert_eq!(settings.check(), Ok(()), "{settings:?}");
+        let (mut key, mut keys, token) = self.some_lock(prefix);
+        let giver = self.sim.with(|world| {
+            let (given, giver) = some_given_lock(world)?;
+            // An adoption never waits.
+            (key, keys, settings.block_time) = (given, world.keys[given].clone(), Duration::ZERO);
+            Some(giver)
+        });
+        let wait = self.judge(|judge, world| {
+            judge.begins_to_wait(world, self.process, key, &token, &settings)
+        });
+        let timeout = self.draw(|rng, _| rng.chance(0.1).then(|| rng.between(ms(1), ms(3_000))));
+        Attempt { key, keys, token, settings, giver, wait, timeout }
+    }
+
+    /// Reports that an acquisition has failed, or that its guard is gone.
+    pub(super) fn ends_attempt(&self, key: usize, token: &Arc<str>, is_leaked: bool) {
+        self.judge(|judge, world| match is_leaked {
+            true => judge.may_come_back(token.clone()),
+            false => judge.should_be_given_back(world, key, token),
+        });
+    }
+
+    /// Returns the new lease length, and the timeout after which to cancel the extension.
+    pub(super) fn begin_extension(&self, key: usize, token: &str) -> (Duration, Option<Duration>) {
+        let length = self.draw(|rng, plan| {
+            let shortest = if plan.weather == Weather::Calm { 2_000 } else { 20 };
+            rng.between(ms(shortest), plan.longest_expiry)
+        });
+        self.judge(|judge, world| judge.extends(world, key, token, length));
+        let timeout = self.draw(|rng, _| rng.chance(0.3).then(|| rng.between(ms(1), ms(500))));
+        self.note(|| format!("extends {token} to {length:?}, timeout {timeout:?}"));
+        (length, timeout)
+    }
+}
+
+/// Picks a lock that is offered for adoption. Some are offered twice, as a job queue may do.
+fn some_given_lock(world: &mut World) -> Option<(usize, Arc<str>)> {
+    let last = world.given.last().cloned()?;
+    if world.rng.chance(0.5) {
+        world.given.pop();
+    }
+    Some(last)
+}
+
+fn settings(rng: &mut Rng, plan: &Plan) -> Settings {
+    let is_calm = plan.weather == Weather::Calm;
+    // Where nothing goes wrong no lease may run out.
+    let expiry = rng.between(ms(if is_calm { 2_000 } else { 20 }), plan.longest_expiry);
+    let renew = is_calm || rng.chance(0.8);
+    let mut block_time = match rng.below(7) {
+        0 => Duration::ZERO,
+        _ if plan.weather == Weather::Deadly => rng.between(ms(8_000), ms(30_000)),
+        _ => rng.between(ms(50), ms(20_000)),
+    };
+    if !renew {
+        block_time = block_time.min(expiry);
+    }
+    let delay = rng.between(ms(20), ms(1_000)).min(block_time).max(ms(1));
+    let may_end = !matches!(plan.weather, Weather::Calm | Weather::Deadly);
+    let max_hold = (may_end && rng.chance(0.1)).then(|| rng.between(expiry, expiry.mul_f64(3.0)));
+    let label = (*rng.pick(&["", "somebody"])).into();
+    Settings { block_time, delay: Some(delay), expiry, renew, max_hold, label }
+}

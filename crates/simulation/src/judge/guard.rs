@@ -1,0 +1,74 @@
+//! The judge's view of a held lock, for both drivers.
+
+use redismutex_core::engine::Lease;
+use redismutex_core::external::Grant;
+use redismutex_core::machine::LossReason;
+use redismutex_core::{Fence, Instant};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Clone)]
+pub(crate) enum Guard {
+    Engine(Arc<Lease>),
+    /// A `Grant` and its owner token.
+    External(Rc<Grant>, Arc<str>),
+}
+
+/// Before every deadline: a `Grant` that is invalid at this instant has ended or is lost.
+const EPOCH: Instant = Instant(0);
+
+impl Guard {
+    pub(super) fn token(&self) -> &Arc<str> {
+        match self {
+            Self::Engine(lease) => &lease.token,
+            Self::External(_, token) => token,
+        }
+    }
+
+    pub(super) fn fence(&self) -> Option<Fence> {
+        match self {
+            Self::Engine(lease) => lease.fence,
+            Self::External(grant, _) => grant.fence(),
+        }
+    }
+
+    pub(super) fn is_valid(&self, now: Instant) -> bool {
+        match self {
+            Self::Engine(lease) => lease.is_valid(now),
+            Self::External(grant, _) => grant.is_valid(now),
+        }
+    }
+
+    /// Whether the guard is neither released nor marked as lost, regardless of its deadline.
+    pub(super) fn is_held(&self) -> bool {
+        match self {
+            Self::Engine(lease) => lease.is_held(),
+            Self::External(grant, _) => grant.is_valid(EPOCH),
+        }
+    }
+
+    /// Only meaningful while the guard is held.
+    pub(super) fn deadline(&self) -> Instant {
+        match self {
+            Self::Engine(lease) => lease.deadline(),
+            Self::External(grant, _) => EPOCH + grant.remaining(EPOCH),
+        }
+    }
+
+    /// The loss that the holder can see. The engine needs its timer to report an expiry.
+    pub(super) fn loss(&self, now: Instant) -> Option<LossReason> {
+        match self {
+            Self::Engine(lease) => lease.loss(),
+            Self::External(grant, _) => grant.loss(now),
+        }
+    }
+
+    /// The current lease length, which a `Grant` does not expose.
+    pub(super) fn expiry(&self) -> Option<Duration> {
+        match self {
+            Self::Engine(lease) => Some(lease.expiry()),
+            Self::External(..) => None,
+        }
+    }
+}
