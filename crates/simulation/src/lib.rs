@@ -1,13 +1,12 @@
-//! The engine of redismutex in virtual time: many processes, one server, every kind of fault, from
-//! a seed.
+//! A deterministic simulation of redismutex: processes, servers and faults in virtual time,
+//! generated from a seed.
 //!
-//! The engine, the rules and the scripts are the real ones: the engine runs over an `Env` whose
-//! clock, sleep and connections belong to a simulated world, and the scripts run in Lua over a
-//! simulated server's memory. A judge who knows true time and the server's memory looks for broken
-//! promises.
+//! The engine, the driver for the user's own client and the Lua scripts are real. Clocks,
+//! connections and the server's memory are simulated. A judge with access to true time and to that
+//! memory checks the promises.
 //!
-//! `cargo xtask simulate` runs many seeds; `cargo xtask simulate --seed N` shows one again, event
-//! by event. What it can and cannot show stands in `docs/reliability.md`.
+//! `cargo xtask simulate` runs many seeds, and `--seed N` prints the events of one seed.
+//! `docs/reliability.md` describes what the simulation covers.
 
 #![allow(
     clippy::arc_with_non_send_sync,

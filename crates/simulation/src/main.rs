@@ -1,5 +1,6 @@
-//! `cargo xtask simulate`: many seeds, or one again with all that happened in it. `cargo xtask
-//! mutants`: mistakes made on purpose. `--conditions`: failovers without what they rely on.
+//! The program behind `cargo xtask simulate` and `cargo xtask mutants`.
+//!
+//! `--conditions` runs failovers with one precondition of mutual exclusion removed at a time.
 
 use redismutex_simulation::{
     Condition, Plan, Tally, Weather, do_without, hunt, matrix, mutant, run, shrink, traced,
@@ -11,11 +12,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// A mutant that breaks promises in this many runs is known well enough.
+/// Testing a mutant stops after this many failing runs.
 const ENOUGH_KILLS: u64 = 3;
-/// One that breaks none in this many runs lives.
+/// A mutant survives if this many runs pass.
 const MOST_RUNS: u64 = 3000;
-/// So many runs have shown that each condition is necessary.
+/// Enough runs to show that each `Condition` is necessary.
 const MOST_RUNS_WITHOUT: u64 = 3000;
 
 fn text(name: &str) -> Option<String> {
@@ -26,7 +27,7 @@ fn option(name: &str) -> Option<u64> {
     text(name)?.parse().ok()
 }
 
-/// The run of a seed, in the weather that was asked for.
+/// The plan of a seed, adjusted by the command line.
 fn plan(seed: u64) -> Plan {
     let weather = match option("--failovers") {
         Some(_) => Some(Weather::Failovers),
@@ -42,7 +43,7 @@ fn threads() -> u64 {
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from) as u64)
 }
 
-/// The part of the command that is about mutants.
+/// Handles the options about mutants and conditions. Returns `None` if there is none.
 fn mutants() -> Option<ExitCode> {
     if let Some(to) = text("--copy") {
         return Some(match write_copy(Path::new(&to)) {
@@ -85,7 +86,7 @@ fn main() -> ExitCode {
     if let Some(seed) = option("--seed") {
         let outcome = traced(&plan(seed), usize::MAX);
         println!("{}\n{}", outcome.trace, outcome.tally);
-        return judged(seed, outcome.verdict.as_deref());
+        return exit_code_of(seed, outcome.verdict.as_deref());
     }
     let first = option("--from").unwrap_or(0);
     match option("--failovers") {
@@ -94,7 +95,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn judged(seed: u64, verdict: Option<&str>) -> ExitCode {
+fn exit_code_of(seed: u64, verdict: Option<&str>) -> ExitCode {
     match verdict {
         None => ExitCode::SUCCESS,
         Some(verdict) => {
@@ -104,53 +105,53 @@ fn judged(seed: u64, verdict: Option<&str>) -> ExitCode {
     }
 }
 
-/// Runs seeds until all have run, there were enough failovers, or a promise is broken.
+/// Runs seeds until all have run, `failovers` is reached, or a promise is broken.
 fn many(first: u64, seeds: u64, failovers: u64, threads: u64) -> ExitCode {
     let begun = Instant::now();
     let (next, failed) = (AtomicU64::new(first), Mutex::new(None));
     let all = Mutex::new((0, Tally::default()));
     let work = || {
-        while failed.lock().expect("no run panics under it").is_none() {
+        while failed.lock().expect("the mutex is not poisoned").is_none() {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= first + seeds {
                 return;
             }
             let outcome = run(&plan(seed));
             if outcome.verdict.is_some() {
-                failed.lock().expect("no run panics under it").get_or_insert(seed);
+                failed.lock().expect("the mutex is not poisoned").get_or_insert(seed);
                 return;
             }
-            let mut all = all.lock().expect("no run panics under it");
+            let mut all = all.lock().expect("the mutex is not poisoned");
             if all.1.failovers >= failovers {
                 return;
             }
             all.0 += 1;
             all.1.add(&outcome.tally);
             if all.0 % 500 == 0 {
-                // With figures each time: a run of hours may be ended at any time.
+                // Print the totals too, because a long run may be interrupted.
                 println!("{} seeds, {:.0} s\n{}\n", all.0, begun.elapsed().as_secs_f64(), all.1);
             }
         }
     };
     match threads {
-        // Memory is allocated faster where there is no other thread.
+        // Allocation is faster in a single-threaded process.
         1 => work(),
         _ => std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work)))),
     }
-    if let Some(seed) = failed.into_inner().expect("no run panics under it") {
+    if let Some(seed) = failed.into_inner().expect("the mutex is not poisoned") {
         let smallest = shrink(&plan(seed));
         let outcome = traced(&smallest, 300);
-        println!("{}\nthe smallest run like it: {smallest:?}", outcome.trace);
+        println!("{}\nthe smallest failing run: {smallest:?}", outcome.trace);
         let asked = option("--failovers").map(|_| "failovers".to_owned());
         let weather = asked.or(text("--weather")).map(|name| format!("--weather {name} "));
         let weather = weather.unwrap_or_default();
-        println!("the first one again: cargo xtask simulate {weather}--seed {seed}");
-        return judged(
+        println!("to repeat the original run: cargo xtask simulate {weather}--seed {seed}");
+        return exit_code_of(
             seed,
             Some(&outcome.verdict.unwrap_or_else(|| "a run that is not repeatable".into())),
         );
     }
-    let (count, tally) = all.into_inner().expect("no run panics under it");
+    let (count, tally) = all.into_inner().expect("the mutex is not poisoned");
     let seconds = begun.elapsed().as_secs_f64();
     println!("{count} seeds from {first} in {seconds:.1} s: every promise kept\n{tally}");
     ExitCode::SUCCESS

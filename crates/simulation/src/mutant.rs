@@ -1,4 +1,4 @@
-//! What a mistake made on purpose is, and how it is made.
+//! The definition of a mutant.
 
 use crate::weather::Weather;
 use redismutex_core::protocol::settling::{self, Confirmed, ERA, EraScope};
@@ -6,38 +6,38 @@ use redismutex_core::protocol::{Batch, Script};
 use std::path::Path;
 use std::time::Duration;
 
-/// A mistake made on purpose.
+/// A deliberate bug that the simulation must detect.
 #[derive(Debug)]
 pub struct Mutant {
-    /// What goes wrong, in a few words.
+    /// A short description of the bug.
     pub name: &'static str,
-    /// Where it shows.
+    /// The weather that exposes the bug.
     pub weather: Weather,
-    /// Where the mistake is.
+    /// The change that introduces the bug.
     pub place: Place,
 }
 
-/// Where a mistake is made.
+/// The change that a mutant makes.
 #[derive(Debug)]
 pub enum Place {
-    /// A text of the scripts is replaced by another one.
+    /// Replaces text in the Lua scripts.
     Script(&'static str, &'static str),
-    /// The world behaves in another way.
+    /// Changes the behaviour of the simulated environment.
     World(Twist),
-    /// An expression in a file of the core is replaced by another one.
+    /// Replaces an expression in a file of the core.
     Source(&'static str, &'static str, &'static str),
 }
 
-/// How the world misbehaves.
+/// A bug in the simulated environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Twist {
     /// No timer watches a deadline.
     NoTimer,
-    /// Requests without a reply count as done when their connection ends.
+    /// Unanswered requests count as successful when their connection closes.
     SilenceIsSuccess,
-    /// Requests without a reply count as never sent when their connection ends.
+    /// Unanswered requests count as never sent when their connection closes.
     SilenceIsNotSent,
-    /// A replica of the new primary goes back to the old one, which was never demoted.
+    /// A replica of the new primary returns to the old primary, which was never demoted.
     ReplicaReturns,
     /// The user's own client reports every renewal as successful.
     ExternalRenewalNeverFails,
@@ -69,7 +69,7 @@ pub(crate) const fn source(
 }
 
 impl Mutant {
-    /// The text of a script with the mistake in it.
+    /// Applies this mutant to the source of a script.
     pub(crate) fn script(&self, source: &str) -> String {
         match self.place {
             Place::Script(from, to) => source.replace(from, to),
@@ -84,7 +84,7 @@ impl Mutant {
         }
     }
 
-    /// Whether its text or expression stands in today's source.
+    /// Whether the text to replace still occurs in the source.
     pub fn is_up_to_date(&self) -> bool {
         match self.place {
             Place::Script(from, _) => {

@@ -1,13 +1,13 @@
-//! What a run has seen, in numbers.
+//! The statistics of a run.
 
 use crate::time::{MILLISECOND, Nanos, SECOND};
 use std::fmt;
 
-/// How often what happened.
+/// Counters and maxima of one or more runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     pub(crate) simulated: Nanos,
-    /// Events in virtual time: arrivals, alarms, turns of tasks, faults.
+    /// Events in virtual time: arrivals, timers, task polls and faults.
     pub events: u64,
     /// Scripts that a server ran.
     pub scripts: u64,
@@ -29,24 +29,24 @@ pub struct Tally {
     pub(crate) pauses: u64,
     pub(crate) cuts: u64,
     pub(crate) stalls: u64,
-    /// Times that a server ended and came back.
+    /// Server restarts.
     pub restarts: u64,
-    /// Times that another server became the primary.
+    /// Promotions of a replica.
     pub failovers: u64,
     /// The failovers at which a majority had to acknowledge each lease.
     pub(crate) acknowledged: u64,
     pub(crate) refusals: u64,
     /// Slots that moved to another server.
     pub moves: u64,
-    /// Requests that processes sent.
+    /// Requests that the engines sent.
     pub(crate) requests: u64,
-    /// The most requests of a run, in percent of those that are allowed.
+    /// The highest request count of a run, in percent of its allowance.
     pub(crate) most_requests: u64,
-    /// The longest time that a free lock was left to somebody who waited for it.
+    /// The longest time that a lock stayed free while a waiter wanted it.
     pub(crate) longest_free: Nanos,
-    /// The longest time that a wait went on after its block time.
+    /// The longest time by which a wait exceeded its block time.
     pub(crate) longest_over: Nanos,
-    /// The most connections that one process began within a second.
+    /// The most connection attempts of one process within a second.
     pub(crate) most_dials: usize,
 }
 
@@ -55,7 +55,7 @@ impl Tally {
         self.simulated as f64 / SECOND as f64
     }
 
-    /// All that went wrong.
+    /// The total number of faults.
     pub fn faults(&self) -> u64 {
         let Self { crashes, pauses, cuts, stalls, restarts, failovers, refusals, .. } = self;
         crashes + pauses + cuts + stalls + restarts + failovers + refusals
@@ -113,16 +113,16 @@ impl fmt::Display for Tally {
         }
         writeln!(
             f,
-            "{} faults: {cuts} connections cut, {stalls} stalled, {pauses} standstills, {crashes} crashes, \
+            "{} faults: {cuts} connections cut, {stalls} stalled, {pauses} pauses, {crashes} crashes, \
              {restarts} restarts, {failovers} failovers ({acknowledged} with acknowledged leases), \
-             {refusals} times of refusals; {moves} slots moved",
+             {refusals} periods of refusals; {moves} slots moved",
             self.faults()
         )?;
         write!(
             f,
-            "a free lock was left for {} ms at most, a wait went on for {} ms after its block time, \
-             a process began {} connections within a second, \
-             a run took {} % of the requests that are allowed",
+            "maxima: a wanted lock was free for {} ms, a wait exceeded its block time by {} ms, \
+             a process made {} connection attempts in a second, \
+             a run used {} % of its request allowance",
             self.longest_free / MILLISECOND,
             self.longest_over / MILLISECOND,
             self.most_dials,

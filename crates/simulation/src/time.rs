@@ -3,16 +3,16 @@
 use redismutex_core::Instant;
 use std::time::Duration;
 
-/// True time, in nanoseconds since the run began. Only the judge and the network know it.
+/// True time, in nanoseconds since the run began. The code under test never sees it.
 pub(crate) type Nanos = u64;
 
 pub(crate) const MILLISECOND: Nanos = 1_000_000;
 pub(crate) const SECOND: Nanos = 1_000_000_000;
 
-/// Two clocks may differ in rate by 1 %; each is wrong by less than half of that.
+/// Two clocks may differ in rate by 1 %, so each drifts by less than half of that.
 pub(crate) const WORST_PPM: i64 = 4_900;
 
-/// Nothing happens later.
+/// An upper bound for all times, which avoids overflow.
 const END: Nanos = Nanos::MAX / 4;
 
 pub(crate) fn nanos(duration: Duration) -> Nanos {
@@ -26,22 +26,22 @@ pub(crate) const fn ms(ms: u64) -> Duration {
 /// The clock of one process or server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// What it showed when the run began.
+    /// The reading at the start of the run.
     pub(crate) start: u64,
-    /// How much faster than true time it runs, in parts per million.
+    /// The drift relative to true time, in parts per million.
     pub(crate) ppm: i64,
 }
 
 impl Clock {
-    pub(crate) fn shows(self, now: Nanos) -> Instant {
+    pub(crate) fn restores_as(self, now: Nanos) -> Instant {
         Instant(self.start + scaled(now, 1_000_000 + self.ppm, 1_000_000))
     }
 
-    /// The true time at which it first shows `instant`.
+    /// The true time at which the clock reaches `instant`.
     pub(crate) fn when(self, instant: Instant) -> Nanos {
         let passed = instant.0.saturating_sub(self.start);
         let mut guess = scaled(passed, 1_000_000, 1_000_000 + self.ppm).min(END);
-        while guess < END && self.shows(guess) < instant {
+        while guess < END && self.restores_as(guess) < instant {
             guess += 1;
         }
         guess

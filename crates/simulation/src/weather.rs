@@ -1,34 +1,33 @@
 //! The mixes of faults that a run can have.
 
-/// What goes wrong, and so what is promised all the same.
+/// A mix of faults, which also determines the promises that are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weather {
-    /// Nothing goes wrong: every promise holds, and a hand-off takes no longer than its messages.
+    /// No faults. Every promise holds, and a hand-off takes no longer than its messages.
     Calm,
-    /// One process after the other dies: the first waiter that lives knows when to look.
+    /// Processes crash one after another. The first live waiter must retry when the lease expires.
     Deadly,
-    /// Requests lie on their way for seconds and arrive after their connection was given up:
-    /// nothing that they bring stays.
+    /// Requests are delayed for seconds and arrive after the client has closed their connection.
+    /// Any lock that they acquire must be released.
     Late,
-    /// Processes crash and stand still, connections break and stall, the server restarts with its
-    /// data: every promise holds.
+    /// Processes crash and pause, connections break and stall, and the server restarts with its
+    /// data. Every promise holds.
     Rough,
     /// As in [`Rough`](Self::Rough), and the server's clock is set back.
     SetBack,
-    /// As in [`Rough`](Self::Rough), and the server loses its data: fences grow and waits end, no
-    /// more is promised.
+    /// As in [`Rough`](Self::Rough), and the server loses its data. Only growing fences and bounded
+    /// waits are promised.
     Forgetful,
-    /// Sentinels name another primary again and again, which has not heard of the last grants:
-    /// no two guards are valid at once, and no living holder loses its lock to a server's memory.
+    /// Sentinels repeatedly promote a replica that lacks the latest grants. No two guards are valid
+    /// at once, and live holders keep their locks.
     Failovers,
-    /// Several servers vote. They restart with all data, with old data and without any, and some
-    /// processes reach only some of them: no two guards are valid at once.
+    /// Several servers vote. They restart with full, stale or no data, and some are unreachable for
+    /// some processes. No two guards are valid at once.
     Quorum,
-    /// One server that nobody replaces restarts with all data, with old data and without any: those
-    /// that were there before keep their locks, and nobody else gets them.
+    /// A single server restarts with full, stale or no data. Holders keep their locks.
     Restarts,
-    /// Two primaries of a cluster. Slots move between them, and each is replaced again and again by
-    /// a replica that has not heard of the last grants.
+    /// A cluster of two primaries. Slots move between them, and each primary is repeatedly replaced
+    /// by a replica that lacks the latest grants.
     Slots,
     /// As [`Rough`](Self::Rough) without failovers, and every second process uses the driver for
     /// the user's own client. No seed selects this weather by itself.
@@ -36,7 +35,7 @@ pub enum Weather {
 }
 
 impl Weather {
-    /// The one of that name.
+    /// Finds a weather by name, ignoring case.
     pub fn named(name: &str) -> Option<Self> {
         let all = [
             Self::Calm,
@@ -54,7 +53,7 @@ impl Weather {
         all.into_iter().find(|it| format!("{it:?}").eq_ignore_ascii_case(name))
     }
 
-    /// Whether a server may lose grants that it has made, and settles for that.
+    /// Whether servers may lose grants, and therefore settle.
     pub(crate) fn forgets_grants(self) -> bool {
         matches!(self, Self::Failovers | Self::Quorum | Self::Restarts | Self::Slots)
     }

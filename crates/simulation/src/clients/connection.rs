@@ -2,17 +2,16 @@
 
 use crate::sim::Sim;
 use crate::world::client::{Client, Phase};
-use crate::world::message::{Call, Met, Up};
+use crate::world::message::{Call, ServerInfo, Upstream};
 use redismutex_core::engine::{CallMode, Connection, Reply};
 use redismutex_core::protocol::plain::RawCommand;
 use redismutex_core::protocol::{Request, Script};
 use redismutex_core::{ConnectionId, Instant};
 
-/// A connection that the engine holds.
 pub(crate) struct Link {
     pub(crate) sim: Sim,
     pub(crate) wire: usize,
-    pub(crate) server: Met,
+    pub(crate) server: ServerInfo,
 }
 
 impl Link {
@@ -21,10 +20,10 @@ impl Link {
     }
 
     pub(crate) fn ask(&self, call: Call) -> Reply {
-        self.put(Up::Ask(call))
+        self.put(Upstream::Ask(call))
     }
 
-    fn put(&self, up: Up) -> Reply {
+    fn put(&self, up: Upstream) -> Reply {
         let (slot, reply) = Reply::new();
         self.sim.with(|world| world.put(self.wire, up, slot));
         reply
@@ -45,7 +44,7 @@ impl Connection for Link {
     }
 
     fn call(&self, script: Script, request: &Request, how: CallMode) -> Reply {
-        // Every third connection sends as a batch whatever can be one.
+        // Every third connection sends each eligible request as a batch.
         let is_alone = how == CallMode::MayBatch && !self.wire.is_multiple_of(3);
         let how = if is_alone { CallMode::ByDigest } else { how };
         self.ask(Call::Script { script, how, request: request.clone() })
@@ -56,7 +55,7 @@ impl Connection for Link {
     }
 
     fn subscribe(&self, channel: &str) -> Reply {
-        self.put(Up::Subscribe(channel.into()))
+        self.put(Upstream::Subscribe(channel.into()))
     }
 
     fn is_subscribed(&self, channel: &str) -> bool {

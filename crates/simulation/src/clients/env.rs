@@ -5,9 +5,9 @@ use crate::judge::Judge;
 use crate::mutant::Twist;
 use crate::sim::Sim;
 use crate::world::client::{Client, Phase};
-use crate::world::message::Up;
+use crate::world::message::Upstream;
 use crate::world::slots::{address_of, member_at};
-use crate::world::{Alarm, World};
+use crate::world::{Timer, World};
 use redismutex_core::Instant;
 use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease, Node};
 use redismutex_core::protocol::Fault;
@@ -17,27 +17,27 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// How long connecting and greeting may take.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for connecting and the handshake together.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A process's clock, sleep and way to the server.
+/// The clock, timers and connections of one process.
 #[derive(Clone)]
 pub(crate) struct SimEnv {
     pub(crate) sim: Sim,
     pub(crate) process: usize,
-    pub(crate) place: Place,
+    pub(crate) endpoint: Endpoint,
 }
 
-/// Where connections go.
+/// The destination of new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// An address, behind which another server may stand after a failover.
+pub(crate) enum Endpoint {
+    /// A fixed address, which may lead to another server after a failover.
     Address,
-    /// The server that the Sentinels name.
+    /// The primary that the Sentinels report.
     Sentinels,
-    /// One of several servers that vote.
+    /// A server of a quorum.
     Voter(usize),
-    /// One of the servers of a cluster.
+    /// A node of a cluster.
     Member(usize),
 }
 
@@ -58,9 +58,9 @@ impl SimEnv {
         })
     }
 
-    fn alarm(&self, when: Instant, what: Alarm) -> Set {
-        let alarm = self.sim.with(|world| world.set_alarm(self.process, when, what));
-        Set { sim: self.sim.clone(), alarm }
+    fn timer(&self, when: Instant, what: Timer) -> TimerHandle {
+        let timer = self.sim.with(|world| world.set_timer(self.process, when, what));
+        TimerHandle { sim: self.sim.clone(), timer }
     }
 }
 
@@ -68,40 +68,44 @@ impl Env for SimEnv {
     type Connection = Link;
     type Dial = Dial;
     type Sleep = Sleep;
-    type Watch = Set;
+    type Watch = TimerHandle;
 
     fn now(&self) -> Instant {
         self.sim.with(|world| world.clock(self.process))
     }
 
     fn sleep_until(&self, when: Instant) -> Sleep {
-        Sleep { env: self.clone(), when, alarm: None }
+        Sleep { env: self.clone(), when, timer: None }
     }
 
-    fn dial(&self, opening: ConnectOptions) -> Dial {
-        let ConnectOptions { lane, channels, inbox, .. } = opening;
-        self.sim.judge(|judge, world| judge.connects(world, self.process, &inbox));
+    fn dial(&self, options: ConnectOptions) -> Dial {
+        let ConnectOptions { lane, channels, inbox, .. } = options;
+        self.sim.judge(|judge, world| judge.on_connect(world, self.process, &inbox));
         let wire = self.sim.with(|world| {
             let client = Client::new(lane, inbox, world.clock(self.process));
-            let server = match self.place {
-                Place::Address => world.behind_the_address(),
-                Place::Sentinels => world.named_by_sentinels(self.process, lane),
-                Place::Voter(number) | Place::Member(number) => number,
+            let server = match self.endpoint {
+                Endpoint::Address => world.resolve_address(),
+                Endpoint::Sentinels => world.resolve_by_sentinels(self.process, lane),
+                Endpoint::Voter(number) | Endpoint::Member(number) => number,
             };
             let wire = world.new_wire(self.process, server, client);
-            // A connection takes a round trip before it takes anything else.
+            // The TCP handshake takes one round trip.
             let lag = world.latency() * 2;
-            world.send_up(wire, Up::Open { channels, loads_scripts: lane == Lane::Callers }, lag);
+            world.send_up(
+                wire,
+                Upstream::Open { channels, loads_scripts: lane == Lane::Callers },
+                lag,
+            );
             wire
         });
-        let limit = self.sleep_until(self.now() + GREETING_TIMEOUT);
+        let limit = self.sleep_until(self.now() + HANDSHAKE_TIMEOUT);
         Dial { env: self.clone(), wire, limit }
     }
 
-    fn watch(&self, lease: &Arc<Lease>) -> Set {
+    fn watch(&self, lease: &Arc<Lease>) -> TimerHandle {
         let has_timer = !self.sim.with(|world| world.plan.is(Twist::NoTimer));
         let when = if has_timer { lease.deadline() } else { Instant::NEVER };
-        self.alarm(when, Alarm::Expire(lease.clone()))
+        self.timer(when, Timer::Expire(lease.clone()))
     }
 
     fn report(&self, event: Event) {
@@ -120,38 +124,39 @@ impl Env for SimEnv {
     }
 
     fn address(&self) -> String {
-        match self.place {
-            Place::Voter(number) => format!("server {}", number + 1),
-            Place::Member(number) => address_of(number),
+        match self.endpoint {
+            Endpoint::Voter(number) => format!("server {}", number + 1),
+            Endpoint::Member(number) => address_of(number),
             _ => "server".to_owned(),
         }
     }
 
     fn at(&self, address: &str) -> Self {
-        match self.place {
-            Place::Member(_) => Self { place: Place::Member(member_at(address)), ..self.clone() },
+        match self.endpoint {
+            Endpoint::Member(_) => {
+                Self { endpoint: Endpoint::Member(member_at(address)), ..self.clone() }
+            }
             _ => self.clone(),
         }
     }
 }
 
-/// An alarm that is set; taken back when dropped.
-pub(crate) struct Set {
+/// Cancels its timer when dropped.
+pub(crate) struct TimerHandle {
     sim: Sim,
-    alarm: u64,
+    timer: u64,
 }
 
-impl Drop for Set {
+impl Drop for TimerHandle {
     fn drop(&mut self) {
-        self.sim.with(|world| world.take_alarm_back(self.alarm));
+        self.sim.with(|world| world.cancel_timer(self.timer));
     }
 }
 
-/// Ends at its instant.
 pub(crate) struct Sleep {
     env: SimEnv,
     when: Instant,
-    alarm: Option<Set>,
+    timer: Option<TimerHandle>,
 }
 
 impl Future for Sleep {
@@ -159,27 +164,27 @@ impl Future for Sleep {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         if self.env.now() >= self.when {
-            self.alarm = None;
+            self.timer = None;
             return Poll::Ready(());
         }
         let waker = cx.waker().clone();
-        let Some(set) = &self.alarm else {
-            self.alarm = Some(self.env.alarm(self.when, Alarm::Wake(waker)));
+        let Some(set) = &self.timer else {
+            self.timer = Some(self.env.timer(self.when, Timer::Wake(waker)));
             return Poll::Pending;
         };
         let is_set = self.env.sim.with(|world| {
-            world.alarm_mut(set.alarm).map(|alarm| *alarm = Alarm::Wake(waker)).is_some()
+            world.timer_mut(set.timer).map(|timer| *timer = Timer::Wake(waker)).is_some()
         });
-        // It has rung, and the clock was read a little earlier: again.
+        // The timer fired before the clock reached `when`, so set a new one.
         if !is_set {
             let waker = cx.waker().clone();
-            self.alarm = Some(self.env.alarm(self.when, Alarm::Wake(waker)));
+            self.timer = Some(self.env.timer(self.when, Timer::Wake(waker)));
         }
         Poll::Pending
     }
 }
 
-/// An attempt to connect. Dropped before its end, it closes the connection.
+/// A connection attempt. Dropping it early closes the connection.
 pub(crate) struct Dial {
     env: SimEnv,
     wire: usize,
@@ -191,22 +196,17 @@ impl Future for Dial {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let (sim, wire) = (self.env.sim.clone(), self.wire);
-        let greeted = sim.with(|world| {
+        let handshake = sim.with(|world| {
             let client = &mut world.wires[wire].client;
             client.dialler = Some(cx.waker().clone());
-            client.greeted.take()
+            client.handshake.take()
         });
-        match greeted {
-            Some(Ok(server)) => {
-                // The engine shares connections by `Arc`; the world stays in one thread all the
-                // same.
-                #[expect(clippy::arc_with_non_send_sync, reason = "the world is of one thread")]
-                Poll::Ready(Ok(Arc::new(Link { sim, wire, server })))
-            }
+        match handshake {
+            Some(Ok(server)) => Poll::Ready(Ok(Arc::new(Link { sim, wire, server }))),
             Some(Err(fault)) => Poll::Ready(Err(fault)),
             None => Pin::new(&mut self.limit).poll(cx).map(|()| {
-                sim.with(|world| world.close(wire, "no greeting in time"));
-                Err(Fault::not_sent("no greeting in time"))
+                sim.with(|world| world.close(wire, "the handshake timed out"));
+                Err(Fault::not_sent("the handshake timed out"))
             }),
         }
     }
@@ -215,20 +215,19 @@ impl Future for Dial {
 impl Drop for Dial {
     fn drop(&mut self) {
         self.env.sim.with(|world| {
-            if world.wires[self.wire].client.phase == Phase::Greeting {
-                world.close(self.wire, "nobody waits for it");
+            if world.wires[self.wire].client.phase == Phase::Handshake {
+                world.close(self.wire, "the attempt was dropped");
             }
         });
     }
 }
 
-/// Waits for a time.
 pub(crate) async fn pause(env: &SimEnv, pause: Duration) {
     env.sleep_until(env.now() + pause).await;
 }
 
-/// What `future` gives, or `None` if it takes longer.
-pub(crate) async fn for_at_most<T>(
+/// Returns `None` if `future` takes longer than `longest`.
+pub(crate) async fn with_timeout<T>(
     env: &SimEnv,
     longest: Duration,
     future: impl Future<Output = T>,
@@ -236,7 +235,7 @@ pub(crate) async fn for_at_most<T>(
     redismutex_core::engine::within(env, env.now() + longest, future).await
 }
 
-/// Makes a node leave its server when the Sentinels name another one.
+/// Disconnects a `Node` from its server whenever the Sentinels report a new primary.
 pub(crate) async fn follow(env: SimEnv, node: Weak<Node<SimEnv>>) {
     loop {
         let news = |cx: &mut Context<'_>| {

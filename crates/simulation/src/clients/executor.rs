@@ -1,5 +1,4 @@
-//! An executor in virtual time: a task that is woken gets its turn at once, or late where the
-//! machine is busy.
+//! An executor in virtual time. A woken task is polled at once, or late to simulate a busy machine.
 
 use crate::sim::Sim;
 use crate::time::{ms, nanos};
@@ -18,15 +17,14 @@ type Boxed = Pin<Box<dyn Future<Output = ()>>>;
 
 struct Task {
     process: usize,
-    /// `None` while it has its turn.
+    /// `None` while the task is being polled.
     future: Option<Boxed>,
     waker: Waker,
     is_scheduled: bool,
-    /// It never ends, and does nothing unless something happens.
+    /// The task never ends, and does not count as leftover work.
     is_idle: bool,
 }
 
-/// The tasks that were woken, in order.
 type Woken = Arc<Mutex<Vec<u64>>>;
 
 struct TaskWaker {
@@ -57,7 +55,7 @@ impl Tasks {
         self.add(sim, process, Box::pin(future), false);
     }
 
-    /// Spawns a task that may go on when everything is over.
+    /// Spawns a task that may outlive the run.
     pub(crate) fn spawn_idle(
         &self,
         sim: &Sim,
@@ -70,7 +68,7 @@ impl Tasks {
     fn add(&self, sim: &Sim, process: usize, future: Boxed, is_idle: bool) {
         let task = sim.with(|world| {
             let task = world.unique();
-            world.at(world.now, Event::Turn { task });
+            world.schedule(world.now, Event::PollTask { task });
             task
         });
         let waker = Waker::from(Arc::new(TaskWaker { task, woken: self.woken.clone() }));
@@ -83,7 +81,7 @@ impl Tasks {
         self.tasks.borrow().values().any(|task| task.process == process && !task.is_idle)
     }
 
-    /// Gives every task that was woken a turn.
+    /// Schedules a poll for every woken task.
     pub(crate) fn schedule(&self, sim: &Sim) {
         for task in std::mem::take(&mut *lock(&self.woken)) {
             let mut tasks = self.tasks.borrow_mut();
@@ -95,12 +93,11 @@ impl Tasks {
                     true => world.rng.between(Duration::from_micros(100), ms(1_000)),
                     false => Duration::ZERO,
                 };
-                world.at(world.now + nanos(pause), Event::Turn { task });
+                world.schedule(world.now + nanos(pause), Event::PollTask { task });
             });
         }
     }
 
-    /// A task's turn.
     pub(crate) fn turn(&self, sim: &Sim, task: u64) {
         let Some((process, future, waker)) = self.begin(sim, task) else { return };
         let Some(mut future) = future else { return };
@@ -115,12 +112,12 @@ impl Tasks {
         }
     }
 
-    /// Takes the task out for its turn, unless its process stands still.
+    /// Takes the future out for polling, unless its process is paused.
     fn begin(&self, sim: &Sim, task: u64) -> Option<(usize, Option<Boxed>, Waker)> {
         let mut tasks = self.tasks.borrow_mut();
         let it = tasks.get_mut(&task)?;
         let process = it.process;
-        if sim.with(|world| world.put_off_for(process, || Event::Turn { task })) {
+        if sim.with(|world| world.defer_if_paused(process, || Event::PollTask { task })) {
             return None;
         }
         it.is_scheduled = false;
@@ -128,24 +125,24 @@ impl Tasks {
     }
 
     /// Drops the tasks of a dead process.
-    pub(crate) fn bury(&self, process: usize) {
+    pub(crate) fn drop_tasks_of(&self, process: usize) {
         let dead: Vec<u64> = {
             let tasks = self.tasks.borrow();
             tasks.iter().filter(|(_, task)| task.process == process).map(|(id, _)| *id).collect()
         };
         for task in dead {
-            // Not in one expression: dropping a task may wake others.
-            let buried = self.tasks.borrow_mut().remove(&task);
-            drop(buried);
+            // Release the borrow first: dropping a task may wake other tasks.
+            let removed = self.tasks.borrow_mut().remove(&task);
+            drop(removed);
         }
     }
 
-    /// Ends all tasks: this breaks the reference cycles.
+    /// Drops all tasks, which breaks the reference cycles.
     pub(crate) fn end(&self, sim: &Sim) {
         let processes = sim.with(|world| {
             world.processes.iter_mut().for_each(|process| process.is_alive = false);
             world.processes.len()
         });
-        (0..processes).for_each(|process| self.bury(process));
+        (0..processes).for_each(|process| self.drop_tasks_of(process));
     }
 }

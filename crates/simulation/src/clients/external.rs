@@ -1,7 +1,7 @@
 //! Workers that drive `redismutex_core::external` over a connection pool, as the Python package
 //! does with the user's own client. Their waiters queue and poll.
 
-use crate::clients::env::{SimEnv, for_at_most, pause};
+use crate::clients::env::{SimEnv, pause, with_timeout};
 use crate::clients::executor::Tasks;
 use crate::clients::pool::Pool;
 use crate::clients::workload::Attempt;
@@ -64,7 +64,7 @@ impl ExternalWorker {
         while self.env.rest(ms(1)).await {
             self.take_one().await;
         }
-        self.env.sim.with(|world| world.finishes_work(self.env.process));
+        self.env.sim.with(|world| world.finish_worker(self.env.process));
     }
 
     async fn drive<O: Operation>(&self, operation: &mut O) -> Result<O::Output, Error> {
@@ -98,10 +98,10 @@ impl ExternalWorker {
         env.sim.with(|world| world.tally.external_acquisitions += 1);
         let guard = Guard::External(grant.clone(), token.clone());
         env.judge(|judge, world| {
-            judge.believes(world, env.process, *key, guard.clone(), settings.max_hold)
+            judge.on_acquired(world, env.process, *key, guard.clone(), settings.max_hold)
         });
         self.hold(&attempt, &grant).await;
-        env.judge(|judge, world| judge.had(world, env.process, &guard));
+        env.judge(|judge, world| judge.on_release_start(world, env.process, &guard));
         let is_leaked = self.end(&attempt, &grant).await;
         env.ends_attempt(*key, token, is_leaked);
     }
@@ -161,7 +161,7 @@ impl ExternalWorker {
         let mut release = grant.release(env.now());
         let result = match choice {
             1 | 2 => None,
-            3 => for_at_most(env, timeout, self.drive(&mut release)).await,
+            3 => with_timeout(env, timeout, self.drive(&mut release)).await,
             _ => Some(self.drive(&mut release).await),
         };
         let outcome = match result {
@@ -204,7 +204,7 @@ impl ExternalWorker {
         }
         // The server was unreachable until the end of the lease.
         if has_failed {
-            self.env.judge(|judge, _| judge.may_come_back(token));
+            self.env.judge(|judge, _| judge.exempt(token));
         }
     }
 }

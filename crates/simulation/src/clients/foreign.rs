@@ -1,7 +1,7 @@
 //! A client of another lock library: it uses SET NX on the same keys and ignores the queue.
 
 use crate::clients::connection::Link;
-use crate::clients::env::{SimEnv, for_at_most, pause};
+use crate::clients::env::{SimEnv, pause, with_timeout};
 use crate::judge::Guard;
 use crate::time::ms;
 use crate::world::message::Call;
@@ -25,30 +25,30 @@ pub(crate) async fn foreign(env: SimEnv) {
         connection = Some(link);
     }
     connection.into_iter().for_each(|link| link.close("the work is done"));
-    env.sim.with(|world| world.finishes_work(env.process));
+    env.sim.with(|world| world.finish_worker(env.process));
 }
 
 async fn take_plainly(env: &SimEnv, link: &Link) {
-    let (key, keys, token) = env.some_lock("foreign");
+    let (key, keys, token) = env.random_lock("foreign");
     let expiry = env.draw(|rng, plan| rng.between(ms(20), plan.longest_expiry));
     let expiry = ms(expiry.as_millis() as u64);
     let (lock, millis) = (keys.lock.as_bytes().to_vec(), expiry.as_millis().to_string());
     let words: Vec<&[u8]> = vec![b"SET", &lock, token.as_bytes(), b"NX", b"PX", millis.as_bytes()];
     let set = Call::Command(words.iter().map(|word| word.to_vec()).collect());
     let sent = env.now();
-    let Some((reply, _)) = for_at_most(env, ms(1_000), link.ask(set)).await else {
+    let Some((reply, _)) = with_timeout(env, ms(1_000), link.ask(set)).await else {
         return link.close("no reply in time");
     };
     match reply {
         Ok(Value::Bytes(_)) => {}
         Ok(_) => return,
-        Err(_) => return link.close("it refuses"),
+        Err(_) => return link.close("the server returned an error"),
     }
     let state = LeaseState::new(lease::deadline(sent, expiry), expiry, None);
     let lease = Arc::new(Lease::new(keys, token.clone(), "".into(), None, state));
     let guard = Guard::Engine(lease.clone());
-    env.judge(|judge, world| judge.believes(world, env.process, key, guard, None));
+    env.judge(|judge, world| judge.on_acquired(world, env.process, key, guard, None));
     pause(env, env.draw(|rng, _| rng.between(ms(1), expiry))).await;
     lease.end();
-    for_at_most(env, ms(1_000), link.ask(Call::CompareAndDelete { key: lock, token })).await;
+    with_timeout(env, ms(1_000), link.ask(Call::CompareAndDelete { key: lock, token })).await;
 }

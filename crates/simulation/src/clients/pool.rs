@@ -1,7 +1,7 @@
 //! The user's own Redis client: a connection pool with timeouts, as in redis-py.
 
 use crate::clients::connection::Link;
-use crate::clients::env::{SimEnv, for_at_most};
+use crate::clients::env::{SimEnv, with_timeout};
 use crate::mutant::Twist;
 use crate::time::ms;
 use crate::world::message::Call;
@@ -58,14 +58,14 @@ impl Pool {
         let link = match idle {
             Some(link) => link,
             None => {
-                let dial = for_at_most(&self.env, TIMEOUT, self.env.dial_without_engine());
+                let dial = with_timeout(&self.env, TIMEOUT, self.env.dial_without_engine());
                 // redis-py's errors do not say whether the request was sent.
                 dial.await.ok_or_else(timed_out)?.map_err(|it| Fault::unknown(it.to_string()))?
             }
         };
         let reply = link.ask(call);
         let mut checkout = Checkout(Some(link));
-        let (reply, _) = for_at_most(&self.env, TIMEOUT, reply).await.ok_or_else(timed_out)?;
+        let (reply, _) = with_timeout(&self.env, TIMEOUT, reply).await.ok_or_else(timed_out)?;
         self.idle.borrow_mut().extend(checkout.0.take());
         reply
     }

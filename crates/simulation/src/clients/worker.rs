@@ -1,6 +1,6 @@
-//! The workers of the processes: they want locks, and hold, extend, release, drop and leak them.
+//! Workers that use the engine to acquire, hold, extend, release, drop and leak locks.
 
-use crate::clients::env::{SimEnv, for_at_most};
+use crate::clients::env::{SimEnv, with_timeout};
 use crate::clients::workload::Attempt;
 use crate::judge::Guard;
 use crate::plan::Weather;
@@ -10,7 +10,6 @@ use redismutex_core::engine::{
 };
 use std::sync::Arc;
 
-/// A worker of a process.
 #[derive(Clone)]
 pub(crate) struct Worker {
     pub(crate) env: SimEnv,
@@ -18,12 +17,12 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Wants one lock after the other until the run is over.
+    /// Acquires one lock after another until the run is over.
     pub(crate) async fn work(self) {
         while self.env.rest(ms(1)).await {
             self.take_one().await;
         }
-        self.env.sim.with(|world| world.finishes_work(self.env.process));
+        self.env.sim.with(|world| world.finish_worker(self.env.process));
     }
 
     async fn take_one(&self) {
@@ -42,7 +41,7 @@ impl Worker {
         };
         let guard = Guard::Engine(held.lease().clone());
         env.judge(|judge, world| {
-            judge.believes(world, env.process, *key, guard, settings.max_hold)
+            judge.on_acquired(world, env.process, *key, guard, settings.max_hold)
         });
         let is_leaked = self.hold(*key, held).await;
         env.ends_attempt(*key, token, is_leaked);
@@ -54,11 +53,11 @@ impl Worker {
         let expiry = held.lease().expiry();
         for _ in 0..env.draw(|rng, _| 1 + rng.below(3)) {
             let time = env.draw(|rng, _| rng.between(ms(1), expiry.mul_f64(1.2)));
-            if for_at_most(env, time, Lost::of(held.lease())).await.is_some() {
-                env.note(|| format!("hears that {} is lost", held.lease().token));
+            if with_timeout(env, time, Lost::of(held.lease())).await.is_some() {
+                env.note(|| format!("notices that {} is lost", held.lease().token));
                 break;
             }
-            // Often twice: the first one may still be under way when it was cancelled.
+            // Often repeated, because a cancelled extension may still be in flight.
             while env.draw(|rng, _| rng.chance(0.25)) {
                 let (length, timeout) = env.begin_extension(key, &held.lease().token);
                 env.cancel_after(timeout, extend(&mut held, length)).await;
@@ -71,18 +70,20 @@ impl Worker {
             _ => 1,
         });
         let (token, lease) = (held.lease().token.clone(), held.lease().clone());
-        env.judge(|judge, world| judge.had(world, env.process, &Guard::Engine(lease.clone())));
+        env.judge(|judge, world| {
+            judge.on_release_start(world, env.process, &Guard::Engine(lease.clone()))
+        });
         let is_given = how == 13 && leaks == 1;
         match how {
             _ if how < leaks => leak(held),
             _ if is_given => {
-                env.note(|| format!("gives {token} away"));
+                env.note(|| format!("offers {token} for adoption"));
                 leak(held);
                 env.sim.with(|world| world.given.push((key, token)));
             }
             7..9 => drop(held),
             9 | 10 => held.release_later(),
-            11 | 12 => drop(for_at_most(env, brief, release(held)).await),
+            11 | 12 => drop(with_timeout(env, brief, release(held)).await),
             _ => {
                 let outcome = release(held).await;
                 let in_lease = env.now() < lease.deadline() && lease.loss().is_none();

@@ -1,6 +1,6 @@
 //! The random choices that all workers make: which lock, which settings, when to cancel.
 
-use crate::clients::env::{SimEnv, for_at_most, pause};
+use crate::clients::env::{SimEnv, pause, with_timeout};
 use crate::plan::{Plan, Weather};
 use crate::time::ms;
 use crate::world::World;
@@ -10,7 +10,7 @@ use redismutex_testkit::Rng;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One acquisition, which the judge already knows about.
+/// An acquisition whose start was reported to the judge.
 pub(super) struct Attempt {
     pub(super) key: usize,
     pub(super) keys: Arc<LockKeys>,
@@ -30,7 +30,7 @@ impl Attempt {
         acquiring: impl Future<Output = Result<T, E>>,
     ) -> Option<T> {
         let outcome = env.cancel_after(self.timeout, acquiring).await;
-        env.judge(|judge, world| judge.ends_to_wait(world, self.wait, outcome.is_some()));
+        env.judge(|judge, world| judge.on_wait_end(world, self.wait, outcome.is_some()));
         match outcome {
             Some(Ok(held)) => return Some(held),
             Some(Err(_)) => env.sim.with(|world| world.tally.given_up += 1),
@@ -52,8 +52,8 @@ impl SimEnv {
         self.sim.with(|world| world.note(|_| format!("p{} {}", self.process, line())));
     }
 
-    /// A lock, and an owner token for it.
-    pub(super) fn some_lock(&self, prefix: &str) -> (usize, Arc<LockKeys>, Arc<str>) {
+    /// Picks a lock and creates an owner token.
+    pub(super) fn random_lock(&self, prefix: &str) -> (usize, Arc<LockKeys>, Arc<str>) {
         self.sim.with(|world| {
             let key = world.rng.below(world.keys.len());
             let token = format!("{prefix}{}", world.unique());
@@ -61,10 +61,10 @@ impl SimEnv {
         })
     }
 
-    /// Rests. Returns whether there is more to do.
+    /// Sleeps for a random time. Returns whether the run continues.
     pub(super) async fn rest(&self, shortest: Duration) -> bool {
         pause(self, self.draw(|rng, plan| rng.between(shortest, plan.longest_rest))).await;
-        self.sim.with(|world| world.goes_on())
+        self.sim.with(|world| world.is_running())
     }
 
     pub(super) async fn cancel_after<T>(
@@ -74,23 +74,22 @@ impl SimEnv {
     ) -> Option<T> {
         match timeout {
             None => Some(future.await),
-            Some(timeout) => for_at_most(self, timeout, future).await,
+            Some(timeout) => with_timeout(self, timeout, future).await,
         }
     }
 
     pub(super) fn begin_attempt(&self, prefix: &str) -> Attempt {
         let mut settings = self.draw(settings);
         assert_eq!(settings.check(), Ok(()), "{settings:?}");
-        let (mut key, mut keys, token) = self.some_lock(prefix);
+        let (mut key, mut keys, token) = self.random_lock(prefix);
         let giver = self.sim.with(|world| {
-            let (given, giver) = some_given_lock(world)?;
+            let (given, giver) = random_offered_lock(world)?;
             // An adoption never waits.
             (key, keys, settings.block_time) = (given, world.keys[given].clone(), Duration::ZERO);
             Some(giver)
         });
-        let wait = self.judge(|judge, world| {
-            judge.begins_to_wait(world, self.process, key, &token, &settings)
-        });
+        let wait = self
+            .judge(|judge, world| judge.on_wait_start(world, self.process, key, &token, &settings));
         let timeout = self.draw(|rng, _| rng.chance(0.1).then(|| rng.between(ms(1), ms(3_000))));
         Attempt { key, keys, token, settings, giver, wait, timeout }
     }
@@ -98,8 +97,8 @@ impl SimEnv {
     /// Reports that an acquisition has failed, or that its guard is gone.
     pub(super) fn ends_attempt(&self, key: usize, token: &Arc<str>, is_leaked: bool) {
         self.judge(|judge, world| match is_leaked {
-            true => judge.may_come_back(token.clone()),
-            false => judge.should_be_given_back(world, key, token),
+            true => judge.exempt(token.clone()),
+            false => judge.expect_release(world, key, token),
         });
     }
 
@@ -109,7 +108,7 @@ impl SimEnv {
             let shortest = if plan.weather == Weather::Calm { 2_000 } else { 20 };
             rng.between(ms(shortest), plan.longest_expiry)
         });
-        self.judge(|judge, world| judge.extends(world, key, token, length));
+        self.judge(|judge, world| judge.on_extend(world, key, token, length));
         let timeout = self.draw(|rng, _| rng.chance(0.3).then(|| rng.between(ms(1), ms(500))));
         self.note(|| format!("extends {token} to {length:?}, timeout {timeout:?}"));
         (length, timeout)
@@ -117,7 +116,7 @@ impl SimEnv {
 }
 
 /// Picks a lock that is offered for adoption. Some are offered twice, as a job queue may do.
-fn some_given_lock(world: &mut World) -> Option<(usize, Arc<str>)> {
+fn random_offered_lock(world: &mut World) -> Option<(usize, Arc<str>)> {
     let last = world.given.last().cloned()?;
     if world.rng.chance(0.5) {
         world.given.pop();
@@ -127,7 +126,7 @@ fn some_given_lock(world: &mut World) -> Option<(usize, Arc<str>)> {
 
 fn settings(rng: &mut Rng, plan: &Plan) -> Settings {
     let is_calm = plan.weather == Weather::Calm;
-    // Where nothing goes wrong no lease may run out.
+    // Without faults, no lease may expire.
     let expiry = rng.between(ms(if is_calm { 2_000 } else { 20 }), plan.longest_expiry);
     let renew = is_calm || rng.chance(0.8);
     let mut block_time = match rng.below(7) {

@@ -1,6 +1,6 @@
-//! What the server does: to whom it gives a lock, in which order and with which fence.
+//! Checks the order and the fences of the server's grants.
 //!
-//! P8: every fence is greater than all before. P11: no waiter that lives is passed over.
+//! P8: every fence is greater than all earlier fences. P11: no live waiter is skipped.
 
 use super::{Judge, holder_of, waiters};
 use crate::plan::Condition;
@@ -10,20 +10,19 @@ use redismutex_core::protocol::{Command, Push, Request, Script, Waiter};
 use redismutex_testkit::{Members, Published, Reply};
 use std::sync::Arc;
 
-/// How things stood before a request ran.
-pub(crate) struct Before {
+/// The state of a lock before a request runs.
+pub(crate) struct LockSnapshot {
     key: usize,
     holder: Option<Vec<u8>>,
-    /// Who waited.
     queue: Members,
-    /// Those of them who polled, and until when they count as alive.
+    /// The polling waiters, and until when each counts as alive.
     seen: Members,
 }
 
 impl Observer for Judge {
-    type Snapshot = Before;
+    type Snapshot = LockSnapshot;
 
-    fn before(&mut self, world: &World, call: &Call) -> Option<Before> {
+    fn before(&mut self, world: &World, call: &Call) -> Option<LockSnapshot> {
         let key = key_of(world, call)?;
         let keys = world.keys[key].clone();
         let holder = holder_of(world, &keys);
@@ -31,14 +30,14 @@ impl Observer for Judge {
         let machine = &world.server().machine;
         let (queue, seen) = (machine.members(keys.queue()), machine.members(keys.seen()));
         self.longest_queue = self.longest_queue.max(queue.len() + 1);
-        Some(Before { key, holder, queue, seen })
+        Some(LockSnapshot { key, holder, queue, seen })
     }
 
     fn after(
         &mut self,
         world: &World,
         call: &Call,
-        before: Before,
+        before: LockSnapshot,
         reply: &Reply,
         published: &[Published],
     ) {
@@ -53,23 +52,21 @@ impl Observer for Judge {
         self.fences(world, key, request, reply, published);
         match request.map(|it| &it.command) {
             Some(Command::Release { token, .. }) if *reply == Reply::Int(1) => {
-                self.given_back.insert(token.as_bytes().to_vec());
+                self.released_tokens.insert(token.as_bytes().to_vec());
             }
             Some(Command::Acquire { token, .. }) => {
                 self.note_late(world, token);
                 let is_busy = reply.int().map_or(!reply.parts().is_empty(), |reply| reply < 0);
-                // While the server settles, its record begins no belief.
+                // A settling server answers "busy" even to the token in its record.
                 if is_busy
-                    && self.remembers
+                    && self.keeps_data
                     && holder_of(world, &world.keys[key]).as_deref() == Some(token.as_bytes())
                 {
-                    let text = format!(
-                        "{token} is told that somebody else has key{key}, and has it itself"
-                    );
-                    self.accuse(world, "P10 (no lost wake-up)", &text);
+                    let text = format!("{token} got a busy reply for key{key}, which it holds");
+                    self.report(world, "P10 (no lost wake-up)", &text);
                 }
                 if let [_, _, ahead, _] = reply.parts() {
-                    self.placed(token, ahead.int().unwrap_or(-1));
+                    self.on_position(token, ahead.int().unwrap_or(-1));
                 }
             }
             _ => {}
@@ -82,23 +79,23 @@ impl Observer for Judge {
             let queue = waiters(world, &before.queue, &before.seen);
             if before.holder.is_none() {
                 let first = queue.iter().find(|(_, is_alive)| *is_alive);
-                self.watched_over(world, key, first.map(|(waiter, _)| &*waiter.token));
+                self.check_takeover_time(world, key, first.map(|(waiter, _)| &*waiter.token));
             }
             if let Some(request) = request {
-                self.in_order(world, key, &queue, holder, &request.command);
+                self.check_order(world, key, &queue, holder, &request.command);
                 self.granted_late(world, key, holder);
             }
         }
         if holder.is_some() || holder != before.holder {
             self.note_record(world, key, &keys);
         }
-        self.compare_all(world, key);
+        self.check_records(world, key);
     }
 }
 
 impl Judge {
-    /// A request that comes when its process has stopped to look after it may take a lease or a
-    /// place in the queue: nobody can undo what is still under way.
+    /// Exempts a request that arrives after its process has stopped cleaning up. The process cannot
+    /// undo the lease or queue entry that such a request creates.
     fn note_late(&mut self, world: &World, token: &Arc<str>) {
         if self.ended.get(token).is_some_and(|(.., until)| *until < world.now) {
             self.late.insert(token.clone());
@@ -117,7 +114,7 @@ impl Judge {
         let mut fences: Vec<_> = pushes.filter(|it| !it.is_hint()).map(|it| it.fence.0).collect();
         self.tally.by_message += fences.len() as u64;
         if let Some(Command::Acquire { .. }) = request.map(|it| &it.command) {
-            // A busy reply is the server's time, negative.
+            // A busy reply is the negated server time.
             fences.extend(reply.int().and_then(|fence| u64::try_from(fence).ok()));
         }
         let has_clocks_apart =
@@ -125,7 +122,7 @@ impl Judge {
         for fence in fences {
             let last = self.records[key].fence;
             if fence <= last && !has_clocks_apart {
-                self.accuse(
+                self.report(
                     world,
                     "P8 (fences grow)",
                     &format!("{fence} follows {last} on key{key}"),
@@ -135,8 +132,8 @@ impl Judge {
         }
     }
 
-    /// Every waiter before the new holder was dead, or has just given up.
-    fn in_order(
+    /// Checks that every waiter ahead of the new holder was dead or has just left.
+    fn check_order(
         &mut self,
         world: &World,
         key: usize,
@@ -144,7 +141,7 @@ impl Judge {
         holder: &[u8],
         command: &Command,
     ) {
-        // Who takes a lock over does not wait for it.
+        // An adoption bypasses the queue.
         let is_given = matches!(command, Command::Acquire { giver: Some(_), .. });
         if self.is_unordered || is_given {
             return;
@@ -159,7 +156,7 @@ impl Judge {
             && !asks
         {
             let text = format!("{} got key{key} and is dead", waiter.token);
-            self.accuse(world, "P11 (the dead are passed over)", &text);
+            self.report(world, "P11 (the dead are passed over)", &text);
         }
         let ahead = queue.iter().take_while(|(waiter, _)| waiter.token.as_bytes() != holder);
         let mut ahead =
@@ -167,7 +164,7 @@ impl Judge {
         if let Some((passed, _)) = ahead.find(|(_, is_alive)| *is_alive) {
             let holder = String::from_utf8_lossy(holder);
             let text = format!("{holder} got key{key} before {}", passed.token);
-            self.accuse(world, "P11 (first come, first served)", &text);
+            self.report(world, "P11 (first come, first served)", &text);
         }
     }
 }

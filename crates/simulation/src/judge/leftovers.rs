@@ -1,36 +1,37 @@
-//! What is left where it should not be.
+//! Checks for leftover state.
 //!
-//! P12: nothing of those that ended and live. P13: at last nothing at all.
+//! P12: a live process leaves nothing behind from a finished acquisition. P13: every key expires
+//! eventually.
 
-use super::{Check, Judge, holder_of, one_way, shown, waiters};
+use super::{Check, Judge, holder_of, one_way, seconds, waiters};
 use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::World;
 use crate::world::peers::is_era;
 use std::sync::Arc;
 
-/// The queue is kept for two minutes, the last fence for ten after the lease.
-const KEPT: Nanos = 12 * 60 * SECOND;
-/// The background asks again after a second at most, as long as it gets no reply.
+/// The queue expires after two minutes, and the last fence ten minutes after the lease.
+const LONGEST_TTL: Nanos = 12 * 60 * SECOND;
+/// The longest backoff between unanswered background releases.
 const LONGEST_PAUSE: Nanos = SECOND;
 
 impl Judge {
-    /// An acquisition, or the guard that came of it, has ended and was not leaked.
-    pub(crate) fn should_be_given_back(&mut self, world: &World, key: usize, token: &Arc<str>) {
-        self.look_for_orphan(world, key, token.clone(), world.now, world.now);
+    /// An acquisition or its guard has ended without a leak, so the lock must be released soon.
+    pub(crate) fn expect_release(&mut self, world: &World, key: usize, token: &Arc<str>) {
+        self.schedule_orphan_check(world, key, token.clone(), world.now, world.now);
     }
 
-    /// The lock went to an acquisition that has ended: its process has to notice.
+    /// If the lock was granted to a finished acquisition, its process must release the lock.
     pub(super) fn granted_late(&mut self, world: &World, key: usize, holder: &[u8]) {
         let ended =
             std::str::from_utf8(holder).ok().and_then(|token| self.ended.get_key_value(token));
         if let Some((token, (_, since, _))) = ended.map(|(token, ended)| (token.clone(), *ended)) {
             self.landed.insert(token.clone(), world.now);
-            self.look_for_orphan(world, key, token, since.min(world.now), world.now);
+            self.schedule_orphan_check(world, key, token, since.min(world.now), world.now);
         }
     }
 
-    fn look_for_orphan(
+    fn schedule_orphan_check(
         &mut self,
         world: &World,
         key: usize,
@@ -40,91 +41,97 @@ impl Judge {
     ) {
         let allowed = match world.plan.weather {
             Weather::Calm => 8 * one_way(world) + 10 * MILLISECOND,
-            // The background looks again after pauses that double: each is about as long as all
-            // before it.
+            // The backoff doubles, so each pause is about as long as all earlier pauses together.
             Weather::Late => 3 * SECOND / 2 + (from - ended) * 6 / 5 + 8 * one_way(world),
-            // In doubt the background looks again after ever longer pauses, as long as the time
-            // that has passed.
+            // While a request is in doubt, the backoff grows with the elapsed time.
             _ => 3 * LONGEST_PAUSE + 2 * (from - ended) + 4 * one_way(world),
         };
-        self.at(world, from + allowed, Check::Orphan { key, token, from });
+        self.schedule(world, from + allowed, Check::Orphan { key, token, from });
     }
 
-    /// Nobody gives this lock back. An early request that comes late may take it once more.
-    pub(crate) fn may_come_back(&mut self, token: Arc<str>) {
+    /// Exempts a token that no process will release. A delayed request may acquire with it again.
+    pub(crate) fn exempt(&mut self, token: Arc<str>) {
         self.late.insert(token);
     }
 
-    /// Looks whether a lock was given back.
-    pub(crate) fn find_orphan(&mut self, world: &World, key: usize, token: &Arc<str>, from: Nanos) {
+    /// Checks that the token no longer holds the lock.
+    pub(crate) fn check_orphan(
+        &mut self,
+        world: &World,
+        key: usize,
+        token: &Arc<str>,
+        from: Nanos,
+    ) {
         let Some((process, ended, _)) = self.ended.get(token).copied() else { return };
-        // It came back later, and is looked for later.
+        // The token was granted the lock again, and a later check covers that grant.
         if self.landed.get(token).is_some_and(|landed| *landed > from) {
             return;
         }
         let it = &world.processes[process];
-        if !it.is_alive || !self.remembers || self.late.contains(token) {
+        if !it.is_alive || !self.keeps_data || self.late.contains(token) {
             return;
         }
-        world.server().look(world.now);
+        world.server().set_time(world.now);
         if holder_of(world, &world.keys[key]).as_deref() != Some(token.as_bytes()) {
             return;
         }
-        let able = it.able_since.max(world.server().able_since);
+        let able = it.reachable_since.max(world.server().reachable_since);
         if able > ended && !matches!(world.plan.weather, Weather::Calm | Weather::Late) {
-            // Faults may have held it up: no bound is promised then but the end of the lease.
+            // A fault may have delayed the release. Then only the end of the lease is promised.
             return;
         }
-        let text = format!("{token} ended at {} and still has key{key}", shown(ended));
-        self.accuse(world, "P12 (nothing is left over)", &text);
+        let text = format!("{token} ended at {} and still has key{key}", seconds(ended));
+        self.report(world, "P12 (nothing is left over)", &text);
     }
 
-    /// Everything that was under way has ended; the process `busy` still does something.
-    pub(crate) fn search(&mut self, world: &World, busy: Option<usize>) {
-        self.count_requests(world);
+    /// The checks at the end of a run. `busy` is a process that still has tasks.
+    pub(crate) fn check_end(&mut self, world: &World, busy: Option<usize>) {
+        self.check_request_count(world);
         for (number, process) in world.processes.iter().enumerate().filter(|(_, it)| it.is_alive) {
-            if process.at_work > 0 {
-                let text = format!("{} workers of p{number} never finished", process.at_work);
-                return self.accuse(world, "P5 (every wait ends)", &text);
+            if process.active_workers > 0 {
+                let text =
+                    format!("{} workers of p{number} never finished", process.active_workers);
+                return self.report(world, "P5 (every wait ends)", &text);
             }
-            // A server that did not answer for long may still hand the lock to somebody who has
-            // left the queue. The background ends only when nothing is owed, so what is owed now
-            // came in after its end. The lease is short.
+            // A server that was unresponsive for long may still hand the lock to a waiter that has
+            // left. The watchdog ends only when no release is pending, so any pending release
+            // arrived after its end. Such a lease is short.
             let background = &process.inbox.background;
             let is_idle =
                 process.inbox.is_empty() && (background.is_idle() || background.owed() > 0);
             if !is_idle || busy == Some(number) {
-                let text = format!("p{number} has something left to do");
-                return self.accuse(world, "P12 (nothing is left over)", &text);
+                let text = format!("p{number} still has pending work");
+                return self.report(world, "P12 (nothing is left over)", &text);
             }
         }
         let mut later = world.now + world.server().set_back_us * 1000;
         later += nanos(world.plan.longest_expiry) * 102 / 100 + 10 * MILLISECOND;
-        world.server().look(later);
-        if self.remembers {
-            self.search_the_queues(world);
+        world.server().set_time(later);
+        if self.keeps_data {
+            self.check_queues(world);
         }
-        later += KEPT + KEPT / 50;
+        later += LONGEST_TTL + LONGEST_TTL / 50;
         let voters = &world.servers[..world.plan.peers];
         let servers = voters.iter().chain((voters.is_empty()).then(|| world.server()));
         let mut left = servers.flat_map(|server| {
-            server.look(later);
+            server.set_time(later);
             server.machine.keys()
         });
         // Era records outlive all locks.
         if let Some(key) = left.find(|key| !is_era(key)) {
             let text = format!("{:?} is still there", String::from_utf8_lossy(&key));
-            self.accuse(world, "P13 (nothing lives forever)", &text);
+            self.report(world, "P13 (nothing lives forever)", &text);
         }
     }
 
-    /// Entries of the dead stay for as long as the queue does; the living take theirs out.
-    fn search_the_queues(&mut self, world: &World) {
+    /// Entries of crashed processes stay until the queue expires. Live processes must remove
+    /// theirs.
+    fn check_queues(&mut self, world: &World) {
         for keys in world.keys.clone() {
             if let Some(holder) = holder_of(world, &keys) {
                 let holder = String::from_utf8_lossy(&holder);
                 let text = format!("{holder} still holds {}", keys.lock);
-                self.accuse(world, "P13 (nothing lives forever)", &text);
+                self.report(world, "P13 (nothing lives forever)", &text);
             }
             let machine = &world.server().machine;
             let queue = machine.members(keys.queue());
@@ -133,12 +140,12 @@ impl Judge {
                 queue.iter().find(|(waiter, _)| self.is_leak(world, &waiter.token))
             {
                 let text = format!("{} is still in the queue of {}", waiter.token, keys.lock);
-                self.accuse(world, "P12 (nothing is left over)", &text);
+                self.report(world, "P12 (nothing is left over)", &text);
             }
         }
     }
 
-    /// Whether a living process should have taken this entry out.
+    /// Whether a live process should have removed this queue entry.
     fn is_leak(&self, world: &World, token: &str) -> bool {
         let owner = self.ended.get(token).map(|(process, ..)| &world.processes[*process]);
         let is_tidy = owner.is_some_and(|it| it.is_alive && it.inbox.background.given_up() == 0);

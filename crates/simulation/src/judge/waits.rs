@@ -1,9 +1,9 @@
-//! How long a wait takes.
+//! Checks how long waits take.
 //!
-//! P5: every wait ends. P10: a free lock is not left alone while somebody waits for it. The bounds
-//! are derived in `docs/appendix/simulation.md`.
+//! P5: every wait ends. P10: a lock does not stay free while a waiter wants it. The bounds are
+//! derived in `docs/appendix/simulation.md`.
 
-use super::{Judge, holder_of, one_way, shown};
+use super::{Judge, holder_of, one_way, seconds};
 use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::World;
@@ -20,35 +20,34 @@ pub(super) struct Wait {
     begun: Nanos,
     block_time: Duration,
     expiry: Duration,
-    /// For how long its process had stood still by then.
+    /// The total pause time of the process when the wait began.
     paused: Nanos,
-    /// How many were before it when it last asked.
+    /// The number of waiters ahead, according to the last reply.
     ahead: Option<u64>,
 }
 
-/// Replies that never come after the block time: an ask, two subscriptions, an ask, 1 s for each.
+/// The timeouts that may follow the block time: two requests and two subscriptions, 1 s each.
 const UNANSWERED: Nanos = 4 * SECOND;
-/// With as many turns, each of which may be late by a second.
+/// The allowance for eight polls of a task, each up to a second late.
 const TURNS: Nanos = 8 * SECOND;
-/// No waiter sleeps for longer.
+/// The longest sleep of a waiter.
 const LONGEST_SLEEP: Nanos = 60 * SECOND;
-/// A waiter that has just come looks within this time.
-const FIRST_LOOK: Nanos = 500 * MILLISECOND;
-/// The engine looks after the end of an acquisition for this much longer than its lease.
+/// A new waiter checks the lock again within this time.
+const FIRST_RETRY: Nanos = 500 * MILLISECOND;
+/// The engine keeps cleaning up after an acquisition for its lease plus this time.
 const AFTER_LEASE: Duration = Duration::from_millis(500);
 
-/// No process begins to connect more often within a second: a server in trouble is not to be
-/// hammered.
+/// The limit of connection attempts per process and second, which protects a failing server.
 const MOST_DIALS: usize = 7;
 
-/// How much later than the first waiter this one asks, by its place in the queue.
+/// How much later than the first waiter a waiter retries, given its place in the queue.
 fn stagger(ahead: u64) -> Nanos {
     ahead.min(4) * SECOND / 5 + ahead.saturating_sub(4) * SECOND / 2
 }
 
 impl Judge {
-    /// A process begins to connect.
-    pub(crate) fn connects(&mut self, world: &World, process: usize, inbox: &Arc<Inbox>) {
+    /// Counts a connection attempt of the engine.
+    pub(crate) fn on_connect(&mut self, world: &World, process: usize, inbox: &Arc<Inbox>) {
         if !Arc::ptr_eq(inbox, &world.processes[process].inbox) {
             return;
         }
@@ -64,11 +63,11 @@ impl Judge {
         self.tally.most_dials = self.tally.most_dials.max(count);
         if count > MOST_DIALS * world.plan.peers.max(1) {
             let text = format!("p{process} has begun to connect {count} times within a second");
-            self.accuse(world, "P5 (no storm of connections)", &text);
+            self.report(world, "P5 (no storm of connections)", &text);
         }
     }
 
-    pub(crate) fn begins_to_wait(
+    pub(crate) fn on_wait_start(
         &mut self,
         world: &World,
         process: usize,
@@ -78,9 +77,9 @@ impl Judge {
     ) -> u64 {
         let number = world.unique();
         world.note(|_| format!("p{process} wants key{key} as {token}: {settings:?}"));
-        self.wants_interval(world, key, settings.expiry);
+        self.record_interval(world, key, settings.expiry);
         if !settings.block_time.is_zero() {
-            self.wants_interval(world, key, settings.delay());
+            self.record_interval(world, key, settings.delay());
         }
         let wait = Wait {
             process,
@@ -97,11 +96,11 @@ impl Judge {
     }
 
     /// An acquisition has returned, or was dropped.
-    pub(crate) fn ends_to_wait(&mut self, world: &World, number: u64, has_returned: bool) {
-        self.free_for_whom(world, None);
+    pub(crate) fn on_wait_end(&mut self, world: &World, number: u64, has_returned: bool) {
+        self.check_free_time(world, None);
         let Some(wait) = self.waits.remove(&number) else { return };
-        self.allows_requests(world, wait.key, wait.begun);
-        // Its clock may be fast.
+        self.add_allowance(world, wait.key, wait.begun);
+        // The clock of the process may be fast.
         let until = world.now + nanos(wait.expiry + AFTER_LEASE) / 100 * 99;
         self.ended.insert(wait.token.clone(), (wait.process, world.now, until));
         if !has_returned {
@@ -111,21 +110,20 @@ impl Judge {
         let allowed = nanos(wait.block_time) + paused;
         let over = (world.now - wait.begun).saturating_sub(allowed);
         self.tally.longest_over = self.tally.longest_over.max(over);
-        // Its clock may be slow.
+        // The clock of the process may be slow.
         let slow = nanos(wait.block_time) / 100;
         let turns = if world.plan.late_turns > 0.0 { TURNS } else { SECOND };
         if over > UNANSWERED + turns + slow {
-            let text = format!("{} waited for {} after its block time", wait.token, shown(over));
-            self.accuse(world, "P5 (every wait ends)", &text);
+            let text = format!("{} waited for {} after its block time", wait.token, seconds(over));
+            self.report(world, "P5 (every wait ends)", &text);
         }
     }
 
-    /// How long a lock may be free while somebody waits who could take it.
+    /// How long a lock may stay free while a reachable waiter wants it.
     fn longest_free(&self, world: &World) -> Nanos {
         let one_way = one_way(world);
         if world.plan.weather == Weather::Calm {
-            // A busy reply on its way back, a subscription, the first request with a place in the
-            // queue.
+            // A busy reply, a subscription, and the first request that joins the queue.
             return 8 * one_way + SECOND / 100;
         }
         let stagger = stagger(self.longest_queue as u64);
@@ -133,37 +131,38 @@ impl Judge {
         (lease + stagger).min(LONGEST_SLEEP) * 101 / 100 + 2 * one_way + 3 * SECOND
     }
 
-    /// A waiter was told its place.
-    pub(super) fn placed(&mut self, token: &str, ahead: i64) {
+    /// Records the queue position that the server reported to a waiter.
+    pub(super) fn on_position(&mut self, token: &str, ahead: i64) {
         let wait = self.waits.values_mut().find(|wait| *wait.token == *token);
         if let Some(wait) = wait {
             wait.ahead = ahead.try_into().ok();
         }
     }
 
-    /// Where nothing is worse than death, the first waiter that lives looks when the lease of a
-    /// dead holder ends: it has just come and looks soon, or was told of the lease.
-    pub(super) fn watched_over(&mut self, world: &World, key: usize, first: Option<&str>) {
+    /// In `Weather::Deadly`, checks that the first live waiter retried when the dead holder's lease
+    /// expired. That waiter either is new and retries soon, or knows the expiry.
+    pub(super) fn check_takeover_time(&mut self, world: &World, key: usize, first: Option<&str>) {
         let of_first = |wait: &&Wait| first == Some(&*wait.token);
         let Some(wait) = self.waits.values().find(of_first) else { return };
         let (Some(ahead), Weather::Deadly) = (wait.ahead, world.plan.weather) else { return };
         let free_since = self.records[key].free_since;
         let idle = world.now.saturating_sub(free_since.max(wait.begun));
         let lease = nanos(world.plan.longest_expiry);
-        // Whatever the queue: waiters die by process, and only one process has died.
-        let bound = FIRST_LOOK + stagger(ahead.min(4)) + lease / 100 + 8 * one_way(world);
+        // The queue length is irrelevant: waiters die with their process, and only one process has
+        // died.
+        let bound = FIRST_RETRY + stagger(ahead.min(4)) + lease / 100 + 8 * one_way(world);
         if idle > bound {
             let text = format!(
                 "key{key} was free for {} while {} was the first to wait; {} are allowed",
-                shown(idle),
+                seconds(idle),
                 wait.token,
-                shown(bound)
+                seconds(bound)
             );
-            self.accuse(world, "P10 (no lost wake-up)", &text);
+            self.report(world, "P10 (no lost wake-up)", &text);
         }
     }
 
-    /// The lock record may have ended by itself since the judge last looked.
+    /// Notices a lock record that has expired since the last check.
     pub(super) fn free_if_ended(&mut self, world: &World, key: usize, is_free: bool) {
         if is_free && let Some(until_ms) = self.records[key].until_ms.take() {
             let ended = world.server().when_ms(until_ms + 1);
@@ -171,11 +170,11 @@ impl Judge {
         }
     }
 
-    /// The lock record is a new one, or gone.
+    /// Updates the `Record` after the lock record was written or deleted.
     pub(super) fn note_record(&mut self, world: &World, key: usize, keys: &LockKeys) {
         let record = world.server().machine.peek(keys.lock.as_bytes());
         if record.is_some() && self.records[key].until_ms.is_none() {
-            self.free_for_whom(world, Some(key));
+            self.check_free_time(world, Some(key));
         }
         let until_ms = record.and_then(|(_, until)| until);
         if until_ms.is_none() && self.records[key].until_ms.is_some() {
@@ -184,13 +183,13 @@ impl Judge {
         self.records[key].until_ms = until_ms;
     }
 
-    /// Whether anybody has waited too long for a lock that nobody held.
-    pub(super) fn free_for_whom(&mut self, world: &World, only: Option<usize>) {
-        if !self.remembers {
+    /// Checks that no waiter has waited too long for a free lock.
+    pub(super) fn check_free_time(&mut self, world: &World, only: Option<usize>) {
+        if !self.keeps_data {
             return;
         }
         let bound = self.longest_free(world);
-        world.server().look(world.now);
+        world.server().set_time(world.now);
         for key in 0..world.keys.len() {
             if only.is_some_and(|only| only != key) {
                 continue;
@@ -205,7 +204,7 @@ impl Judge {
             let free_since = self.records[key].free_since;
             let longest = self.waits.values().filter(|wait| wait.key == key).map(|wait| {
                 let process = &world.processes[wait.process];
-                let able = process.able_since.max(world.server().able_since);
+                let able = process.reachable_since.max(world.server().reachable_since);
                 let since = free_since.max(wait.begun).max(able);
                 (world.now.saturating_sub(since), wait.token.clone())
             });
@@ -214,10 +213,10 @@ impl Judge {
             if longest > bound {
                 let text = format!(
                     "key{key} was free for {} while {token} waited; {} are allowed",
-                    shown(longest),
-                    shown(bound)
+                    seconds(longest),
+                    seconds(bound)
                 );
-                self.accuse(world, "P10 (no lost wake-up)", &text);
+                self.report(world, "P10 (no lost wake-up)", &text);
             }
         }
     }

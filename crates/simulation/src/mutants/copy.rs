@@ -1,12 +1,12 @@
-//! A copy of the core that has all source mutants in it, each behind a switch, so that one build
-//! serves them all.
+//! Writes a copy of the core with every source mutant behind a switch, so that one build serves all
+//! mutants.
 
 use crate::mutant::Place;
 use crate::mutants::mutants;
 use std::path::Path;
 use std::{fs, io};
 
-/// The variable that switches one mutant on, by its place in [`mutants`].
+/// The environment variable that enables one mutant, by its index in [`mutants`].
 pub(crate) const SWITCH: &str = "REDISMUTEX_MUTANT";
 
 const IS_MUTANT: &str = "
@@ -20,7 +20,7 @@ pub fn is_mutant(number: usize) -> bool {
 /// Writes a workspace of the core, the testkit and the simulation to `to`.
 ///
 /// # Errors
-/// What the system says, or that a mutant's expression no longer stands in the source.
+/// An I/O error, or the expression of a mutant no longer occurs in the source.
 pub fn write_copy(to: &Path) -> io::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
@@ -63,7 +63,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Leaves a file alone that is right already: Cargo would build it again.
+/// Skips an unchanged file, so that Cargo does not rebuild it.
 fn write(to: &Path, text: &str) -> io::Result<()> {
     if fs::read_to_string(to).is_ok_and(|before| before == text) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Which mutant breaks which promise.
+//! Runs the mutants, and tabulates the promises that each one breaks.
 
 use crate::cases::steps::{STEPS, wrong_steps};
 use crate::mutant::{Mutant, Place};
@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Random runs for a mistake that certain steps have shown already.
+/// The limit of random runs for a mutant that a fixed case has already detected.
 const MOST_RUNS_BESIDE_STEPS: u64 = 60;
 
 /// The promises that the simulation checks.
@@ -22,7 +22,7 @@ const PROMISES: [&str; 15] = [
     "P1", "P2", "P3", "P4", "P5", "P7", "P8", "P9", "P10", "P11", "P12", "P13", "P14", "P15", "P16",
 ];
 
-/// In how many runs a mutant broke each promise, and how many runs there were.
+/// The number of runs of a mutant, and how many of them broke each promise.
 #[derive(Debug, Default)]
 pub struct Kills {
     runs: u64,
@@ -30,24 +30,24 @@ pub struct Kills {
 }
 
 impl Kills {
-    /// Whether it broke none.
+    /// Whether the mutant broke no promise.
     pub fn is_alive(&self) -> bool {
         self.by_promise.is_empty()
     }
 
-    /// Whether it broke this one, `P1` for example.
+    /// Whether the mutant broke `promise`, such as `P1`.
     pub fn broke(&self, promise: &str) -> bool {
         self.by_promise.contains_key(promise)
     }
 }
 
-/// The mutant of that name.
+/// Finds a mutant by name.
 pub fn mutant(name: &str) -> Option<&'static Mutant> {
     mutants().find(|mutant| mutant.name == name)
 }
 
-/// Runs seeds with a mistake in them until `enough` have broken a promise, `most` at most. Where
-/// certain steps show the mistake, a part of these runs has to do.
+/// Runs up to `most` seeds with a mutant, until `enough` have broken a promise. Runs fewer seeds if
+/// a fixed case detects the mutant.
 pub fn hunt(mutant: &'static Mutant, enough: u64, most: u64) -> Kills {
     let wrong = wrong_steps(Some(mutant));
     let most = if wrong.is_empty() { most } else { most.min(MOST_RUNS_BESIDE_STEPS) };
@@ -60,16 +60,15 @@ pub fn hunt(mutant: &'static Mutant, enough: u64, most: u64) -> Kills {
     kills
 }
 
-/// Runs failovers without one of their conditions until `enough` have broken a promise, `most` at
-/// most.
+/// Runs up to `most` seeds without `condition`, until `enough` have broken a promise.
 pub fn do_without(condition: Condition, enough: u64, most: u64) -> Kills {
     count_kills(|plan| plan.without(condition), enough, most)
 }
 
-fn count_kills(spoilt: impl Fn(Plan) -> Plan, enough: u64, most: u64) -> Kills {
+fn count_kills(mutate: impl Fn(Plan) -> Plan, enough: u64, most: u64) -> Kills {
     let mut kills = Kills::default();
     while kills.runs < most && kills.by_promise.values().sum::<u64>() < enough {
-        let outcome = run(&spoilt(Plan::of(kills.runs)));
+        let outcome = run(&mutate(Plan::of(kills.runs)));
         kills.runs += 1;
         if let Some(verdict) = outcome.verdict {
             *kills.by_promise.entry(promise(&verdict).to_owned()).or_default() += 1;
@@ -78,8 +77,7 @@ fn count_kills(spoilt: impl Fn(Plan) -> Plan, enough: u64, most: u64) -> Kills {
     kills
 }
 
-/// What [`hunt`] has found, for the process that asked for it: the runs, then a promise and a
-/// number for each.
+/// Serializes `kills` for the parent process: the number of runs, then each promise and its count.
 pub fn written(kills: &Kills) -> String {
     let promises = kills.by_promise.iter().map(|(promise, count)| format!(" {promise} {count}"));
     format!("{}{}", kills.runs, promises.collect::<String>())
@@ -93,11 +91,11 @@ fn read(line: &str) -> Option<Kills> {
     Some(Kills { runs, by_promise: words.chunks_exact(2).map(count).collect::<Option<_>>()? })
 }
 
-/// Hunts all mutants, each in a process of its own, and writes a table of them. The second value:
-/// how many mutants live or promises have no mutant.
+/// Runs each mutant in its own process. Returns a Markdown table, and the number of surviving
+/// mutants plus the promises that no mutant breaks.
 ///
 /// # Panics
-/// Where this program cannot start itself.
+/// If this program cannot start a copy of itself.
 pub fn matrix(threads: usize) -> (String, usize) {
     let program = std::env::current_exe().expect("this program has a path");
     let (next, all) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
@@ -109,15 +107,15 @@ pub fn matrix(threads: usize) -> (String, usize) {
             hunting.args(["--mutant", mutant.name]).env(SWITCH, number.to_string());
             let output = hunting.stderr(Stdio::null()).output().expect("this program starts");
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
-            // A mutant that makes the engine panic is found out, too.
+            // A panic also counts as a kill.
             let kills = read(&text)
                 .unwrap_or_else(|| Kills { runs: 1, by_promise: [("panic".into(), 1)].into() });
             eprintln!("{}: {}", mutant.name, written(&kills));
-            all.lock().expect("nobody panics under it").insert(number, kills);
+            all.lock().expect("the mutex is not poisoned").insert(number, kills);
         }
     };
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    table(&all.into_inner().expect("nobody panics under it"))
+    table(&all.into_inner().expect("the mutex is not poisoned"))
 }
 
 fn table(all: &BTreeMap<usize, Kills>) -> (String, usize) {
@@ -147,7 +145,7 @@ fn table(all: &BTreeMap<usize, Kills>) -> (String, usize) {
         .filter(|it| !all.iter().any(|(_, kills)| kills.by_promise.contains_key(**it)));
     let unbroken: Vec<_> = unbroken.copied().collect();
     for (mutant, _) in &alive {
-        let _ = writeln!(text, "\nLives: {}.", mutant.name);
+        let _ = writeln!(text, "\nSurvived: {}.", mutant.name);
     }
     if !unbroken.is_empty() {
         let _ = writeln!(text, "\nBroken by no mutant: {}.", unbroken.join(", "));

@@ -1,8 +1,8 @@
-//! Mistakes made on purpose. Each has to break a promise, or the simulation is blind there.
+//! Deliberate bugs. Each must break a promise, or the simulation has a blind spot.
 //!
-//! Three kinds: another text of a script, another behaviour of the world that the engine runs in,
-//! and another expression in the source of the core. For the last kind `cargo xtask mutants` builds
-//! a copy of the core that has all of them, and switches one on at a time.
+//! A mutant changes a Lua script, the simulated environment, or an expression in the core. For the
+//! last kind, `cargo xtask mutants` builds a copy of the core that contains all of them, and
+//! enables one at a time.
 
 pub(crate) mod copy;
 mod engine;
@@ -13,7 +13,7 @@ mod settling;
 use crate::mutant::{Mutant, Twist, world};
 use crate::plan::Weather::{External, Failovers, Late, Rough};
 
-/// In the world around the engine.
+/// The mutants of the simulated environment.
 const WORLD: &[Mutant] = &[
     world("no timer watches the deadline", Rough, Twist::NoTimer),
     world("silence is success", Rough, Twist::SilenceIsSuccess),
@@ -23,7 +23,7 @@ const WORLD: &[Mutant] = &[
     world("external cleanup is skipped", External, Twist::ExternalCleanupIsSkipped),
 ];
 
-/// All of them. Their order is that of the table, and numbers them.
+/// All mutants. The position in this sequence is a mutant's index.
 pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
     [scripts::MUTANTS, settling::MUTANTS, WORLD, engine::MUTANTS].into_iter().flatten()
 }

@@ -1,40 +1,39 @@
-//! What the promises across failovers rely on. Without any one of these, two guards of one key are
-//! valid at once sooner or later: so each of them is necessary.
+//! The preconditions of mutual exclusion across failovers. The simulation shows that each is
+//! necessary: removing it eventually makes two guards of one key valid at once.
 
 /// A condition of mutual exclusion across failovers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// A server that may have forgotten grants waits until they are over.
+    /// A server that may have forgotten grants waits until they have expired.
     Settling,
-    /// Nobody has a longer lease than `longest_lease`.
+    /// No lease is longer than `longest_lease`.
     LongestLease,
-    /// Every client follows the rules.
+    /// Every client follows the redismutex protocol.
     NoForeignClients,
     /// Clocks differ in rate by less than 1 %.
     EvenClocks,
     /// No server's clock jumps forward.
     SteadyClock,
-    /// A former primary is not reached until everybody has heard of the new one, unless a majority
+    /// A former primary stays unreachable until all clients know the new primary, unless a majority
     /// acknowledges each lease.
     FormerPrimaryIsLeft,
-    /// A former primary takes in the data of the new one before it may serve again. Otherwise a
-    /// living holder may be told that somebody else had its lock since.
+    /// A former primary syncs with the new primary before it is promoted again. Otherwise a live
+    /// holder may be wrongly informed that its lock was taken.
     FormerPrimaryHasSynced,
-    /// The first client of a server without any data is one that knew the service before.
+    /// The first client of an empty server was connected before the data loss.
     SomebodyRemembers,
-    /// A server of a cluster that may have forgotten grants gives no slot away before it has
-    /// settled.
+    /// A cluster node that may have forgotten grants migrates no slot until it has settled.
     SettledBeforeMove,
-    /// Clients may ask for INFO.
+    /// Clients may run INFO.
     Info,
     /// No snapshot of a server's memory is resumed.
     NoSnapshot,
-    /// Nobody deletes or evicts locks.
+    /// Lock keys are never deleted or evicted.
     NoEviction,
 }
 
 impl Condition {
-    /// Those without which two guards are valid at once before long.
+    /// The conditions whose removal breaks mutual exclusion within a few runs.
     pub const ALL: [Self; 10] = [
         Self::Settling,
         Self::LongestLease,
@@ -48,12 +47,12 @@ impl Condition {
         Self::NoEviction,
     ];
 
-    /// All of them, including those that few runs need.
+    /// All conditions, including the two that matter in few runs.
     pub fn every() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().chain([Self::FormerPrimaryHasSynced, Self::SettledBeforeMove])
     }
 
-    /// The one of that name.
+    /// Finds a condition by name, ignoring case.
     pub fn named(name: &str) -> Option<Self> {
         Self::every().find(|it| format!("{it:?}").eq_ignore_ascii_case(name))
     }

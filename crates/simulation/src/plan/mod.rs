@@ -1,4 +1,4 @@
-//! Everything that a seed decides before a run begins.
+//! The parameters that a seed determines before a run starts.
 
 mod conditions;
 
@@ -10,56 +10,55 @@ use crate::time::{Nanos, SECOND, WORST_PPM, ms};
 use redismutex_testkit::Rng;
 use std::time::Duration;
 
-/// One run before it begins.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Decides everything.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// What goes wrong.
+    /// The mix of faults.
     pub weather: Weather,
     pub(crate) processes: usize,
-    /// Tasks in each process that want locks.
+    /// The number of workers per process.
     pub(crate) workers: usize,
     pub(crate) keys: usize,
-    /// Others who take the same keys by plain commands.
-    pub(crate) foreigners: usize,
-    /// New work begins for this long.
+    /// The number of foreign clients, which lock the same keys with SET NX.
+    pub(crate) foreign_clients: usize,
+    /// No new work starts after this time.
     pub(crate) length: Nanos,
-    /// One way.
+    /// The typical one-way latency.
     pub(crate) latency: Duration,
     pub(crate) longest_expiry: Duration,
     /// The longest pause of a worker between two locks.
     pub(crate) longest_rest: Duration,
-    /// The usual time between two faults.
-    pub(crate) peace: Duration,
-    /// The part of the processes that no message reaches.
+    /// The typical time between two faults.
+    pub(crate) fault_interval: Duration,
+    /// The fraction of processes that receive no Pub/Sub messages.
     pub(crate) pollers: f64,
-    /// Whether a message to the caller itself follows the reply, as in newer servers.
+    /// Whether a script's message to its own connection follows the reply, as in newer servers.
     pub(crate) messages_follow: bool,
-    /// How often a task waits for its turn.
+    /// The probability that a woken task is polled late.
     pub(crate) late_turns: f64,
-    /// How many replicas follow the server. One of them takes its place now and then.
+    /// The number of replicas, any of which may be promoted.
     pub(crate) replicas: usize,
-    /// How many servers vote, or share the locks of a cluster; none: one has them all.
+    /// The number of independent primaries (quorum, cluster or `Weather::Restarts`); otherwise 0.
     pub(crate) peers: usize,
-    /// Clients find the primary by an address, and no Sentinel tells them of a new one.
+    /// Clients reach the primary through a fixed address, without Sentinels.
     pub(crate) is_behind_address: bool,
-    /// How many replicas must have a lease before it counts. With a majority, clients may be cut
-    /// off together with the former primary, and believe it.
+    /// How many replicas must acknowledge a lease. If set, a partition may leave clients using the
+    /// former primary.
     pub(crate) acknowledged_by: u32,
-    /// The first primary dies with its first grant, and most processes begin later: neither the
-    /// new one nor they have heard of anything.
+    /// The first primary dies at its first grant, and most processes start later. Neither they nor
+    /// the new primary have any earlier state.
     pub(crate) begins_with_failover: bool,
     /// The clocks of the servers differ by seconds.
     pub(crate) has_clocks_apart: bool,
-    /// The mistake that is made on purpose.
     pub(crate) mutant: Option<&'static Mutant>,
-    /// The condition that is not kept.
+    /// The precondition that this run violates.
     pub(crate) without: Option<Condition>,
 }
 
 impl Plan {
-    /// The run of a seed.
+    /// The plan of a seed.
     pub fn of(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let weather = match rng.below(10) {
@@ -80,12 +79,12 @@ impl Plan {
             processes: 1 + rng.below(6),
             workers: 1 + rng.below(4),
             keys: 1 + rng.below(3),
-            foreigners: rng.below(4).saturating_sub(2),
+            foreign_clients: rng.below(4).saturating_sub(2),
             length: 10 * SECOND + rng.below(50) as u64 * SECOND,
             latency: rng.between(ms(1) / 10, ms(30)),
             longest_expiry: rng.between(ms(200), ms(10_000)),
             longest_rest: rng.between(ms(20), ms(5_000)),
-            peace: rng.between(ms(500), ms(10_000)),
+            fault_interval: rng.between(ms(500), ms(10_000)),
             pollers: *rng.pick(&[0.0, 0.0, 0.3, 1.0]),
             messages_follow: rng.chance(0.5),
             late_turns: *rng.pick(&[0.0, 0.01, 0.1]),
@@ -98,7 +97,7 @@ impl Plan {
             mutant: None,
             without: None,
         };
-        // A process whose many waiters die at once.
+        // Processes with many waiters, which all die in one crash.
         let plan = match rng.below(10) {
             0 => Self {
                 processes: plan.processes.min(4),
@@ -107,14 +106,14 @@ impl Plan {
                 longest_rest: plan.longest_rest.max(ms(2_000)),
                 ..plan
             },
-            // Without rest, a short run does as much as a long one.
+            // With short pauses, a shorter run does enough work.
             _ if plan.longest_rest < ms(250) => Self { length: plan.length / 3, ..plan },
             _ => plan,
         };
         plan.under(weather)
     }
 
-    /// The same run in another weather.
+    /// Adapts the plan to another weather.
     #[must_use]
     pub fn under(self, weather: Weather) -> Self {
         let plan = Self {
@@ -140,11 +139,11 @@ impl Plan {
         }
     }
 
-    /// Nobody interferes, nobody is slow, and no lease is so short that it runs out.
+    /// No foreign clients, no delays, and no lease short enough to expire.
     fn calm(self) -> Self {
         Self {
             weather: Weather::Calm,
-            foreigners: 0,
+            foreign_clients: 0,
             latency: self.latency.min(ms(3)),
             longest_expiry: self.longest_expiry.max(ms(4_000)),
             late_turns: 0.0,
@@ -160,7 +159,7 @@ impl Plan {
             processes: self.processes.max(2),
             workers: self.workers.min(3),
             length: self.length.min(30 * SECOND),
-            peace: self.peace.min(ms(3_000)),
+            fault_interval: self.fault_interval.min(ms(3_000)),
             replicas: 0,
             ..self
         }
@@ -183,7 +182,7 @@ impl Plan {
         }
     }
 
-    /// Servers that nobody waits for.
+    /// Independent primaries without replicas.
     fn several(self, weather: Weather, peers: usize) -> Self {
         let begins_with_failover = self.seed % 7 < 2;
         Self { weather, peers, replicas: 0, begins_with_failover, ..self.forgetful_servers() }
@@ -194,39 +193,50 @@ impl Plan {
         let (length, longest_rest) = (15 * SECOND, self.longest_rest.max(ms(250)));
         let plan =
             Self { weather, peers, length, replicas: 0, longest_rest, ..self.forgetful_servers() };
-        // Some are left alone: then every lock is to get every vote.
-        let peace = if plan.seed.is_multiple_of(4) { plan.peace * 20 } else { plan.peace };
-        Self { peace, ..plan }
+        // Some runs have few faults, so that every lock must collect every vote.
+        let fault_interval = if plan.seed.is_multiple_of(4) {
+            plan.fault_interval * 20
+        } else {
+            plan.fault_interval
+        };
+        Self { fault_interval, ..plan }
     }
 
-    /// Small and quick, so that many servers can forget something: the pause after that lasts as
-    /// long as the longest lease.
+    /// Short leases and few workers. Each data loss blocks grants for the longest lease, and a run
+    /// should contain many losses.
     fn forgetful_servers(self) -> Self {
         Self {
             processes: 2 + self.processes % 3,
             workers: self.workers.min(2),
             keys: self.keys.min(2),
-            foreigners: 0,
+            foreign_clients: 0,
             length: 30 * SECOND,
             latency: self.latency.min(ms(3)),
             longest_expiry: self.longest_expiry.clamp(ms(300), ms(3_000)),
             longest_rest: self.longest_rest.min(ms(1_000)),
-            peace: self.peace.clamp(ms(1_000), ms(3_000)),
+            fault_interval: self.fault_interval.clamp(ms(1_000), ms(3_000)),
             ..self
         }
     }
 
-    /// All are quick and reached by messages, and no second process dies before the first one's
-    /// leases have ended.
+    /// All processes are fast and subscribed. The leases of a crashed process expire before the
+    /// next crash.
     fn deadly(self) -> Self {
         let calm = self.calm();
-        let (weather, peace) = (Weather::Deadly, calm.longest_expiry * 3);
-        // Waiters die by process: often many at once.
+        let (weather, fault_interval) = (Weather::Deadly, calm.longest_expiry * 3);
+        // One crash should often kill many waiters.
         let workers = if calm.seed.is_multiple_of(3) { calm.workers.max(20) } else { calm.workers };
-        Self { weather, peace, pollers: 0.0, processes: calm.processes.max(3), workers, ..calm }
+        Self {
+            weather,
+            fault_interval,
+            pollers: 0.0,
+            processes: calm.processes.max(3),
+            workers,
+            ..calm
+        }
     }
 
-    /// The same run with a mistake in it, where that shows, and not too long.
+    /// Adds a mutant, selects its weather, and limits the size of the run.
     #[must_use]
     pub fn with(self, mutant: &'static Mutant) -> Self {
         let plan = self.under(mutant.weather);
@@ -236,13 +246,13 @@ impl Plan {
         Self { replicas, workers, length, mutant: Some(mutant), ..plan }
     }
 
-    /// Tasks of one process. Where processes die, every other one has few: then nobody comes by
-    /// chance and finds a free lock.
+    /// The number of workers of a process. In `Weather::Deadly` every second process has only one,
+    /// so that a new arrival rarely finds a free lock by chance.
     pub(crate) fn workers_of(&self, process: usize) -> usize {
         if self.weather == Weather::Deadly && process % 2 == 1 { 1 } else { self.workers }
     }
 
-    /// By how much each clock is wrong at most, in parts per million.
+    /// The greatest drift of a clock, in parts per million.
     pub(crate) fn worst_ppm(&self) -> i64 {
         if self.lacks(Condition::EvenClocks) { WORST_PPM * 40 } else { WORST_PPM }
     }
@@ -251,24 +261,24 @@ impl Plan {
         self.mutant.is_some_and(|mutant| mutant.twist() == Some(twist))
     }
 
-    /// The same run without one condition, in the weather that it matters in.
+    /// Removes one condition, and selects the weather in which that matters.
     #[must_use]
     pub fn without(self, condition: Condition) -> Self {
         let weather = match condition {
             Condition::SettledBeforeMove => Weather::Slots,
             _ => Weather::Failovers,
         };
-        let foreigners = usize::from(condition == Condition::NoForeignClients);
+        let foreign_clients = usize::from(condition == Condition::NoForeignClients);
         let without = Some(condition);
-        Self { without, foreigners, acknowledged_by: 0, ..self.under(weather) }
+        Self { without, foreign_clients, acknowledged_by: 0, ..self.under(weather) }
     }
 
-    /// Whether somebody may go on with a former primary for a while.
+    /// Whether clients may keep using a former primary for a while.
     pub(crate) fn has_partitions(&self) -> bool {
         self.lacks(Condition::FormerPrimaryIsLeft) || self.acknowledged_by > 0
     }
 
-    /// For how long servers settle, where they do.
+    /// The settling period; `None` if servers do not settle.
     pub(crate) fn longest_lease(&self) -> Option<Duration> {
         let divisor = if self.lacks(Condition::LongestLease) { 10 } else { 1 };
         let settles = self.weather.forgets_grants() && !self.lacks(Condition::Settling);

@@ -1,8 +1,8 @@
-//! One run, from its seed to its verdict. The same plan gives the same run, to the last event.
+//! Executes one run, from its `Plan` to its verdict. Equal plans produce identical events.
 
 pub(crate) mod shrink;
 
-use crate::clients::env::{Place, SimEnv, follow};
+use crate::clients::env::{Endpoint, SimEnv, follow};
 use crate::clients::executor::Tasks;
 use crate::clients::external::ExternalWorker;
 use crate::clients::foreign::foreign;
@@ -18,25 +18,25 @@ use redismutex_core::engine::{Route, Servers, Watchdog};
 use std::future::Future;
 use std::sync::Arc;
 
-/// By then everything has ended: the longest wait, lease and retry after the end of the run, and
-/// more.
-const REST: u64 = 200 * SECOND;
+/// All work must end within this time after `Plan::length`. It exceeds the longest wait, lease and
+/// retry together.
+const DRAIN_TIME: u64 = 200 * SECOND;
 
 /// How a run ended.
 #[derive(Debug)]
 pub struct Outcome {
     /// The first broken promise.
     pub verdict: Option<String>,
-    /// What was seen.
+    /// The counters of the run.
     pub tally: Tally,
-    /// What happened, as far as it was kept.
+    /// The last lines of the trace; empty without tracing.
     pub trace: String,
 }
 
-/// Names the seed where a run panics.
-struct Named(u64);
+/// Prints the seed if the run panics.
+struct SeedReporter(u64);
 
-impl Drop for Named {
+impl Drop for SeedReporter {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("seed {}: again with cargo xtask simulate --seed {}", self.0, self.0);
@@ -44,28 +44,27 @@ impl Drop for Named {
     }
 }
 
-/// Runs it without a trace.
+/// Runs a plan without a trace.
 pub fn run(plan: &Plan) -> Outcome {
-    Run::new(plan.clone(), Trace::Off).to_the_end()
+    Run::new(plan.clone(), Trace::Off).finish()
 }
 
-/// Runs it and keeps that many of the last lines of what happened.
+/// Runs a plan and keeps the last `lines` lines of its trace.
 pub fn traced(plan: &Plan, lines: usize) -> Outcome {
-    Run::new(plan.clone(), Trace::of_last(lines)).to_the_end()
+    Run::new(plan.clone(), Trace::of_last(lines)).finish()
 }
 
-/// Runs a scene with three processes, in the last of them. Nothing goes wrong but what the scene
-/// does.
+/// Runs a scene with three processes, as a task of the third. There are no random faults.
 pub(crate) fn play<F: Future<Output = ()> + 'static>(
     plan: Plan,
     scene: impl FnOnce([Worker; 3]) -> F,
 ) -> Outcome {
-    let nobody = Plan { processes: 0, foreigners: 0, length: 0, ..plan };
-    let run = Run::new(nobody, Trace::Off);
+    let empty = Plan { processes: 0, foreign_clients: 0, length: 0, ..plan };
+    let run = Run::new(empty, Trace::Off);
     let actors = [(); 3].map(|()| run.new_process(1));
     let process = actors[2].env.process;
     run.tasks.spawn(&run.sim, process, scene(actors));
-    run.to_the_end()
+    run.finish()
 }
 
 struct Run {
@@ -75,7 +74,7 @@ struct Run {
 
 impl Run {
     fn new(plan: Plan, trace: Trace) -> Self {
-        let (processes, foreigners) = (plan.processes, plan.foreigners);
+        let (processes, foreign_clients) = (plan.processes, plan.foreign_clients);
         let at_once = if plan.begins_with_failover { 1 } else { processes };
         let mut world = World::new(plan, trace);
         world.note(|world| format!("{:?}", world.plan));
@@ -83,7 +82,7 @@ impl Run {
         let run = Self { sim: Sim::new(world), tasks: Tasks::default() };
         (0..at_once).for_each(|_| run.begin_process());
         (at_once..processes).for_each(|_| run.sim.with(World::begin_process_later));
-        for _ in 0..foreigners {
+        for _ in 0..foreign_clients {
             let env = run.env(1);
             run.tasks.spawn(&run.sim, env.process, foreign(env.clone()));
         }
@@ -94,14 +93,14 @@ impl Run {
         let process = self.sim.with(|world| world.new_process(workers));
         let has_sentinels =
             |plan: &Plan| plan.weather == Weather::Failovers && !plan.is_behind_address;
-        let place = match self.sim.with(|world| has_sentinels(&world.plan)) {
-            true => Place::Sentinels,
-            false => Place::Address,
+        let endpoint = match self.sim.with(|world| has_sentinels(&world.plan)) {
+            true => Endpoint::Sentinels,
+            false => Endpoint::Address,
         };
-        SimEnv { sim: self.sim.clone(), process, place }
+        SimEnv { sim: self.sim.clone(), process, endpoint }
     }
 
-    /// A process whose workers want locks.
+    /// Starts a process and its workers.
     fn begin_process(&self) {
         let workers = self.sim.with(|world| world.plan.workers_of(world.processes.len()));
         if self.sim.with(|world| world.plan.is_external(world.processes.len())) {
@@ -118,7 +117,7 @@ impl Run {
         }
     }
 
-    /// A process with one mutex and its watchdog.
+    /// Starts a process with an engine and its watchdog.
     fn new_process(&self, workers: usize) -> Worker {
         let env = self.env(workers);
         let inbox = self.sim.with(|world| world.processes[env.process].inbox.clone());
@@ -126,7 +125,7 @@ impl Run {
         let (peers, weather) = self.sim.with(|world| (world.plan.peers, world.plan.weather));
         let deployment = Deployment { longest_lease, ..Deployment::default() };
         let voter = |number| {
-            let env = SimEnv { place: Place::Voter(number), ..env.clone() };
+            let env = SimEnv { endpoint: Endpoint::Voter(number), ..env.clone() };
             Route::voting(env, inbox.clone(), deployment)
         };
         let route = || match longest_lease {
@@ -137,11 +136,11 @@ impl Run {
             }
             None => Route::server(env.clone(), inbox.clone()),
         };
-        let member = |number| SimEnv { place: Place::Member(number), ..env.clone() };
+        let member = |number| SimEnv { endpoint: Endpoint::Member(number), ..env.clone() };
         let routes: Vec<_> = match weather {
             Weather::Quorum => (0..peers).map(voter).collect(),
             Weather::Restarts => {
-                let env = SimEnv { place: Place::Voter(0), ..env.clone() };
+                let env = SimEnv { endpoint: Endpoint::Voter(0), ..env.clone() };
                 vec![Route::restarted(env, inbox.clone(), deployment)]
             }
             Weather::Slots => {
@@ -150,7 +149,7 @@ impl Run {
             }
             _ => vec![route()],
         };
-        if env.place == Place::Sentinels {
+        if env.endpoint == Endpoint::Sentinels {
             for node in routes[0].nodes() {
                 let following = follow(env.clone(), Arc::downgrade(&node));
                 self.tasks.spawn_idle(&self.sim, env.process, following);
@@ -162,16 +161,16 @@ impl Run {
         Worker { env, servers }
     }
 
-    fn to_the_end(&self) -> Outcome {
+    fn finish(&self) -> Outcome {
         let seed = self.sim.with(|world| world.plan.seed);
-        let _named = Named(seed);
+        let _named = SeedReporter(seed);
         while self.step() {
             self.tasks.schedule(&self.sim);
             let is_over = self.sim.judge(|judge, world| {
                 judge.after_event(world);
-                let is_late = world.now > world.plan.length + REST;
+                let is_late = world.now > world.plan.length + DRAIN_TIME;
                 if is_late {
-                    judge.accuse(world, "P5 (every wait ends)", "something goes on forever");
+                    judge.report(world, "P5 (every wait ends)", "the run does not end");
                 }
                 is_late || judge.verdict().is_some()
             });
@@ -184,7 +183,7 @@ impl Run {
         });
         let outcome = self.sim.judge(|judge, world| {
             if judge.verdict().is_none() {
-                judge.search(world, busy);
+                judge.check_end(world, busy);
             }
             let verdict = judge.verdict().map(str::to_owned);
             let mut tally = world.tally;
@@ -198,7 +197,7 @@ impl Run {
     /// Runs the next event or scheduled check. Returns `false` if there is none.
     fn step(&self) -> bool {
         if let Some(event) = self.sim.with_both(|world, judge| world.next(judge.checks.peek())) {
-            self.happen(event);
+            self.dispatch(event);
             return true;
         }
         self.sim.with_both(|world, judge| {
@@ -209,32 +208,34 @@ impl Run {
         })
     }
 
-    fn happen(&self, event: Event) {
+    fn dispatch(&self, event: Event) {
         match event {
             Event::ToServer { wire, up, landed } => {
-                self.sim.with_both(|world, judge| world.at_server(wire, up, landed, judge));
+                self.sim.with_both(|world, judge| world.deliver_to_server(wire, up, landed, judge));
             }
             Event::ToProcess { wire, down, landed } => {
-                self.sim.with(|world| world.at_process(wire, down, landed));
+                self.sim.with(|world| world.deliver_to_process(wire, down, landed));
             }
-            Event::Alarm { process, alarm } => self.sim.with(|world| world.ring(process, alarm)),
+            Event::Timer { process, timer } => {
+                self.sim.with(|world| world.fire_timer(process, timer))
+            }
             Event::Replicate { server } => self.sim.with(|world| world.replicate(server)),
             Event::Promote => self.sim.with(World::end_failover),
             Event::Resume { server } => self.sim.with(|world| world.resume(server)),
             Event::Rejoin { server } => self.sim.with(|world| world.rejoin(server)),
-            Event::Follow { server } => self.sim.with(|world| world.follow_at_last(server)),
-            Event::EndOfWait { wire, since } => {
+            Event::Follow { server } => self.sim.with(|world| world.end_partition(server)),
+            Event::WaitTimeout { wire, since } => {
                 self.sim.with(|world| world.end_wait(wire, since));
             }
-            Event::News { process } => self.sim.with(|world| world.hear_news(process)),
-            Event::Turn { task } => self.tasks.turn(&self.sim, task),
+            Event::Announcement { process } => self.sim.with(|world| world.announce_to(process)),
+            Event::PollTask { task } => self.tasks.turn(&self.sim, task),
             Event::Fault => {
                 if let Some(dead) = self.sim.with(World::fault) {
-                    self.tasks.bury(dead);
+                    self.tasks.drop_tasks_of(dead);
                 }
             }
-            Event::Birth if self.sim.with(|world| world.goes_on()) => self.begin_process(),
-            Event::Birth => {}
+            Event::Spawn if self.sim.with(|world| world.is_running()) => self.begin_process(),
+            Event::Spawn => {}
         }
     }
 }

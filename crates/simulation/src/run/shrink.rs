@@ -1,10 +1,10 @@
-//! Makes a run that breaks a promise smaller, so that people can read what happened.
+//! Shrinks a failing run, so that its trace is short enough to read.
 
 use crate::plan::Plan;
 use crate::run::run;
 use crate::time::SECOND;
 
-/// Each step is tried with this many other seeds: a smaller run takes another course.
+/// Each step is tried with this many seeds, because a smaller plan produces different events.
 const SEEDS_PER_STEP: u64 = 8;
 
 /// The promise that a verdict names.
@@ -12,7 +12,7 @@ pub(crate) fn promise(verdict: &str) -> &str {
     verdict.split(' ').next().unwrap_or_default()
 }
 
-/// A smaller run that breaks the same promise, or the same run.
+/// Returns a smaller plan that breaks the same promise, or `plan` if none is found.
 pub fn shrink(plan: &Plan) -> Plan {
     let Some(verdict) = run(plan).verdict else { return plan.clone() };
     let is_broken =
@@ -23,10 +23,10 @@ pub fn shrink(plan: &Plan) -> Plan {
         |plan| Plan { workers: (plan.workers / 2).max(1), ..plan },
         |plan| Plan { processes: plan.processes - usize::from(plan.processes > 1), ..plan },
         |plan| Plan { keys: 1, ..plan },
-        |plan| Plan { foreigners: 0, ..plan },
+        |plan| Plan { foreign_clients: 0, ..plan },
         |plan| Plan { late_turns: 0.0, ..plan },
         |plan| Plan { replicas: plan.replicas.min(1), ..plan },
-        |plan| Plan { peace: plan.peace * 2, ..plan },
+        |plan| Plan { fault_interval: plan.fault_interval * 2, ..plan },
     ];
     loop {
         let before = format!("{smallest:?}");
@@ -41,7 +41,7 @@ pub fn shrink(plan: &Plan) -> Plan {
                 smallest = found;
             }
         }
-        let is_endless = smallest.peace > std::time::Duration::from_secs(60);
+        let is_endless = smallest.fault_interval > std::time::Duration::from_secs(60);
         if is_endless || format!("{smallest:?}") == before {
             return smallest;
         }

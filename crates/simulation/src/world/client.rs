@@ -1,9 +1,9 @@
-//! The process's end of a connection: the engine's `Connection`, and what comes in over it.
+//! The client's end of a connection, and the handling of incoming messages.
 
 use crate::mutant::Twist;
 use crate::plan::Weather;
 use crate::time::{Nanos, SECOND};
-use crate::world::message::{Down, Met, Up, names_history, value};
+use crate::world::message::{Downstream, ServerInfo, Upstream, has_replication_id, value};
 use crate::world::{Event, World};
 use redismutex_core::engine::{Inbox, Lane, ReplySlot};
 use redismutex_core::protocol::{Fault, Push, Value};
@@ -14,20 +14,19 @@ use std::task::Waker;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    Greeting,
+    Handshake,
     Open,
     Closed,
 }
 
-/// The state of the process's end.
 pub(crate) struct Client {
     pub(crate) lane: Lane,
     inbox: Arc<Inbox>,
     pub(crate) phase: Phase,
-    /// How the greeting ended.
-    pub(crate) greeted: Option<Result<Met, Fault>>,
+    /// The result of the handshake.
+    pub(crate) handshake: Option<Result<ServerInfo, Fault>>,
     pub(crate) dialler: Option<Waker>,
-    /// The replies that are to come, in order.
+    /// The slots of the outstanding replies, in order.
     expected: VecDeque<ReplySlot>,
     pub(crate) channels: Vec<Arc<str>>,
     pub(crate) last_reply: Instant,
@@ -38,8 +37,8 @@ impl Client {
         Self {
             lane,
             inbox,
-            phase: Phase::Greeting,
-            greeted: None,
+            phase: Phase::Handshake,
+            handshake: None,
             dialler: None,
             expected: VecDeque::new(),
             channels: Vec::new(),
@@ -50,7 +49,7 @@ impl Client {
 
 impl World {
     /// Writes a request whose reply goes to `slot`.
-    pub(crate) fn put(&mut self, wire: usize, up: Up, slot: ReplySlot) {
+    pub(crate) fn put(&mut self, wire: usize, up: Upstream, slot: ReplySlot) {
         let process = self.wires[wire].process;
         if !self.processes[process].is_alive {
             return;
@@ -67,7 +66,7 @@ impl World {
         self.send_up(wire, up, lag);
     }
 
-    /// The process gives a connection up, or has noticed its end.
+    /// Closes the client's end, and fails its outstanding requests.
     pub(crate) fn close(&mut self, wire: usize, why: &str) {
         let process = self.wires[wire].process;
         let client = &mut self.wires[wire].client;
@@ -94,59 +93,59 @@ impl World {
         if before == Phase::Open {
             inbox.closed(Some(ConnectionId(wire as u64)));
             if lane == Lane::Callers {
-                // Until it has another one.
-                self.processes[process].able_since = Nanos::MAX;
+                // The process is unreachable until it reconnects.
+                self.processes[process].reachable_since = Nanos::MAX;
             }
         }
     }
 
-    /// Bytes come to a process.
-    pub(crate) fn at_process(&mut self, wire: usize, down: Down, landed: bool) {
+    /// Delivers a message to a process.
+    pub(crate) fn deliver_to_process(&mut self, wire: usize, down: Downstream, landed: bool) {
         let process = self.wires[wire].process;
         if !self.processes[process].is_alive
             || self.wires[wire].client.phase == Phase::Closed
-            || (!landed && self.is_lost_down(wire) && !matches!(down, Down::Closed))
+            || (!landed && self.is_lost_down(wire) && !matches!(down, Downstream::Closed))
         {
             return;
         }
         let until = self.processes[process].paused_until;
         if self.now < until {
-            return self.put_off(until, Event::ToProcess { wire, down, landed: true });
+            return self.defer(until, Event::ToProcess { wire, down, landed: true });
         }
         let (now, server) = (self.clock(process), self.wires[wire].server);
         let client = &mut self.wires[wire].client;
-        if !matches!(down, Down::Message(_) | Down::Unsubscribed(_)) {
+        if !matches!(down, Downstream::Message(_) | Downstream::Unsubscribed(_)) {
             client.last_reply = now;
         }
         match down {
-            Down::Opened(server) => self.greeted(wire, Ok(server)),
-            Down::Refused(why) if why.is_empty() => {
-                self.greeted(wire, Err(Fault::not_sent("no connection: refused")));
+            Downstream::Opened(server) => self.handshake(wire, Ok(server)),
+            Downstream::Refused(why) if why.is_empty() => {
+                self.handshake(wire, Err(Fault::not_sent("no connection: refused")));
             }
-            Down::Refused(why) => self.greeted(wire, Err(Fault::of_server(&why))),
-            Down::Closed if client.phase == Phase::Greeting => {
-                self.greeted(wire, Err(Fault::not_sent("the server closed the connection")));
+            Downstream::Refused(why) => self.handshake(wire, Err(Fault::of_server(&why))),
+            Downstream::Closed if client.phase == Phase::Handshake => {
+                self.handshake(wire, Err(Fault::not_sent("the server closed the connection")));
             }
-            Down::Closed => self.close(wire, "the server closed it"),
-            Down::Subscribed(channel) => {
+            Downstream::Closed => self.close(wire, "the server closed it"),
+            Downstream::Subscribed(channel) => {
                 client.channels.push(channel);
                 if let Some(slot) = client.expected.pop_front() {
                     slot.fill(Ok(Value::Nil), now);
                 }
             }
-            Down::Unsubscribed(channel) => {
+            Downstream::Unsubscribed(channel) => {
                 client.channels.retain(|known| *known != channel);
                 client.inbox.unsubscribed(ConnectionId(wire as u64), channel.as_bytes());
             }
-            Down::Reply(reply) => {
-                if names_history(&reply) {
-                    self.processes[process].knows_history_of.insert(server);
+            Downstream::Reply(reply) => {
+                if has_replication_id(&reply) {
+                    self.processes[process].known_servers.insert(server);
                 }
                 if let Some(slot) = client.expected.pop_front() {
                     slot.fill(value(reply), now);
                 }
             }
-            Down::Message(message) => {
+            Downstream::Message(message) => {
                 if let Some(push) = Push::parse(&message) {
                     client.inbox.message(now, ConnectionId(wire as u64), push);
                 }
@@ -154,28 +153,28 @@ impl World {
         }
     }
 
-    fn greeted(&mut self, wire: usize, outcome: Result<Met, Fault>) {
+    fn handshake(&mut self, wire: usize, outcome: Result<ServerInfo, Fault>) {
         let client = &mut self.wires[wire].client;
-        if client.phase != Phase::Greeting {
+        if client.phase != Phase::Handshake {
             return;
         }
         client.phase = if outcome.is_ok() { Phase::Open } else { Phase::Closed };
         let is_new = outcome.is_ok() && client.lane == Lane::Callers;
-        client.greeted = Some(outcome);
+        client.handshake = Some(outcome);
         client.dialler.take().into_iter().for_each(Waker::wake);
         if is_new {
             if self.plan.weather == Weather::Restarts {
                 let server = self.wires[wire].server;
-                self.processes[self.wires[wire].process].knows_history_of.insert(server);
+                self.processes[self.wires[wire].process].known_servers.insert(server);
             }
             let it = &mut self.processes[self.wires[wire].process];
-            // Everybody asks within the longest pause between attempts.
-            let before = if it.able_since == Nanos::MAX { 0 } else { it.able_since };
-            it.able_since = before.max(self.now + SECOND);
+            // Every waiter retries within a second, the longest backoff.
+            let before = if it.reachable_since == Nanos::MAX { 0 } else { it.reachable_since };
+            it.reachable_since = before.max(self.now + SECOND);
         }
     }
 
-    /// The channels to which the server says that it subscribed the connection while it greeted.
+    /// Records the channels that were subscribed during the handshake.
     pub(crate) fn has_channels(&mut self, wire: usize, channels: &[Arc<str>]) {
         self.wires[wire].client.channels.extend_from_slice(channels);
     }

@@ -1,4 +1,4 @@
-//! Replicas that lag, the Sentinels that make one of them the primary, and the news of it.
+//! Failovers: the loss of a primary, the promotion of a replica, and the Sentinels' announcements.
 
 use crate::plan::Condition;
 use crate::plan::Weather;
@@ -9,11 +9,11 @@ use crate::world::{Event, World};
 use redismutex_core::engine::Lane;
 use redismutex_testkit::Replication;
 
-/// As servers say it that come from no other history.
-pub(crate) const NO_HISTORY: &str = "0000000000000000000000000000000000000000";
+/// The `master_replid2` of a server without a previous replication id.
+pub(crate) const NO_REPLICATION_ID: &str = "0000000000000000000000000000000000000000";
 
 impl World {
-    /// A replica takes over, with the data that it has, and the others follow it.
+    /// Promotes a replica with its current data. The other replicas follow it.
     pub(crate) fn promote(&mut self, new: usize) {
         self.tally.failovers += 1;
         self.tally.acknowledged += u64::from(self.plan.acknowledged_by > 0);
@@ -24,21 +24,21 @@ impl World {
         self.begin_history();
         self.servers[old].follows = None;
         if self.plan.weather == Weather::Failovers {
-            self.tell_everybody();
+            self.announce_primary();
         }
     }
 
-    fn tell_everybody(&mut self) {
+    fn announce_primary(&mut self) {
         for process in 0..self.processes.len() {
             let is_late = self.plan.has_partitions() && self.rng.chance(0.5);
             let longest = if is_late { 5 * SECOND } else { 100 * MILLISECOND };
             let told = self.now + self.latency() + self.rng.number() % longest;
-            self.at(told, Event::News { process });
+            self.schedule(told, Event::Announcement { process });
         }
         self.disruptions += 1;
     }
 
-    /// The primary has been promoted or has restarted. Its replicas take in all of its data.
+    /// Gives the primary a new replication id after a promotion or restart. Its replicas resync.
     pub(crate) fn begin_history(&mut self) {
         let history_before = self.server().machine.replication().history;
         let history = format!("{:040x}", self.tally.failovers + self.tally.restarts + 2);
@@ -52,17 +52,17 @@ impl World {
         }
     }
 
-    /// The primary has restarted without any data. Its replicas drop theirs.
+    /// Empties the primary after a restart. Its replicas drop their data too.
     pub(crate) fn begin_without_data(&mut self) {
         self.server().machine.lose_data();
         self.begin_history();
         let replication = self.server().machine.replication();
-        let history_before = NO_HISTORY.to_owned();
+        let history_before = NO_REPLICATION_ID.to_owned();
         self.server().machine.set_replication(Replication { history_before, ..replication });
-        self.server_mut().has_no_past = true;
+        self.server_mut().has_no_era = true;
     }
 
-    /// From now on a server is a replica of the primary, and takes in all of its data before long.
+    /// Makes `server` a replica of the primary, and schedules a full sync.
     pub(crate) fn follow_primary(&mut self, server: usize) {
         let history = self.server().machine.replication().history;
         let replication = Replication { is_primary: false, history, ..Replication::default() };
@@ -71,10 +71,10 @@ impl World {
         it.machine.set_replication(replication);
         (it.follows, it.missed) = (Some(primary), Some(Vec::new()));
         let lag = self.lag_of_replicas();
-        self.at(now + lag, Event::Replicate { server });
+        self.schedule(now + lag, Event::Replicate { server });
     }
 
-    /// The primary dies or stands still. The Sentinels notice it after a while.
+    /// Kills, pauses or partitions the primary, and schedules the promotion of a replica.
     pub(crate) fn lose_primary(&mut self) {
         if self.is_failing_over || self.plan.weather != Weather::Failovers {
             return;
@@ -83,27 +83,27 @@ impl World {
         let old = self.primary;
         let is_first = self.plan.begins_with_failover && self.tally.failovers == 0;
         let longest = if is_first || self.rng.chance(0.5) { 300 } else { 3_000 };
-        let noticed = self.now + self.some_time(100, longest);
-        let is_believed =
+        let noticed = self.now + self.random_time(100, longest);
+        let is_partitioned =
             self.plan.has_partitions() && (self.plan.acknowledged_by == 0 || self.rng.chance(0.7));
-        // Without Sentinels nobody tells the clients to leave a server that stands still.
-        let dies = !is_believed && (self.plan.is_behind_address || self.rng.chance(0.5));
+        // Without Sentinels, clients would never leave a paused server.
+        let dies = !is_partitioned && (self.plan.is_behind_address || self.rng.chance(0.5));
         self.note(|_| format!("** server {} {}", old + 1, if dies { "dies" } else { "stops" }));
         if dies {
             self.end_connections(old);
             self.servers[old].forget_scripts();
-            self.servers[old].away_until = Nanos::MAX;
+            self.servers[old].down_until = Nanos::MAX;
         } else {
-            // Else it was cut off from the Sentinels alone, and goes on as before.
-            if !is_believed {
+            // Otherwise only the Sentinels lose contact, and the server keeps serving clients.
+            if !is_partitioned {
                 self.servers[old].paused_until = noticed + SECOND;
             }
-            self.at(noticed + SECOND - 1, Event::Resume { server: old });
+            self.schedule(noticed + SECOND - 1, Event::Resume { server: old });
         }
-        self.at(noticed, Event::Promote);
+        self.schedule(noticed, Event::Promote);
     }
 
-    /// The Sentinels agree on a replica, however far behind it is, and tell everybody.
+    /// Promotes a random replica, regardless of its lag.
     pub(crate) fn end_failover(&mut self) {
         let old = self.primary;
         let takes_all = self.plan.lacks(Condition::FormerPrimaryHasSynced);
@@ -111,27 +111,27 @@ impl World {
         let replicas = self.servers.iter().filter(may_serve);
         let replicas: Vec<_> = replicas.map(|it| it.number).collect();
         if replicas.is_empty() {
-            return self.come_back();
+            return self.keep_primary();
         }
         let new = *self.rng.pick(&replicas);
         self.promote(new);
-        if self.servers[old].away_until > self.now {
-            let back = self.now + self.some_time(1, 3_000);
-            self.at(back, Event::Rejoin { server: old });
+        if self.servers[old].down_until > self.now {
+            let back = self.now + self.random_time(1, 3_000);
+            self.schedule(back, Event::Rejoin { server: old });
         }
     }
 
-    /// No replica can take over: the primary goes on before long, or restarts with its data.
-    fn come_back(&mut self) {
+    /// No replica is eligible, so the primary resumes or restarts with its data.
+    fn keep_primary(&mut self) {
         self.is_failing_over = false;
-        if self.server().away_until > self.now {
-            self.server_mut().away_until = self.now;
+        if self.server().down_until > self.now {
+            self.server_mut().down_until = self.now;
             self.begin_history();
         }
     }
 
-    /// A primary that was stopped is about to go on where it stood, for as long as the Sentinels
-    /// need to notice it. That everybody has heard of the new one by then is a condition.
+    /// Lets a paused former primary serve again until the Sentinels demote it. Extends the pause
+    /// until all processes know the new primary (`Condition::FormerPrimaryIsLeft`).
     pub(crate) fn resume(&mut self, server: usize) {
         if !self.is_failing_over {
             return;
@@ -139,11 +139,11 @@ impl World {
         let has_heard = |it: &Process| !it.is_alive || it.known.is_at(self.primary);
         if server == self.primary || !self.processes.iter().all(has_heard) {
             self.servers[server].paused_until += SECOND / 2;
-            return self.at(self.now + SECOND / 2, Event::Resume { server });
+            return self.schedule(self.now + SECOND / 2, Event::Resume { server });
         }
-        self.note(|_| format!("** server {} goes on", server + 1));
-        let demoted = self.now + self.some_time(1, 3_000);
-        self.at(demoted, Event::Rejoin { server });
+        self.note(|_| format!("** server {} resumes", server + 1));
+        let demoted = self.now + self.random_time(1, 3_000);
+        self.schedule(demoted, Event::Rejoin { server });
     }
 
     /// A former primary becomes a replica.
@@ -152,7 +152,7 @@ impl World {
             return;
         }
         self.is_failing_over = false;
-        self.servers[server].away_until = 0;
+        self.servers[server].down_until = 0;
         self.end_connections(server);
         for number in 0..self.servers.len() {
             if self.servers[number].follows == Some(server) {
@@ -160,54 +160,54 @@ impl World {
             }
         }
         self.follow_primary(server);
-        // It may have granted locks of which nobody else has heard.
+        // The server may have grants that were never replicated.
         self.servers[server].has_diverged = true;
         self.note(|_| format!("** server {} is a replica now", server + 1));
     }
 
-    /// The Sentinels tell a process who the primary is.
-    pub(crate) fn hear_news(&mut self, process: usize) {
-        if !self.put_off_for(process, || Event::News { process }) {
+    /// Delivers the Sentinels' announcement to a process.
+    pub(crate) fn announce_to(&mut self, process: usize) {
+        if !self.defer_if_paused(process, || Event::Announcement { process }) {
             let primary = self.primary;
             self.processes[process].known.learn(primary, None);
         }
     }
 
-    /// A server that has restarted without any data relies on somebody who knew it before. That
-    /// such a process comes first is a condition.
-    pub(crate) fn comes_too_early(&self, process: usize, server: usize) -> bool {
+    /// Whether an empty server must refuse this process, so that a process that knew the server
+    /// connects first (`Condition::SomebodyRemembers`).
+    pub(crate) fn connects_too_early(&self, process: usize, server: usize) -> bool {
         let knows = |it: &Process| match self.plan.peers {
-            0 => !it.knows_history_of.is_empty(),
-            _ => it.knows_history_of.contains(&server),
+            0 => !it.known_servers.is_empty(),
+            _ => it.known_servers.contains(&server),
         };
-        let remembers = |it: &Process| it.is_alive && it.at_work > 0 && knows(it);
-        self.servers[server].has_no_past
+        let is_witness = |it: &Process| it.is_alive && it.active_workers > 0 && knows(it);
+        self.servers[server].has_no_era
             && !self.plan.lacks(Condition::SomebodyRemembers)
             && !knows(&self.processes[process])
-            && self.processes.iter().any(remembers)
+            && self.processes.iter().any(is_witness)
     }
 
     /// The server that a new connection to the address reaches.
-    pub(crate) fn behind_the_address(&mut self) -> usize {
+    pub(crate) fn resolve_address(&mut self) -> usize {
         let other = (0..self.servers.len()).find(|it| *it != self.primary);
         match other {
-            Some(other) if self.now < self.misled_until && self.rng.chance(0.5) => other,
+            Some(other) if self.now < self.stale_address_until && self.rng.chance(0.5) => other,
             _ => self.primary,
         }
     }
 
-    /// The server that a process finds when it asks the Sentinels.
-    pub(crate) fn named_by_sentinels(&mut self, process: usize, lane: Lane) -> usize {
+    /// The primary that the Sentinels report to a connecting process.
+    pub(crate) fn resolve_by_sentinels(&mut self, process: usize, lane: Lane) -> usize {
         let primary = self.primary;
         self.processes[process].known.learn(primary, Some(lane));
         primary
     }
 
-    /// The server ends all connections.
+    /// Closes all connections of a server.
     pub(crate) fn end_connections(&mut self, server: usize) {
         for wire in 0..self.wires.len() {
             if self.wires[wire].is_served && self.wires[wire].server == server {
-                self.end_service(wire);
+                self.close_at_server(wire);
                 self.cut(wire);
             }
         }

@@ -1,4 +1,4 @@
-//! What goes wrong, and when.
+//! Chooses and injects faults.
 
 use crate::plan::Condition;
 use crate::plan::Weather;
@@ -8,25 +8,29 @@ use crate::world::server::Refusal;
 use crate::world::{Event, World};
 use redismutex_core::engine::Lane;
 
-/// No connection stays silent for longer before it is given up.
+/// A client closes a silent connection within this time.
 const SILENCE: Nanos = 4 * SECOND;
 
 impl World {
     pub(crate) fn next_fault(&mut self) {
-        let peace = self.plan.peace;
-        let shortest = if self.plan.weather == Weather::Deadly { peace * 2 / 3 } else { peace / 8 };
-        let pause = self.rng.between(shortest, peace * 2);
+        let fault_interval = self.plan.fault_interval;
+        let shortest = if self.plan.weather == Weather::Deadly {
+            fault_interval * 2 / 3
+        } else {
+            fault_interval / 8
+        };
+        let pause = self.rng.between(shortest, fault_interval * 2);
         let when = self.now + nanos(pause);
         if self.plan.weather != Weather::Calm && when < self.plan.length {
-            self.at(when, Event::Fault);
+            self.schedule(when, Event::Fault);
         }
     }
 
-    pub(crate) fn some_time(&mut self, shortest_ms: u64, longest_ms: u64) -> Nanos {
+    pub(crate) fn random_time(&mut self, shortest_ms: u64, longest_ms: u64) -> Nanos {
         nanos(self.rng.between(ms(shortest_ms), ms(longest_ms)))
     }
 
-    /// Something goes wrong. The process that died of it, if one did.
+    /// Injects a random fault. Returns the process that crashed, if any.
     pub(crate) fn fault(&mut self) -> Option<usize> {
         self.next_fault();
         let processes = 0..self.processes.len();
@@ -42,7 +46,7 @@ impl World {
             return Some(self.crash(process));
         }
         if weather == Weather::Late {
-            self.hold_back(process);
+            self.delay_requests(process);
             return None;
         }
         if weather == Weather::Failovers {
@@ -75,7 +79,7 @@ impl World {
         None
     }
 
-    /// Above all, servers are lost that had more to tell to their replicas.
+    /// The faults of `Weather::Failovers`: mostly the loss of a primary with unreplicated writes.
     fn fault_of_replicas(&mut self, process: usize) -> Option<usize> {
         match self.rng.below(16) {
             _ if self.plan.without.is_some_and(|it| it != Condition::FormerPrimaryHasSynced)
@@ -94,40 +98,42 @@ impl World {
         None
     }
 
-    /// The server loses its data, and those who hold locks may stand still meanwhile.
-    fn forget_unseen(&mut self) {
+    /// The server loses its data, while some holders are paused.
+    fn lose_data_while_paused(&mut self) {
         self.end_connections(self.primary);
         let now = self.server().us(self.now);
         self.server_mut().set_started(now);
         self.begin_without_data();
-        self.stand_still_unseen();
+        self.pause_some();
         if self.plan.lacks(Condition::SomebodyRemembers) {
-            self.at(self.now, Event::Birth);
+            self.schedule(self.now, Event::Spawn);
         }
     }
 
-    /// Some processes are late to notice what becomes of the server.
-    pub(crate) fn stand_still_unseen(&mut self) {
+    /// Pauses about half of the processes, so that they notice a change of the server late.
+    pub(crate) fn pause_some(&mut self) {
         for process in 0..self.processes.len() {
             if self.rng.chance(0.5) {
-                self.stand_still(process, SECOND);
+                self.pause_for(process, SECOND);
             }
         }
     }
 
-    /// A process stands still for so long at least.
-    pub(crate) fn stand_still(&mut self, process: usize, pause: Nanos) {
+    /// Pauses a process for at least `pause`.
+    pub(crate) fn pause_for(&mut self, process: usize, pause: Nanos) {
         let until = self.now + pause;
         let it = &mut self.processes[process];
         it.paused_until = it.paused_until.max(until);
     }
 
-    /// What the promises across failovers do not survive.
+    /// Injects the fault that the removed `Condition` would forbid.
     fn break_condition(&mut self) {
-        let (by, other) = (self.some_time(100, 5_000), (self.primary + 1) % self.servers.len());
+        let (by, other) = (self.random_time(100, 5_000), (self.primary + 1) % self.servers.len());
         match self.plan.without {
             Some(Condition::SteadyClock) => self.server_mut().jump(by),
-            Some(Condition::LongestLease | Condition::SomebodyRemembers) => self.forget_unseen(),
+            Some(Condition::LongestLease | Condition::SomebodyRemembers) => {
+                self.lose_data_while_paused()
+            }
             Some(Condition::NoSnapshot) => {
                 self.server().machine.copy_data(&self.servers[other].machine);
             }
@@ -140,15 +146,14 @@ impl World {
         }
     }
 
-    /// The primary restarts before anybody makes a replica the primary: with all data, with what a
-    /// replica had, or with none.
+    /// Restarts the primary without a failover: with full data, a replica's data, or no data.
     fn restart_with_less(&mut self) {
         self.restart();
         let old = (self.primary + 1) % self.servers.len();
         match self.rng.below(4) {
             0 => {}
-            1 => return self.forget_unseen(),
-            // What a former primary has granted to nobody's knowledge was never here.
+            1 => return self.lose_data_while_paused(),
+            // The unreplicated grants of a former primary were never on this server.
             2 if self.servers[old].has_diverged => {}
             2 => self.server().machine.copy_data(&self.servers[old].machine),
             _ => return self.begin_without_data(),
@@ -156,7 +161,7 @@ impl World {
         self.begin_history();
     }
 
-    /// The connections that a process has.
+    /// The open connections of a process.
     pub(crate) fn wires_of(&self, process: usize) -> Vec<usize> {
         let is_open = |wire: &usize| {
             self.wires[*wire].process == process && self.wires[*wire].client.phase != Phase::Closed
@@ -164,26 +169,26 @@ impl World {
         (0..self.wires.len()).filter(is_open).collect()
     }
 
-    fn some_wire(&mut self, process: usize) -> Option<usize> {
+    fn random_wire(&mut self, process: usize) -> Option<usize> {
         let wires = self.wires_of(process);
         (!wires.is_empty()).then(|| *self.rng.pick(&wires))
     }
 
     pub(crate) fn cut_one(&mut self, process: usize) {
-        let Some(wire) = self.some_wire(process) else { return };
+        let Some(wire) = self.random_wire(process) else { return };
         self.tally.cuts += 1;
         self.note(|_| format!("** connection {} of p{process} dies", wire + 1));
         self.cut(wire);
         if self.wires[wire].client.lane == Lane::Callers {
-            // Until it has another one.
-            self.processes[process].able_since = Nanos::MAX;
+            // The process is unreachable until it reconnects.
+            self.processes[process].reachable_since = Nanos::MAX;
         }
     }
 
     pub(crate) fn stall_one(&mut self, process: usize) {
-        let Some(wire) = self.some_wire(process) else { return };
+        let Some(wire) = self.random_wire(process) else { return };
         self.tally.stalls += 1;
-        let until = self.now + self.some_time(50, 8_000);
+        let until = self.now + self.random_time(50, 8_000);
         let (up, down) = *self.rng.pick(&[(true, false), (false, true), (true, true)]);
         let number = wire + 1;
         self.note(|_| {
@@ -192,33 +197,33 @@ impl World {
             )
         });
         self.stall(wire, up, down, until);
-        let able = &mut self.processes[process].able_since;
+        let able = &mut self.processes[process].reachable_since;
         *able = (*able).max(until + SILENCE);
     }
 
-    /// Requests of callers lie on their way.
-    fn hold_back(&mut self, process: usize) {
+    /// Delays the requests on the callers' connection, but not the replies.
+    fn delay_requests(&mut self, process: usize) {
         let is_of_callers = |wire: &usize| self.wires[*wire].client.lane == Lane::Callers;
         let Some(wire) = self.wires_of(process).into_iter().find(is_of_callers) else { return };
         self.tally.stalls += 1;
-        let until = self.now + self.some_time(50, 8_000);
+        let until = self.now + self.random_time(50, 8_000);
         self.note(|_| {
-            format!("** requests over connection {} lie on their way until {until}", wire + 1)
+            format!("** requests over connection {} are delayed until {until}", wire + 1)
         });
         self.stall(wire, true, false, until);
-        let able = &mut self.processes[process].able_since;
+        let able = &mut self.processes[process].reachable_since;
         *able = (*able).max(until + SILENCE);
     }
 
     pub(crate) fn pause(&mut self, process: usize) {
         self.tally.pauses += 1;
-        let (now, pause) = (self.now, self.some_time(5, 12_000));
+        let (now, pause) = (self.now, self.random_time(5, 12_000));
         let it = &mut self.processes[process];
         let until = it.paused_until.max(now + pause);
         it.paused += until - it.paused_until.max(now);
         it.paused_until = until;
-        it.able_since = it.able_since.max(until + SILENCE);
-        self.note(|_| format!("** p{process} stands still until {until}"));
+        it.reachable_since = it.reachable_since.max(until + SILENCE);
+        self.note(|_| format!("** p{process} is paused until {until}"));
     }
 
     pub(crate) fn crash(&mut self, process: usize) -> usize {
@@ -226,7 +231,7 @@ impl World {
         self.note(|_| format!("** p{process} dies"));
         let wires = self.wires_of(process);
         self.processes[process].is_alive = false;
-        // Its machine closes the connections, unless that died too.
+        // The kernel closes the connections, unless the whole machine crashed.
         let is_orderly = self.rng.chance(0.8);
         for wire in wires {
             self.wires[wire].client.phase = Phase::Closed;
@@ -236,72 +241,71 @@ impl World {
                 self.cut(wire);
             }
         }
-        let pause = self.some_time(50, 3_000);
-        self.at(self.now + pause, Event::Birth);
+        let pause = self.random_time(50, 3_000);
+        self.schedule(self.now + pause, Event::Spawn);
         process
     }
 
     pub(crate) fn pause_server(&mut self) {
         self.tally.pauses += 1;
-        let until = self.now + self.some_time(20, 6_000);
-        self.note(|_| format!("** the server stands still until {until}"));
+        let until = self.now + self.random_time(20, 6_000);
+        self.note(|_| format!("** the server is paused until {until}"));
         let server = self.server_mut();
         server.paused_until = server.paused_until.max(until);
-        server.able_since = server.able_since.max(until + SILENCE);
+        server.reachable_since = server.reachable_since.max(until + SILENCE);
     }
 
-    /// The server ends and comes back with its data.
+    /// Restarts the server with its data.
     pub(crate) fn restart(&mut self) {
         self.tally.restarts += 1;
-        // Where data may be lost, leases that go on meanwhile matter most.
+        // Where data may be lost, short outages matter most, because leases outlast them.
         let longest = if self.plan.weather.forgets_grants() { 500 } else { 5_000 };
-        let until = self.now + self.some_time(50, longest);
-        self.note(|_| format!("** the server is away until {until}"));
+        let until = self.now + self.random_time(50, longest);
+        self.note(|_| format!("** the server is down until {until}"));
         self.end_connections(self.primary);
         let run = format!("server {}, run {}", self.primary + 1, self.tally.restarts + 1);
         let server = self.server_mut();
         server.forget_scripts();
-        (server.run, server.away_until) = (run, until);
+        (server.run, server.down_until) = (run, until);
         server.set_started(server.us(until));
-        server.able_since = server.able_since.max(until + SILENCE);
+        server.reachable_since = server.reachable_since.max(until + SILENCE);
         for process in &mut self.processes {
-            process.able_since = Nanos::MAX;
+            process.reachable_since = Nanos::MAX;
         }
     }
 
-    /// The server answers, and refuses.
+    /// Makes the server refuse requests for a while.
     fn refuse(&mut self) {
         self.tally.refusals += 1;
         let allows_scripts = matches!(self.plan.weather, Weather::SetBack | Weather::External);
         let kinds = Refusal::KINDS.len() - usize::from(allows_scripts);
         let refusal = *self.rng.pick(&Refusal::KINDS[..kinds]);
-        let until = self.now + self.some_time(20, 4_000);
+        let until = self.now + self.random_time(20, 4_000);
         self.note(|_| format!("** the server refuses until {until}: {refusal:?}"));
         let server = self.server_mut();
         server.refuses = Some((refusal, until));
-        server.able_since = server.able_since.max(until + SILENCE);
+        server.reachable_since = server.reachable_since.max(until + SILENCE);
     }
 
-    /// The replica takes the server's place and nothing is lost. Clients stay connected to the old
-    /// one.
+    /// A planned failover without data loss. Clients stay connected to the old primary.
     fn switch_over(&mut self) {
         let old = self.primary;
         let Some(new) = (0..self.servers.len()).find(|it| *it != old) else { return };
-        if self.now < self.server().paused_until.max(self.server().away_until) {
-            // A server that stands still cannot hand over what the replica has not heard of.
+        if self.now < self.server().paused_until.max(self.server().down_until) {
+            // A paused or stopped server cannot sync its replica first.
             return;
         }
         self.replicate(new);
         self.promote(new);
         self.follow_primary(old);
-        let until = self.now + self.some_time(1, 1_000);
-        self.misled_until = until;
+        let until = self.now + self.random_time(1, 1_000);
+        self.stale_address_until = until;
         let server = self.server_mut();
-        server.able_since = server.able_since.max(until + SILENCE);
+        server.reachable_since = server.reachable_since.max(until + SILENCE);
         for process in &mut self.processes {
-            process.able_since = process.able_since.max(until + SILENCE);
+            process.reachable_since = process.reachable_since.max(until + SILENCE);
         }
-        // Some notice it by a connection that ends, and have one at either server.
+        // Some connections break, so a process may end up connected to both servers.
         for wire in 0..self.wires.len() {
             if self.wires[wire].is_served && self.rng.chance(0.2) {
                 self.cut(wire);
@@ -316,7 +320,7 @@ impl World {
     }
 
     fn set_clock_back(&mut self) {
-        let back = self.some_time(10, 5_000) / 1000;
+        let back = self.random_time(10, 5_000) / 1000;
         self.note(|_| format!("** the server's clock is set back by {back} us"));
         self.server_mut().set_back_us += back;
     }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 /// From a process to the server.
 #[derive(Clone, Debug)]
-pub(crate) enum Up {
+pub(crate) enum Upstream {
     Open { channels: Vec<Arc<str>>, loads_scripts: bool },
     Subscribe(Arc<str>),
     Ask(Call),
     Closed,
 }
 
-/// What is asked.
+/// A request to the server.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Script {
@@ -24,7 +24,7 @@ pub(crate) enum Call {
         request: Request,
     },
     Command(RawCommand),
-    /// How a lock that knows nothing of queues is given back.
+    /// The release of the foreign client.
     CompareAndDelete {
         key: Vec<u8>,
         token: Arc<str>,
@@ -33,9 +33,9 @@ pub(crate) enum Call {
 
 /// From the server to a process.
 #[derive(Clone, Debug)]
-pub(crate) enum Down {
-    Opened(Met),
-    /// The server does not let us in, and says why; empty: it is not there.
+pub(crate) enum Downstream {
+    Opened(ServerInfo),
+    /// The handshake failed with this error. An empty error means that the server is down.
     Refused(String),
     Subscribed(Arc<str>),
     /// The slot of the channel has moved.
@@ -45,19 +45,19 @@ pub(crate) enum Down {
     Closed,
 }
 
-/// What a server says of itself to those that connect.
+/// The server's reply to the handshake.
 #[derive(Clone, Debug)]
-pub(crate) struct Met {
+pub(crate) struct ServerInfo {
     pub(crate) run: String,
     pub(crate) settles: bool,
 }
 
-/// Whether a server says which history it is in.
-pub(crate) fn names_history(reply: &Reply) -> bool {
+/// Whether a reply begins with a replication id.
+pub(crate) fn has_replication_id(reply: &Reply) -> bool {
     reply.parts().first().and_then(Reply::text).is_some_and(|it| it.len() == 40)
 }
 
-/// A reply as the engine reads it.
+/// Converts a reply to the engine's types.
 pub(crate) fn value(reply: Reply) -> Result<Value, Fault> {
     Ok(match reply {
         Reply::Nil => Value::Nil,

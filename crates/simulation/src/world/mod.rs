@@ -1,7 +1,7 @@
-//! The world of one run: true time, what will happen, and everything that it happens to.
+//! The simulated environment: true time, the event queue, processes, connections and servers.
 
-pub(crate) mod agenda;
 pub(crate) mod client;
+pub(crate) mod event_queue;
 pub(crate) mod failover;
 pub(crate) mod faults;
 pub(crate) mod message;
@@ -17,8 +17,8 @@ pub(crate) mod trace;
 use crate::plan::Plan;
 use crate::tally::Tally;
 use crate::time::Nanos;
-use crate::world::agenda::Agenda;
-use crate::world::message::{Call, Down, Up};
+use crate::world::event_queue::EventQueue;
+use crate::world::message::{Call, Downstream, Upstream};
 use crate::world::network::Wire;
 use crate::world::process::Process;
 use crate::world::server::Server;
@@ -31,44 +31,43 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::task::Waker;
 
-/// What will happen.
 pub(crate) enum Event {
-    /// Bytes come to the server; `landed`: they have been there while it stood still.
-    ToServer { wire: usize, up: Up, landed: bool },
-    /// Bytes come to a process; `landed`: they have been there while it stood still.
-    ToProcess { wire: usize, down: Down, landed: bool },
-    /// An alarm of a process rings, unless it was taken back.
-    Alarm { process: usize, alarm: u64 },
-    /// A task gets its turn.
-    Turn { task: u64 },
-    /// A replica hears from the primary.
+    /// A message reaches a server. `landed`: it was already buffered there, and cannot be lost.
+    ToServer { wire: usize, up: Upstream, landed: bool },
+    /// A message reaches a process. `landed`: it was already buffered there, and cannot be lost.
+    ToProcess { wire: usize, down: Downstream, landed: bool },
+    /// A timer fires, unless it was cancelled.
+    Timer { process: usize, timer: u64 },
+    /// A task is polled.
+    PollTask { task: u64 },
+    /// A replica syncs with its primary.
     Replicate { server: usize },
-    /// A primary that stands still is about to go on.
+    /// A paused former primary is about to resume.
     Resume { server: usize },
     /// The Sentinels make a replica the primary.
     Promote,
-    /// A process hears from the Sentinels.
-    News { process: usize },
+    /// A process receives the Sentinels' announcement of a new primary.
+    Announcement { process: usize },
     /// A former primary becomes a replica.
     Rejoin { server: usize },
-    /// A replica that was cut off with the former primary follows the new one.
+    /// A replica that was partitioned with the former primary follows the new primary.
     Follow { server: usize },
-    /// A connection has waited for replicas for as long as it wanted to.
-    EndOfWait { wire: usize, since: Nanos },
-    /// Something goes wrong.
+    /// A WAIT command times out.
+    WaitTimeout { wire: usize, since: Nanos },
+    /// A random fault is injected.
     Fault,
-    /// A process begins in the place of a dead one.
-    Birth,
+    /// A new process starts.
+    Spawn,
 }
 
-/// What an alarm is for.
-pub(crate) enum Alarm {
+/// The action of a timer.
+pub(crate) enum Timer {
     Wake(Waker),
     /// The deadline of a lease.
     Expire(Arc<Lease>),
 }
 
-/// Sees each request that the only primary runs.
+/// Observes each request that the primary runs, unless there are several primaries.
 pub(crate) trait Observer {
     type Snapshot;
 
@@ -91,26 +90,25 @@ pub(crate) struct World {
     pub(crate) processes: Vec<Process>,
     pub(crate) wires: Vec<Wire>,
     pub(crate) servers: Vec<Server>,
-    /// The one of them that grants locks; the others follow it. Where they vote: the one to which
-    /// something happens.
+    /// The index of the primary. With several primaries, the target of the current fault.
     pub(crate) primary: usize,
-    /// The last primary is not yet a replica.
+    /// The former primary has not been demoted yet.
     pub(crate) is_failing_over: bool,
-    /// The slots that are not where they were at first, and their owners.
+    /// The current owner of each slot that has moved.
     pub(crate) moved_slots: BTreeMap<u16, usize>,
-    /// The address may still lead to another one until then.
-    pub(crate) misled_until: Nanos,
-    /// Locks whose holders gave their owner tokens away, for others to take over.
+    /// Until this time, the fixed address may still lead to a replica.
+    pub(crate) stale_address_until: Nanos,
+    /// The keys and owner tokens of the locks that are offered for adoption.
     pub(crate) given: Vec<(usize, Arc<str>)>,
     pub(crate) keys: Vec<Arc<LockKeys>>,
     /// Counts the faults and promotions after which processes may reconnect at once.
     pub(crate) disruptions: u64,
     pub(crate) trace: RefCell<Trace>,
     pub(crate) tally: Tally,
-    alarms: HashMap<u64, Alarm>,
-    agenda: Agenda<Event>,
+    timers: HashMap<u64, Timer>,
+    event_queue: EventQueue<Event>,
     last_number: Cell<u64>,
-    /// The number of the event that happens now.
+    /// The sequence number of the current event.
     current: u64,
 }
 
@@ -134,7 +132,7 @@ impl World {
             primary: 0,
             is_failing_over: false,
             moved_slots: BTreeMap::new(),
-            misled_until: 0,
+            stale_address_until: 0,
             given: Vec::new(),
             rng,
             processes: Vec::new(),
@@ -143,47 +141,51 @@ impl World {
             disruptions: 0,
             trace: trace.into(),
             tally: Tally::default(),
-            alarms: HashMap::new(),
-            agenda: Agenda::default(),
+            timers: HashMap::new(),
+            event_queue: EventQueue::default(),
             last_number: Cell::new(0),
             current: 0,
             plan,
         }
     }
 
-    /// A number that nothing else has.
+    /// Returns the next sequence number.
     pub(crate) fn unique(&self) -> u64 {
         self.last_number.set(self.last_number.get() + 1);
         self.last_number.get()
     }
 
-    pub(crate) fn at(&mut self, when: Nanos, event: Event) {
+    pub(crate) fn schedule(&mut self, when: Nanos, event: Event) {
         let number = self.unique();
-        self.agenda.add(when.max(self.now), number, event);
+        self.event_queue.add(when.max(self.now), number, event);
     }
 
-    /// Puts off what happens now. The order stays.
-    pub(crate) fn put_off(&mut self, until: Nanos, event: Event) {
-        self.agenda.add(until.max(self.now), self.current, event);
+    /// Reschedules the current event under its sequence number, which preserves the order.
+    pub(crate) fn defer(&mut self, until: Nanos, event: Event) {
+        self.event_queue.add(until.max(self.now), self.current, event);
     }
 
-    /// Puts off what happens now where the process stands still. Returns whether it does.
-    pub(crate) fn put_off_for(&mut self, process: usize, event: impl FnOnce() -> Event) -> bool {
+    /// Defers the current event if the process is paused, and returns whether it was deferred.
+    pub(crate) fn defer_if_paused(
+        &mut self,
+        process: usize,
+        event: impl FnOnce() -> Event,
+    ) -> bool {
         let it = &self.processes[process];
-        let stands_still = it.is_alive && self.now < it.paused_until;
-        if stands_still {
-            self.put_off(it.paused_until, event());
+        let is_paused = it.is_alive && self.now < it.paused_until;
+        if is_paused {
+            self.defer(it.paused_until, event());
         }
-        stands_still
+        is_paused
     }
 
     /// Advances to the next event, unless that is ordered after `limit`.
     pub(crate) fn next(&mut self, limit: Option<(Nanos, u64)>) -> Option<Event> {
         loop {
-            self.agenda.peek().filter(|next| limit.is_none_or(|limit| *next < limit))?;
-            let (when, number, event) = self.agenda.next()?;
-            if let Event::Alarm { alarm, .. } = &event
-                && !self.alarms.contains_key(alarm)
+            self.event_queue.peek().filter(|next| limit.is_none_or(|limit| *next < limit))?;
+            let (when, number, event) = self.event_queue.next()?;
+            if let Event::Timer { timer, .. } = &event
+                && !self.timers.contains_key(timer)
             {
                 continue;
             }
@@ -198,49 +200,47 @@ impl World {
         self.tally.simulated = when;
     }
 
-    /// Sets an alarm for when the clock of a process shows `when`.
-    pub(crate) fn set_alarm(
+    /// Sets a timer for `when` on the clock of a process.
+    pub(crate) fn set_timer(
         &mut self,
         process: usize,
         when: redismutex_core::Instant,
-        what: Alarm,
+        what: Timer,
     ) -> u64 {
-        let alarm = self.unique();
-        self.alarms.insert(alarm, what);
+        let timer = self.unique();
+        self.timers.insert(timer, what);
         if when != redismutex_core::Instant::NEVER {
             let when = self.processes[process].clock.when(when);
-            self.at(when, Event::Alarm { process, alarm });
+            self.schedule(when, Event::Timer { process, timer });
         }
-        alarm
+        timer
     }
 
-    /// Whom an alarm wakes.
-    pub(crate) fn alarm_mut(&mut self, alarm: u64) -> Option<&mut Alarm> {
-        self.alarms.get_mut(&alarm)
+    pub(crate) fn timer_mut(&mut self, timer: u64) -> Option<&mut Timer> {
+        self.timers.get_mut(&timer)
     }
 
-    pub(crate) fn take_alarm_back(&mut self, alarm: u64) {
-        self.alarms.remove(&alarm);
+    pub(crate) fn cancel_timer(&mut self, timer: u64) {
+        self.timers.remove(&timer);
     }
 
-    /// An alarm rings.
-    pub(crate) fn ring(&mut self, process: usize, alarm: u64) {
-        if self.put_off_for(process, || Event::Alarm { process, alarm }) {
+    pub(crate) fn fire_timer(&mut self, process: usize, timer: u64) {
+        if self.defer_if_paused(process, || Event::Timer { process, timer }) {
             return;
         }
-        match self.alarms.remove(&alarm) {
-            Some(Alarm::Wake(waker)) => waker.wake(),
-            Some(Alarm::Expire(lease)) => self.expire(process, alarm, lease),
+        match self.timers.remove(&timer) {
+            Some(Timer::Wake(waker)) => waker.wake(),
+            Some(Timer::Expire(lease)) => self.expire(process, timer, lease),
             None => {}
         }
     }
 
-    fn expire(&mut self, process: usize, alarm: u64, lease: Arc<Lease>) {
+    fn expire(&mut self, process: usize, timer: u64, lease: Arc<Lease>) {
         match lease.expire(self.clock(process)) {
             Err(deadline) => {
-                self.alarms.insert(alarm, Alarm::Expire(lease));
+                self.timers.insert(timer, Timer::Expire(lease));
                 let when = self.processes[process].clock.when(deadline);
-                self.at(when, Event::Alarm { process, alarm });
+                self.schedule(when, Event::Timer { process, timer });
             }
             Ok(Some(reason)) => {
                 self.tally.losses += 1;
@@ -250,12 +250,12 @@ impl World {
         }
     }
 
-    /// Whether new work and new faults begin.
-    pub(crate) fn goes_on(&self) -> bool {
+    /// Whether new work and new faults may still start.
+    pub(crate) fn is_running(&self) -> bool {
         self.now < self.plan.length
     }
 
-    /// Writes a line into the trace, if there is one.
+    /// Adds a line to the trace, if tracing is on.
     pub(crate) fn note(&self, line: impl FnOnce(&Self) -> String) {
         if self.trace.borrow().is_on() {
             let text = line(self);

@@ -1,53 +1,49 @@
-//! Connections: two pipes, each in order, late and sometimes broken.
+//! Connections. Each is a pair of ordered pipes that can delay, stall and break.
 
 use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::client::Client;
-use crate::world::message::{Down, Up};
+use crate::world::message::{Downstream, Upstream};
 use crate::world::{Event, World};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One direction.
+/// One direction of a connection.
 struct Pipe {
     last: Nanos,
     stalled_until: Nanos,
-    /// Nothing comes out from then on.
+    /// Messages that would arrive from this time on are lost.
     dead_from: Nanos,
 }
 
 impl Pipe {
     const NEW: Self = Self { last: 0, stalled_until: 0, dead_from: Nanos::MAX };
 
-    /// When that comes out which goes in now.
+    /// The arrival time of a message, which never overtakes an earlier message.
     fn arrival(&mut self, sent: Nanos, delay: Nanos) -> Nanos {
         self.last = self.last.max(sent.max(self.stalled_until) + delay);
         self.last
     }
 }
 
-/// What a connection waits for.
-pub(crate) struct Waits {
+/// A blocked WAIT command.
+pub(crate) struct BlockedWait {
     pub(crate) since: Nanos,
     pub(crate) replicas: usize,
-    /// What came after the question.
-    pub(crate) behind: Vec<Up>,
+    /// The requests that are pipelined behind the WAIT.
+    pub(crate) behind: Vec<Upstream>,
 }
 
-/// One connection.
 pub(crate) struct Wire {
     pub(crate) process: usize,
-    /// The server at the other end.
     pub(crate) server: usize,
     up: Pipe,
     down: Pipe,
-    /// The server has not seen its end.
+    /// The server still considers the connection open.
     pub(crate) is_served: bool,
-    /// The channels that the server sends there.
+    /// The subscriptions, as the server sees them.
     pub(crate) channels: Vec<Arc<str>>,
-    /// The question to the replicas that holds up all that was sent after it.
-    pub(crate) waits: Option<Waits>,
-    /// The end at the process.
+    pub(crate) waits: Option<BlockedWait>,
     pub(crate) client: Client,
 }
 
@@ -68,17 +64,17 @@ impl World {
         wire
     }
 
-    /// Sends to the server; `lag` passes before the bytes leave.
-    pub(crate) fn send_up(&mut self, wire: usize, up: Up, lag: Nanos) {
+    /// Sends a message to the server, after a local delay of `lag`.
+    pub(crate) fn send_up(&mut self, wire: usize, up: Upstream, lag: Nanos) {
         let delay = self.latency() + lag;
         let when = self.wires[wire].up.arrival(self.now, delay);
-        self.at(when, Event::ToServer { wire, up, landed: false });
+        self.schedule(when, Event::ToServer { wire, up, landed: false });
     }
 
-    pub(crate) fn send_down(&mut self, wire: usize, down: Down) {
+    pub(crate) fn send_down(&mut self, wire: usize, down: Downstream) {
         let delay = self.latency();
         let when = self.wires[wire].down.arrival(self.now, delay);
-        self.at(when, Event::ToProcess { wire, down, landed: false });
+        self.schedule(when, Event::ToProcess { wire, down, landed: false });
     }
 
     pub(crate) fn is_lost_up(&self, wire: usize) -> bool {
@@ -89,8 +85,8 @@ impl World {
         self.wires[wire].down.dead_from <= self.now
     }
 
-    /// The connection dies: what is under way may or may not come out, and either side notices
-    /// soon, late or when it next has something to say.
+    /// Breaks a connection. Messages in flight may or may not arrive, and each side notices soon,
+    /// late, or at its next request.
     pub(crate) fn cut(&mut self, wire: usize) {
         for is_up in [true, false] {
             let is_spared = self.rng.chance(0.5);
@@ -101,31 +97,38 @@ impl World {
         }
         let noticed = self.now + self.latency() * 2;
         if self.rng.chance(0.7) {
-            self.at(noticed, Event::ToProcess { wire, down: Down::Closed, landed: false });
+            self.schedule(
+                noticed,
+                Event::ToProcess { wire, down: Downstream::Closed, landed: false },
+            );
         }
         self.server_notices(wire, 0.7);
     }
 
-    /// Drops everything in both directions, including what is under way.
+    /// Drops all messages in both directions, including messages in flight.
     pub(crate) fn lose_all(&mut self, wire: usize) {
         let it = &mut self.wires[wire];
         (it.up.dead_from, it.down.dead_from) = (self.now, self.now);
     }
 
-    /// The server learns of the end of a connection: soon with that chance, at last in any case.
+    /// Schedules when the server notices a closed connection: quickly with probability `soon`,
+    /// otherwise after seconds.
     pub(crate) fn server_notices(&mut self, wire: usize, soon: f64) {
         let is_soon = self.rng.chance(soon);
-        // Where one death follows the other, the first is noticed before the second.
+        // In `Weather::Deadly`, each crash is noticed before the next crash.
         let latest = match self.plan.weather {
             Weather::Deadly => self.plan.longest_expiry,
             _ => Duration::from_secs(30),
         };
         let late = self.rng.between(Duration::from_secs(1), latest.max(Duration::from_secs(2)));
         let pause = if is_soon { self.latency() * 2 } else { nanos(late) };
-        self.at(self.now + pause, Event::ToServer { wire, up: Up::Closed, landed: true });
+        self.schedule(
+            self.now + pause,
+            Event::ToServer { wire, up: Upstream::Closed, landed: true },
+        );
     }
 
-    /// Nothing passes for a time; what was sent comes out afterwards.
+    /// Holds back new messages in the given directions until `until`.
     pub(crate) fn stall(&mut self, wire: usize, up: bool, down: bool, until: Nanos) {
         let it = &mut self.wires[wire];
         for (pipe, stalls) in [(&mut it.up, up), (&mut it.down, down)] {
@@ -135,16 +138,16 @@ impl World {
         }
     }
 
-    /// A process closes its end. What it sent before still arrives first.
+    /// Closes the client's end. Messages that were sent earlier arrive first.
     pub(crate) fn close_up(&mut self, wire: usize) {
-        self.send_up(wire, Up::Closed, 0);
+        self.send_up(wire, Upstream::Closed, 0);
         if self.is_lost_up(wire) || self.wires[wire].up.stalled_until > self.now {
             self.server_notices(wire, 0.0);
         }
     }
 
-    /// What passes between reading the clock and writing the bytes: next to nothing, unless the
-    /// thread loses its processor just then.
+    /// The delay between reading the clock and writing a request: tiny, unless the thread is
+    /// preempted.
     pub(crate) fn lag(&mut self) -> Nanos {
         let is_long = self.plan.late_turns > 0.0 && self.rng.chance(0.005);
         self.rng.number() % if is_long { SECOND } else { MILLISECOND / 10 }

@@ -1,29 +1,28 @@
-//! Several servers beside each other, which vote or share the locks of a cluster: what each of them
-//! forgets, and who does not reach it.
+//! Faults of independent primaries (quorum or cluster): data loss and partitions.
 
 use crate::plan::Condition;
 use crate::plan::Weather;
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
-use crate::world::failover::NO_HISTORY;
+use crate::world::failover::NO_REPLICATION_ID;
 use redismutex_testkit::Replication;
 
-/// Whether a key is an era record: that of a server, or of a slot.
+/// Whether a key is the era record of a server or of a slot.
 pub(crate) fn is_era(key: &[u8]) -> bool {
     key.starts_with(b"redismutex:{") && key.ends_with(b"}:era")
 }
 
-/// What a server still has after a restart.
+/// The data that survives a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kept {
+pub(crate) enum SurvivingData {
     All,
-    /// What was on its disk.
+    /// The last snapshot.
     OldData,
     Nothing,
 }
 
 impl World {
-    /// A server writes its data to the disk now and then, or a replica takes it in.
+    /// Occasionally takes a snapshot, which models a save to disk or a replica's sync.
     pub(crate) fn save_sometimes(&mut self, server: usize) {
         if self.plan.peers > 0 && self.rng.chance(0.1) {
             let it = &self.servers[server];
@@ -31,7 +30,7 @@ impl World {
         }
     }
 
-    /// Something goes wrong with a process, or with one of the servers.
+    /// Injects a fault into a process or a random server. Returns the process that crashed, if any.
     pub(crate) fn fault_of_peers(&mut self, process: usize) -> Option<usize> {
         self.primary = self.rng.below(self.servers.len());
         match self.rng.below(12) {
@@ -43,9 +42,13 @@ impl World {
             4 => self.pause_server(),
             5..=7 => self.cut_off_from_some(),
             _ => {
-                let kept = *self.rng.pick(&[Kept::All, Kept::OldData, Kept::Nothing]);
+                let kept = *self.rng.pick(&[
+                    SurvivingData::All,
+                    SurvivingData::OldData,
+                    SurvivingData::Nothing,
+                ]);
                 self.restart_peer(kept);
-                // Its successor meets a server that says that it settles.
+                // The replacement process then connects to a settling server.
                 if self.plan.weather == Weather::Restarts && self.rng.chance(0.5) {
                     return Some(self.crash(process));
                 }
@@ -54,16 +57,16 @@ impl World {
         None
     }
 
-    /// Half of the processes do not reach the server for a while.
+    /// Partitions the server from half of the processes for a while.
     fn cut_off_from_some(&mut self) {
         let (server, side) = (self.primary, self.rng.below(2));
-        let until = self.now + self.some_time(50, 6_000);
+        let until = self.now + self.random_time(50, 6_000);
         self.note(|_| format!("** server {} is cut off until {until}, side {side}", server + 1));
         self.tally.stalls += 1;
         self.cut_off(server, side, until);
     }
 
-    /// Neither this process nor half of the others reach the server until then.
+    /// Partitions `server` from all processes with the same parity as `process`.
     pub(crate) fn cut_off(&mut self, server: usize, process: usize, until: Nanos) {
         let side = process % 2;
         self.servers[server].cut_off_from = (side, until);
@@ -74,34 +77,32 @@ impl World {
         }
     }
 
-    /// The server restarts.
-    pub(crate) fn restart_peer(&mut self, kept: Kept) {
+    pub(crate) fn restart_peer(&mut self, kept: SurvivingData) {
         self.restart();
         let history = format!("{:040x}", self.tally.restarts + 1);
         let server = self.server();
         match (kept, &server.disk) {
-            (Kept::All, _) => {}
-            (Kept::OldData, Some(disk)) => server.machine.copy_data(disk),
+            (SurvivingData::All, _) => {}
+            (SurvivingData::OldData, Some(disk)) => server.machine.copy_data(disk),
             _ => server.machine.lose_data(),
         }
-        // Without replicas it does not even remember its last history. In a cluster, a replica has
-        // taken its place.
-        let is_replica = self.plan.weather == Weather::Slots && kept == Kept::OldData;
+        // Only a promoted cluster replica keeps the previous replication id.
+        let is_replica = self.plan.weather == Weather::Slots && kept == SurvivingData::OldData;
         let history_before = match is_replica {
             true => server.machine.replication().history,
-            false => NO_HISTORY.to_owned(),
+            false => NO_REPLICATION_ID.to_owned(),
         };
         let now = Replication { history, history_before, ..Replication::default() };
         server.machine.set_replication(now);
-        let has_no_past = !server.machine.keys().iter().any(|key| is_era(key));
-        let settled = self.server().away_until + nanos(self.plan.longest_expiry) * 102 / 100;
+        let has_no_era = !server.machine.keys().iter().any(|key| is_era(key));
+        let settled = self.server().down_until + nanos(self.plan.longest_expiry) * 102 / 100;
         let moves_too_early = self.plan.without == Some(Condition::SettledBeforeMove);
         let server = self.server_mut();
-        server.has_no_past = has_no_past;
+        server.has_no_era = has_no_era;
         server.keeps_slots_until = if moves_too_early { 0 } else { settled + SECOND };
         self.tally.failovers += u64::from(is_replica);
         if self.rng.chance(0.5) {
-            self.stand_still_unseen();
+            self.pause_some();
         }
     }
 }

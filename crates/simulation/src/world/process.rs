@@ -1,4 +1,4 @@
-//! A process: its clock, and how it is doing.
+//! The state of a simulated process.
 
 use crate::time::{Clock, Nanos};
 use crate::world::{Event, World};
@@ -11,42 +11,41 @@ use std::task::Waker;
 pub(crate) struct Process {
     pub(crate) is_alive: bool,
     pub(crate) clock: Clock,
-    /// Whether messages can reach it.
+    /// Whether the process can receive Pub/Sub messages.
     pub(crate) takes_messages: bool,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) paused_until: Nanos,
-    /// Until then nothing passes over a new connection.
+    /// New connections stall until this time.
     pub(crate) offline_until: Nanos,
-    /// For how long it has stood still in all.
+    /// The total time spent paused.
     pub(crate) paused: Nanos,
-    /// Since when it can expect replies again.
-    pub(crate) able_since: Nanos,
-    /// How many of its tasks want locks and have not finished.
-    pub(crate) at_work: usize,
-    /// What it knows from its Sentinels.
-    pub(crate) known: Known,
-    /// The servers that have told it their history.
-    pub(crate) knows_history_of: BTreeSet<usize>,
+    /// The time from which the process can expect replies again.
+    pub(crate) reachable_since: Nanos,
+    /// The number of unfinished workers.
+    pub(crate) active_workers: usize,
+    pub(crate) known: SentinelView,
+    /// The servers whose replication id the process has seen.
+    pub(crate) known_servers: BTreeSet<usize>,
 }
 
-/// What a process knows from its Sentinels.
+/// The primary of a process according to its Sentinels.
 #[derive(Default)]
-pub(crate) struct Known {
-    /// The server that they named last.
+pub(crate) struct SentinelView {
     pub(crate) primary: usize,
-    /// They name another one; with the lane whose attempt to connect found that out.
+    /// An unhandled change of primary, with the lane whose connection attempt discovered it, if
+    /// any.
     pub(crate) news: Option<Option<Lane>>,
     pub(crate) waker: Option<Waker>,
-    /// Something leaves the server at the news.
+    /// Whether a `follow` task handles changes of primary.
     pub(crate) has_follower: bool,
 }
 
-impl Known {
+impl SentinelView {
     pub(crate) fn of(primary: usize) -> Self {
         Self { primary, ..Self::default() }
     }
 
-    /// Whether the process has left every other server.
+    /// Whether the process has disconnected from every server but `primary`.
     pub(crate) fn is_at(&self, primary: usize) -> bool {
         !self.has_follower || self.primary == primary && self.news.is_none()
     }
@@ -60,8 +59,8 @@ impl Known {
 }
 
 impl World {
-    /// A process begins. Its number.
-    pub(crate) fn new_process(&mut self, at_work: usize) -> usize {
+    /// Adds a process and returns its index.
+    pub(crate) fn new_process(&mut self, active_workers: usize) -> usize {
         let start = self.rng.number() % (1 << 50);
         let clock = Clock { start, ppm: self.rng.rate(self.plan.worst_ppm()) };
         let takes_messages = !self.rng.chance(self.plan.pollers);
@@ -74,32 +73,32 @@ impl World {
             paused_until: 0,
             offline_until: 0,
             paused: 0,
-            able_since: self.now,
-            at_work,
-            known: Known::of(self.primary),
-            knows_history_of: BTreeSet::new(),
+            reachable_since: self.now,
+            active_workers,
+            known: SentinelView::of(self.primary),
+            known_servers: BTreeSet::new(),
         });
         self.note(|_| format!("p{number} begins: {clock:?}, takes messages: {takes_messages}"));
         number
     }
 
-    /// A process begins within a second.
+    /// Schedules the start of a process within a second.
     pub(crate) fn begin_process_later(&mut self) {
-        let when = self.now + self.some_time(50, 1_000);
-        self.at(when, Event::Birth);
+        let when = self.now + self.random_time(50, 1_000);
+        self.schedule(when, Event::Spawn);
     }
 
-    /// A worker wants no more locks.
-    pub(crate) fn finishes_work(&mut self, process: usize) {
+    /// Ends a worker. After the last worker, the watchdog may stop.
+    pub(crate) fn finish_worker(&mut self, process: usize) {
         let it = &mut self.processes[process];
-        it.at_work -= 1;
-        if it.at_work == 0 {
+        it.active_workers -= 1;
+        if it.active_workers == 0 {
             it.inbox.background.close();
         }
     }
 
-    /// What a process's clock shows.
+    /// Reads the clock of a process.
     pub(crate) fn clock(&self, process: usize) -> Instant {
-        self.processes[process].clock.shows(self.now)
+        self.processes[process].clock.restores_as(self.now)
     }
 }

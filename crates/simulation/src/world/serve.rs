@@ -1,11 +1,10 @@
-//! What becomes of a request at a server: it is served, refused, or lies there while the server
-//! stands still.
+//! The server's handling of incoming messages: handshakes, requests and Pub/Sub.
 
 use crate::plan::Condition;
 use crate::plan::Weather;
 use crate::time::SECOND;
-use crate::world::message::{Call, Down, Met, Up, names_history};
-use crate::world::peers::Kept;
+use crate::world::message::{Call, Downstream, ServerInfo, Upstream, has_replication_id};
+use crate::world::peers::SurvivingData;
 use crate::world::server::{Refusal, Server};
 use crate::world::slots::is_sharded;
 use crate::world::trace::describe;
@@ -15,7 +14,7 @@ use redismutex_testkit::Published;
 use std::sync::Arc;
 
 impl World {
-    /// The server that grants locks.
+    /// The current primary.
     pub(crate) fn server(&self) -> &Server {
         &self.servers[self.primary]
     }
@@ -24,16 +23,15 @@ impl World {
         &mut self.servers[self.primary]
     }
 
-    /// The server at the other end of a connection.
     pub(crate) fn server_of(&mut self, wire: usize) -> &mut Server {
         &mut self.servers[self.wires[wire].server]
     }
 
-    /// Bytes come to the server.
-    pub(crate) fn at_server(
+    /// Delivers a message to a server, or defers it while the server is paused.
+    pub(crate) fn deliver_to_server(
         &mut self,
         wire: usize,
-        up: Up,
+        up: Upstream,
         landed: bool,
         observer: &mut impl Observer,
     ) {
@@ -45,29 +43,29 @@ impl World {
         let server = &mut self.servers[number];
         if now < server.paused_until {
             let until = server.paused_until;
-            return self.put_off(until, Event::ToServer { wire, up, landed: true });
+            return self.defer(until, Event::ToServer { wire, up, landed: true });
         }
-        let (is_away, is_primary) = (now < server.away_until, server.is_primary());
+        let (is_away, is_primary) = (now < server.down_until, server.is_primary());
         let run = server.run.clone();
-        let is_early =
-            matches!(up, Up::Open { .. }) && self.comes_too_early(self.wires[wire].process, number);
+        let is_early = matches!(up, Upstream::Open { .. })
+            && self.connects_too_early(self.wires[wire].process, number);
         if !self.wires[wire].is_served {
             return;
         }
         if let Some(waits) = &mut self.wires[wire].waits
-            && !matches!(up, Up::Closed)
+            && !matches!(up, Upstream::Closed)
         {
             return waits.behind.push(up);
         }
         match up {
-            Up::Closed => self.end_service(wire),
-            Up::Open { .. } if is_away || is_early || !is_primary => {
+            Upstream::Closed => self.close_at_server(wire),
+            Upstream::Open { .. } if is_away || is_early || !is_primary => {
                 self.wires[wire].is_served = false;
                 let why =
                     if is_away || is_early { "" } else { "READONLY it says that it is a replica" };
-                self.send_down(wire, Down::Refused(why.to_owned()));
+                self.send_down(wire, Downstream::Refused(why.to_owned()));
             }
-            Up::Open { channels, loads_scripts } => {
+            Upstream::Open { channels, loads_scripts } => {
                 if loads_scripts {
                     let common = [Script::Acquire, Script::Renew, Script::Release];
                     self.server_of(wire).known.extend(common);
@@ -79,16 +77,16 @@ impl World {
                 }
                 self.has_channels(wire, &channels);
                 let settles = self.server_of(wire).settles(now);
-                self.send_down(wire, Down::Opened(Met { run, settles }));
+                self.send_down(wire, Downstream::Opened(ServerInfo { run, settles }));
             }
-            Up::Subscribe(channel) => match self.moved(wire, channel.as_bytes()) {
-                Some(moved) => self.send_down(wire, Down::Reply(moved)),
+            Upstream::Subscribe(channel) => match self.moved(wire, channel.as_bytes()) {
+                Some(moved) => self.send_down(wire, Downstream::Reply(moved)),
                 None => {
                     self.subscribe(wire, &channel);
-                    self.send_down(wire, Down::Subscribed(channel));
+                    self.send_down(wire, Downstream::Subscribed(channel));
                 }
             },
-            Up::Ask(call) => self.serve(wire, &call, observer),
+            Upstream::Ask(call) => self.serve(wire, &call, observer),
         }
     }
 
@@ -104,8 +102,8 @@ impl World {
         let refused = (refusal == Some(Refusal::Memory)).then_some(no_memory);
         server.machine.refuse(refused.or(has_no_info.then_some(no_info)));
         if refusal == Some(Refusal::Closes) {
-            self.end_service(wire);
-            return self.send_down(wire, Down::Closed);
+            self.close_at_server(wire);
+            return self.send_down(wire, Downstream::Closed);
         }
         if let Call::Command(words) = call
             && words[0] == b"WAIT"
@@ -113,7 +111,7 @@ impl World {
             return self.wait_for_replicas(wire, words);
         }
         if let Some(reply) = self.answer_about_slots(wire, call) {
-            return self.send_down(wire, Down::Reply(reply));
+            return self.send_down(wire, Downstream::Reply(reply));
         }
         let server = self.server_of(wire);
         let (number, is_primary) = (server.number, server.is_primary());
@@ -121,8 +119,8 @@ impl World {
         let before = if grants { observer.before(self, call) } else { None };
         let reply = self.servers[number].run(call);
         self.tally.scripts += 1;
-        if names_history(&reply) {
-            self.servers[number].has_no_past = false;
+        if has_replication_id(&reply) {
+            self.servers[number].has_no_era = false;
         }
         let mut published = self.servers[number].machine.published();
         let process = self.wires[wire].process;
@@ -134,16 +132,16 @@ impl World {
             observer.after(self, call, before, &reply, &published);
         }
         if !is_primary {
-            // What a script published before it met its first write is heard by nobody else.
+            // A replica drops the messages that a script published before its first write failed.
             published.clear();
         }
         let changes_holder = !published.is_empty() || reply.int().is_some_and(|it| it > 0);
         let followed = self.publish(&published, number, Some(wire));
-        self.send_down(wire, Down::Reply(reply));
+        self.send_down(wire, Downstream::Reply(reply));
         for message in followed {
-            self.send_down(wire, Down::Message(message));
+            self.send_down(wire, Downstream::Message(message));
         }
-        if changes_holder && self.goes_on() {
+        if changes_holder && self.is_running() {
             self.lose_at_worst_moment(wire, &published);
         }
         if is_primary {
@@ -152,8 +150,8 @@ impl World {
         self.save_sometimes(number);
     }
 
-    /// A lock has changed hands. Few have heard of it, and the reply may be lost: the worst moment
-    /// to lose the server.
+    /// Sometimes kills the server right after a grant. That is the worst moment: the grant is not
+    /// replicated, and its reply may be lost.
     fn lose_at_worst_moment(&mut self, wire: usize, published: &[Published]) {
         let (process, server) = (self.wires[wire].process, self.wires[wire].server);
         let has_been_lost = self.tally.failovers + self.tally.restarts > 0;
@@ -163,11 +161,11 @@ impl World {
             Weather::Failovers if is_first || self.rng.chance(0.01) => {
                 self.lose_primary();
                 if is_first {
-                    self.stand_still_unseen();
+                    self.pause_some();
                 }
             }
             Weather::Failovers if !published.is_empty() && self.rng.chance(0.1) => {
-                // Who has the lock now hears nothing of the next server.
+                // The new holder cannot reach the next primary for a second.
                 self.lose_primary();
                 let listeners = published.first().and_then(|it| {
                     self.servers[server].listeners.get(std::str::from_utf8(&it.channel).ok()?)
@@ -178,14 +176,14 @@ impl World {
             }
             Weather::Restarts if is_first => {
                 self.primary = server;
-                self.restart_peer(Kept::Nothing);
-                self.stand_still_unseen();
+                self.restart_peer(SurvivingData::Nothing);
+                self.pause_some();
             }
-            // The first process asked the server for its history, and dies with it.
+            // The first process has read the server's replication id, and crashes with the server.
             Weather::Slots if is_first && process > 0 => {
                 self.primary = server;
-                self.restart_peer(Kept::Nothing);
-                self.stand_still(process, SECOND);
+                self.restart_peer(SurvivingData::Nothing);
+                self.pause_for(process, SECOND);
                 if self.processes[0].is_alive {
                     self.crash(0);
                 }
@@ -194,8 +192,8 @@ impl World {
         }
     }
 
-    /// Sends messages to the listeners of a server. Those to the caller itself may have to follow
-    /// its reply: they are given back.
+    /// Sends messages to the subscribers of a server. Returns the messages that must follow the
+    /// reply on the caller's own connection.
     pub(crate) fn publish(
         &mut self,
         published: &[Published],
@@ -211,7 +209,7 @@ impl World {
                 if Some(listener) == own {
                     followed.push(it.message.clone());
                 } else {
-                    self.send_down(listener, Down::Message(it.message.clone()));
+                    self.send_down(listener, Downstream::Message(it.message.clone()));
                 }
             }
         }
@@ -230,8 +228,8 @@ impl World {
         }
     }
 
-    /// The server forgets a connection.
-    pub(crate) fn end_service(&mut self, wire: usize) {
+    /// Closes the server's end of a connection.
+    pub(crate) fn close_at_server(&mut self, wire: usize) {
         let it = &mut self.wires[wire];
         if !std::mem::replace(&mut it.is_served, false) {
             return;
@@ -242,7 +240,6 @@ impl World {
         }
     }
 
-    /// The server sends nothing more of this channel there.
     pub(crate) fn unsubscribe(&mut self, wire: usize, channel: &Arc<str>) {
         let server = self.server_of(wire);
         match is_sharded(channel) {

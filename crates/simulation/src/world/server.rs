@@ -1,5 +1,4 @@
-//! The server: the simulated machine of the testkit with a clock, connections and standstills
-//! around it.
+//! One server: the testkit's simulated keyspace with a clock, a script cache and fault state.
 
 use crate::mutant::Mutant;
 use crate::plan::Plan;
@@ -13,23 +12,23 @@ use redismutex_testkit::{Loaded, Published, Replication, Reply, Rng, Simulated};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How locks that know nothing of queues are given back.
+/// The release script of the foreign client.
 const COMPARE_AND_DELETE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0";
 
-/// How a server refuses for a time.
+/// A temporary way of refusing requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Every request, with this error.
+    /// Every request fails with this error.
     All(&'static str),
-    /// What needs memory.
+    /// Commands that allocate memory fail with OOM.
     Memory,
-    /// It closes the connection at each request.
+    /// Every request closes the connection.
     Closes,
 }
 
 impl Refusal {
-    /// What a server of a cluster says for a while after its start.
+    /// The error of a cluster node shortly after its start.
     pub(crate) const CLUSTER_DOWN: Self = Self::All("CLUSTERDOWN The cluster is down");
 
     pub(crate) const KINDS: [Self; 6] = [
@@ -38,69 +37,69 @@ impl Refusal {
         Self::All("MISCONF Redis is configured to save RDB snapshots"),
         Self::Memory,
         Self::Closes,
-        // Last: with the lock's key alone a fence is the server's time, which grows only while
-        // nobody sets it back.
+        // Must be last, because two weathers exclude it. `Weather::SetBack`: the fallback uses the
+        // server's time as the fence. `Weather::External`: the pool runs scripts only.
         Self::All("NOPERM this user has no permissions to run the 'evalsha' command"),
     ];
 }
 
 pub(crate) struct Server {
-    /// Tells servers apart.
+    /// The index in `World::servers`.
     pub(crate) number: usize,
     pub(crate) machine: Simulated,
     scripts: Vec<(Script, Loaded)>,
-    /// The scripts that clients have sent in full since the server last forgot them.
+    /// The script cache.
     pub(crate) known: Vec<Script>,
-    /// Those that they sent by plain commands: their digest, and whether it is known.
+    /// The scripts sent as raw commands: the digest, the compiled script, and whether it is cached.
     by_source: Vec<(String, Loaded, bool)>,
     mutant: Option<&'static Mutant>,
     batch: Loaded,
     compare_and_delete: Loaded,
     clock: Clock,
-    /// Its clock at the last request.
+    /// The server's time at the last request.
     last_us: u64,
     started_us: u64,
-    /// By how much its clock was set back.
+    /// How far the clock was set back in total.
     pub(crate) set_back_us: u64,
-    /// Names this run of the server.
+    /// The `run_id`, which changes at each restart.
     pub(crate) run: String,
     pub(crate) paused_until: Nanos,
-    pub(crate) away_until: Nanos,
+    pub(crate) down_until: Nanos,
     pub(crate) refuses: Option<(Refusal, Nanos)>,
-    /// Since when everybody can expect replies again.
-    pub(crate) able_since: Nanos,
-    /// The connections that each channel goes to.
+    /// The time from which clients can expect replies again.
+    pub(crate) reachable_since: Nanos,
+    /// The subscribed connections of each channel.
     pub(crate) listeners: BTreeMap<Arc<str>, Vec<usize>>,
-    /// The number of its primary.
+    /// The index of this replica's primary.
     pub(crate) follows: Option<usize>,
-    /// It was a primary, and has not yet taken in the data of the one that it follows now.
+    /// This former primary has not yet synced with the new primary.
     pub(crate) has_diverged: bool,
-    /// When it last took in what its primary had.
+    /// The time of the last sync.
     pub(crate) synced: Nanos,
-    /// Until then it does not hear that there is another primary.
+    /// Until this time, the replica does not learn of a new primary.
     pub(crate) cut_off_until: Nanos,
-    /// What its primary has published since it last heard from it; `None`: it has heard all.
+    /// The primary's messages since the last sync; `None` if the replica is up to date.
     pub(crate) missed: Option<Vec<Published>>,
-    /// It has restarted without any era record, and nobody has asked for its history since.
-    pub(crate) has_no_past: bool,
-    /// Until then it gives no slot away: what it has forgotten would show at the new owner as
-    /// little as here, and nobody settles there.
+    /// The server restarted without an era record, and no client has read its replication id since.
+    pub(crate) has_no_era: bool,
+    /// No slot moves away before this time, because the new owner would not settle for grants that
+    /// this server has lost.
     pub(crate) keeps_slots_until: Nanos,
-    /// What it had when it last wrote its data to the disk.
+    /// The last snapshot.
     pub(crate) disk: Option<Simulated>,
-    /// Every other process does not reach it: those with even numbers or those with odd ones, and
-    /// until when.
+    /// The parity of the processes that cannot reach this server, and the end of that partition.
     pub(crate) cut_off_from: (usize, Nanos),
 }
 
 impl Server {
     pub(crate) fn new(plan: &Plan, rng: &mut Rng) -> Self {
-        // Since 1970, and not on a whole second.
+        // Unix time, deliberately not a whole second.
         let start = 1_790_000_000 * SECOND + 123_456_789;
         Self::with_clock(0, Clock { start, ppm: rng.rate(plan.worst_ppm()) }, plan.mutant)
     }
 
-    /// Expiry is replicated as an instant, so most servers keep their clocks together.
+    /// Expiry is replicated as an absolute time, so in most runs replicas share the primary's
+    /// clock.
     pub(crate) fn replica_of(server: &Self, number: usize, plan: &Plan) -> Self {
         let apart = if plan.has_clocks_apart { number as u64 * SECOND } else { 0 };
         let clock = Clock { start: server.clock.start - apart, ..server.clock };
@@ -118,7 +117,7 @@ impl Server {
         let scripts = Script::ALL.map(|script| (script, load(script.source())));
         let batch = load(Batch::source());
         let compare_and_delete = machine.load(COMPARE_AND_DELETE);
-        let started_us = clock.shows(0).0 / 1000;
+        let started_us = clock.restores_as(0).0 / 1000;
         machine.set_started(started_us);
         Self {
             number,
@@ -134,8 +133,8 @@ impl Server {
             run: format!("server {}", number + 1),
             refuses: None,
             paused_until: 0,
-            away_until: 0,
-            able_since: 0,
+            down_until: 0,
+            reachable_since: 0,
             listeners: BTreeMap::new(),
             follows: None,
             missed: None,
@@ -145,13 +144,13 @@ impl Server {
             by_source: Vec::new(),
             mutant,
             disk: None,
-            has_no_past: false,
+            has_no_era: false,
             keeps_slots_until: 0,
             cut_off_from: (0, 0),
         }
     }
 
-    /// One of several beside each other. Its clock is its own.
+    /// An independent primary with its own clock.
     pub(crate) fn peer(number: usize, plan: &Plan, rng: &mut Rng) -> Self {
         let start = (1_790_000_000 + rng.number() % 10) * SECOND;
         let peer =
@@ -159,36 +158,36 @@ impl Server {
         Self { disk: Some(Simulated::new()), ..peer }
     }
 
-    /// Whether a process reaches it only later, and when.
+    /// The end of the partition between this server and `process`, if there is one.
     pub(crate) fn is_cut_off_from(&self, process: usize, now: Nanos) -> Option<Nanos> {
         let (side, until) = self.cut_off_from;
         (now < until && process % 2 == side).then_some(until)
     }
 
-    /// Its clock jumps forward.
+    /// Moves the clock forward.
     pub(crate) fn jump(&mut self, by: Nanos) {
         self.clock.start += by;
     }
 
-    /// Its clock at a true time, in microseconds.
+    /// The server's time at the true time `now`, in microseconds.
     pub(crate) fn us(&self, now: Nanos) -> u64 {
-        self.clock.shows(now).0 / 1000 - self.set_back_us
+        self.clock.restores_as(now).0 / 1000 - self.set_back_us
     }
 
-    /// The time that the last script saw, which may be a little later.
+    /// As `us`, but never earlier than the time that the last script saw.
     pub(crate) fn script_us(&self, now: Nanos) -> u64 {
         self.us(now).max(self.last_us)
     }
 
-    /// The true time by which its clock has reached a millisecond.
+    /// The true time at which the server's clock reaches `ms`.
     pub(crate) fn when_ms(&self, ms: u64) -> Nanos {
         self.clock.when(Instant((ms * 1000 + self.set_back_us) * 1000))
     }
 
-    /// Whether a new client has to ask it for its history.
+    /// Whether a new client must run the settle script.
     pub(crate) fn settles(&self, now: Nanos) -> bool {
         let (record, now_us) = (self.machine.peek(ERA), self.us(now));
-        // Rounded, as INFO says it. The clock may have been set back.
+        // Rounded as in INFO. The clock may have been set back.
         let uptime = (now_us / 1_000_000).saturating_sub(self.started_us / 1_000_000);
         let history = self.machine.replication().history;
         record.is_some_and(|(record, _)| {
@@ -196,19 +195,18 @@ impl Server {
         })
     }
 
-    /// It has run since this time by its clock.
+    /// Sets the start time, from which INFO computes the uptime.
     pub(crate) fn set_started(&mut self, us: u64) {
         self.started_us = us;
         self.machine.set_started(us);
     }
 
-    /// Lets the machine's time be `now`.
-    pub(crate) fn look(&self, now: Nanos) {
+    /// Sets the time of the keyspace, so that keys expire.
+    pub(crate) fn set_time(&self, now: Nanos) {
         self.machine.set_time(self.us(now));
     }
 
-    /// Lets the machine's time be `now`, or a little later: no two requests run in the same
-    /// microsecond.
+    /// Sets the time of the keyspace for a request. No two requests run in the same microsecond.
     pub(crate) fn begin_request(&mut self, now: Nanos) {
         const BACKLOG_US: u64 = 10_000;
         let us = self.us(now);
@@ -236,7 +234,7 @@ impl Server {
         loaded
     }
 
-    /// EVAL, EVALSHA and SCRIPT LOAD, sent as plain commands.
+    /// Runs EVAL, EVALSHA or SCRIPT LOAD. Returns `None` for any other command.
     fn eval(&mut self, words: &[Vec<u8>]) -> Option<Reply> {
         let loaded = match &*words[0] {
             b"SCRIPT" => {
@@ -258,7 +256,7 @@ impl Server {
         Some(self.machine.run(loaded, keys, args))
     }
 
-    /// The reply to the only request of a batch.
+    /// Runs a batch of one request, and returns that request's reply.
     fn run_batch(&mut self, batch: &Batch) -> Reply {
         let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();
         let reply =
@@ -297,7 +295,7 @@ impl Server {
                     return reply;
                 }
                 let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
-                // Redis 7.0 knows neither.
+                // Redis 7.0 has neither DELEX nor IFEQ.
                 if words[0].starts_with(b"DEL") || words.contains(&&b"IFEQ"[..]) {
                     return Reply::Error("ERR unknown command or option".to_owned());
                 }

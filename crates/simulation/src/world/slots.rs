@@ -1,15 +1,14 @@
-//! A cluster of two primaries: who owns which slot, and slots that move.
+//! A cluster of two primaries: slot ownership, MOVED errors and slot migration.
 
 use crate::plan::Weather;
 use crate::world::World;
-use crate::world::message::{Call, Down};
+use crate::world::message::{Call, Downstream};
 use crate::world::server::Server;
 use redismutex_core::protocol::slot_of;
 use redismutex_testkit::Reply;
 
-/// How many slots a cluster has.
 const SLOTS: u16 = 16_384;
-/// The slots that rank highest to speak for a server (see `docs/protocol.md`).
+/// The highest-ranked home slots (see `docs/protocol.md`).
 const HOME_SLOTS: [u16; 4] = [4337, 8675, 13013, 4104];
 const FIRST_PORT: usize = 7_000;
 
@@ -19,10 +18,10 @@ pub(crate) fn address_of(server: usize) -> String {
 
 pub(crate) fn member_at(address: &str) -> usize {
     let port = address.rsplit(':').next().and_then(|port| port.parse::<usize>().ok());
-    port.expect("the simulation has named it") - FIRST_PORT
+    port.expect("the address comes from `address_of`") - FIRST_PORT
 }
 
-/// Whether a channel lies in a slot.
+/// Whether a channel uses sharded Pub/Sub.
 pub(crate) fn is_sharded(channel: &str) -> bool {
     channel.contains('{')
 }
@@ -33,7 +32,7 @@ impl World {
         self.moved_slots.get(&slot).copied().unwrap_or(first)
     }
 
-    /// What a server says about a key whose slot is not here.
+    /// The MOVED error for a key, if another server owns its slot.
     pub(crate) fn moved(&self, wire: usize, key: &[u8]) -> Option<Reply> {
         if self.plan.weather != Weather::Slots {
             return None;
@@ -44,7 +43,7 @@ impl World {
         (owner != self.wires[wire].server).then(moved)
     }
 
-    /// The reply to a question about slots, or about a key of another server.
+    /// The reply to CLUSTER SLOTS, or the MOVED error for a request. `None`: the request runs here.
     pub(crate) fn answer_about_slots(&self, wire: usize, call: &Call) -> Option<Reply> {
         let key = match call {
             Call::Script { request, .. } => request.keys.lock.as_bytes(),
@@ -78,7 +77,7 @@ impl World {
         Reply::Array(ranges.into_iter().map(range).collect())
     }
 
-    /// The slot of a lock, or a home slot, moves to the other server, with all of its keys.
+    /// Moves the slot of a lock, or a home slot, to the other server with all its keys.
     pub(crate) fn move_slot(&mut self) {
         let key = self.rng.below(self.keys.len() + 1);
         let (slot, name) = match self.keys.get(key) {
@@ -87,13 +86,13 @@ impl World {
         };
         let (old, now) = (self.owner_of(slot), self.now);
         let new = 1 - old;
-        let is_busy = |it: &Server| now < it.away_until.max(it.paused_until);
+        let is_busy = |it: &Server| now < it.down_until.max(it.paused_until);
         if self.servers.iter().any(is_busy) || now < self.servers[old].keeps_slots_until {
             return;
         }
         self.tally.moves += 1;
         self.note(|_| format!("** slot {slot} of {name} moves to server {}", new + 1));
-        self.servers.iter().for_each(|server| server.look(now));
+        self.servers.iter().for_each(|server| server.set_time(now));
         let (from, to) = (&self.servers[old].machine, &self.servers[new].machine);
         from.give(to, |name| slot_of(name) == slot);
         self.moved_slots.insert(slot, new);
@@ -106,7 +105,7 @@ impl World {
             for channel in it.channels.iter().filter(is_of_slot).cloned().collect::<Vec<_>>() {
                 self.wires[wire].channels.retain(|known| *known != channel);
                 self.unsubscribe(wire, &channel);
-                self.send_down(wire, Down::Unsubscribed(channel));
+                self.send_down(wire, Downstream::Unsubscribed(channel));
             }
         }
     }

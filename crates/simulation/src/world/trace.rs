@@ -1,4 +1,4 @@
-//! What happened, as lines for people. Written only where somebody will read them.
+//! The human-readable log of a run. Lines are formatted only if tracing is on.
 
 use crate::time::{MILLISECOND, Nanos};
 use crate::world::message::Call;

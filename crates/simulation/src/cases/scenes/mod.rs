@@ -1,5 +1,4 @@
-//! What random runs seldom meet, and what no script shows alone: the engine in one certain order of
-//! events.
+//! Scenes: three processes run the engine in a fixed order of events.
 
 mod old_primary;
 
@@ -12,8 +11,8 @@ use crate::run::shrink::promise;
 use crate::run::{Outcome, play};
 use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::World;
-use crate::world::message::Down;
-use crate::world::peers::Kept;
+use crate::world::message::Downstream;
+use crate::world::peers::SurvivingData;
 use crate::world::server::Refusal;
 use redismutex_core::Settings;
 use redismutex_core::engine::{HeldLock, Lane, acquire, extend, release};
@@ -23,11 +22,11 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// No lease is longer.
+/// The longest lease.
 const LONGEST: Duration = ms(3_000);
 
-/// What goes wrong with this mistake in a scene, if anything does, and which promise that breaks.
-pub(crate) fn wrong_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String)> {
+/// Plays all scenes. Returns the description and the broken promise of each scene that fails.
+pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String)> {
     let plan = |weather| Plan {
         mutant,
         keys: 1,
@@ -40,21 +39,21 @@ pub(crate) fn wrong_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static str
         ..Plan::of(0).under(weather)
     };
     let repeated = play(plan(Weather::Failovers), repeats_release_elsewhere);
-    let unknown = play(plan(Weather::Slots), survives_those_who_asked);
-    let refused = play(plan(Weather::Slots), refuses_the_first_question);
+    let unknown = play(plan(Weather::Slots), restarts_after_first_client_crashed);
+    let refused = play(plan(Weather::Slots), refuses_first_request);
     let outvoted = play(plan(Weather::Quorum), misses_a_vote);
     let rivals = play(plan(Weather::Quorum), share_the_last_vote);
     let behind_address = Plan { is_behind_address: true, ..plan(Weather::Failovers) };
-    // The order of packets matters, and how much faster the server's clock runs.
+    // The result depends on the order of packets and on the drift of the server's clock.
     let extended = [7, 34, 36].into_iter().map(|seed| Plan { seed, ..behind_address.clone() });
     let extended = extended.map(|plan| play(plan, restores_what_was_extended));
-    let extended = extended.max_by_key(|it| it.verdict.is_some()).expect("there are some");
+    let extended = extended.max_by_key(|it| it.verdict.is_some()).expect("the list is not empty");
     let wrong = [
         ("a release is repeated, and takes the lock from the next holder", repeated),
-        ("nobody knows the history of a server but those that have died", unknown),
-        ("a server that is not ready yet is not told of its restart", refused),
+        ("only crashed processes knew the replication id", unknown),
+        ("a restart goes undetected after CLUSTERDOWN", refused),
         ("a lock of a majority never gets the last vote", outvoted),
-        ("waiters that give back a vote wake each other", rivals),
+        ("waiters that release a vote wake each other", rivals),
         ("a lock is restored for less than its holder relies on", extended),
     ];
     let broken = |(what, it): (_, Outcome)| Some((what, promise(&it.verdict?).to_owned()));
@@ -67,11 +66,11 @@ impl Worker {
     }
 
     /// Takes the only lock, if it is free within `block_time`.
-    async fn takes(&self, token: &str, block_time: Duration) -> Option<HeldLock<SimEnv>> {
-        self.takes_for(LONGEST, token, block_time).await
+    async fn acquires(&self, token: &str, block_time: Duration) -> Option<HeldLock<SimEnv>> {
+        self.acquires_for(LONGEST, token, block_time).await
     }
 
-    async fn takes_for(
+    async fn acquires_for(
         &self,
         expiry: Duration,
         token: &str,
@@ -81,13 +80,13 @@ impl Worker {
         let (process, token) = (self.env.process, token.into());
         let wait = self
             .env
-            .judge(|judge, world| judge.begins_to_wait(world, process, 0, &token, &settings));
+            .judge(|judge, world| judge.on_wait_start(world, process, 0, &token, &settings));
         let keys = self.with(|world| world.keys[0].clone());
         let held = acquire(self.servers.clone(), &settings, keys, token).await.ok();
         self.env.judge(|judge, world| {
-            judge.ends_to_wait(world, wait, true);
+            judge.on_wait_end(world, wait, true);
             held.iter().for_each(|it| {
-                judge.believes(world, process, 0, Guard::Engine(it.lease().clone()), None)
+                judge.on_acquired(world, process, 0, Guard::Engine(it.lease().clone()), None)
             });
         });
         held
@@ -96,25 +95,29 @@ impl Worker {
     async fn releases(&self, held: Option<HeldLock<SimEnv>>) {
         if let Some(held) = held {
             self.env.judge(|judge, world| {
-                judge.had(world, self.env.process, &Guard::Engine(held.lease().clone()))
+                judge.on_release_start(
+                    world,
+                    self.env.process,
+                    &Guard::Engine(held.lease().clone()),
+                )
             });
             release(held).await;
         }
     }
 
-    /// Releases the lock, and wants no other one.
-    async fn gives_back(&self, held: Option<HeldLock<SimEnv>>) {
+    /// Releases the lock and ends the worker.
+    async fn finishes(&self, held: Option<HeldLock<SimEnv>>) {
         self.releases(held).await;
-        self.with(|world| world.finishes_work(self.env.process));
+        self.with(|world| world.finish_worker(self.env.process));
     }
 }
 
 impl World {
-    /// The primary dies, and a replica takes its place that has heard of nothing lately.
+    /// Kills the primary and promotes a replica without replicating first.
     fn replace_primary(&mut self) {
         let old = self.primary;
         self.end_connections(old);
-        self.servers[old].away_until = Nanos::MAX;
+        self.servers[old].down_until = Nanos::MAX;
         self.promote((old + 1) % self.servers.len());
     }
 
@@ -122,26 +125,25 @@ impl World {
         self.servers.iter_mut().for_each(|server| server.follows = None);
     }
 
-    /// Nothing reaches a process over the connections that it has.
+    /// Stalls the replies on all open connections of a process.
     fn lose_replies(&mut self, process: usize) {
         for wire in self.wires_of(process) {
             self.stall(wire, false, true, self.now + 60 * SECOND);
         }
     }
 
-    /// New connections of a process take this long, and its background needs one.
+    /// Closes the background connection of a process, and delays new connections.
     fn delay_background(&mut self, process: usize, by: Nanos) {
         self.processes[process].offline_until = self.now + by;
         for wire in self.wires_of(process) {
             if self.wires[wire].client.lane == Lane::Background {
-                self.end_service(wire);
-                self.send_down(wire, Down::Closed);
+                self.close_at_server(wire);
+                self.send_down(wire, Downstream::Closed);
             }
         }
     }
 }
 
-/// Waits for both.
 async fn both<A, B>(first: impl Future<Output = A>, second: impl Future<Output = B>) -> (A, B) {
     let (mut first, mut second) = (pin!(first), pin!(second));
     let (mut one, mut other) = (None, None);
@@ -167,10 +169,10 @@ async fn both<A, B>(first: impl Future<Output = A>, second: impl Future<Output =
     poll_fn(polled).await
 }
 
-/// The reply to a release is lost with the server, after somebody else has taken the lock. The next
-/// server takes the first holder for the last one.
+/// The primary dies with the reply to a release, after a second process has acquired the lock. The
+/// new primary still has the first holder's record.
 async fn repeats_release_elsewhere([first, second, third]: [Worker; 3]) {
-    let held = first.takes("first", ms(1_000)).await;
+    let held = first.acquires("first", ms(1_000)).await;
     pause(&first.env, ms(5_000)).await;
     first.with(|world| {
         world.server_mut().known.extend(Script::ALL);
@@ -178,47 +180,47 @@ async fn repeats_release_elsewhere([first, second, third]: [Worker; 3]) {
         world.lose_replies(first.env.process);
     });
     let next = async {
-        let held = second.takes("second", ms(1_000)).await;
+        let held = second.acquires("second", ms(1_000)).await;
         second.with(|world| {
             world.processes[second.env.process].offline_until = world.now + SECOND;
             world.replace_primary();
         });
         held
     };
-    let ((), held) = both(first.gives_back(held), next).await;
-    let none = third.takes("third", ms(300)).await;
-    third.gives_back(none).await;
-    second.gives_back(held).await;
+    let ((), held) = both(first.finishes(held), next).await;
+    let none = third.acquires("third", ms(300)).await;
+    third.finishes(none).await;
+    second.finishes(held).await;
 }
 
-/// The first process made a cluster's server name its history, and dies. The server restarts
-/// without any data, and a new process comes before the holder is back.
-async fn survives_those_who_asked([first, second, third]: [Worker; 3]) {
-    let held = first.takes("first", ms(1_000)).await;
-    first.gives_back(held).await;
-    let held = second.takes("second", ms(1_000)).await;
+/// The first process reads the replication id of a cluster node, then crashes. The node restarts
+/// empty, and a new process connects before the holder reconnects.
+async fn restarts_after_first_client_crashed([first, second, third]: [Worker; 3]) {
+    let held = first.acquires("first", ms(1_000)).await;
+    first.finishes(held).await;
+    let held = second.acquires("second", ms(1_000)).await;
     second.with(|world| {
         world.crash(first.env.process);
         world.processes[second.env.process].offline_until = world.now + 2 * SECOND;
         world.primary = world.owner_of(world.keys[0].slot());
-        world.restart_peer(Kept::Nothing);
+        world.restart_peer(SurvivingData::Nothing);
     });
-    let none = third.takes("third", ms(1_000)).await;
-    third.gives_back(none).await;
-    second.gives_back(held).await;
+    let none = third.acquires("third", ms(1_000)).await;
+    third.finishes(none).await;
+    second.finishes(held).await;
 }
 
-/// A cluster's server restarts without any data, and becomes ready right after the first request of
-/// the only process that can tell it so.
-async fn refuses_the_first_question([first, second, third]: [Worker; 3]) {
-    let held = first.takes("first", ms(1_000)).await;
-    second.releases(second.takes("before", ms(0)).await).await;
+/// A cluster node restarts empty. It answers CLUSTERDOWN to the first request of the only process
+/// that can detect the restart, and is ready right afterwards.
+async fn refuses_first_request([first, second, third]: [Worker; 3]) {
+    let held = first.acquires("first", ms(1_000)).await;
+    second.releases(second.acquires("before", ms(0)).await).await;
     pause(&second.env, ms(600)).await;
     let refused_after = second.with(|world| {
         world.processes[first.env.process].offline_until = world.now + 10 * SECOND;
         world.primary = world.owner_of(world.keys[0].slot());
-        world.restart_peer(Kept::Nothing);
-        world.server_mut().away_until = 0;
+        world.restart_peer(SurvivingData::Nothing);
+        world.server_mut().down_until = 0;
         world.server_mut().refuses = Some((Refusal::CLUSTER_DOWN, world.now + SECOND));
         for wire in world.wires_of(second.env.process) {
             world.close(wire, "the server restarted");
@@ -231,52 +233,52 @@ async fn refuses_the_first_question([first, second, third]: [Worker; 3]) {
         }
         second.with(|world| world.server_mut().refuses = None);
     };
-    let (none, ()) = both(second.takes("second", ms(1_000)), become_ready).await;
-    second.gives_back(none).await;
-    first.gives_back(held).await;
-    third.gives_back(None).await;
+    let (none, ()) = both(second.acquires("second", ms(1_000)), become_ready).await;
+    second.finishes(none).await;
+    first.finishes(held).await;
+    third.finishes(None).await;
 }
 
-/// One of the servers that vote still has the holder before. Later it is out of reach for longer
-/// than a lease.
+/// One quorum server still has the previous holder's record. Later that server is unreachable for
+/// longer than a lease.
 async fn misses_a_vote([first, second, third]: [Worker; 3]) {
     let last_server = |words: &[&[u8]]| {
         first.with(|world| drop(world.servers[2].machine.command(words)));
     };
     let lock = first.with(|world| world.keys[0].lock.clone());
     last_server(&[b"SET", lock.as_bytes(), b"the holder before"]);
-    let held = first.takes("first", ms(1_000)).await;
+    let held = first.acquires("first", ms(1_000)).await;
     pause(&first.env, ms(500)).await;
     last_server(&[b"DEL", lock.as_bytes()]);
     pause(&first.env, LONGEST * 4).await;
     first.with(|world| world.cut_off(2, first.env.process, world.now + nanos(LONGEST * 2)));
     pause(&first.env, LONGEST * 6).await;
-    first.gives_back(held).await;
-    second.gives_back(None).await;
-    third.gives_back(None).await;
+    first.finishes(held).await;
+    second.finishes(None).await;
+    third.finishes(None).await;
 }
 
-/// A majority has the lock of another holder. Each try of the waiters gets the last vote, and gives
-/// it back.
+/// Another holder has a majority. Each attempt of the waiters wins the remaining vote and releases
+/// it.
 async fn share_the_last_vote([first, second, third]: [Worker; 3]) {
     first.with(|world| {
         let lock = world.keys[0].lock.as_bytes();
         for server in &world.servers[..2] {
-            server.look(world.now);
+            server.set_time(world.now);
             drop(server.machine.command(&[b"SET", lock, b"another holder", b"PX", b"3000"]));
         }
     });
     let (one, other) =
-        both(first.takes("first", ms(2_000)), second.takes("second", ms(2_000))).await;
-    first.gives_back(one).await;
-    second.gives_back(other).await;
-    third.gives_back(None).await;
+        both(first.acquires("first", ms(2_000)), second.acquires("second", ms(2_000))).await;
+    first.finishes(one).await;
+    second.finishes(other).await;
+    third.finishes(None).await;
 }
 
-/// A renewal waits for a connection to the new primary, while the old one still makes the lease
-/// longer. Then the holder is cut off.
+/// A renewal waits for a connection to the new primary, while the old primary extends the lease.
+/// Then the holder is disconnected.
 async fn restores_what_was_extended([first, second, third]: [Worker; 3]) {
-    let mut held = first.takes_for(ms(1_000), "first", ms(1_000)).await;
+    let mut held = first.acquires_for(ms(1_000), "first", ms(1_000)).await;
     pause(&first.env, ms(300)).await;
     first.with(|world| {
         world.delay_background(first.env.process, SECOND / 5);
@@ -285,7 +287,7 @@ async fn restores_what_was_extended([first, second, third]: [Worker; 3]) {
     });
     pause(&first.env, ms(100)).await;
     if let Some(held) = &mut held {
-        first.env.judge(|judge, world| judge.extends(world, 0, "first", LONGEST));
+        first.env.judge(|judge, world| judge.on_extend(world, 0, "first", LONGEST));
         extend(held, LONGEST).await;
     }
     let lock = first.with(|world| world.keys[0].lock.clone());
@@ -300,8 +302,8 @@ async fn restores_what_was_extended([first, second, third]: [Worker; 3]) {
         }
         world.processes[first.env.process].offline_until = world.now + 10 * SECOND;
     });
-    let next = second.takes("second", ms(5_000)).await;
-    second.gives_back(next).await;
-    first.gives_back(held).await;
-    third.gives_back(None).await;
+    let next = second.acquires("second", ms(5_000)).await;
+    second.finishes(next).await;
+    first.finishes(held).await;
+    third.finishes(None).await;
 }

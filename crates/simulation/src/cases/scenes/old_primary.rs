@@ -14,10 +14,11 @@ use std::time::Duration;
 const OLD: usize = 0;
 const NEW: usize = 1;
 const REPLICA: usize = 2;
-/// Longer than a server settles.
+/// Longer than the settling period.
 const BLOCK_TIME: Duration = ms(8_000);
 
-/// Each scene, by what must not happen. `plan` has no Sentinels, which would tell of the failover.
+/// Returns each scene's outcome with the failure that it detects. `plan` has no Sentinels, which
+/// would announce the failover.
 pub(super) fn play_all(plan: &Plan) -> [(&'static str, Outcome); 4] {
     let acknowledged = || Plan { acknowledged_by: 1, ..plan.clone() };
     [
@@ -29,7 +30,7 @@ pub(super) fn play_all(plan: &Plan) -> [(&'static str, Outcome); 4] {
 }
 
 impl World {
-    /// This server and the replica are the majority now. No connection ends.
+    /// Promotes `server` and attaches the replica to it. All connections stay open.
     fn switch_to(&mut self, server: usize) {
         self.promote(server);
         self.follow_primary(REPLICA);
@@ -38,21 +39,22 @@ impl World {
 
 /// `stale` is connected to the old primary, and `holder` gets the lock from the new one.
 async fn split(stale: &Worker, holder: &Worker) -> Option<HeldLock<SimEnv>> {
-    stale.releases(stale.takes("before", BLOCK_TIME).await).await;
+    stale.releases(stale.acquires("before", BLOCK_TIME).await).await;
     stale.with(|world| world.switch_to(NEW));
-    holder.takes("holder", BLOCK_TIME).await
+    holder.acquires("holder", BLOCK_TIME).await
 }
 
-/// The old primary takes over again, without the data of the new one.
+/// The old primary is promoted again, without the data of the new primary.
 async fn is_reinstated([stale, holder, idle]: [Worker; 3]) {
     let held = split(&stale, &holder).await;
     stale.with(|world| world.switch_to(OLD));
-    stale.gives_back(stale.takes("stale", ms(300)).await).await;
-    holder.gives_back(held).await;
-    idle.gives_back(None).await;
+    stale.finishes(stale.acquires("stale", ms(300)).await).await;
+    holder.finishes(held).await;
+    idle.finishes(None).await;
 }
 
-/// The same between a grant and its WAIT, which counts the replicas of the new history.
+/// As `is_reinstated`, but between a grant and its WAIT, which then counts the replicas of the new
+/// replication id.
 async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
     let held = split(&stale, &holder).await;
     let reinstate = async {
@@ -66,13 +68,13 @@ async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
         }
         stale.with(|world| world.switch_to(OLD));
     };
-    let (none, ()) = both(stale.takes("stale", ms(300)), reinstate).await;
-    stale.gives_back(none).await;
-    holder.gives_back(held).await;
-    idle.gives_back(None).await;
+    let (none, ()) = both(stale.acquires("stale", ms(300)), reinstate).await;
+    stale.finishes(none).await;
+    holder.finishes(held).await;
+    idle.finishes(None).await;
 }
 
-/// No replica acknowledges a grant of the old primary, unless one returns to it.
+/// No replica acknowledges a grant of the old primary, unless `Twist::ReplicaReturns` is set.
 async fn grants([stale, holder, idle]: [Worker; 3]) {
     let held = split(&stale, &holder).await;
     stale.with(|world| {
@@ -80,24 +82,24 @@ async fn grants([stale, holder, idle]: [Worker; 3]) {
             world.servers[REPLICA].follows = Some(OLD);
         }
     });
-    stale.gives_back(stale.takes("stale", ms(300)).await).await;
-    holder.gives_back(held).await;
-    idle.gives_back(None).await;
+    stale.finishes(stale.acquires("stale", ms(300)).await).await;
+    holder.finishes(held).await;
+    idle.finishes(None).await;
 }
 
-/// Renewals without an acknowledgement keep a lock at the old primary until the new one has granted
-/// it. Then the release sends a message to a waiter at the old one.
+/// Unacknowledged renewals keep a lock on the old primary until the new primary has granted it. The
+/// release then notifies a waiter on the old primary.
 async fn hands_on([stale, holder, waiter]: [Worker; 3]) {
-    let lost = stale.takes("stale", BLOCK_TIME).await;
+    let lost = stale.acquires("stale", BLOCK_TIME).await;
     let fail_over = async {
         // The first renewal opens the second connection.
         pause(&stale.env, LONGEST / 2).await;
         stale.with(|world| world.switch_to(NEW));
-        let held = holder.takes("holder", BLOCK_TIME).await;
-        stale.gives_back(lost).await;
+        let held = holder.acquires("holder", BLOCK_TIME).await;
+        stale.finishes(lost).await;
         held
     };
-    let (none, held) = both(waiter.takes("waiter", ms(4_800)), fail_over).await;
-    waiter.gives_back(none).await;
-    holder.gives_back(held).await;
+    let (none, held) = both(waiter.acquires("waiter", ms(4_800)), fail_over).await;
+    waiter.finishes(none).await;
+    holder.finishes(held).await;
 }

@@ -1,4 +1,4 @@
-//! When the pause of a server begins, and how long it lasts.
+//! Cases about the start and the length of the settling period.
 
 use super::{Case, LONGEST, Steps};
 use crate::time::{MILLISECOND, SECOND, ms, nanos};
@@ -7,17 +7,17 @@ use redismutex_core::protocol::{Script, era_of, slot_of};
 use redismutex_testkit::Replication;
 
 pub(super) const CASES: &[(&str, Case)] = &[
-    ("a server settles in the history that its client names", names_its_own_history),
+    ("a server settles under the replication id that its client sent", uses_own_replication_id),
     ("a rounded uptime shortens the pause", rounds_its_uptime_down),
     ("the uptime of a service's primary shortens the pause", ignores_uptime_in_a_service),
     ("the uptime of a server with replicas shortens the pause", ignores_uptime_with_replicas),
     ("a slot leaves its pause behind when it moves", settles_in_slot_that_moved),
     ("a server forgets its pause when it gets a slot", settles_in_new_home_slot),
     ("a longer lease does not lengthen the pause", lengthens_its_pause),
-    ("old data with a shorter lease shortens the pause", heeds_the_declared_lease),
+    ("old data with a shorter lease shortens the pause", settles_for_declared_lease),
 ];
 
-fn names_its_own_history(steps: &mut Steps) -> bool {
+fn uses_own_replication_id(steps: &mut Steps) -> bool {
     let (known, _) = steps.begins();
     steps.fails_over();
     steps.settles(&known, Confirmed::NotNeeded);
@@ -44,7 +44,7 @@ fn ignores_uptime_in_a_service(steps: &mut Steps) -> bool {
     steps.acquires("next").is_none()
 }
 
-/// Its first replica has made the server forget that it was promoted.
+/// Attaching the first replica has erased the evidence of the server's promotion.
 fn ignores_uptime_with_replicas(steps: &mut Steps) -> bool {
     steps.now += 10 * nanos(LONGEST);
     let masked = Replication { replicas: 1, has_backlog: true, ..Replication::default() };
@@ -53,7 +53,7 @@ fn ignores_uptime_with_replicas(steps: &mut Steps) -> bool {
     steps.acquires("next").is_none()
 }
 
-/// The slot comes from a server that settles to one that has run for long.
+/// The slot moves from a settling server to a server with a long uptime.
 fn settles_in_slot_that_moved(steps: &mut Steps) -> bool {
     steps.now += 10 * nanos(LONGEST);
     steps.fails_over();
@@ -64,7 +64,7 @@ fn settles_in_slot_that_moved(steps: &mut Steps) -> bool {
     steps.acquires_by(Script::AcquireInSlot, None, "next").is_none()
 }
 
-/// A server has restarted without data, and then gets the slot that speaks for it from now on.
+/// A server restarts empty, and then receives a new home slot.
 fn settles_in_new_home_slot(steps: &mut Steps) -> bool {
     let before = slot_of(ERA) + 1;
     steps.send(settle(
@@ -87,8 +87,8 @@ fn lengthens_its_pause(steps: &mut Steps) -> bool {
     steps.acquires("next").is_none()
 }
 
-/// The new primary has not heard that the longest lease was raised.
-fn heeds_the_declared_lease(steps: &mut Steps) -> bool {
+/// The increase of the longest lease was not replicated to the new primary.
+fn settles_for_declared_lease(steps: &mut Steps) -> bool {
     steps.settles_for(ms(10), "", Confirmed::NotNeeded);
     steps.fails_over();
     steps.settles("", Confirmed::NotNeeded);

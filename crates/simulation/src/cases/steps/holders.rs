@@ -1,4 +1,4 @@
-//! Which holder keeps a lock at a server that has old data.
+//! Cases about which holder keeps a lock on a server with stale data.
 
 use super::{Case, LONGEST, Steps};
 use redismutex_core::Fence;
@@ -15,7 +15,7 @@ pub(super) const CASES: &[(&str, Case)] = &[
 ];
 
 impl Steps {
-    /// "first" has the lock when a replica takes over. Returns the new history and the fence.
+    /// Fails over while "first" holds the lock. Returns the new replication id and the fence.
     fn fails_over_with_holder(&mut self) -> (String, u64) {
         let (_, fence) = self.begins();
         self.fails_over();
@@ -23,7 +23,7 @@ impl Steps {
     }
 }
 
-/// A renewal that writes nothing runs on a replica, and WAIT has nothing to wait for after it.
+/// A renewal without a write would succeed on a replica, and a following WAIT would return at once.
 fn renews_by_a_write(steps: &mut Steps) -> bool {
     steps.begins();
     let demoted = Replication { is_primary: false, ..Replication::default() };
@@ -37,13 +37,13 @@ fn compares_fences(steps: &mut Steps) -> bool {
     !steps.restores("earlier", Fence(fence - 1), &history)
 }
 
-/// The release is a repeated one: the old primary had handed the lock on.
+/// The release is a retry: the old primary had already handed the lock over.
 fn restores_after_earlier_release(steps: &mut Steps) -> bool {
     let (history, fence) = steps.fails_over_with_holder();
     steps.releases("first") && steps.restores("second", Fence(fence + 1), &history)
 }
 
-/// Only the grant record tells that the lock record is older than the holder's grant.
+/// Only the grant record shows that the lock record is older than the holder's grant.
 fn restores_after_foreign_release(steps: &mut Steps) -> bool {
     let (history, fence) = steps.fails_over_with_holder();
     !steps.releases("second") && steps.restores("third", Fence(fence + 2), &history)

@@ -1,11 +1,11 @@
-//! What random runs seldom meet: a server is asked in one certain order. Each mistake in the
-//! scripts that only such an order shows has a case here.
+//! Steps: a fixed sequence of requests to one server, without the engine. Each script mutant that
+//! needs such a sequence has a case here.
 
 mod eras;
 mod holders;
 mod queue;
 
-use crate::cases::scenes::wrong_scenes;
+use crate::cases::scenes::failed_scenes;
 use crate::mutant::Mutant;
 use crate::plan::{Plan, Weather};
 use crate::time::{MILLISECOND, Nanos, SECOND, ms};
@@ -24,28 +24,31 @@ use redismutex_testkit::{Replication, Rng};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The column of what only certain steps show, in the place of a promise.
+/// The matrix column for mutants that only a case detects.
 pub(crate) const STEPS: &str = "steps";
 
-/// No lease is longer.
+/// The longest lease.
 const LONGEST: Duration = ms(3_000);
 
-/// A case: whether the server does what it should.
+/// Returns whether the server behaves correctly.
 type Case = fn(&mut Steps) -> bool;
 
-/// The cases about grants and votes, by what must not happen.
+/// The cases about grants and votes, each with the failure that it detects.
 const CASES: [(&str, Case); 16] = [
-    ("a waiter gets the lock that a forgotten holder gives back", hands_nothing_on),
-    ("an acquisition whose grant may be over is told of it", grants_no_old_grant),
+    ("a waiter gets the lock that a stale holder releases", hands_nothing_on),
+    ("a grant that may have ended is confirmed", grants_no_old_grant),
     ("a late request of a holder brings back what it has released", stays_released),
     ("a holder comes back to a server that has settled", stays_lost),
     ("a holder is enough before replicas confirm the history", waits_for_replicas),
     ("a promoted server without a record grants at once", settles_without_record),
-    ("the record of another history counts", heeds_its_own_history),
-    ("a server without data grants at once to those who knew it", heeds_those_who_knew),
-    ("a server heeds only those who come first", heeds_those_who_come_later),
+    ("the era record of another replication id counts", checks_replication_id),
+    (
+        "a server without data grants at once to a client that saw its old data",
+        settles_for_earlier_client,
+    ),
+    ("only the first client can report a data loss", settles_for_second_client),
     ("a slot does not settle with its server", settles_in_slot),
-    ("a server waits for the leases of its last client only", heeds_the_longest_lease),
+    ("a server waits for the leases of its last client only", settles_for_longest_lease),
     ("a holder takes the vote that another has", leaves_votes_alone),
     ("a vote that was taken away by force comes back", leaves_released_votes_alone),
     ("the last server that voted gives its vote no second time", votes_again),
@@ -53,15 +56,15 @@ const CASES: [(&str, Case); 16] = [
     ("a holder is enough for a server that votes", settles_as_voter),
 ];
 
-/// What goes wrong with this mistake in one certain order of events, if any of it does, and which
-/// promise that breaks; `steps` where only scripts were run.
+/// Runs all cases and scenes. Returns the description of each failure with the broken promise, or
+/// with `steps` for a case that runs scripts only.
 pub fn wrong_steps(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String)> {
     let cases = CASES.iter().chain(eras::CASES).chain(holders::CASES).chain(queue::CASES);
     let wrong = cases.filter(|(_, case)| !case(&mut Steps::new(mutant)));
-    wrong.map(|(what, _)| (*what, STEPS.to_owned())).chain(wrong_scenes(mutant)).collect()
+    wrong.map(|(what, _)| (*what, STEPS.to_owned())).chain(failed_scenes(mutant)).collect()
 }
 
-/// One server, and everybody who asks it.
+/// The server of a case, with its clock and its only lock.
 struct Steps {
     server: Server,
     now: Nanos,
@@ -72,11 +75,11 @@ impl Steps {
     fn new(mutant: Option<&'static Mutant>) -> Self {
         let plan = Plan { mutant, ..Plan::of(0).under(Weather::Failovers) };
         let server = Server::new(&plan, &mut Rng::new(0));
-        let keys = LockKeys::of(b"key").expect("a good key");
+        let keys = LockKeys::of(b"key").expect("a valid key");
         Self { server, now: 0, keys: keys.into() }
     }
 
-    /// `None`: the server refuses.
+    /// Returns `None` for an error reply.
     fn ask(&mut self, call: &Call) -> Option<Value> {
         self.now += MILLISECOND;
         self.server.begin_request(self.now);
@@ -93,12 +96,12 @@ impl Steps {
         self.ask(&Call::Script { script, how: CallMode::InFull, request })
     }
 
-    /// Whether the lock is granted. A client that does not get it waits.
+    /// Returns the fence if the lock is granted. Otherwise the token joins the queue.
     fn acquires(&mut self, token: &str) -> Option<Fence> {
         self.acquires_by(Script::AcquireSettling, None, token)
     }
 
-    /// The same; `giver`: the holder has given its lock away.
+    /// With a `giver`, adopts the lock of that owner token.
     fn acquires_by(&mut self, script: Script, giver: Option<&str>, token: &str) -> Option<Fence> {
         let (expiry, token, label) = (LONGEST, Arc::from(token), Arc::from(""));
         let entry = waiter_entry(expiry, Err(LONGEST), 1, &token, &label);
@@ -112,13 +115,14 @@ impl Steps {
     }
 
     fn releases(&mut self, token: &str) -> bool {
-        // It may be showing itself.
+        // A restore of this token may be in flight.
         let entry = Some(Arc::default());
         let command = Command::Release { token: token.into(), entry };
         self.run(Script::ReleaseSettling, command) == Some(Value::Int(1))
     }
 
-    /// The server's history, after a client asked for it that knew this one before.
+    /// Runs the settle script for a client that last saw the replication id `known`. Returns the
+    /// current id.
     fn settles(&mut self, known: &str, confirmed: Confirmed<'_>) -> String {
         self.settles_for(LONGEST, known, confirmed)
     }
@@ -129,7 +133,7 @@ impl Steps {
         said.map(|said| said.history).unwrap_or_default()
     }
 
-    /// The history of the lock's slot, after that of its server.
+    /// Settles the server, and then the slot of the lock.
     fn settles_slot(&mut self, known: &str) {
         let words = settle(ERA, LONGEST, known, Confirmed::NotNeeded, EraScope::Server);
         let said = self.send(words).and_then(|said| Settling::parse(&said));
@@ -138,20 +142,20 @@ impl Steps {
         self.send(settle(&record, LONGEST, "", Confirmed::NotNeeded, EraScope::Slot(&server)));
     }
 
-    /// It restarts without any data.
+    /// Restarts the server without data.
     fn forgets(&mut self) {
         self.server.machine.lose_data();
         let history = format!("{:040x}", 7);
         self.server.machine.set_replication(Replication { history, ..Replication::default() });
     }
 
-    /// A valid holder shows itself.
+    /// Restores the lock of a holder whose guard is valid.
     fn restores(&mut self, token: &str, fence: Fence, history: &str) -> bool {
-        self.shows(token, fence, history, Vote::Sole)
+        self.restores_as(token, fence, history, Vote::Sole)
     }
 
-    /// The same at a server that may vote with others.
-    fn shows(&mut self, token: &str, fence: Fence, history: &str, vote: Vote) -> bool {
+    /// As `restores`, on a server that may be part of a quorum.
+    fn restores_as(&mut self, token: &str, fence: Fence, history: &str, vote: Vote) -> bool {
         let keys = self.keys.clone();
         let grant = Grant { keys: &keys, token, label: "", fence };
         self.send(restore(ERA, grant, LONGEST, history, vote, true)) == Some(Value::Int(1))
@@ -161,14 +165,13 @@ impl Steps {
         self.server.machine.peek(b"key").map(|(holder, _)| holder)
     }
 
-    /// A server that nobody replaced grants the lock, and that is long ago enough for it to have
-    /// settled.
+    /// Grants the lock to "first" on a settled server. Returns the replication id and the fence.
     fn begins(&mut self) -> (String, Option<Fence>) {
         let history = self.settles("", Confirmed::NotNeeded);
         (history, self.acquires("first"))
     }
 
-    /// A replica takes over that has all of this.
+    /// Promotes a replica that has all data.
     fn fails_over(&mut self) {
         let history_before = self.server.machine.replication().history;
         let history = format!("{:040x}", self.now);
@@ -177,7 +180,7 @@ impl Steps {
     }
 }
 
-/// The waiter may have had the lock already, and somebody else after it.
+/// The waiter may already have held the lock, and another client may hold it now.
 fn hands_nothing_on(steps: &mut Steps) -> bool {
     steps.begins();
     steps.acquires("waiter");
@@ -186,7 +189,7 @@ fn hands_nothing_on(steps: &mut Steps) -> bool {
     steps.releases("first") && steps.holder().is_none()
 }
 
-/// The grant may have been cut short at the server before, and given to somebody else.
+/// The old primary may have ended the grant early and granted the lock to another client.
 fn grants_no_old_grant(steps: &mut Steps) -> bool {
     steps.begins();
     steps.fails_over();
@@ -194,7 +197,7 @@ fn grants_no_old_grant(steps: &mut Steps) -> bool {
     steps.acquires("first").is_none()
 }
 
-/// Somebody may have taken it over at the server before.
+/// Another client may have adopted the lock on the old primary.
 fn waits_before_it_is_adopted(steps: &mut Steps) -> bool {
     steps.begins();
     steps.fails_over();
@@ -211,14 +214,14 @@ fn stays_released(steps: &mut Steps) -> bool {
     has_released && !steps.restores("first", fence, &history) && steps.holder().is_none()
 }
 
-/// A server that has settled has forgotten nothing that still counts.
+/// Every grant that a settled server has forgotten has expired.
 fn stays_lost(steps: &mut Steps) -> bool {
     let (history, fence) = steps.begins();
     let Some(fence) = fence else { return false };
     steps.releases("first") && !steps.restores("first", fence, &history)
 }
 
-/// The server before may still grant the lock, and have that acknowledged.
+/// The old primary may still grant the lock and get an acknowledgement.
 fn waits_for_replicas(steps: &mut Steps) -> bool {
     let (_, fence) = steps.begins();
     steps.fails_over();
@@ -228,30 +231,30 @@ fn waits_for_replicas(steps: &mut Steps) -> bool {
     is_back && steps.acquires("next").is_none()
 }
 
-/// It had not even heard of the first holder of all.
+/// The replica was promoted before it had received any record.
 fn settles_without_record(steps: &mut Steps) -> bool {
     steps.fails_over();
     steps.settles("", Confirmed::NotNeeded);
     steps.acquires("next").is_none()
 }
 
-/// The client does not know yet that another server answers it.
-fn heeds_its_own_history(steps: &mut Steps) -> bool {
+/// The client has not noticed the failover yet.
+fn checks_replication_id(steps: &mut Steps) -> bool {
     steps.begins();
     let has_released = steps.releases("first");
     steps.fails_over();
     has_released && steps.acquires("next").is_none()
 }
 
-fn heeds_those_who_knew(steps: &mut Steps) -> bool {
+fn settles_for_earlier_client(steps: &mut Steps) -> bool {
     let (known, _) = steps.begins();
     steps.forgets();
     steps.settles(&known, Confirmed::NotNeeded);
     steps.acquires("next").is_none()
 }
 
-/// The first client after the restart knew nothing of it.
-fn heeds_those_who_come_later(steps: &mut Steps) -> bool {
+/// The first client after the restart had never seen this server.
+fn settles_for_second_client(steps: &mut Steps) -> bool {
     let (known, _) = steps.begins();
     steps.forgets();
     steps.settles("", Confirmed::NotNeeded);
@@ -267,7 +270,7 @@ fn settles_in_slot(steps: &mut Steps) -> bool {
     steps.acquires_by(Script::AcquireInSlot, None, "next").is_none()
 }
 
-fn heeds_the_longest_lease(steps: &mut Steps) -> bool {
+fn settles_for_longest_lease(steps: &mut Steps) -> bool {
     steps.begins();
     let has_released = steps.releases("first");
     steps.fails_over();
@@ -276,36 +279,37 @@ fn heeds_the_longest_lease(steps: &mut Steps) -> bool {
     has_released && steps.acquires("next").is_none()
 }
 
-/// The client that has this vote may still get the others.
+/// The client that has this vote may still win a majority.
 fn leaves_votes_alone(steps: &mut Steps) -> bool {
     let (_, fence) = steps.begins();
     steps.fails_over();
     let history = steps.settles("", Confirmed::NotNeeded);
     let Some(Fence(fence)) = fence else { return false };
-    !steps.shows("elsewhere", Fence(fence + 1), &history, Vote::OneOfSeveral)
+    !steps.restores_as("elsewhere", Fence(fence + 1), &history, Vote::OneOfSeveral)
 }
 
-/// The holder does not know yet that somebody has released its lock.
+/// The holder has not noticed that its lock was released by force.
 fn leaves_released_votes_alone(steps: &mut Steps) -> bool {
     let (history, fence) = steps.begins();
     let Some(fence) = fence else { return false };
-    steps.releases("first") && !steps.shows("first", fence, &history, Vote::OneOfSeveral)
+    steps.releases("first") && !steps.restores_as("first", fence, &history, Vote::OneOfSeveral)
 }
 
-/// It may have forgotten a vote that still counts for somebody else.
+/// The server may have forgotten a vote on which another holder still relies.
 fn settles_as_voter(steps: &mut Steps) -> bool {
     steps.fails_over();
     let history = steps.settles("", Confirmed::NotNeeded);
-    steps.shows("holder", Fence(1), &history, Vote::OneOfSeveral)
+    steps.restores_as("holder", Fence(1), &history, Vote::OneOfSeveral)
         && steps.releases("holder")
         && steps.acquires("next").is_none()
 }
 
-/// The holder's fence is that of the servers that voted first, so this one has noted a greater one.
+/// The holder's fence came from the servers that voted first, so this server has stored a greater
+/// fence.
 fn votes_again(steps: &mut Steps) -> bool {
     let Some(Fence(fence)) = steps.begins().1 else { return false };
     steps.now += 4 * SECOND;
     steps.fails_over();
     let history = steps.settles("", Confirmed::NotNeeded);
-    steps.shows("first", Fence(fence - 1), &history, Vote::OneOfSeveral)
+    steps.restores_as("first", Fence(fence - 1), &history, Vote::OneOfSeveral)
 }

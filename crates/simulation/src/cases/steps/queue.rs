@@ -11,7 +11,7 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("a batch takes the lock of a dead holder before its waiter", batch_leaves_lock_to_waiter),
 ];
 
-/// The reply to waiter `id` of a process that listens.
+/// Sends the acquire request of waiter `id` of a subscribed process, and returns the reply.
 fn waits(
     steps: &mut Steps,
     process: &str,

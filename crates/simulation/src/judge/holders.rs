@@ -1,0 +1,242 @@
+//! Checks the guards against each other and against the server's records.
+//!
+//! P1, P15: no two guards are valid at once, and the lock record has the token of the valid guard.
+//! P2: no expired guard is returned. P4: a loss is reported at the deadline. P9: `max_hold` ends
+//! all renewals. P7: the result of a release is true.
+
+use super::{Check, Guard, Judge, holder_of, one_way};
+use crate::plan::Weather;
+use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
+use crate::world::World;
+use crate::world::server::Server;
+use redismutex_core::machine::{LossReason, Outcome};
+use std::time::Duration;
+
+/// The time allowed for reporting a loss; much more than the timer needs.
+const REPORTED_WITHIN: Nanos = MILLISECOND;
+/// Within this many leases, a holder renews three times as many times.
+const RENEWED_OFTEN: Nanos = 2;
+
+pub(super) struct Holder {
+    begun: Nanos,
+    /// The time of the last extension, or of the grant.
+    extended: Nanos,
+    pub(super) process: usize,
+    key: usize,
+    guard: Guard,
+    /// The end of `max_hold`.
+    hold_until: Nanos,
+}
+
+impl Judge {
+    /// An acquisition returned a guard.
+    pub(crate) fn on_acquired(
+        &mut self,
+        world: &World,
+        process: usize,
+        key: usize,
+        guard: Guard,
+        max_hold: Option<Duration>,
+    ) {
+        let number = world.unique();
+        // The clock of the process may be slow.
+        let hold_until =
+            max_hold.map_or(Nanos::MAX, |longest| world.now + nanos(longest) * 101 / 100 + 1);
+        let tracked = Holder {
+            begun: world.now,
+            extended: world.now,
+            process,
+            key,
+            guard: guard.clone(),
+            hold_until,
+        };
+        world.note(|_| {
+            format!("p{process} holds key{key} as {}, fence {:?}", guard.token(), guard.fence())
+        });
+        self.holders.retain(|_, tracked| tracked.guard.is_held());
+        let is_valid_now = is_valid(world, &tracked);
+        if guard.fence().is_some() && !is_valid_now {
+            let text = format!("{} was returned after its deadline", guard.token());
+            self.report(world, "P2 (a lease counts from before its request)", &text);
+        }
+        let mut others = self.holders.values();
+        if self.is_exclusive
+            && is_valid_now
+            && let Some(other) = others.find(|it| it.key == key && is_valid(world, it))
+        {
+            let text = format!(
+                "p{} holds {} and p{process} holds {} on key{key}",
+                other.process,
+                other.guard.token(),
+                guard.token()
+            );
+            self.report(world, Self::exclusion_promise(&world.plan), &text);
+        }
+        self.holders.insert(number, tracked);
+        self.check_record(world, number, "gets a guard");
+        self.audit_later(world, number, 1);
+    }
+
+    /// The holder has started an extension.
+    pub(crate) fn on_extend(&mut self, world: &World, key: usize, token: &str, length: Duration) {
+        self.tally.extensions += 1;
+        self.record_interval(world, key, length);
+        let now = world.now;
+        let mut holders = self.holders.values_mut();
+        if let Some(tracked) = holders.find(|it| **it.guard.token() == *token) {
+            tracked.extended = now;
+        }
+    }
+
+    /// A guard is about to be released. Checks that no server has taken the lock away.
+    pub(crate) fn on_release_start(&mut self, world: &World, process: usize, guard: &Guard) {
+        let mut holders = self.holders.values();
+        if let Some(tracked) = holders.find(|it| it.guard.token() == guard.token()) {
+            self.add_allowance(world, tracked.key, tracked.begun);
+        }
+        if self.restores_locks && guard.loss(world.clock(process)) == Some(LossReason::TakenAway) {
+            let text = format!("{} was reported as lost within its lease", guard.token());
+            self.report(world, "P16 (a living holder keeps its lock)", &text);
+        }
+    }
+
+    /// Checks that the lock record has the token of a valid guard.
+    fn check_record(&mut self, world: &World, number: u64, when: &str) {
+        let Some(tracked) = self.holders.get(&number).filter(|it| is_valid(world, it)) else {
+            return;
+        };
+        if !self.keeps_data {
+            return;
+        }
+        world.server().set_time(world.now);
+        let holder = holder_of(world, &world.keys[tracked.key]);
+        if holder.as_deref() != Some(tracked.guard.token().as_bytes()) {
+            let recorded = holder.map(|holder| String::from_utf8_lossy(&holder).into_owned());
+            let Holder { process, guard, key, .. } = tracked;
+            let token = guard.token();
+            let text = format!(
+                "p{process} {when} as {token}, but the server's record of key{key} is {recorded:?}"
+            );
+            self.report(world, "P1 (the server lets go first)", &text);
+        }
+    }
+
+    /// Schedules an audit for `before` nanoseconds before the guard's deadline.
+    fn audit_later(&mut self, world: &World, number: u64, before: Nanos) {
+        let Some(tracked) = self.holders.get(&number) else { return };
+        let end = world.processes[tracked.process].clock.when(tracked.guard.deadline());
+        self.schedule(world, end.saturating_sub(before), Check::Audit { tracked: number });
+    }
+
+    pub(crate) fn audit(&mut self, world: &World, number: u64) {
+        let Some(tracked) = self.holders.get(&number) else { return };
+        if !tracked.guard.is_held() {
+            self.holders.remove(&number);
+            return;
+        }
+        let process = &world.processes[tracked.process];
+        let end = process.clock.when(tracked.guard.deadline());
+        let able = end.max(process.paused_until) + REPORTED_WITHIN;
+        // A lock of the foreign client has no timer.
+        let has_timer = tracked.guard.fence().is_some();
+        if world.now.min(end) > tracked.hold_until {
+            let text = format!("{} is held for longer than max_hold", tracked.guard.token());
+            self.report(world, "P9 (no renewal after the end)", &text);
+        } else if world.now < end {
+            self.check_record(world, number, "has a valid guard just before its deadline");
+            self.check_votes(world, number);
+            let next = if end > world.now + 1 { end - 1 } else { able };
+            self.schedule(world, next, Check::Audit { tracked: number });
+        } else if world.now < able {
+            self.schedule(world, able, Check::Audit { tracked: number });
+        } else if has_timer
+            && process.is_alive
+            && tracked.guard.loss(process.clock.restores_as(world.now)).is_none()
+        {
+            let text = format!(
+                "p{} was not notified that {} is lost",
+                tracked.process,
+                tracked.guard.token()
+            );
+            self.report(world, "P4 (loss is told in time)", &text);
+        }
+    }
+
+    /// P14: renewals collect missing votes. Without faults, one of several renewals must have
+    /// reached each server at a moment when its vote was free.
+    fn check_votes(&mut self, world: &World, number: u64) {
+        let Some(tracked) = self.holders.get(&number).filter(|it| is_valid(world, it)) else {
+            return;
+        };
+        let Some(expiry) = tracked.guard.expiry().map(nanos) else { return };
+        // A request that takes as long as the lease may arrive after the record has expired.
+        let is_short = expiry < 2 * one_way(world);
+        // The watchdog may have to connect first.
+        let in_time = |since| since + RENEWED_OFTEN * expiry + SECOND < world.now;
+        if is_short
+            || !in_time(tracked.extended)
+            || world.plan.late_turns > 0.0
+            || world.tally.faults() > 0
+            || world.plan.weather != Weather::Quorum
+        {
+            return;
+        }
+        let lock = world.keys[tracked.key].lock.as_bytes();
+        world.servers.iter().for_each(|server| server.set_time(world.now));
+        let lacks_it = |server: &&Server| {
+            in_time(server.cut_off_from.1) && server.machine.peek(lock).is_none()
+        };
+        if let Some(server) = world.servers.iter().find(lacks_it) {
+            let text = format!(
+                "{} never got the vote of server {}",
+                tracked.guard.token(),
+                server.number + 1
+            );
+            self.report(world, "P14 (a majority decides)", &text);
+        }
+    }
+
+    /// Checks all guards of a key after a request has run.
+    pub(super) fn check_records(&mut self, world: &World, key: usize) {
+        let of_key = self.holders.iter().filter(|(_, tracked)| tracked.key == key);
+        for number in of_key.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.check_record(world, number, "still has a valid guard");
+        }
+    }
+
+    /// A release returned.
+    pub(crate) fn released(
+        &mut self,
+        world: &World,
+        process: usize,
+        token: &str,
+        in_lease: bool,
+        outcome: &Outcome,
+    ) {
+        world.note(|_| format!("p{process} has released {token}: {outcome:?}"));
+        let is_released = self.released_tokens.contains(token.as_bytes());
+
+        match outcome {
+            Outcome::Lost(_) if in_lease && self.restores_locks => {
+                let text = format!("{token} could not be released within its lease");
+                self.report(world, "P16 (a living holder keeps its lock)", &text);
+            }
+            _ if !self.keeps_data => {}
+            Outcome::Released if !is_released => {
+                let text =
+                    format!("{token} was reported as released, but the server never released it");
+                self.report(world, "P7 (a release tells the truth)", &text);
+            }
+            Outcome::Lost(_) if in_lease => {
+                let text = format!("{token} was reported as lost within its lease");
+                self.report(world, "P7 (a release tells the truth)", &text);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn is_valid(world: &World, tracked: &Holder) -> bool {
+    world.processes[tracked.process].is_alive
+        && tracked.guard.is_valid(world.clock(tracked.process))
+}
