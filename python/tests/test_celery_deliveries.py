@@ -80,6 +80,18 @@ def decorated_dies_once(name):
         os.kill(os.getpid(), signal.SIGKILL)
     return "done"
 
+@app.task(acks_late=True, reject_on_worker_lost=True, soft_time_limit=1)
+@with_redismutex(conn, lambda name: name, blocking=False, on_busy="skip", expiry=4)
+def decorated_limited_dies_once(name):
+    if conn.rpush(f"{name}:runs", 1) == 1:
+        os.kill(os.getpid(), signal.SIGKILL)
+    return "done"
+
+@app.task(soft_time_limit=1)
+@with_redismutex(conn, lambda name: name, blocking=False, on_busy="skip", expiry=0.5)
+def decorated_short_lease(name):
+    return "done"
+
 @app.task(**SKIP)
 def waits(self, name):
     conn.rpush(f"{name}:runs", 1)
@@ -138,8 +150,16 @@ def test_duplicate_of_a_running_delivery_is_skipped_and_keeps_its_result(worker,
     eventually(lambda: conn.llen(f"{key}:runs") == 2, 20)
 
 
-def test_redelivery_is_requeued_before_its_time_limit(worker, key):
-    assert worker.send("limited_dies_once", key).get(timeout=60) == "done"
+@pytest.mark.parametrize("task", ["limited_dies_once", "decorated_limited_dies_once"])
+def test_redelivery_is_requeued_before_its_time_limit(worker, key, task):
+    assert worker.send(task, key).get(timeout=60) == "done"
+
+
+def test_decorator_skips_a_requeued_retry_after_one_lease_in_all(worker, conn, key):
+    conn.set(key, "another client", ex=60)
+    result = worker.send("decorated_short_lease", key, retries=1)
+    assert result.get(timeout=30) is None
+    assert f"requeued tasks.decorated_short_lease[{result.id}]" in worker.log()
 
 
 def test_requeued_duplicate_is_still_ignored(worker, conn, key):

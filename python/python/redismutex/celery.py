@@ -10,18 +10,17 @@ import contextlib
 import difflib
 import hashlib
 import inspect
-import math
 import re
-import time
 from collections.abc import Mapping
-from typing import Any, Callable, NoReturn, Optional, Union
+from typing import Any, Callable, Optional, Union
 
 from celery.app import utils as celery_utils
 from celery.app.task import Task
-from celery.exceptions import Ignore, Reject, SoftTimeLimitExceeded
+from celery.exceptions import Ignore, Reject
 from kombu.utils.json import dumps
 
 from . import _core
+from ._frameworks.celery_task import log_name, time_limited_wait
 from ._frameworks.common import connect, log_skip, logger, renewing
 from ._settings import OnBusy
 from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError, MutexUnavailableError
@@ -35,8 +34,6 @@ _OPTIONS = ("mutex_conn", "mutex_key", "mutex_on_busy", "mutex_settings")
 _LONGEST_TEXT = 200
 # How often a delivery that waits for its predecessor checks who holds the lock.
 _POLL_SECONDS = 1.0
-# How much of its time limit a delivery may spend on that wait; the rest is for the body.
-_WAIT_SHARE = 0.1
 # Has the tag of a requeued delivery that saw a holder with the same tag.
 _DUPLICATE_HEADER = "redismutex_duplicate_of"
 
@@ -126,7 +123,7 @@ class MutexTask(Task):  # type: ignore[misc]
     def _mutex(self) -> _TaggedMutex:
         if self._conn() is None:
             raise MutexConfigError(f"{self.name} has no server for its lock: set mutex_conn or app.conf.mutex_conn")
-        settings = {"label": _log_name(self), **_settings(self.mutex_settings)}
+        settings = {"label": log_name(self), **_settings(self.mutex_settings)}
         mutex: _TaggedMutex = connect(_TaggedMutex, self._conn(), settings)
         return mutex
 
@@ -164,7 +161,7 @@ class _Delivery:
     def __init__(self, task: MutexTask, mutex: _TaggedMutex, key: str) -> None:
         request = task.request
         self.mutex = mutex
-        self.name = _log_name(task)
+        self.name = log_name(task)
         #: The last holder that was seen, for the log.
         self.holder: Optional[Holder] = None
         self._task = task
@@ -186,14 +183,7 @@ class _Delivery:
 
     def acquire(self) -> Guard:
         """Raises `Ignore` for a duplicate, and the errors of `RedisMutex.acquire`."""
-        guard = self.mutex.try_acquire(self._key)
-        try:
-            guard = guard or self._wait_for_predecessor()
-        except SoftTimeLimitExceeded:
-            # A limit on the worker's command line is not visible to the task.
-            if not self._from_broker:
-                raise
-            self._requeue()
+        guard = self.mutex.try_acquire(self._key) or self._wait_for_predecessor()
         try:
             # No predecessor is left, so a refusal from here on means that the lock is busy.
             guard = guard or self.mutex.acquire(self._key)
@@ -226,33 +216,24 @@ class _Delivery:
 
     def _wait_for_predecessor(self) -> Optional[Guard]:
         """The lock, if a predecessor has handed it over."""
-        hard, soft = self._task.request.timelimit or (None, None)
-        limit = min(hard or self._task.time_limit or math.inf, soft or self._task.soft_time_limit or math.inf)
-        until = time.monotonic() + limit * _WAIT_SHARE
-        while True:
-            self.holder = holder = self.mutex.holder(self._key)
-            if not self._from_broker:
-                return None
-            if holder is not None and holder.value.endswith(self._tag):
-                self._saw_duplicate |= self._has_duplicates
-            elif holder is not None:
-                # The marker may expire during the wait for this holder.
-                self._ignore_if_finished()
-            if holder is None or not self._is_predecessor(holder):
-                return None
-            left = until - time.monotonic()
-            if left <= 0:
-                self._requeue()
-            with contextlib.suppress(BlockTimeExceedError):
-                return self.mutex.acquire(self._key, blocking=True, block_time=min(left, _POLL_SECONDS))
+        if not self._from_broker:
+            self.holder = self.mutex.holder(self._key)
+            return None
+        with time_limited_wait(self._task, self._key, self._requeue_headers) as time_left:
+            while True:
+                self.holder = holder = self.mutex.holder(self._key)
+                if holder is not None and holder.value.endswith(self._tag):
+                    self._saw_duplicate |= self._has_duplicates
+                elif holder is not None:
+                    # The marker may expire during the wait for this holder.
+                    self._ignore_if_finished()
+                if holder is None or not self._is_predecessor(holder):
+                    return None
+                with contextlib.suppress(BlockTimeExceedError):
+                    return self.mutex.acquire(self._key, blocking=True, block_time=min(time_left(), _POLL_SECONDS))
 
-    def _requeue(self) -> NoReturn:
-        """Sends the message again, with a new time limit. `Reject` would need `acks_late`, and
-        `retry` would use up an attempt."""
-        headers = {**(self._task.request.headers or {}), _DUPLICATE_HEADER: self._saw_duplicate and self._tag}
-        self._task.signature_from_request().apply_async(headers=headers)
-        logger.warning("requeued %s: its time limit is too short to wait for %r", self.name, self._key)
-        raise Ignore
+    def _requeue_headers(self) -> dict[str, Any]:
+        return {_DUPLICATE_HEADER: self._saw_duplicate and self._tag}
 
     def _is_predecessor(self, holder: Holder) -> bool:
         if ":" not in holder.value:
@@ -269,11 +250,6 @@ class _Delivery:
 
 def _settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     return renewing({"blocking": settings.get("block_time", 0) != 0, **settings})
-
-
-def _log_name(task: MutexTask) -> str:
-    """As Celery's log names the task."""
-    return f"{task.name}[{task.request.id}]"
 
 
 def _digest(task_id: object) -> str:

@@ -7,7 +7,8 @@ import functools
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union, cast, overload
 
-from ._frameworks.common import connect, is_repeated_task, log_skip, logger, without_frames
+from ._frameworks.celery_task import acquire_if_repeated
+from ._frameworks.common import connect, log_skip, logger, without_frames
 from ._frameworks.deferred import is_coroutine_function, late_function, late_result
 from ._keys import Key
 from ._mutex.base import check_settings
@@ -21,7 +22,6 @@ from ._settings import (
     Seconds,
     Way,
     count,
-    seconds,
 )
 from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError
 from .mutex import RedisMutex
@@ -115,15 +115,14 @@ class with_redismutex:
 
         @functools.wraps(function)
         def locked(*args: Any, **kwargs: Any) -> Any:
-            guard = holder = None
+            guard: Any = None
+            holder = None
             mutex, key = current.locate(self._key_for(args, kwargs))
             try:
                 try:
-                    if self.on_busy == "skip" and is_repeated_task(function):
-                        # Outlasts the lease of a worker that was killed.
-                        guard = mutex.acquire(key, blocking=True, block_time=_past_expiry(mutex))
-                    else:
-                        guard = self._acquire(mutex, key)
+                    if self.on_busy == "skip":
+                        guard = acquire_if_repeated(function, mutex, key)
+                    guard = guard or self._acquire(mutex, key)
                 except (MutexLockError, BlockTimeExceedError) as busy:
                     self._raise_unless_skipped(busy, args)
                     with contextlib.suppress(MutexError):
@@ -290,14 +289,6 @@ class _Current:
         if made[0] is not conn or made[1] is None:
             made = self._made = (conn, connect(self._kind, conn, self._decorator._settings))
         return made[1], key
-
-
-def _past_expiry(mutex: RedisMutex) -> Optional[float]:
-    """A `block_time` beyond one lease, and no shorter than that of a mutex that waits."""
-    block_time = mutex.block_time if mutex.blocking else 0
-    if block_time is None:
-        return None
-    return max(seconds("block_time", block_time), seconds("expiry", mutex.expiry) + 1)
 
 
 def _name(function: Any) -> str:

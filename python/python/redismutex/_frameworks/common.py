@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import logging
-import sys
 from collections.abc import Mapping
 from typing import Any, Optional
 
@@ -52,16 +51,6 @@ def connect(kind: Any, conn: Any, settings: Mapping[str, Any]) -> Any:
     except (MutexConfigError, TypeError) as error:
         del conn
         raise without_frames(error) from error.__cause__
-
-
-def is_repeated_task(function: Any) -> bool:
-    """Whether `function` is the body of the Celery task that a worker retries or has received
-    again. Its earlier delivery may still hold the lock."""
-    state = sys.modules.get("celery._state")
-    task = None if state is None else state.get_current_task()
-    if task is None or task.request.is_eager or inspect.unwrap(task.run) is not inspect.unwrap(function):
-        return False
-    return bool(task.request.retries or (task.request.delivery_info or {}).get("redelivered"))
 
 
 def log_skip(name: str, key: Optional[Key], holder: Optional[Holder]) -> None:
