@@ -23,8 +23,8 @@ import redismutex
 from conftest import Server, eventually, leftovers
 from redismutex import RedisMutex
 from redismutex._runtime import scheduler
-from redismutex._runtime.lease_monitor import Watch
-from redismutex._runtime.scheduler import Background
+from redismutex._runtime.lease_monitor import LeaseMonitor
+from redismutex._runtime.scheduler import Scheduler
 
 OURS = (str(Path(redismutex.__file__).parent), __file__)
 
@@ -121,12 +121,12 @@ def test_background_outlasts_an_interrupted_beginning(monkeypatch: pytest.Monkey
         raise TimeLimit
 
     done = threading.Event()
-    for begin in (Background, Watch):
+    for begin in (Scheduler, LeaseMonitor):
         worker: Any = begin()
         with monkeypatch.context() as patched, pytest.raises(TimeLimit):
             patched.setattr(scheduler, "start", interrupted)
-            worker.add(*((0.0, done.set) if begin is Background else (mock.Mock(expiry=1.0),)))
+            worker.add(*((0.0, done.set) if begin is Scheduler else (mock.Mock(expiry=1.0),)))
         done.clear()
-        lease = mock.Mock(expiry=1.0, look=lambda: done.set())
-        worker.add(*((0.0, done.set) if begin is Background else (lease,)))
+        lease = mock.Mock(expiry=1.0, check=lambda: done.set())
+        worker.add(*((0.0, done.set) if begin is Scheduler else (lease,)))
         assert done.wait(5)

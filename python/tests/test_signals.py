@@ -141,7 +141,7 @@ else:
         def add(self, lease):
             interrupt()
             super().add(lease)
-    lease_monitor._watch()._leases = Leases()
+    lease_monitor._monitor()._leases = Leases()
 with RedisMutex(url, renew=True).acquire_lock(key + "2"):
     print("acquired")
 """

@@ -4,13 +4,11 @@
 
     mutex = RedisMutex("redis://localhost:6379/1", renew=True)
     with mutex.acquire_lock("nightly-import"):
-        ...  # nobody else is in here
+        ...  # only one process runs this at a time
 
-Without `renew=True` the lock lasts for 7 s. `help(redismutex.RedisMutex)` explains all settings.
-
-For asyncio there is `redismutex.aio`, for functions `redismutex.with_redismutex` and
-`redismutex.once` (one run in each hour, on however many hosts), for Celery
-`redismutex.celery`, for Django `redismutex.django`, for APScheduler `redismutex.apscheduler`.
+Use `redismutex.aio` for asyncio. `redismutex.with_redismutex` runs a function under a lock, and
+`redismutex.once` runs a function once per period across all hosts. Integrations:
+`redismutex.celery`, `redismutex.django` and `redismutex.apscheduler`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`python -m redismutex`: the command line, which is a program of its own."""
+"""`python -m redismutex`: runs the command line, which is a separate executable."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import shutil
 import sys
 
 _MISSING = """\
-redismutex: the command line is not installed; the Python package does not bring it. In a checkout, run
+redismutex: the command line is not installed; the Python package does not include it. In a checkout, run
     cargo install --path crates/redismutex-cli --locked
 and make sure that its directory, usually ~/.cargo/bin, is on PATH."""
 
@@ -15,10 +15,10 @@ and make sure that its directory, usually ~/.cargo/bin, is on PATH."""
 def main() -> None:
     program = shutil.which("redismutex")
     if program is None:
-        # As a shell says that there is no such command.
+        # 127 is the shell's exit code for "command not found".
         print(_MISSING, file=sys.stderr)
         sys.exit(127)
-    # In the place of this process: signals and the terminal are its own.
+    # Replace this process, so that the command line receives the signals and owns the terminal.
     os.execv(program, ["redismutex", *sys.argv[1:]])
 
 

@@ -1,5 +1,4 @@
-"""What happens to a release that fails when a `with` block ends: the block's own error comes
-first."""
+"""`with` blocks of locks: detects a nested acquisition, and handles a failed release on exit."""
 
 from __future__ import annotations
 
@@ -21,8 +20,8 @@ _ENTER_FUNCTIONS = _ENTER_METHODS | {"enter", "_enter"}
 
 
 def _is_with_statement(frame: FrameType) -> bool:
-    """Whether the block that `frame` enters is a `with` statement's. `ExitStack` and other code
-    that calls `__enter__` by name may leave the exit to another thread or task."""
+    """Whether `frame` was called by a `with` statement. `ExitStack` and other code that calls
+    `__enter__` explicitly may exit the block in another thread or task."""
     while frame.f_back is not None:
         is_generator = frame.f_code.co_flags & _GENERATOR_FLAGS
         is_context_manager = is_generator and frame.f_back.f_code.co_name in _ENTER_METHODS
@@ -32,7 +31,7 @@ def _is_with_statement(frame: FrameType) -> bool:
     return _ENTER_METHODS.isdisjoint(frame.f_code.co_names)
 
 
-# The guards are weakly referenced: one that is thrown away must still be released.
+# Weak references, so that a dropped guard is still released.
 _blocks: ContextVar[tuple[tuple[Flow, weakref.ref[Any]], ...]] = ContextVar("redismutex_blocks", default=())
 
 
@@ -45,9 +44,9 @@ def enter_block(guard: Any) -> None:
 
 
 def enclosing_tokens(name: Name) -> list[str]:
-    """The owner tokens of the locks called `name` whose blocks the running flow is in.
+    """The owner tokens of the enclosing `with` blocks whose lock is called `name`.
 
-    They may be locks on other servers: the caller compares them with the holder's token."""
+    The locks may be on other servers, so the caller compares the tokens with the holder's."""
     tokens = []
     for flow, reference in _blocks.get():
         guard = reference()
@@ -57,7 +56,7 @@ def enclosing_tokens(name: Name) -> list[str]:
 
 
 def self_wait_error(key: Key, waits: bool) -> MutexLockError:
-    """The error of an acquisition whose own thread or task holds the lock."""
+    """The error for a thread or task that tries to acquire a lock that it already holds."""
     message = (
         f"{key!r} is held by this thread or task already, which would wait for itself: the lock is not "
         "reentrant, so acquire it once, outside of the recursive or nested call"
@@ -65,13 +64,13 @@ def self_wait_error(key: Key, waits: bool) -> MutexLockError:
     return _SelfWaitError(message, key) if waits else MutexLockError(message, key)
 
 
-def after_block(error: Optional[BaseException], failure: MutexError, on_lost: str) -> None:
-    """Raises `failure`, by which the release at the end of a block ended, unless it is only to be
-    logged. `error`: what the block raised."""
+def handle_release_error(error: Optional[BaseException], failure: MutexError, on_lost: str) -> None:
+    """Raises or logs `failure`, the error of the release at the end of a `with` block. `error` is
+    the block's own exception, which takes precedence."""
     if error is not None:
         logger.warning("the lock could not be released after an error: %s", failure)
         if hasattr(error, "add_note"):
             error.add_note(f"and the lock could not be released: {failure}")
     elif on_lost != "log" or not isinstance(failure, LockLost):
-        # A loss is in the log already.
+        # With `on_lost="log"`, the guard has already logged the loss.
         raise failure

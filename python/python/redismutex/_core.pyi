@@ -1,4 +1,4 @@
-"""The mechanism, written in Rust. Private: use `redismutex` and `redismutex.aio`."""
+"""The Rust extension module. Private: use `redismutex` and `redismutex.aio`."""
 
 from collections.abc import Callable
 from types import TracebackType
@@ -7,7 +7,7 @@ from typing import Any, ClassVar, final
 from typing_extensions import Self, TypeAlias
 
 from ._keys import Name
-from ._types import HolderParts, NativeSettings, Server, TurnOver, When
+from ._types import HolderParts, NativeSettings, Schedule, Server, SkippedRun
 
 __version__: str
 __all__ = [
@@ -51,7 +51,7 @@ __all__ = [
     "url_address",
 ]
 
-# --- the limits and defaults of the settings, in seconds
+# --- Defaults and limits of the settings, in seconds
 
 DEFAULT_BLOCK_TIME: float
 DEFAULT_DELAY: float
@@ -61,17 +61,18 @@ SHORTEST_EXPIRY: float
 LONGEST: float
 
 def now() -> int:
-    """The clock that leases are measured by, in nanoseconds."""
+    """The lease clock, in nanoseconds."""
 
 def settle() -> None:
-    """The process ends: waits, but not for long, for what was thrown away, and has what is thrown
-    away from now on waited for in the same way."""
+    """Called at exit: waits briefly for the releases of dropped guards. Guards that are dropped
+    later also wait briefly for their release."""
 
-# --- what `with` blocks enter and leave
+# --- Context managers
 
 class Block:
-    """The base of all that holds a lock for a `with` block; no exception of a signal handler comes
-    between it and the block. A subclass has `_enter()`, `_leave(error)` and `_give_back()`."""
+    """The base of the blocking context managers. Native code, so that a signal handler cannot raise
+    between `__enter__` and the block. A subclass defines `_enter()`, `_leave(error)` and
+    `_give_back()`."""
 
     def __new__(cls, *_args: Any, **_options: Any) -> Self: ...
     def __enter__(self) -> Self: ...
@@ -81,48 +82,47 @@ class Block:
 
 @final
 class Unentered:
-    """Belongs to what `acquire_lock` returns. Thrown away before a block has entered that, it leaves
-    the lock to the thread; but where an exception ends the caller, to nobody."""
+    """Owned by a `HeldMutex`. If dropped before a `with` block is entered, moves the hold to the
+    thread's stack. If an exception is unwinding the caller, the lock is released instead."""
 
     def __new__(cls, hold: Any, reference: Any, kept: dict[Any, Any]) -> Unentered: ...
 
 @final
 class Finalizer:
-    """Calls `work` when its owner is thrown away."""
+    """Calls `work` when dropped."""
 
     def __new__(cls, work: Callable[[], None]) -> Finalizer: ...
     def run(self) -> None:
-        """Calls it now, unless that is done."""
+        """Calls `work` now, at most once."""
 
     def cancel(self) -> None: ...
 
-# --- natively, blocking
+# --- Native transport, blocking
 
 @final
 class Mutex:
-    """A connection and settings."""
+    """A native connection with lock settings."""
 
     def __new__(cls, server: Server, expiry: float | None) -> Mutex:
-        """`expiry`: how long the first locks last, in seconds; `None`: the default of the server."""
+        """`expiry`: the lease of the first locks, in seconds; `None` for the server's default."""
 
     def configured(self, settings: NativeSettings) -> Mutex:
-        """The same connection with these settings."""
+        """A mutex with these settings that shares the connection."""
 
     def acquire(self, key: Name, token: str | None = None) -> Guard: ...
     def try_acquire(self, key: Name, token: str | None = None) -> Guard | None: ...
     def adopt(self, key: Name, token: str) -> Guard:
-        """Takes over the lock that stands under `token`."""
+        """Takes over the lock whose owner token is `token`."""
 
-    def once(self, key: Name, when: When, retries: int) -> Guard | TurnOver:
-        """The lock under which the run of this period goes on; or the run that there was and when
-        the next is due."""
+    def once(self, key: Name, when: Schedule, retries: int) -> Guard | SkippedRun:
+        """The guard of this period's run, or else the last run and the next due time."""
 
     def holder(self, key: Name) -> HolderParts | None: ...
     def release_by_force(self, key: Name) -> bool: ...
 
 @final
 class Guard:
-    """A lock that is held. Dropped, it is given back by the background."""
+    """A held lock. If dropped, the lock is released in the background."""
 
     @property
     def value(self) -> str: ...
@@ -130,7 +130,7 @@ class Guard:
     def fence(self) -> int | None: ...
     @property
     def due(self) -> float | None:
-        """Since when the run is due that goes on under it; `None`: there is none."""
+        """The due time of the run under this lock; `None` unless acquired by `once`."""
 
     def remaining(self) -> float: ...
     def renewal_fault(self) -> str | None:
@@ -139,61 +139,61 @@ class Guard:
     def is_valid(self) -> bool: ...
     def is_lost(self) -> bool: ...
     def lost_within(self, seconds: float) -> bool:
-        """Waits for up to this many seconds for the loss; returns whether it came."""
+        """Waits up to `seconds` and returns whether the lock is lost."""
 
     def extend(self, expiry: float) -> None: ...
     def note_end(self, exit_code: int) -> None:
-        """Notes how the run of a period went."""
+        """Records the exit code of the period's run on the server."""
 
     def release(self) -> None: ...
     def leak(self) -> None: ...
     def give_back(self) -> None:
-        """Gives it back in the background, unless that is done."""
+        """Releases the lock in the background, unless already released."""
 
-# --- natively, in an event loop
+# --- Native transport, asyncio
 
 @final
 class Reactor:
-    """What one event loop has to do for its connections."""
+    """Drives the connections of one event loop."""
 
     def __new__(cls) -> Reactor: ...
     def fileno(self) -> int:
-        """The bell, to be watched."""
+        """The wake-up descriptor, which the event loop must watch for reading."""
 
     def turn(self, fd: int | None = None) -> tuple[list[int], list[int], list[int], list[int]] | None:
-        """Reads and writes `fd` if it is given, then does whatever there is to do. Completes the
-        futures of what is done. Returns which sockets to read, no more to read, to write, no more
-        to write, where that changed."""
+        """Reads and writes `fd`, if given, then runs pending work and completes finished futures.
+        If the sockets to watch have changed, returns four lists: start reading, stop reading, start
+        writing, stop writing."""
 
 @final
 class Operation:
-    """Begun with `start`, ended with `result` or `cancel`."""
+    """An asynchronous request: call `start`, then `result` or `cancel`."""
 
     def start(self, awaited: Any) -> None:
-        """Begins with the reactor's next turn, to be taken right after. `awaited`: a weak reference
-        to the future that is completed at its end."""
+        """Queues the operation; call `Reactor.turn` next. `awaited` is a weak reference to the
+        future to complete."""
 
     def cancel(self) -> None:
-        """Cancels it, and releases what it has acquired."""
+        """Cancels the operation and releases any lock that it acquired."""
 
     def result(self) -> Any: ...
 
 @final
 class AsyncMutex:
-    """A connection that an event loop reads, and settings."""
+    """A native connection driven by an event loop, with lock settings."""
 
     def __new__(cls, reactor: Reactor, server: Server, expiry: float | None) -> AsyncMutex: ...
     def configured(self, settings: NativeSettings) -> AsyncMutex: ...
     def acquire(self, key: Name, token: str | None = None) -> Operation: ...
     def try_acquire(self, key: Name, token: str | None = None) -> Operation: ...
     def adopt(self, key: Name, token: str) -> Operation: ...
-    def once(self, key: Name, when: When, retries: int) -> Operation: ...
+    def once(self, key: Name, when: Schedule, retries: int) -> Operation: ...
     def holder(self, key: Name) -> Operation: ...
     def release_by_force(self, key: Name) -> Operation: ...
 
 @final
 class AsyncGuard:
-    """A lock that is held. Dropped, it is given back; the socket is never waited for."""
+    """A held lock. If dropped, the lock is released without blocking on the socket."""
 
     @property
     def value(self) -> str: ...
@@ -201,7 +201,7 @@ class AsyncGuard:
     def fence(self) -> int | None: ...
     @property
     def due(self) -> float | None:
-        """Since when the run is due that goes on under it; `None`: there is none."""
+        """The due time of the run under this lock; `None` unless acquired by `once`."""
 
     def remaining(self) -> float: ...
     def renewal_fault(self) -> str | None:
@@ -217,33 +217,33 @@ class AsyncGuard:
     def release(self) -> Operation: ...
     def leak(self) -> None: ...
     def give_back(self) -> None:
-        """Gives it back in the background, unless that is done."""
+        """Releases the lock in the background, unless already released."""
 
-# --- the lock over the user's own client
+# --- State machines for the client transport
 
 @final
 class Request:
-    """To be made with an `Exchange`."""
+    """A lock request, which an `Exchange` executes."""
 
 @final
 class Dialect:
-    """What the server of a client understands, as far as is known."""
+    """The commands that a client's server is known to accept."""
 
     def __new__(cls, has_scripts: bool) -> Dialect: ...
     @property
     def has_queue(self) -> bool:
-        """Whether waiters can stand in the server's queue."""
+        """Whether waiters can join the queue on the server."""
 
     def take_warning(self) -> str | None:
-        """Returns a new fallback once: what it costs, and what the server said."""
+        """Returns each new fallback once, as its consequence followed by the server's error."""
 
 @final
 class Run:
-    """A script to be run."""
+    """A call of a Lua script."""
 
     @property
     def source(self) -> str | None:
-        """The script in full, to be sent by `EVAL`; `None`: the server may know its digest."""
+        """The source to send with `EVAL`; `None` to try `EVALSHA` with `digest`."""
 
     @property
     def digest(self) -> str: ...
@@ -257,8 +257,8 @@ class Run:
 
 @final
 class Change:
-    """A command to be sent if `token` stands under `lock`, in one step with looking. The reply is 1
-    if it did, else 0."""
+    """A compare-and-set: send `words` atomically if the value of `lock` is `token`. The reply is 1
+    if the token matched, else 0."""
 
     @property
     def lock(self) -> bytes: ...
@@ -268,45 +268,45 @@ class Change:
     def words(self) -> list[bytes]: ...
     @property
     def unless_lasting(self) -> int | None:
-        """Where the lock lasts for that many milliseconds, nothing needs to be sent."""
+        """Skip the command if the key's `PTTL` is at least this many milliseconds."""
 
 @final
 class Exchange:
-    """One request on its way, by a script, or by plain commands where scripts are refused."""
+    """Executes one `Request` as a script, or as plain commands if the server refuses scripts."""
 
     def __new__(cls, dialect: Dialect, request: Request) -> Exchange: ...
     def step(self) -> Run | Change | list[bytes] | None:
-        """A script, a change, or the words of a command; `None`: this object is the reply."""
+        """The next script, compare-and-set or plain command to send; `None` when finished."""
 
     def answered(self, reply: Any) -> None: ...
 
 @final
 class Fault:
-    """Why there is no reply."""
+    """An error, passed to `answered` instead of a reply."""
 
     @staticmethod
     def of_server(error: str) -> Fault:
-        """The server refused, with these words."""
+        """The server replied with this error."""
 
     @staticmethod
     def unknown(why: str) -> Fault:
-        """Nobody knows whether the server ran the request."""
+        """The server may or may not have executed the request."""
 
 @final
 class Done:
-    """An operation is over."""
+    """The last step of an operation."""
 
     @property
     def value(self) -> Any:
-        """What came of it."""
+        """The operation's result."""
 
-# What an operation says is to be done next: a request, a number of seconds to wait, or nothing.
-# Its method `answered` takes the `Exchange` that has made the request.
+# An operation's next step: a request, a pause in seconds, or its result. After a request, pass the
+# finished `Exchange` to the operation's `answered`.
 _Step: TypeAlias = Request | float | Done
 
 @final
 class Acquisition:
-    """An acquisition on its way."""
+    """The state machine that acquires a lock."""
 
     def __new__(
         cls,
@@ -316,14 +316,14 @@ class Acquisition:
         has_scripts: bool,
         giver: str | None,
     ) -> Acquisition:
-        """`giver`: takes over the lock that stands under this owner token, and none else."""
+        """`giver`: the owner token of a lock to adopt, instead of acquiring a free lock."""
 
     def step(self, is_first: bool) -> _Step:
-        """Done with a `Grant`. `is_first` is ignored."""
+        """The result is a `Grant`. `is_first` is ignored."""
 
     def answered(self, reply: Any) -> None: ...
     def look(self) -> None:
-        """The lock may be free: the next step is a request."""
+        """Makes the next step a request, because the lock may be free."""
 
     def defer_queue(self) -> None:
         """Sends requests without a queue entry until `join_queue` is called."""
@@ -332,14 +332,15 @@ class Acquisition:
         """Queues as a waiter that is woken on `channel`, or as one that polls."""
 
     def without_scripts(self) -> None:
-        """The server runs no scripts after all. To be told before the reply that goes with it."""
+        """Switches to plain commands. Call it before passing on the reply that revealed the
+        refusal."""
 
     def cleanup(self) -> Cleanup | None:
-        """Releases what it may have acquired; `None`: nothing."""
+        """The operation that releases a possible grant; `None` if there cannot be a grant."""
 
 @final
 class Grant:
-    """A lock that is held."""
+    """The lease of a held lock."""
 
     @property
     def token(self) -> str: ...
@@ -347,7 +348,7 @@ class Grant:
     def fence(self) -> int | None: ...
     @property
     def due(self) -> float | None:
-        """Since when the run is due that goes on under it; `None`: there is none."""
+        """The due time of the run under this lock; `None` unless acquired by `once`."""
 
     def remaining(self) -> float: ...
     def renewal_fault(self) -> str | None:
@@ -356,7 +357,7 @@ class Grant:
     def is_valid(self) -> bool: ...
     def is_lost(self) -> bool: ...
     def renewal_due(self) -> float:
-        """In how many seconds it is to be renewed."""
+        """Seconds until the next renewal."""
 
     def renew(self) -> Extension: ...
     def extend(self, expiry: float) -> Extension: ...
@@ -366,22 +367,22 @@ class Grant:
 
 @final
 class Once:
-    """A request to do the run of a period on its way."""
+    """The state machine that claims the run of a period."""
 
     def __new__(
         cls,
         key: Name,
         token: str,
         settings: NativeSettings,
-        when: When,
+        when: Schedule,
         retries: int,
     ) -> Once: ...
     @staticmethod
-    def check(when: When) -> None:
-        """Raises for a schedule that is invalid."""
+    def check(when: Schedule) -> None:
+        """Raises if the schedule is invalid."""
 
     def step(self, is_first: bool) -> _Step:
-        """Done with a `Grant`, or with the run that had the turn and when the next one is due."""
+        """The result is a `Grant`, or else the last run and the next due time."""
 
     def answered(self, reply: Any) -> None: ...
     def look(self) -> None: ...
@@ -389,33 +390,32 @@ class Once:
 
 @final
 class NoteEnd:
-    """The end of a run on its way to the server."""
+    """The state machine that records a run's exit code."""
 
     def step(self) -> _Step: ...
     def answered(self, reply: Any) -> None: ...
 
 @final
 class Extension:
-    """A renewal or an extension on its way."""
+    """The state machine that renews or extends a lease."""
 
     def step(self) -> _Step:
-        """Done with the seconds until the next renewal, or `None` where nothing is left to
-        renew."""
+        """The result is the seconds until the next renewal, or `None` if the lease has ended."""
 
     def answered(self, reply: Any) -> None: ...
 
 @final
 class Release:
-    """A lock on its way back."""
+    """The state machine that releases a lock."""
 
     def step(self) -> _Step: ...
     def answered(self, reply: Any) -> None: ...
     def cleanup(self) -> Cleanup:
-        """The same for the background."""
+        """Continues the release as a background operation."""
 
 @final
 class Cleanup:
-    """Gives back what is left of an acquisition or a release."""
+    """Releases a lock that an abandoned acquisition or release may have left behind."""
 
     @property
     def is_in_doubt(self) -> bool:
@@ -426,11 +426,11 @@ class Cleanup:
 
 @final
 class ForcedRelease:
-    """Takes a lock away from its holder."""
+    """The state machine that releases a lock regardless of its holder."""
 
     def __new__(cls, key: Name) -> ForcedRelease: ...
     def step(self) -> _Step:
-        """Done with whether anybody held it."""
+        """The result is whether the lock was held."""
 
     def answered(self, reply: Any) -> None: ...
 
@@ -439,7 +439,7 @@ def inspected(key: Name, reply: Any) -> HolderParts | None: ...
 
 @final
 class PrivateServer:
-    """What is agreed on about the private server of a user, with the command line too."""
+    """The paths and options of a user's private server, shared with the command line."""
 
     VARIABLE: ClassVar[str]
     LOCK: ClassVar[str]
@@ -456,6 +456,6 @@ class PrivateServer:
     def former_directories(runtime_dir: str | None, temp_dir: str | None, user: int) -> list[str]: ...
 
 def url_address(url: str) -> str:
-    """A URL without its logins and parameters. Raises `ValueError`, which repeats nothing of it."""
+    """The URL without credentials and parameters. A `ValueError` never quotes the URL."""
 
 def unquote_url(url: str) -> str: ...

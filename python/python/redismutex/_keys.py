@@ -1,4 +1,4 @@
-"""Marks the keys that include a mutex's prefix, so that a lookup does not add it again."""
+"""Lock keys: the accepted types, their names in Redis, and a marker for prefixed keys."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ if TYPE_CHECKING:
     from pathlib import PurePath
     from uuid import UUID
 
-# What a user may call a lock, and what it is called in Redis.
+# `Key` is a key as the user passes it; `Name` is the key in Redis.
 Key = Union[str, bytes, int]
 Name = Union[str, bytes]
-# What is accepted as a key. At run time any object will do whose `str()` is the same everywhere.
+# At run time, any object is accepted whose `str()` is equal in every process.
 KeyLike = Union[Key, float, "UUID", "PurePath", "Enum", tuple[Any, ...]]
 
 
 def as_bytes(key: Key) -> bytes:
-    """As the server knows it."""
+    """The key as it is sent to the server."""
     name = key_name(key)
     return name if isinstance(name, bytes) else name.encode(errors="surrogatepass")
 
@@ -31,8 +31,8 @@ def key_name(key: object) -> Name:
     if isinstance(key, (bytearray, memoryview)):
         return bytes(key)
     name = f"{key}" if isinstance(key, int) else str(key)
-    # None and booleans are mistakes. An address or a set's order differs from process to process,
-    # and each would lock a key of its own.
+    # None and booleans are mistakes. A memory address or the order of a set differs between
+    # processes, so each process would lock a different key.
     if key is None or isinstance(key, (bool, set, frozenset)) or " at 0x" in name:
         raise TypeError(
             "a key is str, bytes, a number, or an object whose str() is the same in every process, "
@@ -42,7 +42,7 @@ def key_name(key: object) -> Name:
 
 
 class _PrefixedStr(str):
-    """A key that includes its prefix. Pickled, it is a plain `str`."""
+    """A key that includes its prefix, so a lookup must not add it again. Pickles as a `str`."""
 
     __slots__ = ()
 
@@ -51,7 +51,7 @@ class _PrefixedStr(str):
 
 
 class _PrefixedBytes(bytes):
-    """As `_PrefixedStr`."""
+    """The `bytes` counterpart of `_PrefixedStr`."""
 
     __slots__ = ()
 
@@ -68,6 +68,6 @@ def is_prefixed(key: object) -> bool:
 
 
 def mark_key(error: MutexError, has_prefix: bool) -> None:
-    """The core makes an error's `key` anew, without the mark."""
+    """Restores the prefix marker, which is missing from the `key` of an error from `_core`."""
     if has_prefix and isinstance(error.key, (str, bytes)):
         error.key = prefixed(error.key)

@@ -1,6 +1,6 @@
-"""How a mutex behaves: which settings there are, what they may be, and which contradict each other.
+"""The settings of a mutex: types, defaults and validation.
 
-Must not know how a lock is acquired.
+Pickled mutexes refer to `UnsetInt` and `UnsetFloat` by this module's name.
 """
 
 from __future__ import annotations
@@ -20,22 +20,21 @@ from ._types import Failover, NativeSettings
 from .errors import MutexConfigError
 
 Seconds = Union[SupportsFloat, timedelta]
-#: What happens at the end of a `with` block whose lock was lost.
+#: The action at the end of a `with` block whose lock was lost.
 OnLost = Literal["raise", "log"]
-#: What a function does whose lock is busy.
+#: The action of a decorated function or task whose lock is busy.
 OnBusy = Literal["raise", "skip", "retry"]
-#: What a server does that may have forgotten grants.
+#: Whether a restarted server waits for earlier leases to end before granting locks.
 AfterRestart = Literal["settle", "grant_at_once"]
-#: How the server is reached.
-Way = Literal["auto", "native", "client"]
+TransportChoice = Literal["auto", "native", "client"]
 
 
 class UnsetInt(int):
-    """A default. It contradicts no other setting: nobody has asked for it."""
+    """Marks a default value, which is exempt from the checks for conflicting settings."""
 
 
 class UnsetFloat(float):
-    """As `UnsetInt`."""
+    """The `float` counterpart of `UnsetInt`."""
 
 
 DEFAULT_BLOCK_TIME = UnsetInt(_core.DEFAULT_BLOCK_TIME)
@@ -44,7 +43,7 @@ DEFAULT_EXPIRY = UnsetInt(_core.DEFAULT_EXPIRY)
 
 
 class AsSet(Enum):
-    """In the place of a setting for one call: that of the mutex."""
+    """The default of a per-call option: use the setting of the mutex."""
 
     AS_SET = "that of the mutex"
 
@@ -56,10 +55,10 @@ AS_SET = AsSet.AS_SET
 
 
 def seconds(name: str, value: Any) -> float:
-    """`value` in seconds, or an error that names the setting."""
+    """Converts `value` to seconds, or raises an error that names the setting."""
     if isinstance(value, timedelta):
         value = value.total_seconds()
-    # Also a Decimal, and the numbers of numpy.
+    # `__float__` also admits `Decimal` and numpy numbers.
     if isinstance(value, (bool, complex)) or not hasattr(value, "__float__"):
         raise TypeError(f"{name} is a number of seconds or a timedelta, not {value!r}")
     try:
@@ -72,7 +71,7 @@ def seconds(name: str, value: Any) -> float:
 
 
 def waiting(value: Any) -> float:
-    """A `block_time` in seconds; `None` is forever."""
+    """Converts a `block_time` to seconds; `None` means no limit."""
     return _core.LONGEST if value is None else seconds("block_time", value)
 
 
@@ -84,9 +83,9 @@ def _expiry(name: str, value: Any) -> float:
 
 
 def count(name: str, value: Any) -> int:
-    """`value`, or an error that names the setting."""
+    """Validates a non-negative integer setting."""
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 2**32:
-        raise MutexConfigError(f"{name} is a whole number from 0 on, not {value!r}")
+        raise MutexConfigError(f"{name} must be a non-negative integer, not {value!r}")
     return value
 
 
@@ -97,8 +96,7 @@ def _text(name: str, value: Any) -> str:
 
 
 class Settings:
-    """The settings as attributes that may be assigned at any time; the next acquisition goes by
-    them."""
+    """The settings as validated attributes. An assignment takes effect at the next acquisition."""
 
     def __init__(
         self,
@@ -136,11 +134,11 @@ class Settings:
         if asked_for and not self.renew and seconds("expiry", self.expiry) < block_time:
             raise MutexConfigError(
                 f"expiry ({self.expiry}) should be greater than block_time ({self.block_time}): raise it, "
-                "turn renew on, or say how long to wait for one lock: acquire(key, block_time=...)"
+                "turn renew on, or set the wait for one call: acquire(key, block_time=...)"
             )
 
     def _changed(self) -> None:
-        """A setting was assigned."""
+        """Called after a setting is assigned."""
 
     @property
     def blocking(self) -> bool:
@@ -153,8 +151,7 @@ class Settings:
 
     @property
     def block_time(self) -> Optional[Seconds]:
-        """Longest time to wait for a lock that is busy, in seconds; 0 tries once, `None` waits for
-        ever."""
+        """Longest time to wait for a busy lock, in seconds; 0 tries once, `None` waits forever."""
         return self._block_time
 
     @block_time.setter
@@ -176,7 +173,7 @@ class Settings:
 
     @property
     def expiry(self) -> Seconds:
-        """How long a grant lasts on the server, in seconds."""
+        """The length of the lease, in seconds."""
         return self._expiry
 
     @expiry.setter
@@ -187,7 +184,7 @@ class Settings:
 
     @property
     def renew(self) -> bool:
-        """Whether the lock is kept for as long as it is held, in spite of `expiry`."""
+        """Whether the lease is renewed until the lock is released."""
         return self._renew
 
     @renew.setter
@@ -197,7 +194,7 @@ class Settings:
 
     @property
     def max_hold(self) -> Optional[Seconds]:
-        """Longest time to hold it in spite of renewal, in seconds; `None`: no limit."""
+        """Longest time to keep renewing a lock, in seconds; `None`: no limit."""
         return self._max_hold
 
     @max_hold.setter
@@ -209,7 +206,7 @@ class Settings:
 
     @property
     def prefix(self) -> str:
-        """What goes before each key."""
+        """Prepended to each key."""
         return self._prefix
 
     @prefix.setter
@@ -218,8 +215,8 @@ class Settings:
 
     @property
     def on_lost(self) -> OnLost:
-        """What happens at the end of a `with` block whose lock was lost: `"raise"` a `LockLost`, or
-        `"log"` it."""
+        """The action at the end of a `with` block whose lock was lost: `"raise"` a `LockLost`, or
+        `"log"` the loss."""
         return self._on_lost
 
     @on_lost.setter
@@ -230,7 +227,7 @@ class Settings:
 
     @property
     def label(self) -> str:
-        """Shown to people who inspect the lock; if it is empty: host, process and program."""
+        """Shown when the lock is inspected. If empty: host, process id and program."""
         return self._label
 
     @label.setter
@@ -243,13 +240,13 @@ class Settings:
         block_time: Union[Seconds, AsSet, None] = AS_SET,
         expiry: Union[Seconds, AsSet] = AS_SET,
     ) -> NativeSettings:
-        """All in seconds; with another `block_time` or `expiry` for one call."""
+        """The settings for `_core`, in seconds, with optional overrides for one call."""
         longest = waiting(self._block_time if isinstance(block_time, AsSet) else block_time)
         delay = max(seconds("delay", self._delay), _core.SHORTEST_DELAY)
         lasts = self._expiry if isinstance(expiry, AsSet) else expiry
         return {
             "block_time": longest,
-            # The last try is at the end of block_time anyway.
+            # The last attempt is at the end of `block_time` anyway.
             "delay": min(delay, longest) if longest >= _core.SHORTEST_DELAY else delay,
             "expiry": None if isinstance(lasts, UnsetInt) else _expiry("expiry", lasts),
             "renew": self._renew,
@@ -261,8 +258,8 @@ class Settings:
         return None if self._max_hold is None else seconds("max_hold", self._max_hold)
 
 
-#: The core's defaults, or what the URL says.
-UNSET: Failover = {"longest_lease": None, "grants_at_once": None, "acknowledged_by": None}
+#: No failover setting is given, so the URL or the core's defaults apply.
+NO_FAILOVER: Failover = {"longest_lease": None, "grants_at_once": None, "acknowledged_by": None}
 
 
 def failover(
@@ -270,10 +267,8 @@ def failover(
     after_restart: Optional[AfterRestart] = None,
     acknowledged_by: Optional[int] = None,
 ) -> Failover:
-    """These settings, or an error that names the one that is wrong."""
-    longest = None if longest_lease is None else seconds("longest_lease", longest_lease)
-    if longest is not None and longest < _core.SHORTEST_EXPIRY:
-        raise MutexConfigError(f"longest_lease ({longest_lease!r}) is shorter than {_core.SHORTEST_EXPIRY} seconds")
+    """Validates the failover settings."""
+    longest = None if longest_lease is None else _expiry("longest_lease", longest_lease)
     if after_restart not in (None, "settle", "grant_at_once"):
         raise MutexConfigError(f"after_restart is 'settle' or 'grant_at_once', not {after_restart!r}")
     if acknowledged_by is not None:
@@ -283,10 +278,10 @@ def failover(
 
 
 def refuse_through_client(settings: Failover, reason: str) -> None:
-    """Raises `MutexConfigError` if any of them is set: a client of the user cannot keep them."""
-    if settings != UNSET:
+    """Raises `MutexConfigError` if a failover setting is given: the client transport has none."""
+    if settings != NO_FAILOVER:
         raise MutexConfigError(
-            "longest_lease, after_restart and acknowledged_by need a connection of our own, but locks go through "
+            "longest_lease, after_restart and acknowledged_by need the native transport, but locks go through "
             f"the client: {reason}"
         )
 
@@ -295,20 +290,21 @@ _LONGEST_NAME = 60
 
 
 def _default_label() -> str:
-    """Host, process and program, as the command line has it: `web-3:4121 celery`."""
+    """Host, process id and program, like the command line's label: `web-3:4121 celery`. Omits the
+    arguments, which may hold secrets."""
     return _label(os.getpid())
 
 
-# A forked child is another process.
+# Cached by process id, which changes after a fork.
 @lru_cache(maxsize=1)
 def _label(process: int) -> str:
     text = f"{socket.gethostname()}:{process} {_program()}".rstrip()
-    # The name of a file need not be UTF-8.
+    # A file name need not be valid UTF-8.
     return text.encode("utf-8", "replace").decode()
 
 
 def _program() -> str:
-    """`manage.py`; `jobs` for `python -m jobs`. Nothing in an interactive session."""
+    """The script's name, such as `manage.py`, or `jobs` for `python -m jobs`. Empty in a REPL."""
     path = PurePath((getattr(sys, "argv", None) or [""])[0])
     name = path.parent.name if path.name == "__main__.py" else path.name
     return "" if name == "-c" else name[:_LONGEST_NAME]

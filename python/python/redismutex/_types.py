@@ -1,4 +1,4 @@
-"""The shapes of what goes between Python and `_core`, and what both transports can do."""
+"""The data that Python exchanges with `_core`, and the protocols that transports implement."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from typing import Any, Callable, Optional, Protocol, TypedDict, Union
 
 from ._keys import Name
 
-# value, seconds left, fence, label, since (seconds since 1970)
+# Owner token, seconds left, fence, label, acquisition time (Unix time).
 HolderParts = tuple[str, Optional[float], Optional[int], Optional[str], Optional[float]]
-# due, started, ended (seconds since 1970), exit code, tries, label, whether it goes on
+# Due, started and ended (Unix times), exit code, tries, label, is running.
 LastRunParts = tuple[float, float, Optional[float], Optional[int], int, Optional[str], bool]
-# The run that had the turn, and when the next one is due.
-TurnOver = tuple[LastRunParts, float]
-# When a run is due: a period or a crontab line, its time zone, and `max_late`; times in seconds.
-When = tuple[Union[float, str], Optional[str], Optional[float]]
-Who = tuple[Optional[str], Optional[str]]
+# The period's last run, and the next due time.
+SkippedRun = tuple[LastRunParts, float]
+# A period or a cron expression, its time zone, and `max_late`. Durations are in seconds.
+Schedule = tuple[Union[float, str], Optional[str], Optional[float]]
+Login = tuple[Optional[str], Optional[str]]
 
 
 class NativeSettings(TypedDict):
@@ -28,7 +28,7 @@ class NativeSettings(TypedDict):
 
 
 class Failover(TypedDict):
-    """`None`: as the URL says, or as the core does unless told."""
+    """Failover settings. `None` defers to the URL, and then to the core's default."""
 
     longest_lease: Optional[float]
     grants_at_once: Optional[bool]
@@ -37,24 +37,24 @@ class Failover(TypedDict):
 
 class Server(TypedDict):
     url: str
-    # Further ones, independent, that vote with it.
+    # The URLs of the other servers of a quorum.
     others: list[str]
     username: Optional[str]
     password: Optional[str]
-    credentials: Optional[Callable[[], Who]]
+    credentials: Optional[Callable[[], Login]]
     tls_roots: Optional[bytes]
     tls_client: Optional[tuple[bytes, bytes]]
     failover: Failover
-    # The rest is Python's alone. What the client calls a key, where that is not plain UTF-8.
+    # `_core` ignores the remaining fields. The client's key mapping, unless it is plain UTF-8.
     names: Optional[Callable[[Union[str, bytes]], bytes]]
-    # The client as it was given, where it stands for another one in another context.
+    # The context-local proxy that the user passed, if any.
     proxy: Any
-    # The client to go through if only its TLS library accepts the certificates.
+    # The client to use if only its TLS library accepts the certificates.
     fallback: Any
 
 
 class LeaseView(Protocol):
-    """What a grant of either kind says of its lock."""
+    """The methods of a grant that never block."""
 
     @property
     def value(self) -> str: ...
@@ -62,44 +62,42 @@ class LeaseView(Protocol):
     def fence(self) -> Optional[int]: ...
     @property
     def due(self) -> Optional[float]:
-        """Since when the run is due that goes on under it; `None`: there is none."""
+        """The due time of the run under this lock; `None` unless acquired by `once`."""
 
     def remaining(self) -> float: ...
     def renewal_fault(self) -> Optional[str]: ...
     def is_valid(self) -> bool: ...
     def is_lost(self) -> bool: ...
     def leak(self) -> None: ...
+    def give_back(self) -> None:
+        """Releases the lock in the background, unless already released."""
 
 
 class Grant(LeaseView, Protocol):
-    """One lock that is held, however it is reached."""
+    """A held lock of a blocking transport."""
 
     def lost_within(self, seconds: float) -> bool: ...
     def extend(self, expiry: float) -> None: ...
     def note_end(self, exit_code: int) -> None: ...
     def release(self) -> None: ...
-    def give_back(self) -> None:
-        """In the background, unless it is released."""
 
 
-class AwaitedGrant(LeaseView, Protocol):
-    """The same, awaited."""
+class AsyncGrant(LeaseView, Protocol):
+    """A held lock of an asyncio transport."""
 
     async def wait_lost(self) -> None: ...
     async def extend(self, expiry: float) -> None: ...
     async def note_end(self, exit_code: int) -> None: ...
     async def release(self) -> None: ...
-    def give_back(self) -> None:
-        """In the background, unless it is released."""
 
 
 class Transport(Protocol):
-    """The way to the server, with settings."""
+    """Runs blocking lock operations on a server with fixed settings."""
 
     def configured(self, settings: NativeSettings) -> Transport: ...
     def acquire(self, key: Name, token: Optional[str] = None) -> Grant: ...
     def try_acquire(self, key: Name, token: Optional[str] = None) -> Optional[Grant]: ...
     def adopt(self, key: Name, token: str) -> Grant: ...
-    def once(self, key: Name, when: When, retries: int) -> Union[Grant, TurnOver]: ...
+    def once(self, key: Name, when: Schedule, retries: int) -> Union[Grant, SkippedRun]: ...
     def holder(self, key: Name) -> Optional[HolderParts]: ...
     def release_by_force(self, key: Name) -> bool: ...

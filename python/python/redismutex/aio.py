@@ -1,4 +1,4 @@
-"""The mutex for asyncio: the same names, to be awaited."""
+"""The mutex for asyncio. It has the methods of `redismutex.RedisMutex`, as coroutines."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from types import TracebackType
 from typing import Any, Optional, TypeVar, Union
 
 from . import _log
-from ._blocks import after_block, enclosing_tokens, self_wait_error
-from ._compat.aio_held_mutex import AwaitedView, HeldMutex
-from ._compat.stack import Hold, Stack
+from ._blocks import enclosing_tokens, handle_release_error, self_wait_error
+from ._compat.aio_held_mutex import AsyncView, HeldMutex
+from ._compat.stack import Hold, HoldStack
 from ._keys import Key, KeyLike, Name, mark_key
 from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
-from ._mutex.base import Configured, checked_value
+from ._mutex.base import BaseMutex, checked_value
 from ._redis_py import patches
 from ._settings import AS_SET, AsSet, Seconds, count
 from ._transport import aio_native, event_loop
@@ -29,16 +29,16 @@ __all__ = ["Acquisition", "Guard", "HeldMutex", "Lost", "RedisMutex", "Turn"]
 
 T = TypeVar("T")
 Transport = Union[NativeTransport, ClientTransport]
-# A task runs one step after the other: whatever it holds is of one flow.
+# Each task has its own stack, so one constant serves as the flow of every hold.
 _TASK = object()
 
 
-class RedisMutex(AwaitedView, Configured):
+class RedisMutex(AsyncView, BaseMutex):
     """A distributed mutex on one Redis or Valkey server, for asyncio.
 
-    `redis_conn` is an asyncio client, a client whose connection can be reproduced, or a URL. One
-    object may be used by many tasks and loops: `key`, `value` and `release_lock()` are about what
-    the running task acquired last.
+    `redis_conn` is an asyncio client, a URL, or a blocking client that the native transport
+    supports. Many tasks and loops may share one mutex: `key`, `value` and `release_lock()` refer to
+    the lock that the running task acquired last.
 
         mutex = aio.RedisMutex("redis://localhost:6379/1")
         async with mutex.acquire_lock("YOUR-MUTEX-KEY"):
@@ -46,14 +46,14 @@ class RedisMutex(AwaitedView, Configured):
     """
 
     def _begin(self) -> None:
-        self._stacks: weakref.WeakKeyDictionary[Any, Stack[Guard]] = weakref.WeakKeyDictionary()
-        self._ready: Optional[tuple[event_loop.Loop, Transport]] = None
+        self._stacks: weakref.WeakKeyDictionary[Any, HoldStack[Guard]] = weakref.WeakKeyDictionary()
+        self._ready: Optional[tuple[event_loop.LoopConnections, Transport]] = None
 
-    def _check_way(self) -> None:
-        if self._way == "client":
-            aio_native.check_awaited(self.redis)
+    def _check_client(self) -> None:
+        if self._transport_name == "client":
+            aio_native.require_async_client(self.redis)
 
-    # --- the lock of this task
+    # --- The implicit lock of the running task
 
     def acquire_lock(
         self,
@@ -65,25 +65,26 @@ class RedisMutex(AwaitedView, Configured):
     ) -> Acquisition[HeldMutex]:
         """Acquires the lock of `mutex_key` for this task: `async with mutex.acquire_lock(key):`.
 
-        The task is the one that calls this, whichever awaits what it returns. The options are those
-        of `redismutex.RedisMutex.acquire_lock`."""
-        # Now: asyncio.gather and others await it in a task of their own, with which the lock would
-        # be gone.
-        stack = self._mine()
+        The lock belongs to the calling task, even if another task awaits the result. The options
+        are those of `redismutex.RedisMutex.acquire_lock`."""
+        # Look up the stack now: `asyncio.gather` awaits the result in a temporary task, and the
+        # lock would end with that task.
+        stack = self._task_stack()
         return Acquisition(self._acquire_lock(stack, mutex_key, block_time, expiry, blocking))
 
     async def release_lock(self) -> RedisMutex:
-        """Releases what this task acquired last; see `redismutex.RedisMutex.release_lock`."""
-        await self._mine().to_release(_TASK).guard.release()
+        """Releases the lock that this task acquired last; see
+        `redismutex.RedisMutex.release_lock`."""
+        await self._task_stack().to_release(_TASK).guard.release()
         return self
 
     release = release_lock
     unlock = release_lock
 
     def reset(self) -> None:
-        """Forgets what this task holds without releasing it: the locks stay taken until they
+        """Forgets this task's locks without releasing them. The keys stay locked until they
         expire."""
-        for guard in self._mine().clear():
+        for guard in self._task_stack().clear():
             guard.leak()
 
     def _current(self) -> Optional[Guard]:
@@ -93,7 +94,7 @@ class RedisMutex(AwaitedView, Configured):
         return None if hold is None else hold.guard
 
     async def __aenter__(self) -> RedisMutex:
-        self._mine().enter(_TASK)
+        self._task_stack().enter(_TASK)
         return self
 
     async def __aexit__(
@@ -103,13 +104,13 @@ class RedisMutex(AwaitedView, Configured):
         trace: Optional[TracebackType],
     ) -> None:
         try:
-            guard = self._mine().leave()
+            guard = self._task_stack().leave()
             if guard is not None:
                 await guard.release()
         except MutexError as failure:
-            after_block(error, failure, self._on_lost)
+            handle_release_error(error, failure, self._on_lost)
 
-    # --- locks as objects
+    # --- Guards
 
     def acquire(
         self,
@@ -127,12 +128,12 @@ class RedisMutex(AwaitedView, Configured):
         return Acquisition(self._acquire(key, block_time, expiry, blocking))
 
     async def try_acquire(self, key: KeyLike, *, expiry: Union[Seconds, AsSet] = AS_SET) -> Optional[Guard]:
-        """Acquires the lock of `key` if it is free: `None` if it is busy. `expiry`: how long the
-        lock lasts, in seconds, for this call only."""
-        name, token, since = self._named(key), self._token(), _log.now()
+        """Acquires the lock of `key` without waiting; `None` if it is busy. `expiry`: the lease for
+        this call, in seconds."""
+        name, token, since = self._prefixed_name(key), self._token(), _log.now()
         settings = None if expiry is AS_SET else self._native_settings(expiry=expiry)
-        grant = await self._granted(name, token, False, settings)
-        return None if grant is None else self._guard(self._shown(key, name), grant, since)
+        grant = await self._request_grant(name, token, False, settings)
+        return None if grant is None else self._guard(self._display_key(key, name), grant, since)
 
     async def once(
         self,
@@ -144,59 +145,59 @@ class RedisMutex(AwaitedView, Configured):
         max_late: Optional[Seconds] = None,
         retries: int = 0,
     ) -> Union[Turn, Done]:
-        """Begins the run of this period, unless it had its run; see `redismutex.RedisMutex.once`.
+        """Claims this period's run, unless it is already done; see `redismutex.RedisMutex.once`.
 
         turn = await mutex.once("report", 3600)
         if turn:
             async with turn:
                 await make_report()
         """
-        name, since, due = self._named(key), _log.now(), when("period", period, cron, tz, max_late)
+        name, since, due = self._prefixed_name(key), _log.now(), when("period", period, cron, tz, max_late)
         count("retries", retries)
         settings: NativeSettings = {**self._native_settings(), "renew": True}
         is_nested = await self._is_inside_block_of(name)
         if is_nested:
-            # It may still learn that the run had its turn.
+            # Waiting would deadlock, but one attempt can still find that the run is done.
             settings["block_time"] = 0.0
         try:
             begun = await self._transport().configured(settings).once(name, due, retries)
         except MutexError as error:
             mark_key(error, bool(self._prefix))
             if is_nested and isinstance(error, BlockTimeExceedError):
-                raise self_wait_error(self._shown(key, name), waits=True) from None
+                raise self_wait_error(self._display_key(key, name), waits=True) from None
             raise
         if isinstance(begun, tuple):
-            return skipped(self._shown(key, name), begun)
-        return self._begun(Turn(self._shown(key, name), begun, self._on_lost), since, renews=True)
+            return skipped(self._display_key(key, name), begun)
+        return self._track(Turn(self._display_key(key, name), begun, self._on_lost), since, renews=True)
 
     def adopt(self, key: KeyLike, value: str) -> Acquisition[Guard]:
-        """Takes over a lock that is held, by its owner token: `await` it or enter it with `async
-        with`; see `redismutex.RedisMutex.adopt`."""
+        """Takes over a held lock by its owner token; see `redismutex.RedisMutex.adopt`. Use the
+        result with `await` or `async with`."""
         return Acquisition(self._adopt(key, checked_value(value)))
 
     async def locked(self, key: Optional[KeyLike] = None) -> bool:
-        """Whether anybody holds the lock of `key`; without a key, of the one that this task
-        holds."""
+        """Whether any client holds the lock of `key`. Without a key: whether this task holds a
+        valid lock."""
         return self.is_valid() if key is None else await self.holder(key) is not None
 
     async def holder(self, key: KeyLike) -> Optional[Holder]:
-        """Who holds the lock of `key`, for people and logs; `None` where nobody does."""
-        return Holder._of(await self._transport().holder(self._looked_up(key)))
+        """The current holder of `key`, for diagnostics; `None` if the lock is free."""
+        return Holder._of(await self._transport().holder(self._lookup_name(key)))
 
     async def release_by_force(self, key: KeyLike) -> bool:
-        """Releases the lock of `key`, no matter who holds it. Returns whether anybody held it. For
+        """Releases the lock of `key` regardless of its holder, and returns whether it was held. For
         emergencies."""
-        return await self._transport().release_by_force(self._looked_up(key))
+        return await self._transport().release_by_force(self._lookup_name(key))
 
-    # --- within
+    # --- Internals
 
     async def _adopt(self, key: KeyLike, value: str) -> Guard:
         since = _log.now()
 
         async def adopt(name: Name) -> Guard:
-            return self._guard(self._shown(key, name), await self._transport().adopt(name, value), since)
+            return self._guard(self._display_key(key, name), await self._transport().adopt(name, value), since)
 
-        *others, last = self._adoptable(key)
+        *others, last = self._adoption_names(key)
         for name in others:
             with contextlib.suppress(LockLost):
                 return await adopt(name)
@@ -208,13 +209,13 @@ class RedisMutex(AwaitedView, Configured):
 
     async def _acquire_lock(
         self,
-        stack: Stack[Guard],
+        stack: HoldStack[Guard],
         key: KeyLike,
         block_time: Union[Seconds, AsSet, None],
         expiry: Union[Seconds, AsSet],
         blocking: Union[bool, AsSet],
     ) -> HeldMutex:
-        stack.begin(self._named(key), _TASK)
+        stack.begin(self._prefixed_name(key), _TASK)
         guard = await self._acquire(key, block_time, expiry, blocking)
         hold = Hold(guard, stack, _TASK)
         return HeldMutex(self, hold, stack.add(hold))
@@ -226,31 +227,31 @@ class RedisMutex(AwaitedView, Configured):
         expiry: Union[Seconds, AsSet],
         blocking: Union[bool, AsSet],
     ) -> Guard:
-        name, token, since = self._named(key), self._token(), _log.now()
-        waits, settings = self._for_one_call(block_time, expiry, blocking)
-        shown = self._shown(key, name)
+        name, token, since = self._prefixed_name(key), self._token(), _log.now()
+        waits, settings = self._call_settings(block_time, expiry, blocking)
+        shown = self._display_key(key, name)
         if await self._is_inside_block_of(name):
             raise self_wait_error(shown, waits)
         try:
-            grant = await self._granted(name, token, waits, settings)
+            grant = await self._request_grant(name, token, waits, settings)
         except _Forked:
             self._ready = None
-            grant = await self._granted(name, token, waits, settings)
+            grant = await self._request_grant(name, token, waits, settings)
         if grant is None:
             raise MutexLockError(f"{shown!r} is held by someone else", shown)
         return self._guard(shown, grant, since)
 
     async def _is_inside_block_of(self, name: Name) -> bool:
-        """Whether this task is in an `async with` block of this very lock, by whatever mutex."""
+        """Whether this task is inside an `async with` block of this lock, from any mutex object."""
         tokens = enclosing_tokens(name)
         if tokens:
-            # A fault is left to the acquisition. A mock answers with something that is no reply.
+            # The acquisition reports server errors. A mock's reply raises `TypeError`.
             with contextlib.suppress(MutexError, TypeError):
                 holder = await self._transport().holder(name)
                 return holder is not None and holder[0] in tokens
         return False
 
-    async def _granted(
+    async def _request_grant(
         self, name: Name, token: Optional[str], waits: bool, settings: Optional[NativeSettings]
     ) -> Union[NativeGrant, ClientGrant, None]:
         transport = self._transport()
@@ -263,14 +264,14 @@ class RedisMutex(AwaitedView, Configured):
             raise
 
     def _guard(self, key: Key, grant: Union[NativeGrant, ClientGrant], since: float) -> Guard:
-        return self._begun(Guard(key, grant, self._on_lost), since)
+        return self._track(Guard(key, grant, self._on_lost), since)
 
     def _transport(self) -> Transport:
-        """The way to the server, with the settings as they are now, for the running loop."""
+        """The transport for the running loop and the current settings."""
         loop = event_loop.current()
-        if self._sockets is not patches.state():
-            self._choose()
-        # Once: another thread's loop may change it at any time.
+        if self._patch_state is not patches.state():
+            self._select_transport()
+        # Read once, because a loop in another thread may replace it.
         ready = self._ready
         if ready is not None and ready[0] is loop:
             return ready[1]
@@ -285,14 +286,14 @@ class RedisMutex(AwaitedView, Configured):
     def _changed(self) -> None:
         self._ready = None
 
-    def _mine(self) -> Stack[Guard]:
+    def _task_stack(self) -> HoldStack[Guard]:
         task = _task()
         if task is None:
             event_loop.running()
-            raise RuntimeError("there is no task here to hold a lock: use a guard, of acquire(key)")
+            raise RuntimeError("acquire_lock needs a running task: use acquire(key), which returns a guard")
         stack = self._stacks.get(task)
         if stack is None:
-            stack = self._stacks[task] = Stack()
+            stack = self._stacks[task] = HoldStack()
         return stack
 
 

@@ -1,4 +1,4 @@
-"""One of several processes runs the jobs of APScheduler 3, and another takes over when it ends.
+"""Leader election for APScheduler 3: one process runs the jobs, and a standby takes over.
 
 scheduler = BackgroundScheduler()
 start_in_one_process(scheduler, "redis://localhost:6379/1")
@@ -45,23 +45,22 @@ __all__ = ["start_in_one_process"]
 
 logger: logging.Logger = logging.getLogger("redismutex")
 
-# How often a standby reads the watermark, and notices the end of its scheduler.
+# How often a standby reads the watermark and checks whether its scheduler has stopped.
 _POLL_SECONDS = 1.0
-# How often the leader looks at the job stores: within the default `misfire_grace_time` of 1 s.
+# How often the leader polls the job stores: within the default `misfire_grace_time` of 1 s.
 _WAKEUP_SECONDS = 0.25
 _RETRY_SECONDS = 5.0
-# How long the end of the process waits for the lock to be given back.
-_LONGEST_END_SECONDS = 2.0
+# How long process exit waits for the lock to be released.
+_EXIT_TIMEOUT_SECONDS = 2.0
 
 
 def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apscheduler", **settings: Any) -> None:
-    """Starts the scheduler, but lets it run jobs only while this process has the lock of `key`.
+    """Starts the scheduler, but runs jobs only while this process holds the lock of `key`.
 
-    Call it in each worker in the place of `scheduler.start()`, after any fork and monkey patching
-    (gunicorn: in `post_worker_init`). The other workers wait, and one of them takes over when the
-    first one and its running jobs have ended; if that was killed, when its lease has ended. No fire
-    time runs twice. `settings` are those of `RedisMutex`, except `blocking` and `block_time`.
-    """
+    Call it in each worker instead of `scheduler.start()`, after any fork and monkey patching
+    (gunicorn: in `post_worker_init`). A standby takes over when the leader and its running jobs
+    have ended, or when the lease of a killed leader expires. No fire time runs twice. `settings`
+    are those of `RedisMutex`, except `blocking` and `block_time`."""
     if scheduler.running:
         raise SchedulerAlreadyRunningError
     if _gunicorn_will_patch():
@@ -91,7 +90,7 @@ def _gunicorn_will_patch() -> bool:
 
 
 class _Candidate(threading.Thread):
-    """Waits for the lock, and lets the scheduler run for as long as it is held."""
+    """The thread that waits for the lock, and resumes the scheduler while the lock is held."""
 
     def __init__(self, scheduler: Any, mutex: RedisMutex, key: str, watermark: Watermark) -> None:
         super().__init__(name="redismutex-scheduler", daemon=True)
@@ -124,7 +123,8 @@ class _Candidate(threading.Thread):
                 self.start()
 
     def _shut_down(self, *args: Any, **kwargs: Any) -> None:
-        """Replaces `scheduler.shutdown`, which would make a pass fail that has claimed its jobs."""
+        """Replaces `scheduler.shutdown`, which could break a pass that has already claimed its
+        jobs."""
         with self._scheduler._jobstores_lock:
             self._ended.set()
         type(self._scheduler).shutdown(self._scheduler, *args, **kwargs)
@@ -132,7 +132,7 @@ class _Candidate(threading.Thread):
     def end(self) -> None:
         self._ended.set()
         if self.is_alive() and not self._has_running_jobs():
-            self.join(_LONGEST_END_SECONDS)
+            self.join(_EXIT_TIMEOUT_SECONDS)
 
     def run(self) -> None:
         while not self._is_ending():
@@ -143,7 +143,7 @@ class _Candidate(threading.Thread):
             except BlockTimeExceedError:
                 continue
             except SchedulerNotRunningError:
-                # It was shut down, whether its event has reached us or not.
+                # The scheduler was shut down, even if the event has not arrived yet.
                 return
             except MutexError as error:
                 logger.warning("no process may be running the jobs of %r: %s", self._key, error)
@@ -171,8 +171,8 @@ class _Candidate(threading.Thread):
                 pass
 
     def _is_ending(self) -> bool:
-        # Once the interpreter exits, thread pools refuse jobs, and `atexit` comes only after the
-        # running ones.
+        # During interpreter exit, thread pools refuse new jobs, and `atexit` runs only after the
+        # running jobs have ended.
         exits = concurrent.futures.thread._shutdown and isinstance(self._scheduler, BlockingScheduler)
         return self._ended.is_set() or exits or not self._scheduler.running or _has_closed_loop(self._scheduler)
 
@@ -181,8 +181,8 @@ class _Candidate(threading.Thread):
         return any(any(list(executor._instances.values())) for executor in executors)
 
     def _claim_due_jobs(self, store: Any, now: datetime) -> list[Any]:
-        """Replaces `store.get_due_jobs`: records that the jobs fire before the scheduler submits
-        them. After an exception, the scheduler logs it and asks again."""
+        """Replaces `store.get_due_jobs`, to record each fire time before the scheduler submits the
+        job. After an exception, the scheduler logs the error and retries."""
         # A scheduler makes one more pass after `shutdown`, even if it was paused.
         if self._scheduler.state != STATE_RUNNING or self._is_ending():
             return []
@@ -193,7 +193,7 @@ class _Candidate(threading.Thread):
                 self._watermark.write(now.timestamp())
             else:
                 jobs = [job for job in jobs if _advance_stored(store, job, now)]
-            # Still held, so the next leader reads what was written.
+            # If the lock is still held, the next leader will see the write.
             self._check_lock()
         return jobs
 
@@ -202,7 +202,7 @@ class _Candidate(threading.Thread):
             raise LockLost(f"this process does not hold {self._key!r}", self._key)
 
     def _drop_fired(self) -> None:
-        """Moves the jobs in this process's memory past the fire times that a leader has had."""
+        """Advances the in-memory jobs past the fire times that a leader has already run."""
         self._watermark.read()
         with self._scheduler._jobstores_lock:
             for store in self._scheduler._jobstores.values():
@@ -223,8 +223,8 @@ def _fire_time_after(job: Any, until: datetime) -> Optional[datetime]:
 
 
 def _advance_stored(store: Any, job: Any, now: datetime) -> bool:
-    """Stores the job's next fire time. APScheduler does so only after it has submitted the job,
-    which a leader that is killed in between would leave to run again."""
+    """Stores the job's next fire time before the job is submitted. APScheduler stores it
+    afterwards, so a leader killed in between would make the job run twice."""
     due = job.next_run_time
     job.next_run_time = _fire_time_after(job, now)
     try:
@@ -238,7 +238,8 @@ def _advance_stored(store: Any, job: Any, now: datetime) -> bool:
 
 
 def _shut_down_asyncio(executor: Any, wait: bool = True) -> None:
-    """Cancels coroutines only. Cancelling a job in a thread counts it as ended while it runs on."""
+    """Cancels coroutine jobs only. A cancelled thread job would count as ended while still
+    running."""
     executor._pending_futures = {one for one in executor._pending_futures if isinstance(one, asyncio.Task)}
     type(executor).shutdown(executor, wait)
 

@@ -21,7 +21,8 @@ from kombu.utils.json import dumps
 
 from . import _core
 from ._frameworks.celery_task import log_name, time_limited_wait
-from ._frameworks.common import connect, log_skip, logger, renewing
+from ._frameworks.common import connect, log_skip, renewing
+from ._log import logger
 from ._settings import OnBusy
 from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError, MutexUnavailableError
 from .guard import Guard, Holder
@@ -30,11 +31,11 @@ from .mutex import RedisMutex
 __all__ = ["MutexTask"]
 
 _OPTIONS = ("mutex_conn", "mutex_key", "mutex_on_busy", "mutex_settings")
-# Beyond this, arguments are told apart by a digest.
+# Longer arguments are replaced by their digest in the key.
 _LONGEST_TEXT = 200
-# How often a delivery that waits for its predecessor checks who holds the lock.
+# How often a delivery that waits for its predecessor checks the holder.
 _POLL_SECONDS = 1.0
-# Has the tag of a requeued delivery that saw a holder with the same tag.
+# Set on a requeued delivery that saw a holder with its own tag. The value is that tag.
 _DUPLICATE_HEADER = "redismutex_duplicate_of"
 
 # `celery report`, `celery inspect conf` and Flower print every setting that this does not match.
@@ -44,24 +45,22 @@ celery_utils.HIDDEN_SETTINGS = re.compile(f"{celery_utils.HIDDEN_SETTINGS.patter
 class MutexTask(Task):  # type: ignore[misc]
     """A task whose body runs under a lock, which is renewed until it ends.
 
-    A delivery does not take the lock for busy while its predecessor holds it, but waits: a retry
-    for the attempt that sent it, a task for the task that sent it, and a redelivery (`acks_late`,
-    `reject_on_worker_lost`) for the lease of the worker that was killed. A duplicate that arrives
-    while the first delivery runs waits too, and is ignored if that one finishes.
+    A delivery waits while its predecessor holds the lock, instead of treating the lock as busy. The
+    predecessor of a retry is the previous attempt; of a sent task, its sender; and of a redelivery
+    (`acks_late`, `reject_on_worker_lost`), the killed worker. A duplicate of a running delivery
+    also waits, and is ignored if the first delivery finishes.
 
     `mutex_conn`: client or URL of the lock's server. Unless set, `app.conf.mutex_conn`.
 
     `mutex_key`: the key, or a function of the task's arguments. Unless set, it is made of the
     task's name and arguments.
 
-    `mutex_on_busy`: what to do if the lock is busy: `"raise"` a `MutexLockError`; `"skip"` the
-    task, which then logs a warning and returns `None`; or `"retry"` it later, by the task's
-    `default_retry_delay` and `max_retries`, also if the server does not answer. `autoretry_for` is
-    about the body alone.
+    `mutex_on_busy`: what to do if the lock is busy. `"raise"` raises a `MutexLockError`. `"skip"`
+    logs a warning and returns `None`. `"retry"` retries by the task's `default_retry_delay` and
+    `max_retries`, also if the server is unavailable. `autoretry_for` applies only to the body.
 
     `mutex_settings`: settings of `RedisMutex`, such as `{"expiry": 60, "block_time": 5}`. The task
-    waits for a busy lock only if they have `block_time` or `blocking`.
-    """
+    waits for a busy lock only if `block_time` or `blocking` is set."""
 
     abstract = True
 
@@ -74,17 +73,17 @@ class MutexTask(Task):  # type: ignore[misc]
     @classmethod
     def on_bound(cls, app: Any) -> None:
         for name in dir(cls):
-            # Celery makes an attribute of any option, also of a misspelt one.
+            # Celery turns every option into an attribute, including misspelt options.
             meant = difflib.get_close_matches(name, _OPTIONS, 1, 0.9) if name.startswith("mut") else []
             if meant and name not in _OPTIONS:
                 raise MutexConfigError(f"{cls.name} has the option {name}: did you mean {meant[0]}?")
         if cls.mutex_on_busy not in ("raise", "skip", "retry"):
             raise MutexConfigError(f"mutex_on_busy is 'raise', 'skip' or 'retry', not {cls.mutex_on_busy!r}")
-        # A subclass may compute them in a property.
+        # A subclass may define `mutex_settings` as a property.
         if isinstance(cls.mutex_settings, Mapping):
             _settings(cls.mutex_settings)
         if callable(cls.mutex_key):
-            # An option of the task, not a method: it gets the arguments alone.
+            # The function receives only the task's arguments, without `self`.
             cls.mutex_key = staticmethod(cls.mutex_key)
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
@@ -103,16 +102,15 @@ class MutexTask(Task):  # type: ignore[misc]
                 raise self.retry(exc=away) from away
             raise
         finally:
-            # Kept until the next call has asked for its lock: they share the connection.
+            # Keeps the shared connection open until the next call.
             self._last_mutex = delivery.mutex
         with guard:
-            # Called by a worker, the task has a request already, which the inherited method would
-            # hide.
+            # In a worker the task already has a request, which `Task.__call__` would shadow.
             run = super().__call__ if self.request.called_directly else self.run
             try:
                 result = run(*args, **kwargs)
             except (Ignore, Reject):
-                # After `replace` and a requeue, the same id comes again and has to run.
+                # After `replace` or a requeue, the same id is delivered again and must run.
                 raise
             except Exception:
                 delivery.mark_finished(guard)
@@ -138,7 +136,7 @@ class MutexTask(Task):  # type: ignore[misc]
         call = inspect.signature(self.run).bind(*args, **kwargs)
         call.apply_defaults()
         try:
-            # As the broker carries them: equal for every caller and way to call.
+            # The broker's serialization, so that equal calls get equal keys.
             text: str = dumps(call.arguments, sort_keys=True)  # type: ignore[no-untyped-call]
         except TypeError as error:
             raise MutexConfigError(f"no key can be made of the arguments of {self.name}: set mutex_key") from error
@@ -146,8 +144,8 @@ class MutexTask(Task):  # type: ignore[misc]
 
 
 class _TaggedMutex(RedisMutex):
-    """Appends the task's identity to each owner token. Unlike the label, the token is not the
-    user's to set, and is stored on servers without scripts too."""
+    """Appends the task's identity to each owner token. The label would not do: users can set it,
+    and servers without scripts do not store it."""
 
     _tag = ""
 
@@ -167,12 +165,12 @@ class _Delivery:
         self._task = task
         self._key = key
         self._saw_duplicate = False
-        # Only a worker's outermost call may wait: any other would wait for its own caller.
+        # Only a worker's outermost call may wait: a nested call would wait for its own caller.
         self._from_broker = not (request.called_directly or request.is_eager or request.get("_mutex_called"))
         if not self._from_broker:
             return
         request._mutex_called = True
-        # With "retry", a task that finds its sender at work is put off, which blocks no worker.
+        # With "retry", a task whose sender still runs is retried later, which blocks no worker.
         ids = [request.id] if task.mutex_on_busy == "retry" else [request.id, request.parent_id]
         self._predecessors = [f":{_digest(one)}:" for one in ids if one is not None]
         self._tag = mutex._tag = f":{_digest(request.id)}:{request.retries}"
@@ -199,10 +197,11 @@ class _Delivery:
         return guard
 
     def mark_finished(self, guard: Guard) -> None:
-        """Leaves a key by which a waiting duplicate tells a finished run from a killed worker.
+        """Writes a marker key, so that a waiting duplicate can distinguish a finished run from a
+        killed worker.
 
-        It expires before the lease: if the worker is killed now, before Celery has stored the
-        result, the redelivery runs."""
+        The marker expires before the lease. If the worker is killed before Celery has stored the
+        result, the redelivery therefore still runs."""
         expiry = guard.remaining() * 0.75
         if not self._from_broker or expiry < _core.SHORTEST_EXPIRY:
             return
@@ -215,7 +214,7 @@ class _Delivery:
             marker.leak()
 
     def _wait_for_predecessor(self) -> Optional[Guard]:
-        """The lock, if a predecessor has handed it over."""
+        """Waits while a predecessor holds the lock. Returns the guard if that wait acquired it."""
         if not self._from_broker:
             self.holder = self.mutex.holder(self._key)
             return None

@@ -1,4 +1,4 @@
-"""Running a whole function under a lock."""
+"""Decorators that run a function under a lock."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union, cast, overload
 
 from ._frameworks.celery_task import acquire_if_repeated
-from ._frameworks.common import connect, log_skip, logger, without_frames
-from ._frameworks.deferred import is_coroutine_function, late_function, late_result
+from ._frameworks.common import connect, log_skip, without_frames
+from ._frameworks.deferred import deferred_function, deferred_result, is_coroutine_function
 from ._keys import Key
+from ._log import logger
 from ._mutex.base import check_settings
 from ._settings import (
     DEFAULT_BLOCK_TIME,
@@ -20,7 +21,7 @@ from ._settings import (
     OnBusy,
     OnLost,
     Seconds,
-    Way,
+    TransportChoice,
     count,
 )
 from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError
@@ -43,13 +44,11 @@ class with_redismutex:
     """Runs the decorated function under the lock of `key`: plain functions, methods and `async
     def`.
 
-    `key` is a string, or a function of the decorated function's arguments. Without it a subclass
-    says it in `generate_key`. The other settings are those of `RedisMutex`.
+    `key` is a string, or a function of the decorated function's arguments. A subclass may override
+    `generate_key` instead. The other settings are those of `RedisMutex`.
 
-    `on_busy` says what to do if the lock is busy: `"raise"` the error; `"skip"` the call, which
-    then logs a warning and returns `None`; or `"retry"`, for a Celery task with `bind=True`: the
-    task is put off by its own `retry`.
-    """
+    `on_busy` is the action if the lock is busy. `"raise"` raises the error. `"skip"` logs a warning
+    and returns `None`. `"retry"` calls the `retry` of a Celery task with `bind=True`."""
 
     def __init__(
         self,
@@ -62,7 +61,7 @@ class with_redismutex:
         *,
         renew: bool = False,
         max_hold: Optional[Seconds] = None,
-        transport: Way = "auto",
+        transport: TransportChoice = "auto",
         prefix: str = "",
         label: str = "",
         on_lost: OnLost = "raise",
@@ -91,12 +90,12 @@ class with_redismutex:
             "after_restart": after_restart,
             "acknowledged_by": acknowledged_by,
         }
-        # What is wrong with the settings is said here. The connection is not touched before the
-        # first call: it may stand for one that there is only while a request is served.
+        # Validate the settings now, but leave `conn` alone until the first call: a proxy may be
+        # bound only during a request.
         check_settings(**self._settings)
 
     def generate_key(self, *args: Any, **kwargs: Any) -> Optional[Key]:
-        """The key for a call with these arguments; for subclasses to say."""
+        """Returns the key for a call with these arguments. For subclasses to override."""
         return None
 
     def __call__(self, function: F) -> F:
@@ -104,14 +103,14 @@ class with_redismutex:
             return cast(F, type(function)(self(function.__func__)))
         if not callable(function):
             raise TypeError(f"only functions can be decorated, not {function!r}")
-        late = late_function(function)
+        late = deferred_function(function)
         if late is not None:
-            raise _too_late(function, late, "take the lock inside of it")
+            raise _deferred_error(function, late, "take the lock inside the function")
         made = self._around_coroutine if is_coroutine_function(function) else self._around_function
         return cast(F, made(function))
 
     def _around_function(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        current = _Current(self, RedisMutex)
+        current = _MutexCache(self, RedisMutex)
 
         @functools.wraps(function)
         def locked(*args: Any, **kwargs: Any) -> Any:
@@ -133,10 +132,10 @@ class with_redismutex:
                 if not guard:
                     return _log_done(function, key, guard)
                 with guard:
-                    return _complete(function, function(*args, **kwargs))
+                    return _checked_result(function, function(*args, **kwargs))
             finally:
-                # An exception of a signal handler may come just before the block, and its traceback
-                # would keep the lock.
+                # If a signal handler raises just before the `with` block, the traceback must not
+                # keep the guard alive.
                 guard = None
 
         return locked
@@ -144,7 +143,7 @@ class with_redismutex:
     def _around_coroutine(self, function: Callable[..., Any]) -> Callable[..., Any]:
         from . import aio
 
-        current = _Current(self, aio.RedisMutex)
+        current = _MutexCache(self, aio.RedisMutex)
 
         @functools.wraps(function)
         async def locked(*args: Any, **kwargs: Any) -> Any:
@@ -162,12 +161,12 @@ class with_redismutex:
             if not guard:
                 return _log_done(function, key, guard)
             async with guard:
-                return _complete(function, await function(*args, **kwargs))
+                return _checked_result(function, await function(*args, **kwargs))
 
         return locked
 
     def _acquire(self, mutex: Any, key: Key) -> Any:
-        """What the call runs under; false where there is nothing to do. Awaited for a coroutine."""
+        """Returns a guard, or a falsy `Done` to skip the call. Awaitable for an asyncio mutex."""
         return mutex.acquire(key)
 
     def _key_for(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Key:
@@ -187,23 +186,22 @@ class with_redismutex:
             retry = getattr(args[0] if args else None, "retry", None)
             if retry is None:
                 raise TypeError("on_busy='retry' is for Celery tasks with bind=True") from busy
-            # It raises the exception by which Celery knows; a worker that only waits does no work.
+            # Raises Celery's `Retry`, which frees the worker for other tasks.
             raise retry(exc=busy)
 
 
 class once(with_redismutex):
-    """Runs the decorated function once in each period, on however many hosts it is called: the
-    first call of a period runs it, the others return `None`.
+    """Runs the decorated function once per period across all hosts. The first call of a period runs
+    the function, and later calls return `None`.
 
         @once(conn, "report", every=3600)
         def make_report(): ...
 
-    `every`: the length of the period in seconds, by the server's clock; or `cron`: the line of a
-    crontab, whose times begin the periods, in UTC or in the time zone `tz`. `max_late`: how many
-    seconds after its time a run may still start. `retries`: how many more
-    runs there may be in a period after one that raised an exception, or whose host died. `key` and
-    the other settings are those of `with_redismutex`; the lock is renewed while the function
-    runs."""
+    `every`: the length of the period in seconds, by the server's clock. `cron`: instead of `every`,
+    a cron expression whose times begin the periods, in UTC or in the time zone `tz`. `max_late`:
+    how many seconds after its due time a run may still start. `retries`: how many more runs a
+    period allows after an exception or the death of a host. `key` and the other settings are those
+    of `with_redismutex`; the lock is renewed while the function runs."""
 
     def __init__(
         self,
@@ -222,7 +220,7 @@ class once(with_redismutex):
         label: str = "",
         on_lost: OnLost = "raise",
         delay: Seconds = DEFAULT_DELAY,
-        transport: Way = "auto",
+        transport: TransportChoice = "auto",
         longest_lease: Optional[Seconds] = None,
         after_restart: Optional[AfterRestart] = None,
         acknowledged_by: Optional[int] = None,
@@ -261,15 +259,15 @@ class once(with_redismutex):
         def __call__(self, function: Callable[P, R]) -> Callable[P, Optional[R]]: ...
 
         def __call__(self, function: Any) -> Any:
-            """The decorated function may have nothing to do, and returns `None` then."""
+            """The decorated function returns `None` for a skipped call."""
 
     def _acquire(self, mutex: Any, key: Key) -> Any:
         return mutex.once(key, self.every, cron=self.cron, tz=self.tz, max_late=self.max_late, retries=self.retries)
 
 
-class _Current:
-    """The mutex of one decorated function: made at its first call, and anew when `conn` was
-    assigned."""
+class _MutexCache:
+    """The mutex of one decorated function: created at the first call, and again if `conn`
+    changes."""
 
     def __init__(self, decorator: with_redismutex, kind: Any) -> None:
         self._decorator = decorator
@@ -282,9 +280,9 @@ class _Current:
         __traceback_hide__ = True
         conn = self._decorator.conn
         if hasattr(type(conn), "_locate_lock"):
-            # A Django cache, which names the key and chooses its shard.
+            # A Django cache, which maps the key and chooses its shard.
             conn, key = conn._locate_lock(key)
-        # Read once: another thread may be at it too.
+        # Read once, because another thread may replace it.
         made = self._made
         if made[0] is not conn or made[1] is None:
             made = self._made = (conn, connect(self._kind, conn, self._decorator._settings))
@@ -292,22 +290,24 @@ class _Current:
 
 
 def _name(function: Any) -> str:
-    # Not the repr of a partial, which shows its arguments.
+    # Avoids the `repr` of a `partial`, which shows the arguments.
     return str(getattr(function, "__qualname__", type(function).__name__))
 
 
 def _log_done(function: Any, key: Key, done: Done) -> None:
-    # No warning: on all hosts but one, this is expected. The mutex has logged a missed run.
+    # Not a warning: every host but one skips. The mutex has already logged a missed run.
     if not done.missed:
         logger.info("skipped %s: %r had its run of this period, by %r", _name(function), key, done.last.label)
 
 
-def _complete(function: Any, result: Any) -> Any:
-    late = late_result(result)
+def _checked_result(function: Any, result: Any) -> Any:
+    late = deferred_result(result)
     if late is not None:
-        raise _too_late(function, f"returned {late}", "do the work in it, or take the lock where the work is done")
+        raise _deferred_error(
+            function, f"returned {late}", "do the work in it, or take the lock where the work is done"
+        )
     return result
 
 
-def _too_late(function: Any, what: str, remedy: str) -> TypeError:
+def _deferred_error(function: Any, what: str, remedy: str) -> TypeError:
     return TypeError(f"{function!r} {what}: its body would run after the lock is released; {remedy}")

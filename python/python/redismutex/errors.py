@@ -1,4 +1,4 @@
-"""Errors, by what the caller can do about them. Every class here is a `MutexError`."""
+"""The exceptions, grouped by what the caller can do about them. All derive from `MutexError`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Key = Union[str, bytes, int]
 
 
 class MutexError(Exception):
-    """The base of them all. `key` is the lock's key, where it is about one."""
+    """The base class of all errors. `key` is the key of the affected lock, if any."""
 
     key: Optional[Key]
 
@@ -39,21 +39,19 @@ class MutexLockError(MutexError):
 
 
 class MutexUnlockError(MutexError):
-    """There was nothing to release, or it was no longer ours."""
+    """The release failed: no lock was held, or the lock was lost."""
 
 
 class LockLost(MutexUnlockError):
-    """The lease ended or the lock was taken away: work done under it since then was not
-    protected."""
+    """The lease ended or the lock was taken away. Work done since then was not protected."""
 
 
 class BlockTimeExceedError(MutexError, TimeoutError):
-    """Someone else held the lock for the whole of `block_time`. Try later, or wait for longer."""
+    """Another client held the lock for all of `block_time`. Retry later, or wait longer."""
 
 
 class MutexUnavailableError(MutexError, ConnectionError):
-    """The server could not be reached or did not execute the request. Says nothing about whether
-    the lock is held."""
+    """The server was unreachable or did not execute the request. The lock's state is unknown."""
 
 
 class MutexConfigError(MutexError, ValueError):
@@ -62,15 +60,15 @@ class MutexConfigError(MutexError, ValueError):
 
 @cache
 def _unavailable_as(*also: type[Exception]) -> type[MutexUnavailableError]:
-    """The error, for code that catches its client's."""
+    """A subclass of `MutexUnavailableError` that also derives from the clients' errors in
+    `also`."""
 
     def reduce(self: MutexError) -> tuple[Callable[..., MutexError], tuple[str, Optional[Key]]]:
         return _unavailable, (str(self), self.key)
 
     def init(self: MutexError, message: str, key: Optional[Key]) -> None:
         MutexUnavailableError.__init__(self, message, key)
-        # What a client's own errors know beside their text; a built-in base calls no other's
-        # `__init__`.
+        # The built-in base does not call `super().__init__`, so initialize each client's error.
         for one in also:
             one.__init__(self, message)
 
@@ -85,17 +83,17 @@ def _unavailable_as(*also: type[Exception]) -> type[MutexUnavailableError]:
 
 
 def _unavailable(message: str, key: Optional[Key]) -> MutexUnavailableError:
-    """One that is also the `ConnectionError` of the clients that are in use: 1.0.0 let theirs
-    through."""
+    """An error that is also the `ConnectionError` of each imported client library, because 1.0.0
+    let those errors propagate."""
     clients = [sys.modules.get(f"{client}.exceptions") for client in ("redis", "valkey")]
     also = [client.ConnectionError for client in clients if client is not None]
     return _unavailable_as(*also)(message, key)
 
 
 class _SelfWaitError(MutexLockError, BlockTimeExceedError):
-    """The caller holds the lock that it would wait for. Code that catches the timeout of that wait
-    catches this too."""
+    """The caller would wait for a lock that it already holds. Also a timeout, so that handlers of
+    the timeout catch it."""
 
 
 class _Forked(MutexError):
-    """A connection was made before a fork and this is the child; never leaves the package."""
+    """Internal: a forked child used a connection of its parent."""

@@ -1,4 +1,4 @@
-"""One lock that is held, and the news of its loss."""
+"""The guard of a held lock, its `Lost` event, and the description of a holder."""
 
 from __future__ import annotations
 
@@ -7,31 +7,30 @@ from datetime import datetime, timedelta, timezone
 from typing import Any, NoReturn, Optional
 
 from . import _core, _log
-from ._blocks import after_block, enter_block
+from ._blocks import enter_block, handle_release_error
 from ._keys import Key, is_prefixed, mark_key
-from ._runtime.lease_monitor import Lease
+from ._runtime.lease_monitor import MonitoredLease
 from ._settings import OnLost, Seconds, seconds
 from ._types import Grant, HolderParts, LeaseView
 from .errors import LockLost, MutexError, MutexLockError, MutexUnlockError
 
-# How long a wait for a loss goes without looking whether the lock was released in the meantime.
+# How often `Lost.wait` checks whether the lock was released.
 _POLL_SECONDS = 0.05
 
 
 @dataclass(frozen=True)
 class Holder:
-    """Who holds a lock. Already out of date when you read it: for people and logs, not for
-    decisions."""
+    """A snapshot of a lock's holder. It may already be stale, so use it only for diagnostics."""
 
-    #: The owner token. With it anybody can release the lock: not for logs, hence not printed.
+    #: The owner token. It is enough to release the lock, so `repr` omits it; do not log it.
     value: str = field(repr=False)
-    #: Seconds until the lease ends; `None` where the key has no expiry.
+    #: Seconds until the lease ends; `None` if the key has no expiry.
     remaining: Optional[float]
-    #: The fencing token; `None` if the holder uses another library, as are the next two.
+    #: The fencing token. Like `label` and `since`, `None` if the holder uses another library.
     fence: Optional[int]
     #: The `label` of the holder's mutex.
     label: Optional[str]
-    #: When it was acquired, by the server's clock.
+    #: When the lock was acquired, by the server's clock.
     since: Optional[datetime]
 
     @classmethod
@@ -44,71 +43,69 @@ class Holder:
 
 
 class Holding:
-    """What a guard of either kind says of its lock."""
+    """The base class of the blocking and the asyncio `Guard`."""
 
-    # Those of its classes: `_core.Block` leaves no room for more than one base that has any.
+    # Subclasses declare the slots: a second base with slots conflicts with `_core.Block`.
     __slots__ = ()
 
-    #: The key in Redis, as it was given to `acquire` where there is no prefix.
+    #: The key in Redis; without a prefix, the object that was passed to `acquire`.
     key: Key
     _grant: LeaseView
-    # Released, leaked or given back.
+    # Whether the lock was released or leaked.
     _done: bool
-    # Whether its loss was told.
-    _told: bool
-    # Whether a `with` block protects itself by it.
+    _loss_logged: bool
+    # Whether a `with` block has been entered for this guard.
     _entered: bool
     _on_lost: OnLost
-    # What the log knows of its renewal.
-    _lease: Optional[Lease]
+    # Set if the lease is renewed.
+    _lease: Optional[MonitoredLease]
 
     @property
     def value(self) -> str:
-        """The owner token that stands under the key. Proves ownership: not for logs."""
+        """The owner token stored under the key. It proves ownership, so do not log it."""
         return self._grant.value
 
     @property
     def fence(self) -> Optional[int]:
-        """The fencing token: a number that grows with every grant of the key. Hand it to the store
-        that the lock protects, and let it refuse lower ones. `None` where the server may not run
-        scripts."""
+        """The fencing token: a number that grows with every grant of the key. Pass it to the
+        protected store, which should reject lower tokens. `None` if the server refuses scripts."""
         return self._grant.fence
 
     def remaining(self) -> float:
-        """Seconds for which it is still ours; 0 once the lease has ended."""
+        """Seconds until the lease ends; 0 afterwards."""
         return self._grant.remaining()
 
     def is_valid(self) -> bool:
-        """Whether it is ours now, by the clock. `False` in a forked child."""
+        """Whether the lease is still valid by the local clock. `False` in a forked child."""
         return self._grant.is_valid()
 
     def _extended(self, expiry: float) -> None:
         if self._done:
-            # By a signal handler, another thread or another task.
-            self._refuse()
+            # A signal handler, thread or task released the lock during the extension.
+            self._raise_released()
         if self._lease is not None:
             self._lease.expiry = expiry
 
     def _check_block(self) -> None:
         """Refuses a `with` block whose body would run without the lock."""
         if self._done:
-            self._refuse()
+            self._raise_released()
         if self._entered:
             # The inner block would release the lock of the outer one.
-            raise MutexLockError(f"{self.key!r} protects another block already: acquire it again", self.key)
+            raise MutexLockError(f"{self.key!r} already protects another block: acquire it again", self.key)
         if self._on_lost == "raise" and not self.is_valid():
-            # By the clock, or in a forked child, whose parent has it.
+            # The lease has ended, or this is a forked child of the holder.
             _log.lost(self)
             raise LockLost(f"{self.key!r} was lost before the block began", self.key)
 
-    def _refuse(self) -> NoReturn:
-        if self._told:
+    def _raise_released(self) -> NoReturn:
+        if self._loss_logged:
             raise LockLost(f"{self.key!r} is no longer ours", self.key)
         raise MutexUnlockError(f"{self.key!r} was released already", self.key)
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
-            "a lock that is held cannot be copied or pickled: give away its key and value, call leak(), and let "
+            "a lock that is held cannot be copied or pickled: pass on its key and value, call leak(), and let "
             "the other side call adopt(key, value)"
         )
 
@@ -118,8 +115,8 @@ class Holding:
 
 
 class Lost:
-    """Set when the lock is lost, before the server can grant it to another. Never set by a
-    release."""
+    """An event that is set when the lock is lost, before the server can grant the lock to another
+    client. A release does not set it."""
 
     __slots__ = ("_guard",)
 
@@ -131,9 +128,9 @@ class Lost:
         return self._guard is not None and self._guard._grant.is_lost()
 
     def wait(self, timeout: Optional[Seconds] = None) -> bool:
-        """Waits for the loss and returns whether it came.
+        """Waits until the lock is lost, and returns whether it is.
 
-        `timeout`: longest time to wait, in seconds; `None`: no limit. Returns `False` after that,
+        `timeout`: longest time to wait, in seconds; `None`: no limit. Returns `False` on timeout,
         and as soon as the lock is released."""
         guard = self._guard
         if guard is None:
@@ -151,48 +148,46 @@ class Lost:
 
 
 class Guard(_core.Block, Holding):
-    """A lock that is yours until you release it or lose it. Also a context manager that releases
-    it.
+    """A held lock. As a context manager, it releases the lock on exit.
 
-    Any thread may use it. Thrown away unreleased, it is given back in the background.
-    """
+    Any thread may use a guard. A guard that is dropped releases its lock in the background."""
 
-    __slots__ = ("_done", "_entered", "_grant", "_lease", "_on_lost", "_told", "key")
+    __slots__ = ("_done", "_entered", "_grant", "_lease", "_loss_logged", "_on_lost", "key")
 
     def __init__(self, key: Key, grant: Grant, on_lost: OnLost = "raise") -> None:
         self.key: Key = key
         self._grant: Grant = grant
         self._on_lost = on_lost
-        self._done = self._told = self._entered = False
+        self._done = self._loss_logged = self._entered = False
         self._lease = None
 
     @property
     def lost(self) -> Lost:
-        """The event of its loss: `guard.lost.is_set()`, `guard.lost.wait(seconds)`."""
+        """An event that is set when the lock is lost: `guard.lost.is_set()`,
+        `guard.lost.wait(5)`."""
         return Lost(self)
 
     def extend(self, expiry: Seconds) -> None:
         """Makes the lease last for `expiry` seconds from now; this replaces the time that was left.
 
-        Raises `LockLost` if it was no longer ours, `MutexUnlockError` if it was released.
-        """
+        Raises `LockLost` if the lock was lost, and `MutexUnlockError` if it was released."""
         length = seconds("expiry", expiry)
         if self._done:
-            self._refuse()
+            self._raise_released()
         try:
             self._grant.extend(length)
         except LockLost as error:
             mark_key(error, is_prefixed(self.key))
             if self._done:
-                self._refuse()
+                self._raise_released()
             _log.lost(self)
             raise
         self._extended(length)
 
     def release(self) -> None:
-        """Releases the lock; the next waiter has it when this returns.
+        """Releases the lock and hands it to the next waiter.
 
-        Raises `LockLost` if it was no longer ours, `MutexUnlockError` if it was released before.
+        Raises `LockLost` if the lock was lost, and `MutexUnlockError` if it was already released.
         """
         self._done = True
         try:
@@ -203,8 +198,8 @@ class Guard(_core.Block, Holding):
             raise
 
     def leak(self) -> None:
-        """Forgets the guard: the lock stays taken until its lease ends, without renewal. For a lock
-        that outlives this process, or that another process takes over by `mutex.adopt(guard.key,
+        """Stops renewal and leaves the key locked until the lease ends. For a lock that outlives
+        this process, or that another process takes over with `mutex.adopt(guard.key,
         guard.value)`."""
         self._done = True
         self._grant.leak()
@@ -215,23 +210,23 @@ class Guard(_core.Block, Holding):
         enter_block(self)
 
     def _leave(self, error: Optional[BaseException]) -> None:
-        """The end of a block, which may have raised `error`."""
+        """Called by `__exit__` with the block's exception, if any."""
         if not self._done:
             try:
                 self._release_after(error)
             except MutexError as failure:
-                after_block(error, failure, self._on_lost)
+                handle_release_error(error, failure, self._on_lost)
 
     def _release_after(self, error: Optional[BaseException]) -> None:
         self.release()
 
     def _give_back(self) -> None:
-        """In the background, as if it was thrown away."""
+        """Releases the lock in the background, as if the guard were dropped."""
         self._done = True
         self._grant.give_back()
 
 
 def give_back(found: Any) -> None:
-    """In the background, where it is a grant, and not `None` or the run that had the turn."""
+    """Releases `found` in the background if it is a grant, and not `None` or a `SkippedRun`."""
     if found is not None and not isinstance(found, tuple):
         found.give_back()

@@ -1,4 +1,4 @@
-"""The mutex for threads and processes that may block."""
+"""The blocking mutex."""
 
 from __future__ import annotations
 
@@ -8,19 +8,18 @@ from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union
 
 from . import _core, _log
-from ._blocks import after_block, enclosing_tokens, self_wait_error
+from ._blocks import enclosing_tokens, handle_release_error, self_wait_error
 from ._compat.held_mutex import BlockingView, HeldMutex
-from ._compat.stack import Hold, PerThread
+from ._compat.stack import Hold, ThreadStacks
 from ._keys import Key, KeyLike, Name, mark_key
-from ._mutex.base import Configured as Configured
-from ._mutex.base import checked_value
+from ._mutex.base import BaseMutex, checked_value
 from ._redis_py import detection, patches
 from ._runtime.flow import known_flow, pool_call_end, this_flow
 from ._settings import AS_SET, DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, AsSet, Seconds, count
 from ._transport import native
 from ._transport.adapters import through_client
 from ._transport.client.blocking import ClientTransport
-from ._types import Grant, NativeSettings, Transport, TurnOver
+from ._types import Grant, NativeSettings, SkippedRun, Transport
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexLockError, _Forked
 from .guard import Guard, Holder, give_back
 from .periods import Done, Turn, Zone, skipped, when
@@ -31,12 +30,12 @@ T = TypeVar("T")
 G = TypeVar("G")
 
 
-class RedisMutex(BlockingView, Configured):
+class RedisMutex(BlockingView, BaseMutex):
     """A distributed mutex on one Redis or Valkey server.
 
-    `redis_conn` is a client of redis-py or valkey-py (also a cluster's or a sentinel's) or a URL.
-    One object may be used by many threads: `key`, `value` and `release_lock()` are about what the
-    calling thread acquired last.
+    `redis_conn` is a URL or a client of redis-py or valkey-py, including cluster and Sentinel
+    clients. Many threads may share one mutex: `key`, `value` and `release_lock()` refer to the lock
+    that the calling thread acquired last.
 
         mutex = RedisMutex(redis.StrictRedis(host="localhost", port=6379, db=1))
         with mutex.acquire_lock("YOUR-MUTEX-KEY"):
@@ -44,15 +43,15 @@ class RedisMutex(BlockingView, Configured):
     """
 
     def _begin(self) -> None:
-        self._held: PerThread[Guard] = PerThread()
+        self._held: ThreadStacks[Guard] = ThreadStacks()
         self._base: Any = None
         self._ready: Optional[Transport] = None
 
-    def _check_way(self) -> None:
-        if self._way == "client" and detection.is_async_client(self.redis):
+    def _check_client(self) -> None:
+        if self._transport_name == "client" and detection.is_async_client(self.redis):
             raise MutexConfigError("an asyncio client like this one can only be used by redismutex.aio.RedisMutex")
-        greenlets = detection.greenlets()
-        if self._way == "native" and greenlets:
+        greenlets = patches.greenlets()
+        if self._transport_name == "native" and greenlets:
             raise MutexConfigError(f"{greenlets}: give a client of redis-py or valkey-py instead of a URL")
 
     @classmethod
@@ -62,7 +61,7 @@ class RedisMutex(BlockingView, Configured):
 
         return cls(local_server(), **settings)
 
-    # --- the lock of this thread
+    # --- The implicit lock of the calling thread
 
     def acquire_lock(
         self,
@@ -74,64 +73,67 @@ class RedisMutex(BlockingView, Configured):
     ) -> HeldMutex:
         """Acquires the lock of `mutex_key`. Use it as `with mutex.acquire_lock(key):`.
 
-        What it returns reads like this mutex and is about this one lock; leaving its block releases
-        it, in whatever thread that happens. For this call only: `block_time`, the longest time to
-        wait in seconds (0 tries once, `None` waits forever); `expiry`, how long the lock lasts in
-        seconds; `blocking`, whether to wait.
+        Returns this mutex bound to the new lock. Leaving its block releases the lock, in any
+        thread. Options for this call only: `block_time`, the longest time to wait in seconds (0
+        tries once, `None` waits forever); `expiry`, the lease in seconds; `blocking`, whether to
+        wait.
 
-        Raises `BlockTimeExceedError` if it was busy for all of `block_time`, or `MutexLockError` at
-        once if `blocking` is off, or if this thread would wait for itself."""
-        asked_at, call_has_ended = _core.now(), pool_call_end(sys._getframe().f_back)
+        Raises `BlockTimeExceedError` if the lock was busy for all of `block_time`. Raises
+        `MutexLockError` at once if the lock is busy and `blocking` is off, or if this thread
+        already holds the lock."""
+        requested_at, call_has_ended = _core.now(), pool_call_end(sys._getframe().f_back)
 
         def held(guard: Guard) -> HeldMutex:
             hold = Hold(guard, stack, flow)
             try:
-                self._held.add(hold, asked_at, call_has_ended)
+                self._held.add(hold, requested_at, call_has_ended)
                 return HeldMutex(self, hold, stack.add(hold))
             except BaseException:
                 hold.forget()
                 raise
 
         try:
-            name, stack, flow = self._named(mutex_key), self._held.mine(), this_flow()
+            name, stack, flow = self._prefixed_name(mutex_key), self._held.current(), this_flow()
             if stack.holds:
                 stack.begin(name, flow)
-            return self._acquire(self._shown(mutex_key, name), name, block_time, expiry, blocking, held)
+            return self._acquire(self._display_key(mutex_key, name), name, block_time, expiry, blocking, held)
         except BaseException:
             self._held.note_failure()
             raise
 
     def release_lock(self) -> RedisMutex:
-        """Releases what this thread acquired last; if that is nothing, the one lock that the mutex
-        holds outside of a `with` block, if a finished pool call or this context acquired it.
-        `MutexUnlockError` if there is nothing to release, `LockLost` if it was no longer ours."""
+        """Releases the lock that this thread acquired last.
+
+        If this thread holds none, releases the mutex's only lock, provided that it has no `with`
+        block and was acquired by a finished pool call or by this context. Raises `MutexUnlockError`
+        if there is nothing to release, and `LockLost` if the lock was lost."""
         self._held.to_release().guard.release()
         return self
 
     def lock(self) -> RedisMutex:
-        """Always fails, because it has no key. Kept with the error of 1.0.0."""
+        """Always raises, as in 1.0.0, because there is no key. Use `acquire_lock`."""
         if self.key is not None:
             raise MutexLockError(f"{self.key!r} is held by this mutex already", self.key)
         raise MutexLockError("there is no key to lock: call acquire_lock(key)")
 
     def unlock(self) -> RedisMutex:
-        """As `release_lock`."""
+        """An alias of `release_lock`."""
         return self.release_lock()
 
     def reset(self) -> None:
-        """Forgets what this thread holds without releasing it: the locks stay taken until they
+        """Forgets this thread's locks without releasing them. The keys stay locked until they
         expire."""
-        for guard in self._held.mine().clear():
+        for guard in self._held.current().clear():
             guard.leak()
 
     release = release_lock
 
     def _current(self) -> Optional[Guard]:
-        hold = self._held.mine().innermost(known_flow())
+        hold = self._held.current().innermost(known_flow())
         return None if hold is None else hold.guard
 
     def __enter__(self) -> RedisMutex:
-        self._held.mine().enter(known_flow())
+        self._held.current().enter(known_flow())
         return self
 
     def __exit__(
@@ -141,13 +143,13 @@ class RedisMutex(BlockingView, Configured):
         trace: Optional[TracebackType],
     ) -> None:
         try:
-            guard = self._held.mine().leave()
+            guard = self._held.current().leave()
             if guard is not None:
                 guard.release()
         except MutexError as failure:
-            after_block(error, failure, self._on_lost)
+            handle_release_error(error, failure, self._on_lost)
 
-    # --- locks as objects
+    # --- Guards
 
     def acquire(
         self,
@@ -159,25 +161,25 @@ class RedisMutex(BlockingView, Configured):
     ) -> Guard:
         """Acquires the lock of `key` and returns a guard, which any thread may release.
 
-        For this call only: `block_time`, the longest time to wait in seconds (0 tries once, `None`
-        waits forever); `expiry`, how long the lock lasts in seconds, also less than `block_time`;
+        Options for this call only: `block_time`, the longest time to wait in seconds (0 tries once,
+        `None` waits forever); `expiry`, the lease in seconds, which may be less than `block_time`;
         `blocking`, whether to wait.
 
-        Raises `BlockTimeExceedError` if it was busy for all of `block_time`, or `MutexLockError` at
-        once if `blocking` is off."""
-        name = self._named(key)
-        return self._acquire(self._shown(key, name), name, block_time, expiry, blocking, lambda guard: guard)
+        Raises `BlockTimeExceedError` if the lock was busy for all of `block_time`, or
+        `MutexLockError` at once if `blocking` is off."""
+        name = self._prefixed_name(key)
+        return self._acquire(self._display_key(key, name), name, block_time, expiry, blocking, lambda guard: guard)
 
     def try_acquire(self, key: KeyLike, *, expiry: Union[Seconds, AsSet] = AS_SET) -> Optional[Guard]:
-        """Acquires the lock of `key` if it is free: `None` if it is busy. `expiry`: how long the
-        lock lasts, in seconds, for this call only."""
-        name, token, since = self._named(key), self._token(), _log.now()
+        """Acquires the lock of `key` without waiting; `None` if it is busy. `expiry`: the lease for
+        this call, in seconds."""
+        name, token, since = self._prefixed_name(key), self._token(), _log.now()
         settings = None if expiry is AS_SET else self._native_settings(expiry=expiry)
 
         def guard(grant: Optional[Grant]) -> Optional[Guard]:
-            return None if grant is None else self._guard(self._shown(key, name), grant, since)
+            return None if grant is None else self._guard(self._display_key(key, name), grant, since)
 
-        return self._granted(lambda ready: ready.try_acquire(name, token), settings, guard)
+        return self._request_grant(lambda ready: ready.try_acquire(name, token), settings, guard)
 
     def once(
         self,
@@ -189,92 +191,87 @@ class RedisMutex(BlockingView, Configured):
         max_late: Optional[Seconds] = None,
         retries: int = 0,
     ) -> Union[Turn, Done]:
-        """Begins the run of this period, unless it had its run: exactly one in each `period` by the
-        server's clock, on however many hosts.
+        """Claims this period's run, unless it is already done. There is one run per `period` across
+        all hosts, by the server's clock.
 
             turn = mutex.once("report", 3600)
             if turn:
                 with turn:
                     make_report()
 
-        `period`: its length in seconds, from 0.01 on; an hour begins at each full hour, a day at
-        midnight UTC. `cron`: instead of a period, the line of a crontab, `"5 3 * * *"`; each of its
-        times begins a period, in UTC or in the time zone `tz`. `max_late`: how many seconds after
-        its time a run may still start; later it is `missed`. `retries`: how many more runs there
-        may be in a period after one that failed or whose host died; the others wait for that, for
-        up to `block_time`. The lock of `key` is renewed while the run goes on, whatever `renew`
-        says.
+        `period`: the length in seconds, at least 0.01; an hour begins at each full hour, a day at
+        midnight UTC. `cron`: instead of `period`, a cron expression such as `"5 3 * * *"`, whose
+        times begin the periods, in UTC or in the time zone `tz`. `max_late`: how many seconds after
+        its due time a run may still start; a later run is `missed`. `retries`: how many more runs a
+        period allows after a failure or the death of a host; other callers wait up to `block_time`
+        for that outcome. The lock of `key` is renewed during the run, regardless of `renew`.
 
-        Returns `Done` if there was a run, which is false as a condition. Raises
-        `BlockTimeExceedError` if an earlier run goes on for all of `block_time`,
-        `MutexConfigError` where scripts are refused or several servers vote."""
-        name, since, due = self._named(key), _log.now(), when("period", period, cron, tz, max_late)
+        Returns a falsy `Done` if the period already had its run. Raises `BlockTimeExceedError` if
+        an earlier run lasts for all of `block_time`, and `MutexConfigError` on a server without
+        scripts or on a quorum of servers."""
+        name, since, due = self._prefixed_name(key), _log.now(), when("period", period, cron, tz, max_late)
         count("retries", retries)
         settings: NativeSettings = {**self._native_settings(), "renew": True}
 
-        def turn(begun: Union[Grant, TurnOver]) -> Union[Turn, Done]:
-            if isinstance(begun, tuple):
-                return skipped(self._shown(key, name), begun)
-            return self._begun(Turn(self._shown(key, name), begun, self._on_lost), since, renews=True)
+        def turn(outcome: Union[Grant, SkippedRun]) -> Union[Turn, Done]:
+            if isinstance(outcome, tuple):
+                return skipped(self._display_key(key, name), outcome)
+            return self._track(Turn(self._display_key(key, name), outcome, self._on_lost), since, renews=True)
 
         is_nested = self._is_inside_block_of(name)
         if is_nested:
-            # It may still learn that the run had its turn.
+            # Waiting would deadlock, but one attempt can still find that the run is done.
             settings["block_time"] = 0.0
         try:
-            return self._granted(lambda ready: ready.once(name, due, retries), settings, turn)
+            return self._request_grant(lambda ready: ready.once(name, due, retries), settings, turn)
         except BlockTimeExceedError:
             if is_nested:
-                raise self_wait_error(self._shown(key, name), waits=True) from None
+                raise self_wait_error(self._display_key(key, name), waits=True) from None
             raise
 
     def adopt(self, key: KeyLike, value: str) -> Guard:
-        """Takes over a lock that is held, by its owner token: one process acquires, another one
-        releases.
+        """Takes over a held lock by its owner token, so that one process can acquire a lock and
+        another can release it.
 
-        The holder hands over `guard.key` and `guard.value` and calls `guard.leak()`; from here on
-        this guard renews the lock, if `renew` is on, and releases it. Its fence is a new one.
-        `key` may be given with or without the `prefix`.
+        The holder passes on `guard.key` and `guard.value` and calls `guard.leak()`. The returned
+        guard has a new fence, and renews the lock if `renew` is on. `key` may be given with or
+        without the `prefix`.
 
-        The lock gets another owner token, so a value can be adopted once: if a queue delivers a job
-        twice, the second worker gets `LockLost`, as does a holder that goes on.
+        The lock gets a new owner token, so a value can be adopted only once. If a queue delivers a
+        job twice, the second worker gets `LockLost`, as does a previous holder that continues.
 
         Raises `LockLost` if the lock of `key` is no longer held under `value`."""
         token, since = checked_value(value), _log.now()
 
         def adopt(name: Name) -> Guard:
-            shown = self._shown(key, name)
-            return self._granted(
+            shown = self._display_key(key, name)
+            return self._request_grant(
                 lambda ready: ready.adopt(name, token), None, lambda grant: self._guard(shown, grant, since)
             )
 
-        *others, last = self._adoptable(key)
+        *others, last = self._adoption_names(key)
         for name in others:
             with contextlib.suppress(LockLost):
                 return adopt(name)
         return adopt(last)
 
     def locked(self, key: Optional[KeyLike] = None) -> bool:
-        """Whether anybody holds the lock of `key`; without a key, of the one that this thread
-        holds. Out of date when you read it: to acquire a lock if it is free there is
-        `try_acquire`."""
-        guard = self._current()
-        if key is None:
-            return guard is not None and guard.is_valid()
-        return self.holder(key) is not None
+        """Whether any client holds the lock of `key`. Without a key: whether this thread holds a
+        valid lock. The answer may already be stale; to acquire a free lock, use `try_acquire`."""
+        return self.is_valid() if key is None else self.holder(key) is not None
 
     def holder(self, key: KeyLike) -> Optional[Holder]:
-        """Who holds the lock of `key`, for people and logs; `None` where nobody does."""
-        name = self._looked_up(key)
+        """The current holder of `key`, for diagnostics; `None` if the lock is free."""
+        name = self._lookup_name(key)
         return Holder._of(self._run(lambda ready: ready.holder(name)))
 
     def release_by_force(self, key: KeyLike) -> bool:
-        """Releases the lock of `key`, no matter who holds it; the next in line gets it. Tells
-        whether anybody held it. For emergencies."""
-        name = self._looked_up(key)
+        """Releases the lock of `key` regardless of its holder, and hands it to the next waiter.
+        Returns whether the lock was held. For emergencies."""
+        name = self._lookup_name(key)
         return self._run(lambda ready: ready.release_by_force(name))
 
-    # --- within
+    # --- Internals
 
     def _acquire(
         self,
@@ -283,11 +280,11 @@ class RedisMutex(BlockingView, Configured):
         block_time: Union[Seconds, AsSet, None],
         expiry: Union[Seconds, AsSet],
         blocking: Union[bool, AsSet],
-        made: Callable[[Guard], T],
+        wrap: Callable[[Guard], T],
     ) -> T:
-        """What `made` makes of the guard."""
+        """Acquires the lock and returns `wrap(guard)`."""
         token, since = self._token(), _log.now()
-        waits, settings = self._for_one_call(block_time, expiry, blocking)
+        waits, settings = self._call_settings(block_time, expiry, blocking)
         if self._is_inside_block_of(name):
             raise self_wait_error(key, waits)
 
@@ -297,29 +294,29 @@ class RedisMutex(BlockingView, Configured):
         def guard(grant: Optional[Grant]) -> T:
             if grant is None:
                 raise MutexLockError(f"{key!r} is held by someone else", key)
-            return made(self._guard(key, grant, since))
+            return wrap(self._guard(key, grant, since))
 
-        return self._granted(work, settings, guard)
+        return self._request_grant(work, settings, guard)
 
     def _is_inside_block_of(self, name: Name) -> bool:
-        """Whether the caller is in a `with` block of this very lock, by whatever mutex object."""
+        """Whether the caller is inside a `with` block of this lock, from any mutex object."""
         tokens = enclosing_tokens(name)
         if tokens:
-            # A fault is left to the acquisition. A mock answers with something that is no reply.
+            # The acquisition reports server errors. A mock's reply raises `TypeError`.
             with contextlib.suppress(MutexError, TypeError):
                 holder = self._run(lambda ready: ready.holder(name))
                 return holder is not None and holder[0] in tokens
         return False
 
-    def _granted(
-        self, work: Callable[[Transport], G], settings: Optional[NativeSettings], made: Callable[[G], T]
+    def _request_grant(
+        self, work: Callable[[Transport], G], settings: Optional[NativeSettings], wrap: Callable[[G], T]
     ) -> T:
-        """What `made` makes of the grant that `work` brings. If a signal handler raises an exception
-        meanwhile, its traceback knows the grant: so that is given back here."""
+        """Returns `wrap(grant)` for the grant from `work`. On an exception, such as a signal
+        handler's, releases the grant explicitly, because the traceback would keep it alive."""
         grant = None
         try:
             grant = self._run(work, settings)
-            return made(grant)
+            return wrap(grant)
         except BaseException as error:
             give_back(grant)
             if isinstance(error, MutexError):
@@ -327,12 +324,12 @@ class RedisMutex(BlockingView, Configured):
             raise
 
     def _guard(self, key: Key, grant: Grant, since: float) -> Guard:
-        return self._begun(Guard(key, grant, self._on_lost), since)
+        return self._track(Guard(key, grant, self._on_lost), since)
 
     def _run(self, work: Callable[[Transport], T], settings: Optional[NativeSettings] = None) -> T:
-        """Does `work` on the way to the server; `settings`: for this once."""
+        """Calls `work` with the transport. `settings` override those of the mutex for this call."""
         ready = self._ready
-        if ready is None or self._sockets is not patches.state():
+        if ready is None or self._patch_state is not patches.state():
             ready = self._prepare()
         try:
             return work(ready if settings is None else ready.configured(settings))
@@ -341,10 +338,9 @@ class RedisMutex(BlockingView, Configured):
             return work(ready if settings is None else ready.configured(settings))
 
     def _prepare(self) -> Transport:
-        """The way to the server, with the settings as they are now; another one in a forked
-        child."""
-        if self._sockets is not patches.state():
-            self._choose()
+        """Builds and caches the transport for the current settings and process."""
+        if self._patch_state is not patches.state():
+            self._select_transport()
         if self._server is None:
             ready: Transport = through_client(ClientTransport, self.redis, self._native_settings())
         else:

@@ -1,4 +1,4 @@
-"""What `RedisMutex.once` returns: a run of one period, or who had it."""
+"""The results of `RedisMutex.once`: a `Turn` to run, or `Done`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from . import _core
 from ._keys import Key
 from ._log import logger
 from ._settings import OnLost, Seconds, seconds
-from ._types import Grant, LastRunParts, LeaseView, TurnOver, When
+from ._types import Grant, LastRunParts, LeaseView, Schedule, SkippedRun
 from .errors import MutexConfigError
 from .guard import Guard
 
@@ -22,21 +22,21 @@ Zone = Union[str, tzinfo]
 
 @dataclass(frozen=True)
 class LastRun:
-    """The last run of a period, as the server remembers it. All times are by the server's clock."""
+    """The server's record of a period's last run. All times are by the server's clock."""
 
-    #: Since when it was due.
+    #: When the run was due.
     due: datetime
-    #: When it began.
+    #: When the run began.
     started: datetime
-    #: When it ended; `None` where the server was not told: it goes on, or its host died.
+    #: When the run ended; `None` if it is still running or its host died.
     ended: Optional[datetime]
-    #: How it ended: 0 where it did what it should, 1 where it raised an exception.
+    #: 0 for success, 1 for an exception, or the code passed to `Turn.finish`.
     exit_code: Optional[int]
-    #: How often it has begun.
+    #: How many attempts have begun in this period.
     tries: int
-    #: The `label` of the mutex that ran it.
+    #: The `label` of the mutex that made the last attempt.
     label: Optional[str]
-    #: Whether it goes on.
+    #: Whether the run is still in progress.
     is_running: bool
 
     @classmethod
@@ -48,17 +48,17 @@ class LastRun:
 
 @dataclass(frozen=True)
 class Done:
-    """The period had its run, here or elsewhere, or the run was `missed`. False as a condition."""
+    """The period already had its run, on any host, or the run was `missed`. Falsy."""
 
-    #: That run.
+    #: The record of the period's run.
     last: LastRun
-    #: When the next one is due, by the server's clock.
+    #: When the next run is due, by the server's clock.
     next: datetime
 
     @property
     def missed(self) -> bool:
-        """Whether no host started the run within `max_late`. Of `last`, only `due` has a meaning
-        then."""
+        """Whether no host started the run within `max_late`. If so, only `last.due` is meaningful
+        in `last`."""
         return self.last.tries == 0
 
     def __bool__(self) -> Literal[False]:
@@ -66,14 +66,14 @@ class Done:
 
 
 class Turn(Guard):
-    """The run of a period, which is ours, under the lock of its key. True as a condition.
+    """The guard of a period's run, which the caller must now perform. Truthy.
 
-    Leaving its `with` block tells the server how the run went: well, or not if the block raised an
-    exception. It is a guard, too: `turn.lost` tells of the loss of the lock."""
+    Leaving its `with` block records the outcome on the server: failure if the block raised,
+    otherwise success. As with any guard, `turn.lost` signals the loss of the lock."""
 
     __slots__ = ("due",)
 
-    #: Since when the run is due, by the server's clock. The same on all hosts, so it names the run.
+    #: The run's due time by the server's clock. Equal on all hosts, so it identifies the run.
     due: datetime
 
     def __init__(self, key: Key, run: Grant, on_lost: OnLost) -> None:
@@ -84,15 +84,15 @@ class Turn(Guard):
         return True
 
     def finish(self, exit_code: int = 0) -> None:
-        """Tells the server how the run went and releases the lock.
+        """Records the exit code on the server and releases the lock.
 
-        `exit_code`: 0 if it did what it should, else 1 to 255, or the negative number of a signal,
-        as `subprocess` has it: then one of the `retries` may follow.
+        `exit_code`: 0 for success. A failure is 1 to 255, or a negative signal number as in
+        `subprocess`, and allows one of the `retries`.
 
-        Raises `LockLost` if the lock was no longer ours, `MutexUnavailableError` if the server did
-        not answer until the lease ended: then the run counts as one whose host died."""
+        Raises `LockLost` if the lock was lost. Raises `MutexUnavailableError` if the server did not
+        answer before the lease ended; the run is then treated as if its host had died."""
         if self._done:
-            self._refuse()
+            self._raise_released()
         code = checked_exit_code(exit_code)
         try:
             self._grant.note_end(code)
@@ -105,12 +105,12 @@ class Turn(Guard):
 
 def when(
     name: str, period: Optional[Seconds], cron: Optional[str], tz: Optional[Zone], max_late: Optional[Seconds]
-) -> When:
-    """The validated schedule. `name`: that of the argument `period`."""
+) -> Schedule:
+    """Validates a schedule. `name` is the caller's name for `period`, for error messages."""
     if (period is None) == (cron is None):
-        raise TypeError(f"say either {name}, the length of a period, or cron, the line of a crontab")
+        raise TypeError(f"pass either {name}, the length of a period, or cron, a cron expression")
     if cron is not None and not isinstance(cron, str):
-        raise TypeError(f"cron is the line of a crontab, a str, not {cron!r}")
+        raise TypeError(f"cron must be a cron expression in a str, not {cron!r}")
     schedule = (
         seconds(name, period) if cron is None else cron,
         None if tz is None else zone_name(tz),
@@ -130,8 +130,8 @@ def zone_name(tz: Zone) -> str:
     return name
 
 
-def skipped(key: Key, outcome: TurnOver) -> Done:
-    """Logs that this call does not do the run, and why."""
+def skipped(key: Key, outcome: SkippedRun) -> Done:
+    """Builds the `Done` for a skipped run and logs the reason."""
     done = Done(LastRun._of(outcome[0]), at(outcome[1]))
     last = done.last
     if done.missed:
@@ -142,18 +142,18 @@ def skipped(key: Key, outcome: TurnOver) -> Done:
 
 
 def due_since(run: LeaseView) -> datetime:
-    """Since when the run is due that goes on under this lock."""
-    assert run.due is not None, "a lock of `once`"
+    """The due time of the run under this lock."""
+    assert run.due is not None, "only a lock from once() has a due time"
     return at(run.due)
 
 
 def at(time: float) -> datetime:
-    """A time of the server."""
+    """Converts a Unix time to a UTC `datetime`."""
     return datetime.fromtimestamp(time, timezone.utc)
 
 
 def checked_exit_code(exit_code: int) -> int:
-    """As a shell shows it: 143 where `subprocess` says -15."""
+    """Validates an exit code and converts it to the shell's form: -15 becomes 143."""
     shown = 128 - exit_code if -128 < exit_code < 0 else exit_code
     if not 0 <= shown <= 255:
         raise MutexConfigError(f"exit_code is between 0 and 255, not {exit_code!r}")
@@ -161,7 +161,7 @@ def checked_exit_code(exit_code: int) -> int:
 
 
 def exit_code_of(error: Optional[BaseException]) -> int:
-    """What a program would end with that ends by this exception."""
+    """The exit code of a program that ends with this exception."""
     if error is None:
         return 0
     if isinstance(error, SystemExit) and (error.code is None or isinstance(error.code, int)):

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-# pytest reads this file in every run: whatever else it needs is imported by those who use it.
+# pytest loads this plugin in every run, so the fixtures import their dependencies lazily.
 
 
 @pytest.fixture
@@ -37,8 +37,7 @@ def redismutex_url(_redismutex_server: str) -> str:
 def _redismutex_server() -> Iterator[str]:
     from . import local
 
-    # Not in a directory of pytest's, nor below a long TMPDIR: the path of a socket has no more than
-    # about 100 characters.
+    # Avoids pytest's directories and a long TMPDIR: a socket path is limited to about 100 bytes.
     place = Path(tempfile.mkdtemp(prefix="redismutex-", dir="/tmp" if os.access("/tmp", os.W_OK) else None))
     try:
         with (place / "server.log").open("wb") as log:

@@ -1,12 +1,10 @@
-"""Measures locks with OpenTelemetry: how long they are waited for and held, and how many there are.
+"""OpenTelemetry metrics for locks: wait times, hold times and counts.
 
     from redismutex import telemetry
 
     telemetry.measure()
 
-It needs the package `opentelemetry-api`.
-
-Knows which methods all locks go through. Must not change what they do.
+Requires the package `opentelemetry-api`.
 """
 
 from __future__ import annotations
@@ -27,7 +25,7 @@ __all__ = ["measure"]
 
 Attributes = dict[str, str]
 
-# The SDK keeps every series for good. Further labels are counted as "others".
+# The SDK never drops a series, so further labels are counted as "others".
 _MAX_LABELS = 256
 # In seconds, from a round trip to a long job. The SDK's default is made for milliseconds.
 _BUCKETS = (
@@ -53,11 +51,11 @@ def _without_task_id(label: str) -> str:
 
 
 class _Instruments:
-    """In Prometheus they have the same names as those of the Rust library."""
+    """The instruments. Their Prometheus names equal those of the Rust library."""
 
     def __init__(self, provider: Optional[MeterProvider]) -> None:
         meter = get_meter("redismutex", __version__, provider)
-        self.waiting = meter.create_up_down_counter("redismutex.waiting", description="acquisitions under way")
+        self.waiting = meter.create_up_down_counter("redismutex.waiting", description="acquisitions in progress")
         self.held = meter.create_up_down_counter("redismutex.held", description="locks held")
         self.wait = _histogram(meter, "redismutex.wait", "how long an acquisition took, whatever its outcome")
         self.hold = _histogram(meter, "redismutex.hold", "how long a lock was held")
@@ -92,8 +90,8 @@ class _Instruments:
             self.wait.record(_log.now() - since, attributes)
 
 
-class _Measured:
-    """A grant whose end is noted, also where nobody releases it."""
+class _MeasuredGrant:
+    """Wraps a grant to record its end, whether it is released, leaked or dropped."""
 
     def __init__(self, grant: Any, to: _Instruments, attributes: Attributes) -> None:
         self._grant, self._to, self._attributes = grant, to, attributes
@@ -105,7 +103,7 @@ class _Measured:
         return getattr(self._grant, name)
 
     def release(self) -> Any:
-        """For asyncio it returns a coroutine, and the hold ends with that."""
+        """For asyncio, returns a coroutine, and the hold ends when that completes."""
         with ExitStack() as ending:
             ending.enter_context(self._released())
             released = self._grant.release()
@@ -144,17 +142,16 @@ async def _awaited(released: Coroutine[Any, Any, Any], ending: ExitStack) -> Any
 
 
 def measure(meter_provider: Optional[MeterProvider] = None) -> None:
-    """Measures the locks that this process acquires from now on, whichever mutex, decorator or task
-    acquires them. Call it once, where your program starts.
+    """Measures every lock that this process acquires from now on. Call it once at startup.
 
-    Each metric has the attribute `label`: the `label` of the mutex, if you have set one. Choose few
-    different ones, because each makes a series of its own; after 256 the rest is "others"."""
+    Each metric has the attribute `label`, from the `label` of the mutex. Use few distinct labels,
+    because each creates a series; labels beyond the first 256 are counted as "others"."""
     to = _Instruments(meter_provider)
 
     def guard(method: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(method)
         def measured(self: Any, key: Any, grant: Any, *args: Any, **options: Any) -> Any:
-            return method(self, key, _Measured(grant, to, to.attributes(self)), *args, **options)
+            return method(self, key, _MeasuredGrant(grant, to, to.attributes(self)), *args, **options)
 
         return measured
 
@@ -165,7 +162,7 @@ def measure(meter_provider: Optional[MeterProvider] = None) -> None:
 
     def turn(result: Any, attributes: Attributes) -> Any:
         if result:
-            result._grant = _Measured(result._grant, to, attributes)
+            result._grant = _MeasuredGrant(result._grant, to, attributes)
         return result
 
     def blocking(method: Callable[..., Any], then: Callable[[Any, Attributes], Any]) -> Callable[..., Any]:

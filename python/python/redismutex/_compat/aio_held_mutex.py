@@ -1,15 +1,15 @@
-"""What the `acquire_lock` of the asyncio mutex gives: the mutex, with one lock in hand."""
+"""The result of `aio.RedisMutex.acquire_lock`."""
 
 from __future__ import annotations
 
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Optional
 
-from .._blocks import after_block
+from .._blocks import handle_release_error
 from .._mutex.aio_guard import Acquisition, Guard, Lost
 from .._settings import Seconds
 from ..errors import MutexError, MutexUnlockError
-from .held_mutex import OWN, Handle, View
+from .held_mutex import HANDLE_SLOTS, HeldMutexBase, LockView
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -17,19 +17,20 @@ if TYPE_CHECKING:
     from ..aio import RedisMutex
 
 
-class AwaitedView(View[Guard]):
-    """What an asyncio mutex can do with the lock that it is about."""
+class AsyncView(LockView[Guard]):
+    """The methods of `LockView` that are specific to asyncio."""
 
     __slots__ = ()
 
     @property
     def lost(self) -> Lost:
-        """The event that the lock is lost: `await mutex.lost`. Never set where nothing is held."""
+        """An event that is set when the lock is lost: `await mutex.lost`. Never set if no lock is
+        held."""
         return Lost(self._current())
 
     async def extend(self, expiry: Seconds) -> Self:
-        """Lets the lock last for `expiry` seconds from now; see `Guard.extend`. Returns this
-        object."""
+        """Makes the lease last for `expiry` seconds from now and returns `self`; see
+        `Guard.extend`."""
         guard = self._current()
         if guard is None:
             raise MutexUnlockError("this mutex holds no lock in this task")
@@ -37,24 +38,23 @@ class AwaitedView(View[Guard]):
         return self
 
 
-# To type checkers a `HeldMutex` is a `RedisMutex`: `Handle` passes every attribute on to one.
+# Type checkers see a `HeldMutex` as a `RedisMutex`, to which it delegates every attribute.
 if TYPE_CHECKING:
     _Mutex = RedisMutex
 else:
-    _Mutex = AwaitedView
+    _Mutex = AsyncView
 
 
-class HeldMutex(Handle["RedisMutex", Guard], _Mutex):
-    """What `await mutex.acquire_lock(key)` gives: the mutex, with one lock in hand.
+class HeldMutex(HeldMutexBase["RedisMutex", Guard], _Mutex):
+    """The result of `await mutex.acquire_lock(key)`: the mutex, bound to one held lock.
 
-    It has everything that the mutex has, and `key`, `value`, `release_lock()` and the others are
-    about this one lock. Leaving its `async with` block releases this lock, in whatever task or
-    order that happens."""
+    It has every attribute of the mutex, but `key`, `value`, `release_lock()` and the like refer to
+    this lock. Leaving its `async with` block releases this lock, in any task and in any order."""
 
-    __slots__ = ("__weakref__", *OWN)
+    __slots__ = ("__weakref__", *HANDLE_SLOTS)
 
     def acquire_lock(self, mutex_key: Any, **options: Any) -> Acquisition[HeldMutex]:
-        """As `RedisMutex.acquire_lock`."""
+        """See `RedisMutex.acquire_lock`."""
         return Acquisition(self._acquire_next(self._mutex.acquire_lock(mutex_key, **options)))
 
     async def _acquire_next(self, acquisition: Acquisition[HeldMutex]) -> HeldMutex:
@@ -86,4 +86,4 @@ class HeldMutex(Handle["RedisMutex", Guard], _Mutex):
             try:
                 await self._take().release()
             except MutexError as failure:
-                after_block(error, failure, guard._on_lost)
+                handle_release_error(error, failure, guard._on_lost)

@@ -1,7 +1,4 @@
-"""What `acquire_lock` returns: the mutex, with one lock in hand.
-
-Knows which lock it is about, for as long as it is held. Must not know how anything is acquired.
-"""
+"""The result of `RedisMutex.acquire_lock`, and the lock attributes of a mutex object."""
 
 from __future__ import annotations
 
@@ -21,61 +18,59 @@ if TYPE_CHECKING:
     from ..mutex import RedisMutex
 
 M = TypeVar("M")
-# What a handle has of its own, in slots of its class.
-OWN = ("_mutex", "_hold", "_unentered")
+# The attributes that a `HeldMutex` stores itself instead of delegating them to its mutex.
+HANDLE_SLOTS = ("_mutex", "_hold", "_unentered")
 
 
 G = TypeVar("G", bound=Holding)
 
 
-class View(Generic[G]):
-    """Reads like a guard while there is a lock, and like nothing at all while there is none."""
+class LockView(Generic[G]):
+    """Exposes the attributes of the current guard, with empty values while no lock is held."""
 
     __slots__ = ()
 
     def _current(self) -> Optional[G]:
-        """The lock that this is about."""
+        """The guard that `key`, `value` and the other attributes refer to."""
         raise NotImplementedError
 
     @property
     def key(self) -> Optional[Key]:
-        """The key that is held; `None` where nothing is. Of several, the one that was acquired
-        last."""
+        """The key of the most recently acquired lock; `None` if no lock is held."""
         guard = self._current()
         return None if guard is None else guard.key
 
     @property
     def value(self) -> Optional[str]:
-        """The owner token that stands under the key in Redis; `None` where nothing is held. Not for
-        logs: with it anybody can release the lock."""
+        """The owner token stored under the key; `None` if no lock is held. Do not log it: the token
+        is enough to release the lock."""
         guard = self._current()
         return None if guard is None else guard.value
 
     @property
     def fence(self) -> Optional[int]:
-        """The fencing token of what is held, a number that grows with every grant of the key; see
-        `Guard.fence`."""
+        """The fencing token, a number that grows with every grant of the key; see `Guard.fence`."""
         guard = self._current()
         return None if guard is None else guard.fence
 
     @property
     def owned(self) -> bool:
-        """As `is_valid()`."""
+        """An alias of `is_valid()`."""
         return self.is_valid()
 
     def is_valid(self) -> bool:
-        """Whether the lock is ours now, by the clock; `False` where nothing is held."""
+        """Whether the lease is still valid by the local clock; `False` if no lock is held."""
         guard = self._current()
         return guard is not None and guard.is_valid()
 
     def remaining(self) -> float:
-        """Seconds for which the lock is still ours; 0 where nothing is held."""
+        """Seconds until the lease ends; 0 if no lock is held."""
         guard = self._current()
         return 0.0 if guard is None else guard.remaining()
 
 
-class Handle(View[G], Generic[M, G]):
-    """One acquisition, of a mutex of either kind. What it does not know itself, its mutex does."""
+class HeldMutexBase(LockView[G], Generic[M, G]):
+    """One acquisition of a blocking or asyncio mutex. Delegates other attributes to the mutex."""
 
     __slots__ = ()
 
@@ -83,7 +78,7 @@ class Handle(View[G], Generic[M, G]):
     _hold: Hold[G]
 
     def __init__(self, mutex: M, hold: Hold[G], unentered: _core.Unentered) -> None:
-        for name, value in zip(OWN, (mutex, hold, unentered)):
+        for name, value in zip(HANDLE_SLOTS, (mutex, hold, unentered)):
             object.__setattr__(self, name, value)
 
     def _current(self) -> Optional[G]:
@@ -91,7 +86,7 @@ class Handle(View[G], Generic[M, G]):
         return None if guard._done else guard
 
     def _take(self) -> G:
-        """The lock, to be released."""
+        """Removes the lock from its stack and returns the guard, for the caller to release."""
         guard = self._current()
         if guard is None:
             raise MutexUnlockError(f"{self._hold.guard.key!r} was released already", self._hold.guard.key)
@@ -99,13 +94,13 @@ class Handle(View[G], Generic[M, G]):
         return guard
 
     def _follow(self, other: Any) -> None:
-        """`m = mutex.acquire_lock(a)`, `m.release_lock()`, `m.acquire_lock(b)`: it is about b then,
-        as in 1.0.0."""
+        """Rebinds a released handle to the next lock. In 1.0.0, after `m = mutex.acquire_lock(a)`,
+        `m.release_lock()` and `m.acquire_lock(b)`, `m` refers to b."""
         if self._hold.guard._done:
             object.__setattr__(self, "_hold", other._hold)
 
     def reset(self) -> None:
-        """Forgets the lock without releasing it: it stays taken until its lease ends."""
+        """Forgets the lock without releasing it. The key stays locked until the lease ends."""
         if not self._hold.guard._done:
             cast(Any, self._take()).leak()
 
@@ -117,7 +112,7 @@ class Handle(View[G], Generic[M, G]):
             return type(self._mutex)
 
     def __getattr__(self, name: str) -> Any:
-        if name.startswith("__") or name in OWN:
+        if name.startswith("__") or name in HANDLE_SLOTS:
             raise AttributeError(name)
         return getattr(self._mutex, name)
 
@@ -129,7 +124,7 @@ class Handle(View[G], Generic[M, G]):
 
     def __reduce__(self) -> NoReturn:
         self._hold.guard.__reduce__()
-        raise AssertionError("a guard refuses")
+        raise AssertionError("Guard.__reduce__ always raises")
 
     def __repr__(self) -> str:
         guard = self._hold.guard
@@ -137,20 +132,20 @@ class Handle(View[G], Generic[M, G]):
         return f"<{type(self).__module__}.{type(self).__qualname__} {guard.key!r} {state}>"
 
 
-class BlockingView(View[Guard]):
-    """What a blocking mutex can do with the lock that it is about."""
+class BlockingView(LockView[Guard]):
+    """The methods of `LockView` that are specific to the blocking mutex."""
 
     __slots__ = ()
 
     @property
     def lost(self) -> Lost:
-        """The event that the lock is lost: `mutex.lost.is_set()`. Never set where nothing is
-        held."""
+        """An event that is set when the lock is lost: `mutex.lost.is_set()`. Never set if no lock
+        is held."""
         return Lost(self._current())
 
     def extend(self, expiry: Seconds) -> Self:
-        """Lets the lock last for `expiry` seconds from now; see `Guard.extend`. Returns this
-        object."""
+        """Makes the lease last for `expiry` seconds from now and returns `self`; see
+        `Guard.extend`."""
         guard = self._current()
         if guard is None:
             raise MutexUnlockError("this mutex holds no lock in this thread")
@@ -158,31 +153,31 @@ class BlockingView(View[Guard]):
         return self
 
 
-# To type checkers a `HeldMutex` is a `RedisMutex`: `Handle` passes every attribute on to one.
+# Type checkers see a `HeldMutex` as a `RedisMutex`, to which it delegates every attribute.
 if TYPE_CHECKING:
     _Mutex = RedisMutex
 else:
     _Mutex = BlockingView
 
 
-class HeldMutex(_core.Block, Handle["RedisMutex", Guard], _Mutex):
-    """What `RedisMutex.acquire_lock` returns: the mutex, with one lock in hand.
+class HeldMutex(_core.Block, HeldMutexBase["RedisMutex", Guard], _Mutex):
+    """The result of `RedisMutex.acquire_lock`: the mutex, bound to one held lock.
 
-    It has everything that the mutex has, and `key`, `value`, `release_lock()` and the others are
-    about this one lock. Leaving its `with` block releases this lock, in whatever thread, greenlet,
-    task or order that happens."""
+    It has every attribute of the mutex, but `key`, `value`, `release_lock()` and the like refer to
+    this lock. Leaving its `with` block releases this lock, in any thread, greenlet or task and in
+    any order."""
 
-    __slots__ = OWN
+    __slots__ = HANDLE_SLOTS
 
     def acquire_lock(self, mutex_key: Any, **options: Any) -> HeldMutex:
-        """As `RedisMutex.acquire_lock`."""
+        """See `RedisMutex.acquire_lock`."""
         held: HeldMutex = self._mutex.acquire_lock(mutex_key, **options)
         self._follow(held)
         return held
 
     def release_lock(self) -> RedisMutex:
-        """Releases this lock and returns the mutex. `LockLost` if it was no longer ours,
-        `MutexUnlockError` if it was released before."""
+        """Releases this lock and returns the mutex. Raises `LockLost` if the lock was lost, and
+        `MutexUnlockError` if it was already released."""
         self._take().release()
         mutex: RedisMutex = self._mutex
         return mutex

@@ -1,7 +1,8 @@
-"""What one thread or task holds through one mutex object, innermost last.
+"""The stack of locks that a thread or task holds through one mutex object.
 
-Knows what `mutex.key`, `mutex.release_lock()` and `with mutex:` are about. A forked child holds
-nothing."""
+Decides which lock `mutex.key`, `mutex.release_lock()` and `with mutex:` refer to. A forked child
+starts with empty stacks.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +28,6 @@ class Hold(Generic[G]):
     __slots__ = (
         "__weakref__",
         "_stack",
-        "asked_at",
         "call_has_ended",
         "entered",
         "flow",
@@ -35,26 +35,27 @@ class Hold(Generic[G]):
         "guard",
         "is_contested",
         "is_kept",
+        "requested_at",
     )
 
-    def __init__(self, guard: G, stack: Stack[G], flow: object) -> None:
+    def __init__(self, guard: G, stack: HoldStack[G], flow: object) -> None:
         self.guard: G = guard
         self.flow: object = flow
-        #: Whether a `with` block protects itself by it.
+        #: Whether a `with` block has been entered for this lock.
         self.entered: bool = False
-        #: Whether its thread keeps it where nobody else does: there is neither a block for it, nor
-        #: was it released.
+        #: Read by `_core.Unentered`: whether the stack keeps the hold when its `HeldMutex` is
+        #: dropped. False once the hold is entered or released.
         self.is_kept: bool = True
-        #: Whether another acquisition began after it, successful or not.
+        #: Whether the same flow began another acquisition later, successful or not.
         self.followed: bool = False
         #: When the acquisition began, by `_core.now`.
-        self.asked_at: int = 0
-        #: Whether the thread pool's call that acquired it has ended.
+        self.requested_at: int = 0
+        #: Returns whether the thread pool call that acquired the lock has ended.
         self.call_has_ended: Callable[[], bool] = lambda: False
-        #: Whether an `acquire_lock` of the same mutex has failed since it was granted.
+        #: Whether an `acquire_lock` of the same mutex has failed since this lock was granted.
         self.is_contested: bool = False
-        # Weakly: a lock that is acquired and forgotten is given back when its thread has ended.
-        self._stack: weakref.ref[Stack[G]] = stack.reference
+        # A weak reference, so that a forgotten lock is released when its thread ends.
+        self._stack: weakref.ref[HoldStack[G]] = stack.reference
 
     def enter(self) -> None:
         if self.entered or self.guard._done:
@@ -67,7 +68,7 @@ class Hold(Generic[G]):
             stack.leave_to_block(self)
 
     def forget(self) -> None:
-        """It is released, or about to be; by whatever thread."""
+        """Removes the hold from its stack. Any thread may call this."""
         self.is_kept = False
         stack = self._stack()
         if stack is not None:
@@ -75,24 +76,25 @@ class Hold(Generic[G]):
             stack.last_release = (self.flow, _core.now()) if self.flow is known_flow() else (None, 0)
 
 
-class Stack(Generic[G]):
-    """What one thread or task holds."""
+class HoldStack(Generic[G]):
+    """The locks that one thread or task holds."""
 
-    __slots__ = ("__weakref__", "_holds", "last_release", "left", "reference")
+    __slots__ = ("__weakref__", "_holds", "blocks", "last_release", "reference")
 
     def __init__(self) -> None:
-        # What was acquired, also what only others know. Kept is what was thrown away before a
-        # block entered it: `release_lock()` may follow. A lock that a block has entered is that
-        # block's: if an exception ends it before it can release, the lock is given back.
+        # The keys are all holds. A value keeps a hold alive whose `HeldMutex` was dropped without a
+        # `with` block, because `release_lock()` may follow. An entered hold belongs to its block,
+        # so the lock is released even if an exception interrupts `__exit__`.
         self._holds: dict[weakref.ref[Hold[G]], Optional[Hold[G]]] = {}
-        #: Of the blocks that were entered by `with mutex:`, innermost last.
-        self.left: list[Hold[G]] = []
-        #: The flow that last released a lock of its own, and when; infinity after a failure.
+        #: The holds entered by `with mutex:`, innermost last.
+        self.blocks: list[Hold[G]] = []
+        #: The flow that last released one of its own locks, and when; infinity after a failed
+        #: acquisition.
         self.last_release: tuple[object, float] = (None, 0)
-        self.reference: weakref.ref[Stack[G]] = weakref.ref(self)
+        self.reference: weakref.ref[HoldStack[G]] = weakref.ref(self)
 
     def add(self, hold: Hold[G]) -> _core.Unentered:
-        """Returns what is to live as long as the object by which the caller knows the lock."""
+        """Pushes `hold`. The `HeldMutex` must keep the returned object for its whole lifetime."""
         reference = weakref.ref(hold)
         self._holds[reference] = None
         return _core.Unentered(hold, reference, self._holds)
@@ -107,7 +109,7 @@ class Stack(Generic[G]):
 
     @property
     def holds(self) -> list[Hold[G]]:
-        """Innermost last."""
+        """The live holds, innermost last."""
         found = []
         for reference in list(self._holds):
             hold = reference()
@@ -118,9 +120,8 @@ class Stack(Generic[G]):
         return found
 
     def innermost(self, flow: object) -> Optional[Hold[G]]:
-        """What `flow` acquired last. One that has never acquired anything is taken for the
-        continuation of the one that did, where there is no doubt which: each cell of a notebook has
-        a context of its own."""
+        """The last hold of `flow`. A caller without a flow gets the only hold, if there is exactly
+        one: each notebook cell runs in a new context."""
         holds = self.holds
         if flow is None:
             return holds[0] if len(holds) == 1 else None
@@ -128,26 +129,25 @@ class Stack(Generic[G]):
 
     def to_release(self, flow: object) -> Hold[G]:
         hold = self.innermost(flow)
-        # `try: mutex.acquire_lock(inner) ... finally: mutex.release_lock()` is about the inner
-        # lock, also where that was not acquired: the outer one belongs to its block.
+        # In `try: mutex.acquire_lock(inner) ... finally: mutex.release_lock()`, the release refers
+        # to the inner lock even if its acquisition failed. The outer lock belongs to its block.
         if hold is None or (hold.entered and (flow is None or hold.followed)):
             raise MutexUnlockError(
                 "nothing to release: this mutex holds no lock in this thread or task, or only that of an outer "
-                "block; anything else is released by what its acquire_lock returned"
+                "block; release any other lock through the object that acquire_lock returned"
             )
         hold.forget()
         return hold
 
     def begin(self, key: Key, flow: object) -> None:
-        """`flow` is about to acquire the lock of `key`."""
+        """Records that `flow` is about to acquire the lock of `key`."""
         for hold in self.holds:
             if hold.flow is flow:
                 hold.followed = True
         self._refuse_second(key, flow)
 
     def _refuse_second(self, key: Key, flow: object) -> None:
-        """A second lock of the same key would wait for the first, which cannot be released
-        meanwhile."""
+        """Raises if `flow` already holds `key`: a second acquisition would deadlock."""
         name = as_bytes(key)
         for hold in self.holds:
             if hold.flow is not flow or as_bytes(hold.guard.key) != name:
@@ -155,72 +155,72 @@ class Stack(Generic[G]):
             if hold.guard.is_valid():
                 raise self_wait_error(key, waits=False)
             if not hold.entered:
-                # It expired unreleased: nothing is left of it to lose, and there is no block to be
-                # told so.
+                # The lease has expired, and no `with` block needs to report the loss.
                 hold.forget()
 
     def enter(self, flow: object) -> None:
-        """For `with mutex:` after `mutex.acquire_lock(key)`, the innermost that has no block
-        yet."""
+        """Enters the innermost hold that has no block yet, for `with mutex:` after
+        `mutex.acquire_lock(key)`."""
         for hold in reversed(self.holds):
             if hold.flow is flow and not hold.entered:
                 hold.enter()
-                self.left.append(hold)
+                self.blocks.append(hold)
                 return
         raise MutexLockError("nothing is locked for this block: write `with mutex.acquire_lock(key):`")
 
     def leave(self) -> Optional[G]:
-        """What the innermost `with mutex:` has to release; `None` where that was released by
-        hand."""
-        if not self.left:
+        """The guard that the innermost `with mutex:` must release; `None` if it was already
+        released."""
+        if not self.blocks:
             raise MutexUnlockError(
                 "nothing to release: this block was entered in another thread, task or process; "
                 "write `with mutex.acquire_lock(key):`, which may be left anywhere"
             )
-        hold = self.left.pop()
+        hold = self.blocks.pop()
         if hold.guard._done:
             return None
         hold.forget()
         return hold.guard
 
     def clear(self) -> list[G]:
-        """Forgets everything; returns what there was."""
+        """Empties the stack and returns its guards."""
         guards = [hold.guard for hold in self.holds]
         self._holds.clear()
-        self.left.clear()
+        self.blocks.clear()
         return guards
 
 
-class PerThread(Generic[G]):
-    """The stack of each thread, or greenlet."""
+class ThreadStacks(Generic[G]):
+    """One `HoldStack` for each thread or greenlet."""
 
     def __init__(self) -> None:
         self._local = threading.local()
-        # The holds of all threads, each with the process that acquired it.
+        # The holds of all threads, each with the id of the acquiring process.
         self._holds: dict[weakref.ref[Hold[G]], int] = {}
 
-    def add(self, hold: Hold[G], asked_at: int, call_has_ended: Callable[[], bool]) -> None:
-        hold.asked_at, hold.call_has_ended = asked_at, call_has_ended
-        # `dict.pop` as the callback: Python code there would swallow a signal handler's exception.
+    def add(self, hold: Hold[G], requested_at: int, call_has_ended: Callable[[], bool]) -> None:
+        hold.requested_at, hold.call_has_ended = requested_at, call_has_ended
+        # `dict.pop` is the callback because a Python callback would swallow a signal handler's
+        # exception.
         self._holds[weakref.ref(hold, self._holds.pop)] = os.getpid()
 
     def note_failure(self) -> None:
-        """An `acquire_lock` failed. The `release_lock()` in its `finally` must not release the
-        lock of another thread."""
-        self.mine().last_release = (this_flow(), math.inf)
+        """Records a failed `acquire_lock`, so that a `release_lock()` in the caller's `finally`
+        does not release the lock of another thread."""
+        self.current().last_release = (this_flow(), math.inf)
         for hold in self._unreleased():
             hold.is_contested = True
 
     def to_release(self) -> Hold[G]:
-        """The innermost lock of the calling flow. If that has none, the only lock of the mutex:
-        1.0.0 let one thread acquire and another one release. Its acquirer must have handed it
-        over, by ending its pooled call or by passing on its context."""
-        stack, flow = self.mine(), known_flow()
+        """The innermost hold of the calling flow, or else the mutex's only hold: 1.0.0 let one
+        thread acquire and another release. The acquirer must have handed that lock over, by ending
+        its pool call or by passing on its context."""
+        stack, flow = self.current(), known_flow()
         holds = self._unreleased() if stack.innermost(flow) is None else []
         if len(holds) == 1 and not (holds[0].entered or holds[0].is_contested):
             releaser, released_at = stack.last_release
-            # A second release by the previous holder must not hit a thread that waited for it.
-            is_spent = releaser is flow and released_at >= holds[0].asked_at
+            # A double release by the previous holder must not release the next holder's lock.
+            is_spent = releaser is flow and released_at >= holds[0].requested_at
             if not is_spent and (holds[0].call_has_ended() or is_inherited(holds[0].flow)):
                 holds[0].forget()
                 return holds[0]
@@ -230,10 +230,10 @@ class PerThread(Generic[G]):
         holds = [reference() for reference, process in self._holds.copy().items() if process == os.getpid()]
         return [hold for hold in holds if hold is not None and not hold.guard._done]
 
-    def mine(self) -> Stack[G]:
+    def current(self) -> HoldStack[G]:
         local = self._local
-        # gevent and eventlet may have put another class there since: with the old one all greenlets
-        # are one thread.
+        # gevent and eventlet may have replaced `threading.local`. With the original class, all
+        # greenlets would share one stack.
         if type(local) is not threading.local:
             local = self._local = threading.local()
         try:
@@ -241,7 +241,7 @@ class PerThread(Generic[G]):
         except AttributeError:
             process = None
         if process != os.getpid():
-            stack = Stack()
+            stack = HoldStack()
             local.stack = (os.getpid(), stack)
-        found: Stack[G] = stack
+        found: HoldStack[G] = stack
         return found

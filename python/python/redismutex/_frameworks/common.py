@@ -1,27 +1,25 @@
-"""What the framework modules and the decorators share: settings, error reports and the skip log."""
+"""Settings, error reports and the skip log, shared by the decorators and the integrations."""
 
 from __future__ import annotations
 
 import inspect
-import logging
 from collections.abc import Mapping
 from typing import Any, Optional
 
 from .._keys import Key
-from .._mutex.base import Configured, check_settings
+from .._log import logger
+from .._mutex.base import BaseMutex, check_settings
 from .._settings import seconds
 from ..errors import MutexConfigError
 from ..guard import Holder
 
-logger = logging.getLogger("redismutex")
-
-# A process that was killed keeps the others out for no longer than this.
+# A killed process blocks other processes for at most this long.
 _EXPIRY_SECONDS = 30.0
 
 
 def renewing(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """The user's settings of `RedisMutex`, validated, over defaults for a lock that is renewed."""
-    parameters = list(inspect.signature(Configured).parameters.values())[1:]
+    """Validates `RedisMutex` settings and adds the defaults for a renewed lock."""
+    parameters = list(inspect.signature(BaseMutex).parameters.values())[1:]
     defaults = {parameter.name: parameter.default for parameter in parameters}
     for name in settings:
         if name not in defaults:
@@ -35,8 +33,8 @@ def renewing(settings: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def without_frames(error: Exception) -> Exception:
-    """`error` without the frames that parsed a URL or logged in: Django's error page and error
-    trackers print their local variables, passwords included."""
+    """Strips the tracebacks from `error` and its causes. Django's error page and error trackers
+    print the local variables of each frame, which may include passwords."""
     cause: Optional[BaseException] = error
     while cause is not None:
         cause.__traceback__, cause.__suppress_context__ = None, True
@@ -45,7 +43,7 @@ def without_frames(error: Exception) -> Exception:
 
 
 def connect(kind: Any, conn: Any, settings: Mapping[str, Any]) -> Any:
-    """`kind(conn, **settings)`, whose errors leave `without_frames`."""
+    """Calls `kind(conn, **settings)` and strips the tracebacks from its errors."""
     try:
         return kind(conn, **settings)
     except (MutexConfigError, TypeError) as error:
@@ -54,6 +52,6 @@ def connect(kind: Any, conn: Any, settings: Mapping[str, Any]) -> Any:
 
 
 def log_skip(name: str, key: Optional[Key], holder: Optional[Holder]) -> None:
-    """A warning, so that it shows at the default level of Python and of a Celery worker."""
+    """Logs a warning, which is visible at the default level of Python and of a Celery worker."""
     label = repr(holder.label) if holder is not None and holder.label else "another client"
     logger.warning("skipped %s: %r is held by %s", name, key, label)

@@ -1,7 +1,4 @@
-"""Bodies that would run after the lock of their function is released.
-
-Knows what a function can return without having done its work. Must not know what a lock is.
-"""
+"""Detects functions whose work would run after the decorator has released the lock."""
 
 from __future__ import annotations
 
@@ -11,8 +8,8 @@ import sys
 from typing import Any, Optional
 
 
-def late_function(function: Any) -> Optional[str]:
-    """Why a call of `function` only begins its work; `None`: as far as can be seen, it does it."""
+def deferred_function(function: Any) -> Optional[str]:
+    """Why calling `function` would not run its body; `None` if there is no visible reason."""
     function = inspect.unwrap(function, stop=lambda one: not _is_context_manager(one))
     if _is(inspect.isgeneratorfunction, function) or _is(inspect.isasyncgenfunction, function):
         return "is a generator"
@@ -22,16 +19,15 @@ def late_function(function: Any) -> Optional[str]:
 def is_coroutine_function(function: Any) -> bool:
     if _is(inspect.iscoroutinefunction, function):
         return True
-    # As Django's asynchronous views are marked before Python 3.12.
+    # Before Python 3.12, only asyncio recognizes the marker on Django's asynchronous views.
     return sys.version_info < (3, 12) and asyncio.iscoroutinefunction(function)
 
 
-def late_result(result: Any) -> Optional[str]:
-    """What it is that does its work later; `None`: nothing of the kind. Refused, it does
-    nothing."""
+def deferred_result(result: Any) -> Optional[str]:
+    """Describes `result` if it defers work, else returns `None`. Cancels a coroutine or future."""
     kind = type(result)
     if inspect.iscoroutine(result):
-        # Else Python warns that nobody has awaited it.
+        # Avoids the "never awaited" warning.
         result.close()
         return "a coroutine"
     if inspect.isgenerator(result) or inspect.isasyncgen(result) or kind in (map, filter):
@@ -39,7 +35,7 @@ def late_result(result: Any) -> Optional[str]:
     if kind.__module__ == "contextlib" and hasattr(result, "gen"):
         return "a context manager"
     if callable(getattr(kind, "add_done_callback", None)):
-        # A task, or a future of a thread.
+        # An asyncio task or a `concurrent.futures.Future`.
         if result.done():
             return None
         result.cancel()
@@ -50,19 +46,19 @@ def late_result(result: Any) -> Optional[str]:
 
 
 def _is_streamed(response: Any) -> bool:
-    """Whether its body is made while it is sent. A file is there already."""
+    """Whether the response generates its body while being sent. A file response does not."""
     of_django = getattr(response, "streaming", None) is True and getattr(response, "file_to_stream", None) is None
     of_flask = getattr(response, "is_streamed", None) is True and not response.direct_passthrough
-    # Of Starlette's, hence FastAPI's, only the StreamingResponse has one.
+    # In Starlette and FastAPI, only `StreamingResponse` has a `body_iterator`.
     return of_django or of_flask or "body_iterator" in getattr(response, "__dict__", ())
 
 
 def _is_context_manager(function: Any) -> bool:
-    """Whether it was made by `contextlib`; another decorator may well use up the generator that it
-    wraps."""
+    """Whether `contextlib` made `function`. Other decorators may exhaust the generator that they
+    wrap."""
     return getattr(function, "__globals__", {}).get("__name__") == "contextlib"
 
 
 def _is(kind: Any, function: Any) -> bool:
-    """Whether it is of that kind, or an object that is called like one."""
+    """Applies the predicate `kind` to `function` and to the `__call__` of its class."""
     return bool(kind(function) or kind(type(function).__call__))

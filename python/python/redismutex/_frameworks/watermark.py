@@ -1,8 +1,8 @@
 """The time up to which a scheduler's jobs have fired, passed from one leader to the next.
 
-It is stored in the owner tokens of two locks that are left to expire, so it works on every server
-and transport that a lock works on. The leader overwrites them in turn, which keeps the previous
-value if it dies in between. Standbys read them often enough to see each before it expires.
+The watermark is stored in the owner tokens of two locks that are left to expire, so it works on
+every server and transport. The leader overwrites the two alternately, which preserves the previous
+value if the leader dies during a write. Standbys read each value before it expires.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Watermark:
         self.value = 0.0
 
     def read(self) -> None:
-        """Raises `value` to cover all that other processes may have fired."""
+        """Advances `value` past every fire time that another process may have run."""
         started = _log.now()
         for slot in self._slots:
             holder = self._mutex.holder(slot)
@@ -63,11 +63,11 @@ class Watermark:
         self._read_at = started
 
     def keep_current(self) -> None:
-        """Stands for a `read` in the leader: nobody else writes."""
+        """The leader's substitute for `read`: no other process writes."""
         self._read_at = _log.now()
 
     def write(self, value: float) -> None:
-        """Stores `value`. The leader calls this before it fires anything up to that time."""
+        """Stores `value`. The leader calls this before firing any job up to that time."""
         slot = min(self._slots, key=self._slots.__getitem__)
         self._mutex._stamp = value = max(value, self.value)
         self._mutex.release_by_force(slot)

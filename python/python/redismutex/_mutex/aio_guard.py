@@ -1,4 +1,4 @@
-"""One lock that is held in an event loop, the news of its loss, and what is awaited to get one."""
+"""The guards of the asyncio mutex, their `Lost` event, and the awaitable `Acquisition`."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Optional, TypeVar, cast
 
 from .. import _log
-from .._blocks import after_block, enter_block
+from .._blocks import enter_block, handle_release_error
 from .._keys import Key, is_prefixed, mark_key
 from .._settings import OnLost, Seconds, seconds
-from .._types import AwaitedGrant
+from .._types import AsyncGrant
 from ..errors import LockLost, MutexError
 from ..guard import Holding
 from ..periods import checked_exit_code, due_since, exit_code_of
@@ -24,8 +24,8 @@ T = TypeVar("T")
 
 
 class Lost:
-    """Set when the lock is lost, before the server can grant it to another. Never set by a
-    release."""
+    """An event that is set when the lock is lost, before the server can grant the lock to another
+    client. A release does not set it."""
 
     __slots__ = ("_guard",)
 
@@ -37,7 +37,7 @@ class Lost:
         return self._guard is not None and self._guard._grant.is_lost()
 
     async def wait(self) -> bool:
-        """Waits for the loss: `True`; or until it is released: `False`."""
+        """Waits until the lock is lost (`True`) or released (`False`)."""
         guard = self._guard
         if guard is not None and not guard._done and not self.is_set():
             waiter = asyncio.ensure_future(guard._grant.wait_lost())
@@ -56,47 +56,55 @@ class Lost:
 
 
 class Guard(Holding):
-    """A lock that is yours until you release it or lose it. Also a context manager that releases
-    it."""
+    """A held lock. As an `async with` context manager, it releases the lock on exit."""
 
-    __slots__ = ("__weakref__", "_done", "_entered", "_grant", "_lease", "_on_lost", "_told", "_waiters", "key")
+    __slots__ = (
+        "__weakref__",
+        "_done",
+        "_entered",
+        "_grant",
+        "_lease",
+        "_loss_logged",
+        "_on_lost",
+        "_waiters",
+        "key",
+    )
 
-    def __init__(self, key: Key, grant: AwaitedGrant, on_lost: OnLost = "raise") -> None:
+    def __init__(self, key: Key, grant: AsyncGrant, on_lost: OnLost = "raise") -> None:
         self.key: Key = key
-        self._grant: AwaitedGrant = grant
+        self._grant: AsyncGrant = grant
         self._on_lost = on_lost
-        self._done = self._told = self._entered = False
+        self._done = self._loss_logged = self._entered = False
         self._lease = None
         self._waiters: set[asyncio.Future[None]] = set()
 
     @property
     def lost(self) -> Lost:
-        """The event of its loss: `await guard.lost`."""
+        """An event that is set when the lock is lost: `await guard.lost`."""
         return Lost(self)
 
     async def extend(self, expiry: Seconds) -> None:
         """Makes the lease last for `expiry` seconds from now; this replaces the time that was left.
 
-        Raises `LockLost` if it was no longer ours, `MutexUnlockError` if it was released.
-        """
+        Raises `LockLost` if the lock was lost, and `MutexUnlockError` if it was released."""
         length = seconds("expiry", expiry)
         if self._done:
-            self._refuse()
+            self._raise_released()
         try:
             await self._grant.extend(length)
         except LockLost as error:
             mark_key(error, is_prefixed(self.key))
             if self._done:
-                self._refuse()
+                self._raise_released()
             _log.lost(self)
             raise
         self._extended(length)
 
     async def release(self) -> None:
-        """Gives it back; the next in line has it when this returns. Cancelled, it goes on in the
-        background.
+        """Releases the lock and hands it to the next waiter. If cancelled, the release continues in
+        the background.
 
-        Raises `LockLost` if it was no longer ours, `MutexUnlockError` if it was released before.
+        Raises `LockLost` if the lock was lost, and `MutexUnlockError` if it was already released.
         """
         self._end()
         try:
@@ -107,7 +115,7 @@ class Guard(Holding):
             raise
 
     def leak(self) -> None:
-        """Forgets the guard: the lock stays taken until its lease ends, without renewal; see
+        """Stops renewal and leaves the key locked until the lease ends; see
         `redismutex.Guard.leak`."""
         self._end()
         self._grant.leak()
@@ -130,22 +138,21 @@ class Guard(Holding):
         trace: Optional[TracebackType],
     ) -> None:
         if asyncio._get_running_loop() is None:
-            # The coroutine was thrown away with its loop, and cannot wait any more.
+            # The coroutine is being closed without a running loop, so it cannot await.
             self._end()
             self._grant.give_back()
         elif not self._done:
             try:
                 await self._release_after(error)
             except MutexError as failure:
-                after_block(error, failure, self._on_lost)
+                handle_release_error(error, failure, self._on_lost)
 
     async def _release_after(self, error: Optional[BaseException]) -> None:
         await self.release()
 
 
 class Acquisition(Coroutine[Any, Any, T]):
-    """What `acquire` and `acquire_lock` return: a coroutine that can also be entered with `async
-    with`."""
+    """The result of `acquire` and `acquire_lock`: a coroutine that also supports `async with`."""
 
     def __init__(self, acquire: Coroutine[Any, Any, T]) -> None:
         self._acquire = acquire
@@ -178,14 +185,14 @@ class Acquisition(Coroutine[Any, Any, T]):
 
 
 class Turn(Guard):
-    """The run of a period, which is ours, under the lock of its key; see `redismutex.Turn`."""
+    """The guard of a period's run; see `redismutex.Turn`."""
 
     __slots__ = ("due",)
 
-    #: Since when the run is due, by the server's clock. The same on all hosts, so it names the run.
+    #: The run's due time by the server's clock. Equal on all hosts, so it identifies the run.
     due: datetime
 
-    def __init__(self, key: Key, run: AwaitedGrant, on_lost: OnLost) -> None:
+    def __init__(self, key: Key, run: AsyncGrant, on_lost: OnLost) -> None:
         super().__init__(key, run, on_lost)
         self.due = due_since(run)
 
@@ -193,9 +200,9 @@ class Turn(Guard):
         return True
 
     async def finish(self, exit_code: int = 0) -> None:
-        """Tells the server how the run went and releases the lock; see `redismutex.Turn.finish`."""
+        """Records the exit code and releases the lock; see `redismutex.Turn.finish`."""
         if self._done:
-            self._refuse()
+            self._raise_released()
         code = checked_exit_code(exit_code)
         try:
             await self._grant.note_end(code)

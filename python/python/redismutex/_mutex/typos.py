@@ -14,8 +14,8 @@ _SIMILARITY = 0.8
 
 
 def warn_if_ignored(mutex: object, name: str) -> None:
-    """Called before the new attribute `name` is set. It is only a warning, because programs may
-    keep attributes of their own on a mutex. What a subclass's methods assign is taken for those."""
+    """Called before the new attribute `name` is set. Only warns, because programs may keep their
+    own attributes on a mutex. Assignments in a subclass's methods are exempt."""
     frame, level = sys._getframe(1), 2
     while frame.f_back is not None and frame.f_code.co_name == "__setattr__":
         frame, level = frame.f_back, level + 1
@@ -32,7 +32,7 @@ def _problem(name: str) -> Optional[str]:
     from difflib import get_close_matches
 
     for setting in get_close_matches(name.lower(), (*_ASSIGNABLE, *_CONSTRUCTOR_ONLY), 1, _SIMILARITY):
-        # `labels`, `renewed` and `expiry_ms` are words of their own.
+        # `labels`, `renewed` and `expiry_ms` are deliberate names, not typos.
         if name == f"{setting}s" or (setting in name and len(name) > len(setting) + 1):
             return None
         return (

@@ -1,8 +1,6 @@
-"""What a key is called on the server: by the client's encoding, and by wrappers that put a prefix
-before keys.
+"""Finds the key that a client really writes, after its encoding and any prefixing wrapper.
 
-Finds out by asking the client itself, with a connection that leads nowhere. Must not know what a
-lock is.
+Probes a copy of the client whose connection intercepts each command.
 """
 
 from __future__ import annotations
@@ -16,59 +14,59 @@ from ..errors import MutexConfigError
 from . import patches, proxies
 
 _PROBE = "redismutex:probe"
-# Wrappers of wrappers are followed down to this depth.
-_DEEPEST = 4
+# The deepest nesting of wrappers that is followed.
+_MAX_DEPTH = 4
 
 
-class Names:
-    """What one client calls a key."""
+class KeyMapper:
+    """Maps a key to the bytes that one client would send for it."""
 
     def __init__(self, client: Any, encode: Callable[[Name], bytes], renames: bool) -> None:
         self._client = client
         self._encode = encode
-        #: Whether it changes more than the encoding.
+        #: Whether the client changes keys beyond encoding them.
         self.renames = renames
 
     def __call__(self, key: Name) -> bytes:
         if not self.renames:
             return self._encode(key)
         try:
-            # Each time: a prefix may depend on the tenant of the request.
-            return self._encode(_written(self._client, key).name)
-        except _Unclear as unclear:
-            # What its own SET would raise: many a prefix takes no bytes.
-            raise unclear.__cause__ or MutexConfigError(f"{key!r} cannot be written by this client", key) from None
+            # Probed on each call, because a prefix may depend on the tenant of the request.
+            return self._encode(_set_target(self._client, key).name)
+        except _ProbeError as error:
+            # Raise the error of the client's own `set`: many prefixing wrappers reject bytes.
+            raise error.__cause__ or MutexConfigError(f"{key!r} cannot be written by this client", key) from None
 
 
-def names_of(client: Any, renames: bool) -> Optional[Names]:
-    """`None`: text is written as UTF-8, as we do ourselves."""
+def key_mapper(client: Any, renames: bool) -> Optional[KeyMapper]:
+    """`None` if the client writes keys unchanged as UTF-8, like a native connection."""
     encode = _encoding(client)
-    return Names(client, encode or _utf_8, renames) if renames or encode else None
+    return KeyMapper(client, encode or _utf_8, renames) if renames or encode else None
 
 
-def renamed_for(client: Any) -> Any:
-    """The client that writes for `client`, where that gives it other keys than it was given, or
-    runs scripts elsewhere; `None` where it does neither, or where that cannot be seen."""
+def renaming_target(client: Any) -> Any:
+    """The inner client, if `client` renames keys or sends scripts elsewhere than `SET`. `None` if
+    it does neither, or if the probe fails."""
     try:
-        written = _written(client, _PROBE)
-        if written.name == _PROBE and written == _run_on(client, _PROBE):
+        written = _set_target(client, _PROBE)
+        if written.name == _PROBE and written == _script_target(client, _PROBE):
             return None
-    except _Unclear:
+    except _ProbeError:
         return None
     return written.client
 
 
 def sends_set(client: Any) -> bool:
-    """Whether the client's `set` sends a command, and does not answer by itself."""
+    """Whether the client's `set` sends a command instead of answering locally."""
     try:
-        _written(client, _PROBE)
-    except _Unclear:
+        _set_target(client, _PROBE)
+    except _ProbeError:
         return False
     return True
 
 
 def _encoding(client: Any) -> Optional[Callable[[Name], bytes]]:
-    """How the client writes text; `None`: as UTF-8."""
+    """The client's encoder for keys; `None` for strict UTF-8."""
     pool = getattr(client, "connection_pool", None)
     try:
         encoder = (client if pool is None else pool).get_encoder()
@@ -79,14 +77,13 @@ def _encoding(client: Any) -> Optional[Callable[[Name], bytes]]:
         return None
     if pool is None:
         return _as_bytes(encoder.encode)
-    # Its connections know better than its encoder: with hiredis they write UTF-8 whatever that
-    # says.
+    # Ask a connection instead of the encoder: hiredis writes UTF-8 whatever the encoder says.
     connection = pool.connection_class(**pool.connection_kwargs)
     return lambda key: _packed(connection.pack_command("SET", key))
 
 
 def _packed(pieces: Any) -> bytes:
-    """The second of two words, as the protocol has them: `*2 $3 SET $1 x`."""
+    """Extracts the key from the RESP command `*2 $3 SET $1 x`."""
     return b"".join(map(bytes, [pieces] if isinstance(pieces, bytes) else pieces)).split(b"\r\n", 4)[4][:-2]
 
 
@@ -98,40 +95,40 @@ def _utf_8(key: Name) -> bytes:
     return key.encode() if isinstance(key, str) else key
 
 
-# --- a client that sends nothing
+# --- Probing
 
 
-class _Unclear(Exception):
-    """It did something else than to send a command."""
+class _ProbeError(Exception):
+    """The probed client did not send the expected command."""
 
 
-class _Sent(BaseException):
-    """What would have been sent, and by which client. No `except Exception` on the way may stop
-    it."""
+class _Intercepted(BaseException):
+    """Carries an intercepted command and its client. A `BaseException`, so that no `except
+    Exception` in a wrapper catches it."""
 
     def __init__(self, words: tuple[Any, ...], client: Any) -> None:
         self.words = words
         self.client = client
 
 
-class _Written(NamedTuple):
+class _Target(NamedTuple):
     name: Name
     client: Any
 
 
-class _Nothing:
-    """What a connection that leads nowhere answers, awaited or not."""
+class _NullReply:
+    """The falsy, awaitable result of the other methods of `_NullConnection`."""
 
     def __bool__(self) -> bool:
         return False
 
-    def __await__(self) -> Generator[Any, None, _Nothing]:
+    def __await__(self) -> Generator[Any, None, _NullReply]:
         return self
         yield
 
 
-class _Nowhere:
-    """Stands for a pool, for its connection and for the connection's retries."""
+class _NullConnection:
+    """Replaces a pool, its connection and the retry policy, and intercepts the first command."""
 
     def __init__(self, client: Any) -> None:
         self.client = client
@@ -139,75 +136,78 @@ class _Nowhere:
         self.get_encoder = client.connection_pool.get_encoder
         self.retry = self
 
-    def get_connection(self, *_: Any, **__: Any) -> _Nowhere:
+    def get_connection(self, *_: Any, **__: Any) -> _NullConnection:
         return self
 
     def call_with_retry(self, do: Callable[[], Any], *_: Any, **__: Any) -> Any:
         return do()
 
     def send_command(self, *words: Any, **_: Any) -> None:
-        raise _Sent(words, self.client)
+        raise _Intercepted(words, self.client)
 
-    def __await__(self) -> Generator[Any, None, _Nowhere]:
+    def __await__(self) -> Generator[Any, None, _NullConnection]:
         return self
         yield
 
-    def __getattr__(self, name: str) -> Callable[..., _Nothing]:
+    def __getattr__(self, name: str) -> Callable[..., _NullReply]:
         if name.startswith("__"):
             raise AttributeError(name)
-        return lambda *_, **__: _Nothing()
+        return lambda *_, **__: _NullReply()
 
 
-def _written(client: Any, key: Name) -> _Written:
-    """What SET writes to, told to write to `key`: there 1.0.0 and everybody else has the lock."""
-    sent = _sent(client, lambda twin: twin.set(key, ""))
-    return _Written(_name(sent, 1), sent.client)
+def _set_target(client: Any, key: Name) -> _Target:
+    """The key that `set(key)` really writes. 1.0.0 and other libraries keep the lock there."""
+    sent = _intercept(client, lambda twin: twin.set(key, ""))
+    return _Target(_name(sent, 1), sent.client)
 
 
-def _run_on(client: Any, key: Name) -> _Written:
-    """The last of a script's keys, told to run on `key`."""
-    sent = _sent(client, lambda twin: twin.evalsha("0" * 40, 2, key, key))
-    return _Written(_name(sent, 4), sent.client)
+def _script_target(client: Any, key: Name) -> _Target:
+    """The key that `evalsha` really passes as the last of `KEYS`."""
+    sent = _intercept(client, lambda twin: twin.evalsha("0" * 40, 2, key, key))
+    return _Target(_name(sent, 4), sent.client)
 
 
-def _name(sent: _Sent, place: int) -> Name:
+def _name(sent: _Intercepted, place: int) -> Name:
     name = sent.words[place] if len(sent.words) > place else None
     if not isinstance(name, (str, bytes)):
-        raise _Unclear
+        raise _ProbeError
     return name
 
 
-def _sent(client: Any, call: Callable[[Any], Any]) -> _Sent:
-    """What `call` makes the client send."""
+def _intercept(client: Any, call: Callable[[Any], Any]) -> _Intercepted:
+    """Runs `call` on a disconnected copy of the client and returns the first command."""
     try:
-        result = call(_twin(client))
+        result = call(_disconnected_copy(client))
         if hasattr(result, "send"):
-            # A coroutine: nothing in it waits for anything.
+            # A coroutine. It never suspends, so one step runs it.
             try:
                 result.send(None)
             finally:
                 result.close()
-    except _Sent as sent:
+    except _Intercepted as sent:
         return sent
     except Exception as error:
-        raise _Unclear from error
-    raise _Unclear
+        raise _ProbeError from error
+    raise _ProbeError
 
 
-def _twin(client: Any, depth: int = 0) -> Any:
-    """A copy of a client, or of a wrapper of clients, that is connected to nothing."""
-    if patches.is_mock(client) or depth > _DEEPEST:
-        raise _Unclear
+def _disconnected_copy(client: Any, depth: int = 0) -> Any:
+    """Copies a client or a wrapper of clients, replacing each pool with a `_NullConnection`."""
+    if patches.is_mock(client) or depth > _MAX_DEPTH:
+        raise _ProbeError
     state = _state(client)
-    # Before there is a copy, which may close the connections that it has when it goes.
-    nowhere = {name: _twin(proxies.behind(one), depth + 1) for name, one in state.items() if _is_client(one)}
+    # Prepared before the copy exists: a half-built copy could close the real connections in
+    # `__del__`.
+    nowhere = {
+        name: _disconnected_copy(proxies.unwrap(one), depth + 1) for name, one in state.items() if _is_client(one)
+    }
     if "connection_pool" in state:
-        nowhere.update(connection_pool=_Nowhere(client), connection=None)
+        nowhere.update(connection_pool=_NullConnection(client), connection=None)
     if not nowhere:
-        return _listening(client)
+        return _intercepting_copy(client)
     twin = object.__new__(type(client))
     for name, value in {**state, **nowhere}.items():
-        # The class may have a way of its own to set attributes.
+        # Bypasses a custom `__setattr__`.
         object.__setattr__(twin, name, value)
     return twin
 
@@ -216,12 +216,12 @@ def _is_client(thing: Any) -> bool:
     try:
         return callable(getattr(thing, "evalsha", None))
     except Exception:
-        # A proxy of something that is not there now.
+        # A context proxy that is unbound at the moment.
         return False
 
 
 def _state(thing: Any) -> dict[str, Any]:
-    """The attributes of an object, also those in slots, as asyncio's cluster has them."""
+    """All attributes of an object, including slots, which the asyncio cluster client uses."""
     state = dict(_namespace(thing))
     for cls in type(thing).__mro__:
         slots = [name for name, one in vars(cls).items() if type(one) is MemberDescriptorType]
@@ -230,7 +230,7 @@ def _state(thing: Any) -> dict[str, Any]:
 
 
 def _namespace(thing: Any) -> dict[str, Any]:
-    """Its own: a wrapper that passes on whatever it does not know would answer with its
+    """The object's own `__dict__`. A delegating wrapper's `__getattr__` would return the inner
     client's."""
     try:
         found: dict[str, Any] = object.__getattribute__(thing, "__dict__")
@@ -239,19 +239,20 @@ def _namespace(thing: Any) -> dict[str, Any]:
     return found
 
 
-def _listening(client: Any) -> Any:
-    """The same for a client that has no pool, as those of clusters."""
+def _intercepting_copy(client: Any) -> Any:
+    """A copy that intercepts `execute_command`, for a client without a pool, such as a
+    cluster's."""
 
     def execute_command(_: Any, *words: Any, **__: Any) -> None:
-        raise _Sent(words, client)
+        raise _Intercepted(words, client)
 
     library = library_class(client)
     if library is None:
-        raise _Unclear
-    # Between the client's own class and its library's, where `super()` leads.
+        raise _ProbeError
+    # The interceptor sits between the subclass and the library's class, so `super()` reaches it.
     kinds = (type(client),) if type(client) is not library else ()
     listener = type("Listener", (library,), {"execute_command": execute_command})
-    return sharing(client, type("Twin", (*kinds, listener), {}))
+    return rebind(client, type("Twin", (*kinds, listener), {}))
 
 
 def library_class(client: Any) -> Any:
@@ -259,12 +260,11 @@ def library_class(client: Any) -> Any:
     return next((cls for cls in type(client).__mro__ if cls.__module__.split(".")[0] in ("redis", "valkey")), None)
 
 
-def sharing(client: Any, kind: Any) -> Any:
-    """An object of another class with the state of `client`, which must not end what that has
-    open."""
+def rebind(client: Any, kind: Any) -> Any:
+    """An instance of `kind` that shares the state of `client` and closes nothing when dropped."""
     twin: Any = object.__new__(type(kind.__name__, (kind,), {"__del__": lambda _: None}))
     for name, value in _state(client).items():
         object.__setattr__(twin, name, value)
-    # The same, so that each sees what the other changes.
+    # One shared `__dict__`, so that a change through either object affects both.
     twin.__dict__ = _namespace(client)
     return twin

@@ -1,7 +1,4 @@
-"""What a subclass, a wrapper or a monkeypatch changes about a client of redis-py or valkey-py.
-
-Knows the classes of these libraries. Must not know their settings.
-"""
+"""Detects the methods of a client that a subclass, a wrapper or a monkeypatch has overridden."""
 
 from __future__ import annotations
 
@@ -11,7 +8,8 @@ from typing import Any, Optional
 
 from ..errors import MutexConfigError
 from . import patches, proxies, topology
-from .key_mapping import Names, library_class, names_of, renamed_for, sends_set, sharing
+from .key_mapping import KeyMapper, key_mapper, library_class, rebind, renaming_target, sends_set
+from .patches import qualified_name
 
 _CLIENTS = {
     "redis.client.Redis",
@@ -20,80 +18,83 @@ _CLIENTS = {
     "valkey.client.Valkey",
     "valkey.asyncio.client.Valkey",
 }
-# What a connection of our own would not do, were it changed.
-_OF_CLIENTS = ("execute_command", "eval", "evalsha", "set", "get", "delete", "pipeline", "parse_response")
-_OF_POOLS = ("get_connection", "make_connection", "get_encoder")
-_OF_CONNECTIONS = (
+# A native connection would bypass an override of any of these methods.
+_CLIENT_METHODS = ("execute_command", "eval", "evalsha", "set", "get", "delete", "pipeline", "parse_response")
+_POOL_METHODS = ("get_connection", "make_connection", "get_encoder")
+_CONNECTION_METHODS = (
     "connect", "_connect", "on_connect", "pack_command", "send_command", "send_packed_command", "read_response",
 )  # fmt: skip
 
 
 @dataclass(frozen=True)
-class Seen:
-    """What a client comes down to."""
+class ClientProfile:
+    """The result of inspecting a client."""
 
     #: The client to send commands through.
     client: Any
-    #: What keys are called there; `None`: as they are.
-    names: Optional[Names]
-    #: What makes it more than its connection and its names; `None`: nothing does.
-    unclear: Optional[str]
+    #: Maps keys to their names on the server; `None` if they are unchanged.
+    names: Optional[KeyMapper]
+    #: Why a native connection cannot replace the client; `None` if it can.
+    reason: Optional[str]
 
 
-def seen(connection: Any) -> Seen:
-    """Looks at a client without sending anything."""
-    client = proxies.behind(connection)
-    if _answers_itself(client):
-        # Whatever it is asked about its names, it answers with another mock.
-        return Seen(client, None, "it is a mock")
-    changed = _changed(client)
-    if changed is None:
-        return Seen(client, names_of(client, False), _single(client))
-    goes_by = None if _is_mocked(client) or _is_patched(client, "set") else renamed_for(client)
-    if goes_by is None:
-        return Seen(client, names_of(client, False), changed)
-    # A wrapper may rename the keys of some commands only, and a lock has several keys: so we do it,
-    # for all.
-    base = _base(goes_by)
+def profile(connection: Any) -> ClientProfile:
+    """Inspects a client without sending a command."""
+    client = proxies.unwrap(connection)
+    if _is_stub(client):
+        # Probing a mock for its key names would only return more mocks.
+        return ClientProfile(client, None, "it is a mock")
+    override = _client_override(client)
+    if override is None:
+        return ClientProfile(client, key_mapper(client, False), _single_connection_reason(client))
+    target = None if _is_mocked(client) or _is_patched(client, "set") else renaming_target(client)
+    if target is None:
+        return ClientProfile(client, key_mapper(client, False), override)
+    # A wrapper may rename the keys of only some commands, but all keys of a lock must be renamed
+    # alike. So bypass the wrapper and map the keys here.
+    base = _base(target)
     if base is None:
-        # Of a cluster.
-        return Seen(sharing(goes_by, library_class(goes_by)), names_of(client, True), changed)
-    single = _single(goes_by)
-    bare = sharing(goes_by, base) if single else base(connection_pool=goes_by.connection_pool)
-    return Seen(bare, names_of(client, True), _changed_below(bare) or single)
+        # A cluster client.
+        return ClientProfile(rebind(target, library_class(target)), key_mapper(client, True), override)
+    single = _single_connection_reason(target)
+    bare = rebind(target, base) if single else base(connection_pool=target.connection_pool)
+    return ClientProfile(bare, key_mapper(client, True), _pool_override(bare) or single)
 
 
-def through(connection: Any) -> Seen:
-    """What to do where commands go through the client itself."""
-    found = seen(connection)
-    if found.names is not None and found.names.renames and renamed_for(found.client) is not None:
+def profile_for_commands(connection: Any) -> ClientProfile:
+    """The profile for the client transport. Raises if the client's renaming cannot be
+    reproduced."""
+    found = profile(connection)
+    if found.names is not None and found.names.renames and renaming_target(found.client) is not None:
         raise MutexConfigError(
-            f"{_name(type(proxies.behind(connection)))} changes keys in a way that cannot be followed: "
-            "give a client that does not, and what it puts before keys as prefix="
+            f"{qualified_name(type(proxies.unwrap(connection)))} changes keys in a way that cannot be followed: "
+            "pass a plain client, and pass the key prefix as prefix="
         )
     return found
 
 
 def is_mocked(connection: Any) -> bool:
-    """Whether a test answers for the server in the commands by which 1.0.0 locked."""
-    return _is_mocked(proxies.behind(connection))
+    """Whether a mock answers any of the commands that 1.0.0 used for locking."""
+    return _is_mocked(proxies.unwrap(connection))
 
 
 def replaced(connection: Any) -> frozenset[str]:
-    """Which of `set`, `get` and `delete` are functions of the user's, if `set` is one and may
-    decide who gets a lock. A subclass whose `set` only passes the command on decides nothing."""
-    client = proxies.behind(connection)
+    """The overridden methods among `set`, `get` and `delete`, provided that the override of `set`
+    may decide the outcome. A subclass whose `set` only forwards the command does not count."""
+    client = proxies.unwrap(connection)
     base = library_class(client)
-    if base is None or _foreign(client, ("set",), _library(base)) is None:
+    if base is None or _overridden(client, ("set",), _library(base)) is None:
         return frozenset()
     if not _is_patched(client, "set") and sends_set(client):
         return frozenset()
-    return frozenset(method for method in ("set", "get", "delete") if _foreign(client, (method,), _library(base)))
+    return frozenset(
+        method for method in ("set", "get", "delete") if _overridden(client, (method,), _library(base))
+    )
 
 
 def is_plain(client: Any) -> bool:
-    """Whether it is a client of one server whose methods, pool and connections are its library's."""
-    return not _answers_itself(client) and not topology.is_cluster(client) and _changed(client) is None
+    """Whether `client` is a single-server client with unmodified methods, pool and connections."""
+    return not _is_stub(client) and not topology.is_cluster(client) and _client_override(client) is None
 
 
 def _is_patched(client: Any, method: str) -> bool:
@@ -102,59 +103,58 @@ def _is_patched(client: Any, method: str) -> bool:
     if base is None:
         return False
     return (
-        _foreign(client if method in getattr(client, "__dict__", {}) else base, (method,), _library(base))
+        _overridden(client if method in getattr(client, "__dict__", {}) else base, (method,), _library(base))
         is not None
     )
 
 
-def _changed(client: Any) -> Optional[str]:
+def _client_override(client: Any) -> Optional[str]:
     if topology.is_cluster(client):
-        return _foreign(client, _OF_CLIENTS, _library(type(client)))
+        return _overridden(client, _CLIENT_METHODS, _library(type(client)))
     base = _base(client)
     if base is None:
-        return f"it is a {_name(type(client))}"
-    return _foreign(client, _OF_CLIENTS, _library(base)) or _changed_below(client)
+        return f"it is a {qualified_name(type(client))}"
+    return _overridden(client, _CLIENT_METHODS, _library(base)) or _pool_override(client)
 
 
-def _changed_below(client: Any) -> Optional[str]:
+def _pool_override(client: Any) -> Optional[str]:
     pool, library = client.connection_pool, _library(_base(client))
     connection = getattr(pool, "connection_class", None)
     if isinstance(connection, type) and _library(connection) != library:
-        return f"its connections are {_name(connection)}"
-    return _foreign(pool, _OF_POOLS, library) or _foreign(connection, _OF_CONNECTIONS, library)
+        return f"its connections are {qualified_name(connection)}"
+    return _overridden(pool, _POOL_METHODS, library) or _overridden(connection, _CONNECTION_METHODS, library)
 
 
-def _foreign(thing: Any, methods: tuple[str, ...], library: str) -> Optional[str]:
-    """Names the first method that is not the library's own."""
+def _overridden(thing: Any, methods: tuple[str, ...], library: str) -> Optional[str]:
+    """Describes the first of `methods` that the library did not define."""
     own = getattr(thing, "__dict__", {})
     kind = thing if isinstance(thing, type) else type(thing)
     for method in methods:
         function = own[method] if method in own else getattr(kind, method, None)
-        if function is None or patches.is_of(function, library):
+        if function is None or patches.is_defined_in(function, library):
             continue
         return f"its {method} is {'a mock' if patches.is_mock(function) else f'not that of {library}'}"
     return None
 
 
-def _single(client: Any) -> Optional[str]:
+def _single_connection_reason(client: Any) -> Optional[str]:
     if getattr(client, "connection", None) is not None or getattr(client, "single_connection_client", False):
-        return "it has one connection for all, and only that knows which database SELECT has chosen"
+        return "it uses a single connection, whose database SELECT may have changed"
     return None
 
 
 def _is_mocked(client: Any) -> bool:
     functions = [_function(client, method) for method in ("execute_command", "set", "get", "delete")]
-    return any(map(_answers_itself, [client, *functions]))
+    return any(map(_is_stub, [client, *functions]))
 
 
-def _answers_itself(thing: Any) -> bool:
-    """Whether it is a mock, and not one that only looks on: that passes everything to what it
-    `wraps`."""
+def _is_stub(thing: Any) -> bool:
+    """Whether `thing` is a mock that answers calls itself, unlike a spy made with `wraps`."""
     return patches.is_mock(thing) and getattr(thing, "_mock_wraps", None) is None
 
 
 def _base(client: Any) -> Any:
-    return next((cls for cls in type(client).__mro__ if _name(cls) in _CLIENTS), None)
+    return next((cls for cls in type(client).__mro__ if qualified_name(cls) in _CLIENTS), None)
 
 
 def _library(cls: type) -> str:
@@ -162,13 +162,9 @@ def _library(cls: type) -> str:
 
 
 def _function(thing: Any, method: str) -> Any:
-    """As it stands there, not bound."""
+    """Looks up a method without binding it."""
     own = getattr(thing, "__dict__", {})
     found = (
         own[method] if method in own else getattr(thing if isinstance(thing, type) else type(thing), method, None)
     )
     return found.__func__ if isinstance(found, MethodType) else found
-
-
-def _name(cls: type) -> str:
-    return f"{cls.__module__}.{cls.__qualname__}"

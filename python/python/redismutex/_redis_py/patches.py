@@ -1,7 +1,6 @@
-"""What has been put in the place of a library's own functions, in this process: by greenlets,
-tests, proxies.
+"""Detects process-wide monkeypatches of sockets and client classes, by gevent, tests or proxies.
 
-A connection of our own would go past all of that. Must not know what a lock is.
+A native connection would bypass these patches.
 """
 
 from __future__ import annotations
@@ -14,16 +13,15 @@ from operator import is_
 from types import FunctionType
 from typing import Any, Callable, Optional
 
-# Libraries that measure what a client does, and change nothing.
-_WATCHING = {
+# Instrumentation libraries, whose wrappers do not change a client's behaviour.
+_TRACERS = {
     "aws_xray_sdk", "ddtrace", "elasticapm", "instana", "logfire", "newrelic", "opentelemetry", "scout_apm",
     "sentry_sdk", "signalfx_tracing",
 }  # fmt: skip
 
 
 def greenlets() -> Optional[str]:
-    """Greenlets would all stand still while our connection waits; the user's own is made for
-    them."""
+    """Describes a gevent or eventlet patch. A native connection would block every greenlet."""
     monkey = sys.modules.get("gevent.monkey")
     if monkey is not None and monkey.is_module_patched("socket"):
         return "gevent has patched the sockets"
@@ -34,40 +32,39 @@ def greenlets() -> Optional[str]:
 
 
 def sockets() -> Optional[str]:
-    """Who decides where a socket may lead: greenlets, pytest-socket, PySocks, a name service of
-    one's own."""
+    """Describes any patch of the socket module: greenlets, pytest-socket, PySocks or a resolver."""
     if greenlets():
         return greenlets()
     if socket.socket.__module__ != "socket":
         return f"{_owner(socket.socket)} has replaced socket.socket"
-    # The check of the next line would not see a class that was replaced as a whole.
+    # The check of `connect` alone would miss a replacement of the whole class.
     if socket.socket.connect is not _socket.socket.connect:
         return f"{_owner(socket.socket.connect)} has replaced socket.socket.connect"
-    if not is_of(socket.getaddrinfo, "socket"):
+    if not is_defined_in(socket.getaddrinfo, "socket"):
         return f"{_owner(socket.getaddrinfo)} has replaced socket.getaddrinfo"
     return None
 
 
 def state() -> object:
-    """Another object whenever something else stands in the place of what a connection depends on,
-    and in a forked child."""
+    """A token whose identity changes when sockets or client classes are patched, and after a
+    fork."""
     global _state
     now = _now()
-    # Not by ==: a wrapper may say that it equals what it wraps.
+    # Compared by identity, because a wrapper may compare equal to the wrapped function.
     if len(now) != len(_state) or not all(map(is_, now, _state)):
         _state = now
     return _state
 
 
 def _now() -> list[Any]:
-    """What a connection depends on, as it is now. Each acquisition asks for it."""
+    """A snapshot of the patchable functions. Runs on every acquisition, so it must be fast."""
     global _modules, _patched
     modules = len(sys.modules)
     if modules != _modules:
         loaded = [(sys.modules[module], name) for module, name in _CLIENTS if module in sys.modules]
-        # Another thread may be importing one of them: then it is looked for again.
+        # A class is missing while another thread imports its module; the next call retries.
         classes = [getattr(module, name, None) for module, name in loaded]
-        # A patch stands in the class's own namespace, where nothing is bound or wrapped anew.
+        # Read the class's `__dict__`, because `getattr` may create a new bound object each time.
         _patched = [vars(one).get for one in classes if one is not None]
         _modules = 0 if None in classes else modules
     now: list[Any] = [socket.socket, socket.getaddrinfo, vars(socket.socket).get("connect")]
@@ -84,7 +81,7 @@ _CLIENTS = (
 )
 _METHODS = ("execute_command", "set", "get", "delete")
 _state: list[Any] = []
-# How many modules there were when the clients' classes were looked up, and their namespaces.
+# The size of `sys.modules` at the last lookup, and the `__dict__.get` of each class found.
 _modules = 0
 _patched: list[Callable[[str], Any]] = []
 
@@ -99,32 +96,33 @@ if hasattr(os, "register_at_fork"):
 
 
 def is_mock(thing: Any) -> bool:
-    """Whether it was made by `unittest.mock`, also with `autospec`."""
+    """Whether `unittest.mock` made `thing`, with or without `autospec`."""
     kinds = (type(thing), type(getattr(thing, "mock", None)))
     return any(cls.__module__ in ("unittest.mock", "mock.mock") for kind in kinds for cls in kind.__mro__)
 
 
-def is_of(function: Any, library: str) -> bool:
-    """Whether it is the library's own function, at most watched by another library."""
+def is_defined_in(function: Any, library: str) -> bool:
+    """Whether `library` defines `function`, ignoring instrumentation wrappers."""
     if type(function) is not FunctionType or _origin(function) != library:
-        function = _unwatched(function)
+        function = _untraced(function)
         function = getattr(function, "__func__", function)
     return type(function) is FunctionType and _origin(function) == library
 
 
 def _origin(function: FunctionType) -> str:
-    """The library that it was written in. A patch may bear the name and the module of what it
-    replaces."""
+    """The package that defines `function`. Uses `__globals__`, because a patch may copy the
+    original's `__name__` and `__module__`."""
     return str(function.__globals__.get("__name__", "")).partition(".")[0]
 
 
-def _unwatched(function: Any) -> Any:
-    """What a library that only measures has wrapped."""
+def _untraced(function: Any) -> Any:
+    """Strips instrumentation wrappers from `function`."""
     while not is_mock(function):
-        # A wrapper of wrapt bears the name of what it wraps; who made it is told by what it calls.
+        # A wrapt wrapper copies the name of the wrapped function; `_self_wrapper` reveals its
+        # origin.
         caller = getattr(function, "_self_wrapper", function)
         caller = getattr(caller, "__func__", caller)
-        if not isinstance(caller, FunctionType) or _origin(caller) not in _WATCHING:
+        if not isinstance(caller, FunctionType) or _origin(caller) not in _TRACERS:
             break
         inner = getattr(function, "__wrapped__", None) or _enclosed(caller)
         if inner is None:
@@ -134,10 +132,14 @@ def _unwatched(function: Any) -> Any:
 
 
 def _enclosed(function: FunctionType) -> Optional[FunctionType]:
-    """The function that a closure calls in the end, where there is one only."""
+    """The function that a wrapper's closure captures, if there is exactly one."""
     cells = [cell.cell_contents for cell in function.__closure__ or ()]
-    functions = [one for one in cells if isinstance(one, FunctionType) and _root(one.__module__) not in _WATCHING]
+    functions = [one for one in cells if isinstance(one, FunctionType) and _root(one.__module__) not in _TRACERS]
     return functions[0] if len(functions) == 1 else None
+
+
+def qualified_name(cls: type) -> str:
+    return f"{cls.__module__}.{cls.__qualname__}"
 
 
 def _root(module: Optional[str]) -> str:

@@ -1,8 +1,4 @@
-"""Objects that stand for a client: lazy objects, proxies of a context, extensions of web
-frameworks.
-
-Knows how to get at the client behind them. Must not know what a client can do.
-"""
+"""Unwraps client proxies: lazy objects, context-local proxies and web framework extensions."""
 
 from __future__ import annotations
 
@@ -10,17 +6,16 @@ import sys
 from types import GetSetDescriptorType
 from typing import Any
 
-# Proxies of proxies are followed down to this depth.
-_DEEPEST = 8
+# The deepest nesting of proxies that is followed.
+_MAX_DEPTH = 8
 
 
-def behind(connection: Any) -> Any:
-    """The client that `connection` stands for now; `connection` itself where it stands for nothing
-    else."""
+def unwrap(connection: Any) -> Any:
+    """The client that the proxy currently refers to, or `connection` itself if it is no proxy."""
     if type(connection).__module__.startswith(("redis.", "valkey.")):
         return connection
-    for _ in range(_DEEPEST):
-        inner = _one_behind(connection)
+    for _ in range(_MAX_DEPTH):
+        inner = _unwrap_once(connection)
         if inner is connection:
             break
         connection = inner
@@ -28,14 +23,14 @@ def behind(connection: Any) -> Any:
 
 
 def depends_on_context(connection: Any) -> bool:
-    """Whether it may stand for another client in another application, request or thread."""
-    # Looked up on the type, because the proxy itself passes every look-up on.
+    """Whether the proxy may refer to a different client in each application, request or thread."""
+    # Looked up on the type, because the proxy forwards every attribute lookup.
     return hasattr(type(connection), "_get_current_object")
 
 
-def _one_behind(connection: Any) -> Any:
+def _unwrap_once(connection: Any) -> Any:
     if depends_on_context(connection):
-        # LocalProxy of werkzeug, hence of Flask and Quart; Proxy of Celery.
+        # Werkzeug's `LocalProxy` (Flask, Quart) or Celery's `Proxy`.
         return connection._get_current_object()
     if _is(connection, "django.utils.functional", "LazyObject"):
         if connection._wrapped is sys.modules["django.utils.functional"].empty:
@@ -49,13 +44,13 @@ def _one_behind(connection: Any) -> Any:
 
 
 def _is(connection: Any, module: str, name: str) -> bool:
-    """Without an import of the library that it belongs to."""
+    """`isinstance` by class name, which avoids importing the library."""
     return any(cls.__module__ == module and cls.__name__ == name for cls in type(connection).__mro__)
 
 
 def _is_plain_wrapper(connection: Any) -> bool:
-    """Whether it is a proxy of wrapt or lazy_object_proxy, whose classes are written in C; a
-    subclass may change what it passes on."""
+    """Whether `connection` is a C proxy of wrapt or lazy_object_proxy. A subclass does not count,
+    because it may alter calls."""
     for cls in type(connection).__mro__:
         if isinstance(vars(cls).get("__wrapped__"), GetSetDescriptorType):
             return True

@@ -18,7 +18,7 @@ from ..errors import MutexConfigError, MutexUnavailableError
 
 MakeTransport = Callable[[NativeSettings], Any]
 
-# By connection pool: why our connection fails, or `None` if it works. No entry: not yet known.
+# Per pool: why the native connection fails, or `None` if it works. No entry: not yet probed.
 _refusals: weakref.WeakKeyDictionary[Any, Optional[str]] = weakref.WeakKeyDictionary()
 
 
@@ -27,7 +27,8 @@ def _pool(client: Any) -> Any:
 
 
 def _new_connection(client: Any) -> Any:
-    """One like the client's, but without its retries, which take seconds. `None` for a cluster."""
+    """A connection with the client's settings but without its slow retries. `None` for a
+    cluster."""
     pool = getattr(client, "connection_pool", None)
     return None if pool is None else pool.connection_class(**{**pool.connection_kwargs, "retry": None})
 
@@ -37,12 +38,12 @@ def is_decided(client: Any) -> bool:
 
 
 def refusal(client: Any) -> Optional[str]:
-    """Why our connection fails where that of `client` works, if that has happened."""
+    """Why the native connection failed although `client` connected; `None` if it has not."""
     return _refusals.get(_pool(client))
 
 
 class TlsFallback:
-    """A blocking transport that tries our connection before its first request."""
+    """A blocking transport that probes the native connection before its first request."""
 
     def __init__(
         self, client: Any, native: MakeTransport, through: MakeTransport, settings: NativeSettings
@@ -75,7 +76,7 @@ class TlsFallback:
             probe.holder(key)
         except (MutexConfigError, MutexUnavailableError) as error:
             if self._is_about_tls(error, probe):
-                # If the client fails too, our connection reports the cause.
+                # If the client fails too, the native connection reports the cause.
                 with suppress(Exception):
                     self._connect_as_client()
                     self._fall_back(error)
@@ -97,7 +98,7 @@ class TlsFallback:
             # The server itself refused the request, so the handshake worked.
             _refusals[_pool(self._client)] = None
             return False
-        # A reset in the middle of a handshake may pass. A verdict on a certificate does not.
+        # A reset during the handshake may be transient. A rejected certificate is permanent.
         return probe is None or any(it in str(error) for it in ("TLS: invalid peer", "HandshakeFailure"))
 
     def _fall_back(self, error: Exception) -> None:
@@ -107,7 +108,7 @@ class TlsFallback:
 
 
 class AsyncTlsFallback(TlsFallback):
-    """The same for asyncio."""
+    """The asyncio counterpart of `TlsFallback`."""
 
     async def _probe_and_call(self, method: str, key: Name, *args: Any) -> Any:
         probe = None
@@ -116,7 +117,7 @@ class AsyncTlsFallback(TlsFallback):
             await probe.holder(key)
         except (MutexConfigError, MutexUnavailableError) as error:
             if self._is_about_tls(error, probe):
-                # If the client fails too, our connection reports the cause.
+                # If the client fails too, the native connection reports the cause.
                 with suppress(Exception):
                     await self._connect_as_client()
                     self._fall_back(error)

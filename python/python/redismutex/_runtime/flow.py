@@ -1,4 +1,4 @@
-"""Identifies the running thread, task or pooled call, and the locks whose `with` blocks it is in."""
+"""Identifies the running thread, asyncio task or thread pool call."""
 
 from __future__ import annotations
 
@@ -8,30 +8,28 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import Any, Callable, Optional
 
-from .threads import runner
+from .threads import thread_id
 
 
 class Flow:
-    """Code that runs one step after the other: a thread, a task of asyncio, or one call of many in
-    a thread of a pool.
+    """A sequential flow of control: a thread, an asyncio task, or one call in a pool's thread.
 
-    A pool's thread may begin to serve a second request while the first still holds a lock: a
-    generator that was entered there is resumed in whatever thread is free. Each such call has a
-    context of its own."""
+    A pool's thread may start a second request while the first still holds a lock, because a
+    suspended generator resumes in any free thread. Each such call has its own context."""
 
-    __slots__ = ("_runner", "_task")
+    __slots__ = ("_task", "_thread_id")
 
     def __init__(self) -> None:
-        self._runner = runner()
+        self._thread_id = thread_id()
         self._task = _task()
 
     def is_here(self) -> bool:
-        return self._runner == runner() and self._task == _task()
+        return self._thread_id == thread_id() and self._task == _task()
 
 
 def _task() -> Optional[weakref.ref[Any]]:
-    """The task that runs here. Weakly: its context has the flow."""
-    # A program that has not imported it has no tasks, and need not wait for the import.
+    """The running task, as a weak reference because the task's context owns the `Flow`."""
+    # A program that has not imported asyncio has no tasks, and should not pay for the import.
     current_task = getattr(sys.modules.get("asyncio.tasks"), "current_task", None)
     try:
         task = current_task and current_task()
@@ -45,9 +43,9 @@ _flow: ContextVar[Optional[Flow]] = ContextVar("redismutex_flow", default=None)
 
 
 def known_flow() -> Optional[Flow]:
-    """The flow that this code belongs to, where it has tried to acquire a lock before."""
+    """The current flow, or `None` if it has never tried to acquire a lock."""
     flow = _flow.get()
-    # A context is copied to other threads and to new tasks; the flow stays where it is.
+    # Contexts are copied to other threads and new tasks, which are different flows.
     return flow if flow is not None and flow.is_here() else None
 
 
@@ -65,15 +63,17 @@ def is_inherited(flow: object) -> bool:
 
 
 def pool_call_end(caller: Optional[FrameType]) -> Callable[[], bool]:
-    """Returns a check of whether the thread pool's call that runs `caller` has ended. It is never
-    true outside of a pool."""
+    """Returns a predicate for whether the thread pool call that runs `caller` has ended. Outside a
+    pool, the predicate is always false."""
     if caller is not None and caller.f_globals.get("__name__", "").partition(".")[0] in ("anyio", "trio"):
-        # Their worker thread made the call itself, so nothing follows it.
+        # The worker thread of anyio or trio called `acquire_lock` directly, so the call ends with
+        # it.
         return lambda: True
     work_item = getattr(sys.modules.get("concurrent.futures.thread"), "_WorkItem", None)
     while work_item is not None and caller is not None:
         if caller.f_code is work_item.run.__code__:
-            # Weakly: its result may be the lock. The pool keeps the future until it is done.
+            # A weak reference, because the future's result may be the lock. The pool keeps the
+            # future until it is done.
             reference = weakref.ref(caller.f_locals["self"].future)
             return lambda: (future := reference()) is None or future.done()
         caller = caller.f_back

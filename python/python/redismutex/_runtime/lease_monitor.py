@@ -1,49 +1,47 @@
-"""Tells the log of renewals that fail, and of the loss that follows, while there is still time to
-act.
-
-Knows how often to look at a lease. Must not renew anything.
-"""
+"""Logs failing renewals before the lease ends, and logs the loss that follows."""
 
 from __future__ import annotations
 
 import threading
 import weakref
-from typing import Optional
+from typing import TYPE_CHECKING, Optional
 
 from .. import _log
-from .scheduler import Background
-from .threads import OncePerKind
+from .scheduler import Scheduler
+from .threads import ProcessLocal
 
-# The leases are looked at several times for each renewal, within these bounds.
-SHORTEST_LOOK_SECONDS, LONGEST_LOOK_SECONDS = 0.02, 1.0
-LOOKS_FOR_A_LEASE = 12
+if TYPE_CHECKING:
+    from ..guard import Holding
+
+# Leases are checked several times per renewal, at an interval within these bounds.
+_MIN_INTERVAL_SECONDS, _MAX_INTERVAL_SECONDS = 0.02, 1.0
+_CHECKS_PER_LEASE = 12
 
 
-class Lease:
-    """What the log knows of one lease that is renewed."""
+class MonitoredLease:
+    """The logging state of one renewed lease."""
 
     __slots__ = ("_failing", "_guard", "_hold_until", "expiry")
 
-    def __init__(self, guard: _log.Told, max_hold: Optional[float]) -> None:
+    def __init__(self, guard: Holding, max_hold: Optional[float]) -> None:
         self._guard = weakref.ref(guard)
         self._failing = False
         self._hold_until = None if max_hold is None else _log.now() + max_hold
-        # It has just begun.
+        # The lease has just begun, so the remaining time is its full length.
         self.expiry = guard.remaining()
 
-    def look(self) -> bool:
-        """Writes what is new. Returns whether more may come."""
+    def check(self) -> bool:
+        """Logs any change of state. Returns whether the lease needs further checks."""
         guard = self._guard()
         if guard is None or guard._done:
             return False
         left = guard.remaining()
         if left <= 0:
-            # It may have been released because it did not reach its user.
+            # Not a loss if the grant was released because it never reached the caller.
             if guard._grant.is_lost():
                 _log.lost(guard)
             return False
-        # A renewal is due when a third of the lease is over. The last one before max_hold is
-        # followed by none.
+        # A renewal is due after a third of the lease, except for the last lease before `max_hold`.
         last = self._hold_until is not None and _log.now() + self.expiry > self._hold_until
         failing = left < self.expiry / 2 and not last
         if failing != self._failing:
@@ -52,45 +50,44 @@ class Lease:
         return True
 
 
-class Watch:
-    """Looks at all leases that are renewed, for as long as there are any.
+class LeaseMonitor:
+    """Checks all renewed leases periodically.
 
-    On a thread of its own: a log handler may take its time, and those that renew must not wait for
-    it."""
+    Has its own thread, because a slow log handler must not delay renewals."""
 
     def __init__(self) -> None:
-        # A signal handler may acquire a lock while its thread is in here.
+        # Reentrant, because a signal handler may acquire a lock in the middle of `add`.
         self._lock = threading.RLock()
-        self._leases: set[Lease] = set()
-        self._background = Background()
-        self._looks = False
+        self._leases: set[MonitoredLease] = set()
+        self._scheduler = Scheduler()
+        self._is_running = False
 
-    def add(self, lease: Lease) -> None:
+    def add(self, lease: MonitoredLease) -> None:
         with self._lock:
             self._leases.add(lease)
-            if not self._looks:
-                self._background.add(SHORTEST_LOOK_SECONDS, self._look)
-                # Last: an exception of a signal handler may come before.
-                self._looks = True
+            if not self._is_running:
+                self._scheduler.add(_MIN_INTERVAL_SECONDS, self._check_all)
+                # Set last, because a signal handler may raise before the job is scheduled.
+                self._is_running = True
 
-    def _look(self) -> Optional[float]:
+    def _check_all(self) -> Optional[float]:
         with self._lock:
             leases = list(self._leases)
-            self._looks = bool(leases)
+            self._is_running = bool(leases)
         if not leases:
             return None
-        over = [lease for lease in leases if not lease.look()]
+        over = [lease for lease in leases if not lease.check()]
         with self._lock:
             self._leases.difference_update(over)
-        shortest = min(lease.expiry for lease in leases) / LOOKS_FOR_A_LEASE
-        return min(max(shortest, SHORTEST_LOOK_SECONDS), LONGEST_LOOK_SECONDS)
+        shortest = min(lease.expiry for lease in leases) / _CHECKS_PER_LEASE
+        return min(max(shortest, _MIN_INTERVAL_SECONDS), _MAX_INTERVAL_SECONDS)
 
 
-_watch = OncePerKind(Watch)
+_monitor = ProcessLocal(LeaseMonitor)
 
 
-def watch(guard: _log.Told, max_hold: Optional[float]) -> Lease:
-    """Has the log told of what happens to the lease of `guard`, which is renewed."""
-    lease = Lease(guard, max_hold)
-    _watch().add(lease)
+def monitor(guard: Holding, max_hold: Optional[float]) -> MonitoredLease:
+    """Starts monitoring the renewed lease of `guard`."""
+    lease = MonitoredLease(guard, max_hold)
+    _monitor().add(lease)
     return lease

@@ -1,8 +1,4 @@
-"""What goes on by itself through clients that block: renewing, and giving back what could not be
-given back.
-
-Knows when something is to be done again. Must not know what it is.
-"""
+"""Runs background jobs on threads: the renewals and deferred releases of blocking clients."""
 
 from __future__ import annotations
 
@@ -17,62 +13,62 @@ from functools import partial
 from typing import Any, Callable, Optional
 
 from .._log import now
-from .shutdown import before_end
-from .threads import OncePerKind, new_queue, start
+from .shutdown import at_exit
+from .threads import ProcessLocal, new_queue, start
 
-#: Returns in how many seconds to do it again; `None`: never.
+#: Returns the seconds until its next run, or `None` when finished.
 Work = Callable[[], Optional[float]]
 
-# How long anybody waits for a job: the server may be silent, and the client patient.
-_LONGEST_SETTLE_SECONDS = 1.0
-# A thread that had nothing to do for this long ends: there may be a client for each request.
+# Bounds `drain`: the server may be unresponsive, and the client may have no timeout.
+_DRAIN_TIMEOUT_SECONDS = 1.0
+# An idle server thread exits after this time, because there may be a client per request.
 _IDLE_SECONDS = 1.0
-# This many that are cancelled may wait for their time beside those that are.
+# The heap is compacted when its stale entries outnumber the live jobs by this many.
 _MAX_CANCELLED = 64
 
 
 class Job:
-    """Some work, and when it is due by the clock of the leases; `None`: never again."""
+    """Scheduled work. `due` is by the lease clock, and `None` once the job has ended."""
 
-    __slots__ = ("_background", "due", "server", "work")
+    __slots__ = ("_scheduler", "due", "server", "work")
 
-    def __init__(self, work: Work, server: Optional[int], background: Background) -> None:
+    def __init__(self, work: Work, server: Optional[int], scheduler: Scheduler) -> None:
         self.work: Optional[Work] = work
         self.due: Optional[float] = None
         self.server = server
-        self._background = background
+        self._scheduler = scheduler
 
-    def move(self, pause: float) -> None:
-        """Has it run after `pause` seconds instead, unless it is over."""
-        self._background.move(self, pause)
+    def reschedule(self, pause: float) -> None:
+        """Moves the next run to `pause` seconds from now, unless the job has ended."""
+        self._scheduler.reschedule(self, pause)
 
     def cancel(self) -> None:
-        """Nothing is kept of what it would have done."""
-        self._background.cancel(self)
+        """Ends the job and drops its reference to the work."""
+        self._scheduler.cancel(self)
 
 
-class Background:
-    """One thread that knows when all jobs are due, begun with the first, and one for each server
-    that has any: a client may wait for a silent server for as long as it likes."""
+class Scheduler:
+    """A lazily started timer thread, plus a worker thread for each server with due jobs. An
+    unresponsive server therefore blocks only its own jobs."""
 
     def __init__(self) -> None:
-        # Safe to be put into from a finaliser.
+        # Safe to `put` from a finalizer.
         self._new: queue.SimpleQueue[tuple[float, Job]] = new_queue()
         self._started = False
-        # Changed in single steps that no finaliser can come between.
+        # Changed only by atomic operations, which a finalizer cannot interrupt.
         self._live: set[Job] = set()
-        # The jobs that are due, for each server that has a thread. No finaliser needs the lock.
+        # The queue of due jobs for each server thread. Finalizers never take `_due_lock`.
         self._due: dict[int, Any] = {}
         self._due_lock = threading.Lock()
 
     def add(self, pause: float, work: Work, server: Optional[int] = None) -> Job:
-        """Runs `work` after `pause` seconds, and again after as many as it returns each time.
-        `server`: a number of the server that it waits for; `None`: it waits for none."""
+        """Runs `work` after `pause` seconds, and again after each delay that it returns. `server`
+        identifies the server that `work` blocks on; `None` if it never blocks."""
         job = Job(work, server, self)
         self._begin(job, pause)
         return job
 
-    def move(self, job: Job, pause: float) -> None:
+    def reschedule(self, job: Job, pause: float) -> None:
         if job.work is not None:
             job.due = now() + pause
             self._new.put((job.due, job))
@@ -81,9 +77,9 @@ class Background:
         job.work = job.due = None
         self._live.discard(job)
 
-    def settle(self, job: Optional[Job] = None) -> None:
-        """Waits until `job` is over, or all are, but not for long."""
-        until = now() + _LONGEST_SETTLE_SECONDS
+    def drain(self, job: Optional[Job] = None) -> None:
+        """Waits briefly until `job` has ended, or all jobs have."""
+        until = now() + _DRAIN_TIMEOUT_SECONDS
         while self._has(job) and self._started and now() < until:
             time.sleep(0.001)
 
@@ -92,15 +88,15 @@ class Background:
 
     def _begin(self, job: Job, pause: float) -> None:
         self._live.add(job)
-        self.move(job, pause)
-        # A thread that is started while the interpreter ends never runs, and up to Python 3.11 one
-        # waits for it.
+        self.reschedule(job, pause)
+        # A thread started during interpreter shutdown never runs, and up to Python 3.11 `start`
+        # hangs.
         if not self._started and not sys.is_finalizing():
-            # Where the interpreter is ending, the lease will.
+            # If the interpreter is shutting down, the lease is left to expire.
             with contextlib.suppress(RuntimeError):
                 start(self._run, "redismutex-background")
-                # Last: an exception of a signal handler may come before. A second thread does no
-                # harm.
+                # Set last, because a signal handler may raise earlier. A second timer thread is
+                # harmless.
                 self._started = True
 
     def _run(self) -> None:
@@ -119,11 +115,11 @@ class Background:
                 if job.due != due:
                     continue
                 if job.server is None:
-                    self._do(job)
+                    self._run_job(job)
                 else:
-                    self._hand_over(job, job.server)
+                    self._dispatch(job, job.server)
 
-    def _hand_over(self, job: Job, server: int) -> None:
+    def _dispatch(self, job: Job, server: int) -> None:
         with self._due_lock:
             has_thread = server in self._due
             if not has_thread:
@@ -133,8 +129,8 @@ class Background:
             try:
                 start(partial(self._serve, server, self._due[server]), "redismutex-server")
             except RuntimeError:
-                # The interpreter is ending.
-                self._do(job)
+                # The interpreter is shutting down.
+                self._run_job(job)
 
     def _serve(self, server: int, due: Any) -> None:
         while True:
@@ -143,41 +139,41 @@ class Background:
             except queue.Empty:
                 with self._due_lock:
                     try:
-                        # It may have come just now.
+                        # A job may have arrived since the timeout.
                         job = due.get(timeout=0)
                     except queue.Empty:
                         del self._due[server]
                         return
-            self._do(job)
-            # It may be the last that knows a client.
+            self._run_job(job)
+            # The job may hold the last reference to a client.
             del job
 
-    def _do(self, job: Job) -> None:
+    def _run_job(self, job: Job) -> None:
         work = job.work
         if work is None:
             return
         try:
             again = work()
         except Exception:
-            # A client that fails in ways of its own must not stop the renewal of the others.
+            # An unexpected error from one client must not stop the renewals of other clients.
             again = 0.5
         if again is None:
             self.cancel(job)
         else:
-            self.move(job, again)
+            self.reschedule(job, again)
 
 
-# Two: giving back to a server that is out of reach may take the client a minute, and no renewal is
-# to wait for it.  What renews, in this process.
-renewals = OncePerKind(Background)
-#: What gives back, in this process; its end waits for it, but not for long.
-debts = OncePerKind(Background)
+# Two schedulers, because a release to an unreachable server may block a client for a minute, and
+# must not delay renewals.
+renewals = ProcessLocal(Scheduler)
+#: Drained briefly when the process exits.
+pending_releases = ProcessLocal(Scheduler)
 
 
-def _settle() -> None:
-    owing = debts.existing()
-    if owing is not None:
-        owing.settle()
+def _drain() -> None:
+    scheduler = pending_releases.existing()
+    if scheduler is not None:
+        scheduler.drain()
 
 
-before_end(_settle)
+at_exit(_drain)

@@ -1,7 +1,4 @@
-"""What the end of a process waits for: locks that were thrown away and are not given back yet.
-
-Knows how a process ends. Must not know how anything is given back.
-"""
+"""Exit hooks that wait for pending releases, in children of `multiprocessing` too."""
 
 from __future__ import annotations
 
@@ -10,49 +7,47 @@ import os
 import sys
 from typing import Callable
 
-Settle = Callable[[], None]
+Hook = Callable[[], None]
 
 
-class _Settling:
-    """Calls what waits; each of them for a moment only."""
+class _ExitHooks:
+    """The registered hooks. Each hook must return quickly."""
 
     def __init__(self) -> None:
-        self.settlers: list[Settle] = []
+        self.hooks: list[Hook] = []
 
-    def settle(self) -> None:
+    def run(self) -> None:
         if sys.is_finalizing():
-            # An interpreter that was left over when the process ended: a thread that waits in it
-            # now, waits forever.
+            # A leftover interpreter is being finalized, and a thread that waits now would hang.
             return
-        for settle in self.settlers:
-            settle()
+        for hook in self.hooks:
+            hook()
 
 
-_settling = _Settling()
-atexit.register(_settling.settle)
+_exit_hooks = _ExitHooks()
+atexit.register(_exit_hooks.run)
 
 
-def before_end(settle: Settle) -> None:
-    """Has `settle` called when the process ends."""
-    _settling.settlers.append(settle)
+def at_exit(hook: Hook) -> None:
+    """Registers `hook` to run when the process exits."""
+    _exit_hooks.hooks.append(hook)
 
 
-def _at_end_of_child(settling: _Settling) -> None:
-    """A child of multiprocessing runs no atexit handlers before Python 3.13, but has a list of its
-    own for them."""
-    sys.modules["multiprocessing.util"].Finalize(None, settling.settle, exitpriority=0)
+def _at_end_of_child(exit_hooks: _ExitHooks) -> None:
+    """Before Python 3.13, a `multiprocessing` child runs its own finalizers instead of `atexit`."""
+    sys.modules["multiprocessing.util"].Finalize(None, exit_hooks.run, exitpriority=0)
 
 
 def _after_fork_in_child() -> None:
     util = sys.modules.get("multiprocessing.util")
     if util is not None:
-        # It makes that list after this.
-        util.register_after_fork(_settling, _at_end_of_child)
+        # `multiprocessing` resets its finalizers after this fork hook, so register later.
+        util.register_after_fork(_exit_hooks, _at_end_of_child)
 
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_after_fork_in_child)
 _process = sys.modules.get("multiprocessing.process")
 if _process is not None and _process.parent_process() is not None and "multiprocessing.util" in sys.modules:
-    # Imported by what the child does.
-    _at_end_of_child(_settling)
+    # This module was first imported inside a `multiprocessing` child.
+    _at_end_of_child(_exit_hooks)

@@ -1,8 +1,8 @@
-"""Which kind of threads there are: real ones, or the greenlets of gevent or eventlet.
+"""Concurrency primitives that work with real threads and with gevent or eventlet greenlets.
 
-They may be put in the place of the real ones after this package was imported (`gunicorn -k gevent
---preload`), so whatever depends on them is made at its first use and made anew when they change. So
-it is after a fork."""
+Monkeypatching may happen after this package is imported (`gunicorn -k gevent --preload`), so
+thread-dependent state is created on first use, and again after a patch or a fork.
+"""
 
 from __future__ import annotations
 
@@ -24,33 +24,32 @@ T = TypeVar("T")
 _POLL_SECONDS = 0.005
 
 
-def _greenlets_alone() -> Optional[str]:
-    """The library whose greenlets run beside real threads:
+def _greenlet_library() -> Optional[str]:
+    """The library that has patched sockets but not threads:
     `gevent.monkey.patch_all(thread=False)`."""
     library = socket.socket.__module__.partition(".")[0]
     alone = library in ("gevent", "eventlet") and isinstance(threading.get_ident, BuiltinFunctionType)
     return library if alone else None
 
 
-def runner() -> int:
-    """A number of the thread or greenlet that runs this, which no other has while it lives."""
-    if _greenlets_alone():
+def thread_id() -> int:
+    """An id of the current thread or greenlet, unique while that is alive."""
+    if _greenlet_library():
         return id(import_module("greenlet").getcurrent())
     return threading.get_ident()
 
 
 def start(work: Callable[[], None], name: str) -> None:
-    """Runs `work` on a thread or greenlet of its own, for which the end of the process does not
-    wait."""
-    library = _greenlets_alone()
+    """Runs `work` on a new daemon thread or greenlet."""
+    library = _greenlet_library()
     if library:
         import_module(library).spawn(work)
     else:
         threading.Thread(target=work, name=name, daemon=True).start()
 
 
-class _Looked(Generic[T]):
-    """A queue for greenlets beside real threads, whose own queues would stop all greenlets."""
+class _PollingQueue(Generic[T]):
+    """A queue for greenlets under unpatched threading, where `SimpleQueue.get` blocks them all."""
 
     def __init__(self) -> None:
         self._items: deque[T] = deque()
@@ -68,32 +67,33 @@ class _Looked(Generic[T]):
 
 
 def new_queue() -> Any:
-    """One that can be put into from a finaliser."""
-    return _Looked[Any]() if _greenlets_alone() else queue.SimpleQueue()
+    """A queue that is safe to `put` into from a finalizer."""
+    return _PollingQueue[Any]() if _greenlet_library() else queue.SimpleQueue()
 
 
-class Bell:
-    """Wakes one thread or greenlet that waits. Without an event: an exception of a signal handler
-    in the middle of `Event.wait` comes out as another one."""
+class Wakeup:
+    """Wakes one waiting thread or greenlet. Avoids `threading.Event`, whose `wait` can turn a
+    signal handler's exception into a different one."""
 
     def __init__(self) -> None:
-        self._rings = new_queue()
+        self._signals = new_queue()
 
-    def ring(self) -> None:
-        self._rings.put(None)
+    def wake(self) -> None:
+        self._signals.put(None)
 
     def wait(self, seconds: float) -> bool:
-        """Waits for up to `seconds`; returns whether it rang since the last time."""
-        rang = False
+        """Waits up to `seconds`. Returns whether `wake` was called since the last wait."""
+        woken = False
         with contextlib.suppress(queue.Empty):
             while True:
-                self._rings.get(timeout=0 if rang else seconds)
-                rang = True
-        return rang
+                self._signals.get(timeout=0 if woken else seconds)
+                woken = True
+        return woken
 
 
-class OncePerKind(Generic[T]):
-    """Called, it returns the one object of this process and of the threads that it has now."""
+class ProcessLocal(Generic[T]):
+    """A lazy singleton that is created again after a fork or a monkeypatch of threads or
+    sockets."""
 
     def __init__(self, make: Callable[[], T]) -> None:
         self._make = make
@@ -103,7 +103,7 @@ class OncePerKind(Generic[T]):
         made = self._made
         kind = (os.getpid(), threading.local, socket.socket)
         if made is None or made[:3] != kind:
-            # Two threads may both make one: the first to have put it there wins.
+            # If two threads race to create the object, the first to store it wins.
             fresh = (*kind, self._make())
             if self._made is made:
                 self._made = fresh
@@ -112,6 +112,6 @@ class OncePerKind(Generic[T]):
         return made[3]
 
     def existing(self) -> Optional[T]:
-        """The object, if there is one in this process."""
+        """The object, if this process has already created it."""
         made = self._made
         return made[3] if made is not None and made[0] == os.getpid() else None

@@ -1,4 +1,4 @@
-"""Locks through a connection of our own, awaited."""
+"""The native transport for asyncio, and its fallbacks to the client transport."""
 
 from __future__ import annotations
 
@@ -9,24 +9,23 @@ from .. import _core
 from .._keys import Name
 from .._redis_py import detection
 from .._redis_py.tls_fallback import AsyncTlsFallback
-from .._settings import UNSET, refuse_through_client
-from .._types import Failover, HolderParts, NativeSettings, Server, TurnOver, When
+from .._settings import NO_FAILOVER, refuse_through_client
+from .._types import Failover, HolderParts, NativeSettings, Schedule, Server, SkippedRun
 from ..errors import MutexConfigError
-from .adapters import ByContext, renaming, through_client
+from .adapters import ProxyTransport, through_client, with_key_mapping
 from .client.aio import ClientTransport
-from .event_loop import Loop
+from .event_loop import LoopConnections
 
 
 class NativeTransport:
-    """Acquires through one event loop's connection."""
+    """Runs lock operations on one event loop's native connection."""
 
-    def __init__(self, loop: Loop, server: Server, settings: NativeSettings) -> None:
+    def __init__(self, loop: LoopConnections, server: Server, settings: NativeSettings) -> None:
         self._loop = loop
         self._server = server
         self._mutex = loop.mutex_for(server, settings).configured(settings)
 
     def configured(self, settings: NativeSettings) -> NativeTransport:
-        """The same way with other settings."""
         return NativeTransport(self._loop, self._server, settings)
 
     async def acquire(self, key: Name, token: Optional[str]) -> NativeGrant:
@@ -39,7 +38,7 @@ class NativeTransport:
     async def adopt(self, key: Name, token: str) -> NativeGrant:
         return NativeGrant(self._loop, await self._loop.run(self._mutex.adopt(key, token)))
 
-    async def once(self, key: Name, when: When, retries: int) -> Union[NativeGrant, TurnOver]:
+    async def once(self, key: Name, when: Schedule, retries: int) -> Union[NativeGrant, SkippedRun]:
         begun = await self._loop.run(self._mutex.once(key, when, retries))
         return begun if isinstance(begun, tuple) else NativeGrant(self._loop, begun)
 
@@ -52,9 +51,9 @@ class NativeTransport:
 
 
 class NativeGrant:
-    """A lock that is held."""
+    """Adapts a `_core.AsyncGuard` to the `AsyncGrant` protocol."""
 
-    def __init__(self, loop: Loop, guard: _core.AsyncGuard) -> None:
+    def __init__(self, loop: LoopConnections, guard: _core.AsyncGuard) -> None:
         self._loop = loop
         self._guard = guard
         self.value: str = guard.value
@@ -80,24 +79,27 @@ class NativeGrant:
         await self._loop.run(self._guard.release())
 
 
-def to_server(loop: Loop, server: Server, settings: NativeSettings) -> Any:
-    """By a connection of our own, where the client does not change with its context."""
+def to_server(loop: LoopConnections, server: Server, settings: NativeSettings) -> Any:
+    """The native transport to `server`, wrapped for a context-local proxy or a TLS fallback."""
     if server["proxy"] is not None:
-        return ByContext(server["proxy"], partial(_to_server_of, loop, server["failover"]), settings)
+        return ProxyTransport(server["proxy"], partial(_for_proxied_client, loop, server["failover"]), settings)
     client, native = server["fallback"], partial(NativeTransport, loop, server)
     if client is not None and detection.is_async_client(client):
         return AsyncTlsFallback(
-            client, native, lambda settings: renaming(ClientTransport(client, settings), server["names"]), settings
+            client,
+            native,
+            lambda settings: with_key_mapping(ClientTransport(client, settings), server["names"]),
+            settings,
         )
     return native(settings)
 
 
 def through(client: Any, settings: NativeSettings) -> Any:
-    """Through the client."""
+    """The client transport for an asyncio client."""
     return through_client(_awaited, client, settings)
 
 
-def check_awaited(client: Any) -> None:
+def require_async_client(client: Any) -> None:
     """Raises `MutexConfigError` for a client whose commands cannot be awaited."""
     if not detection.is_async_client(client):
         raise MutexConfigError(
@@ -105,14 +107,14 @@ def check_awaited(client: Any) -> None:
         )
 
 
-def _to_server_of(loop: Loop, failover: Failover, client: Any, settings: NativeSettings) -> Any:
-    found: Union[Server, detection.Unknown] = detection.of_client(client, falls_back=failover == UNSET)
-    if isinstance(found, detection.Unknown):
+def _for_proxied_client(loop: LoopConnections, failover: Failover, client: Any, settings: NativeSettings) -> Any:
+    found: Union[Server, detection.Unsupported] = detection.from_client(client, falls_back=failover == NO_FAILOVER)
+    if isinstance(found, detection.Unsupported):
         refuse_through_client(failover, found.reason)
         return through(client, settings)
     return to_server(loop, {**found, "failover": failover}, settings)
 
 
 def _awaited(client: Any, settings: NativeSettings) -> ClientTransport:
-    check_awaited(client)
+    require_async_client(client)
     return ClientTransport(client, settings)

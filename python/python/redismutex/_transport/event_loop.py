@@ -1,7 +1,4 @@
-"""The connections of our own that an event loop reads: one set for each loop.
-
-Knows how to have sockets watched and futures awaited. Must not know what the operations do.
-"""
+"""Attaches native connections to asyncio, with one reactor for each event loop."""
 
 from __future__ import annotations
 
@@ -13,33 +10,34 @@ from typing import Any, Optional
 from .. import _core
 from .._redis_py import detection
 from .._types import NativeSettings, Server
-from .adapters import renaming
+from .adapters import with_key_mapping
 
 
-class _Awaited(set["asyncio.Future[None]"]):
-    """What tasks wait for."""
+class _PendingFutures(set["asyncio.Future[None]"]):
+    """A set of futures that can be weakly referenced."""
 
 
-class Loop:
-    """One event loop's reactor. Holds no reference to the loop, which holds this."""
+class LoopConnections:
+    """One event loop's reactor and connections. The loop owns this, so `_loop` is weak."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = weakref.ref(loop)
         self._reactor = _core.Reactor()
         self._mutexes: dict[Any, _core.AsyncMutex] = {}
-        awaited = _Awaited()
-        # The loop holds it, until it is closed: then what its tasks hold can be collected.
+        awaited = _PendingFutures()
+        # Only the loop's reader keeps the futures alive, so closing the loop frees its tasks'
+        # locks.
         self._awaited = weakref.ref(awaited)
         bell = self._reactor.fileno()
         loop.add_reader(bell, self._turn, bell, awaited)
 
     def mutex_for(self, server: Server, settings: NativeSettings) -> Any:
-        """The way to `server`, to be `configured`. `settings`: those of the first mutex that uses
-        it."""
-        return renaming(self._connected(server, settings), server["names"])
+        """The shared mutex for `server`; call `configured` on the result. `settings` apply only to
+        a new connection."""
+        return with_key_mapping(self._connected(server, settings), server["names"])
 
     def _connected(self, server: Server, settings: NativeSettings) -> _core.AsyncMutex:
-        """Made at its first use and kept for as long as the loop."""
+        """Created on first use and kept for the lifetime of the loop."""
         identity = detection.identity(server)
         mutex = self._mutexes.get(identity)
         if mutex is None:
@@ -47,12 +45,12 @@ class Loop:
         return mutex
 
     async def run(self, operation: _core.Operation) -> Any:
-        """The result of the operation. If it is cancelled, it releases what it has acquired."""
+        """Awaits `operation`. On cancellation, any lock that it acquired is released."""
         running = asyncio.get_running_loop()
         if running is not self._loop():
-            # Nobody reads the connection where it is awaited: that would be forever.
+            # The running loop does not poll this connection, so the await would hang.
             raise RuntimeError(
-                "this lock belongs to another event loop: await it there, or throw it away, then it is given back"
+                "this lock belongs to another event loop: await it there, or drop the guard to release the lock"
             )
         future, awaited = running.create_future(), self._awaited()
         if awaited is not None:
@@ -70,12 +68,12 @@ class Loop:
                 awaited.discard(future)
         return operation.result()
 
-    def _turn(self, fd: Optional[int] = None, _: Optional[_Awaited] = None) -> None:
+    def _turn(self, fd: Optional[int] = None, _: Optional[_PendingFutures] = None) -> None:
         watch = self._reactor.turn(fd)
         if watch is not None:
-            self._watch(*watch)
+            self._monitor(*watch)
 
-    def _watch(self, read: list[int], gone: list[int], write: list[int], written: list[int]) -> None:
+    def _monitor(self, read: list[int], gone: list[int], write: list[int], written: list[int]) -> None:
         loop = self._loop()
         if loop is None or loop.is_closed():
             return
@@ -90,11 +88,11 @@ class Loop:
             loop.add_writer(fd, self._turn, fd)
 
 
-_loops: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, Loop] = weakref.WeakKeyDictionary()
+_loops: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, LoopConnections] = weakref.WeakKeyDictionary()
 
 
 def running() -> asyncio.AbstractEventLoop:
-    """The running asyncio loop, or an error that names the remedy."""
+    """The running asyncio loop. Raises an error that names the remedy if there is none."""
     try:
         return asyncio.get_running_loop()
     except RuntimeError:
@@ -104,12 +102,12 @@ def running() -> asyncio.AbstractEventLoop:
         ) from None
 
 
-def current() -> Loop:
-    """The running loop's."""
+def current() -> LoopConnections:
+    """The connections of the running loop."""
     loop = running()
     ours = _loops.get(loop)
     if ours is None:
-        ours = _loops[loop] = Loop(loop)
+        ours = _loops[loop] = LoopConnections(loop)
     return ours
 
 

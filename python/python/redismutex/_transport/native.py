@@ -1,8 +1,4 @@
-"""The connections of our own: one for each server and way to reach it, shared by all who mean the
-same.
-
-Must not know what a lock is.
-"""
+"""The blocking native transport. Mutexes with equal connection settings share a connection."""
 
 from __future__ import annotations
 
@@ -15,45 +11,45 @@ from typing import Any, Optional
 from .. import _core
 from .._redis_py import detection
 from .._redis_py.tls_fallback import TlsFallback
-from .._runtime.shutdown import before_end
-from .._settings import UNSET, refuse_through_client
+from .._runtime.shutdown import at_exit
+from .._settings import NO_FAILOVER, refuse_through_client
 from .._types import Failover, NativeSettings, Server
-from .adapters import ByContext, renaming, through_client
+from .adapters import ProxyTransport, through_client, with_key_mapping
 from .client.blocking import ClientTransport
 
-# A signal handler may acquire a lock while its thread is in here.
+# Reentrant, because a signal handler may acquire a lock while its thread holds this one.
 _lock = threading.RLock()
 _mutexes: weakref.WeakValueDictionary[Any, _core.Mutex] = weakref.WeakValueDictionary()
-# Kept for as long as the user's own connections are: a mutex made for each call must not connect
-# for each.
+# Keeps a connection alive as long as the client's pool, so that a program that creates a mutex for
+# each call does not reconnect each time.
 _kept: weakref.WeakKeyDictionary[Any, _core.Mutex] = weakref.WeakKeyDictionary()
 
 
 def mutex_for(server: Server, owner: Optional[object], settings: NativeSettings) -> Any:
-    """The way to `server`, to be `configured`; its connection is kept for as long as `owner`, or as
-    it is used. `settings`: those of the first mutex that uses it."""
+    """The shared transport to `server`; call `configured` on the result. The connection lives while
+    it is in use or `owner` is alive. `settings` apply only to a new connection."""
     if server["proxy"] is not None:
-        return ByContext(server["proxy"], partial(_way_to, server["failover"]))
+        return ProxyTransport(server["proxy"], partial(_for_proxied_client, server["failover"]))
     client = server["fallback"]
     if client is not None and not detection.is_async_client(client):
         native: Server = {**server, "fallback": None}
         return TlsFallback(
             client,
             lambda settings: mutex_for(native, owner, settings).configured(settings),
-            lambda settings: renaming(ClientTransport(client, settings), server["names"]),
+            lambda settings: with_key_mapping(ClientTransport(client, settings), server["names"]),
             settings,
         )
-    return renaming(_connected(server, owner, settings), server["names"])
+    return with_key_mapping(_connected(server, owner, settings), server["names"])
 
 
 def owner_of(client: Any) -> Optional[object]:
-    """What lives as long as a client's own connections."""
+    """The object that owns the client's connections: its pool, or a cluster's node manager."""
     return getattr(client, "connection_pool", None) or getattr(client, "nodes_manager", None)
 
 
-def _way_to(failover: Failover, client: Any, settings: NativeSettings) -> Any:
-    found = detection.of_client(client, falls_back=failover == UNSET)
-    if isinstance(found, detection.Unknown):
+def _for_proxied_client(failover: Failover, client: Any, settings: NativeSettings) -> Any:
+    found = detection.from_client(client, falls_back=failover == NO_FAILOVER)
+    if isinstance(found, detection.Unsupported):
         refuse_through_client(failover, found.reason)
         return through_client(ClientTransport, client, settings)
     return mutex_for({**found, "failover": failover}, owner_of(client), settings).configured(settings)
@@ -70,11 +66,12 @@ def _connected(server: Server, owner: Optional[object], settings: NativeSettings
     return mutex
 
 
-before_end(_core.settle)
+at_exit(_core.settle)
 
 
 def _after_fork_in_child() -> None:
-    """Nothing of the parent's is used here; what holds on to it finds out by itself."""
+    """Forgets the parent's connections. A mutex that still uses one gets `_Forked` and
+    reconnects."""
     global _lock, _mutexes, _kept
     _lock = threading.RLock()
     _mutexes = weakref.WeakValueDictionary()

@@ -1,5 +1,4 @@
-"""Locks on the Redis or Valkey server of a Django cache, by the names that the cache gives its
-keys.
+"""Locks on the Redis or Valkey server of a Django cache, with the cache's key prefix and version.
 
     from redismutex.django import cache_lock
 
@@ -18,8 +17,9 @@ from typing import Any, Callable, Optional, Union
 from django.core.cache import caches
 from django.utils.functional import SimpleLazyObject
 
-from .._frameworks.common import connect, logger, without_frames
+from .._frameworks.common import connect, without_frames
 from .._keys import Key
+from .._log import logger
 from ..decorators import with_redismutex
 from ..errors import MutexConfigError, MutexError
 from ..guard import Guard
@@ -31,8 +31,8 @@ __all__ = ["cache_client", "cache_lock", "with_cache_lock"]
 def cache_lock(key: str, *, using: str = "default", version: Optional[int] = None, **settings: Any) -> Guard:
     """Acquires the lock of `key` in the cache `using`: `with cache_lock(key):`.
 
-    It excludes the `cache.lock(key)` of django-redis. `settings` are those of `RedisMutex`. For a
-    whole function there is `with_cache_lock`. `cache.clear()` deletes the locks of its database.
+    The lock excludes django-redis's `cache.lock(key)`. `settings` are those of `RedisMutex`. To
+    decorate a function, use `with_cache_lock`. `cache.clear()` deletes the locks in its database.
     """
     # Django's error page leaves out this frame: the repr of a client may show its password.
     __traceback_hide__ = True
@@ -62,17 +62,15 @@ class with_cache_lock(with_redismutex):
 
 
 def cache_client(using: str = "default", *, raw_keys: bool = False) -> Any:
-    """The client of a cache, for `RedisMutex` and `with_redismutex`; looked up when it is first
-    needed.
+    """A lazy proxy of a cache's client, for `RedisMutex` and `with_redismutex`.
 
-    Its keys lack the cache's prefix and version, so they are other locks than those of
-    `cache_lock`. The log warns of that once, unless `raw_keys=True` says that it is intended.
-    """
+    Its keys lack the cache's prefix and version, so its locks do not exclude those of `cache_lock`.
+    A warning is logged once, unless `raw_keys=True`."""
     return _LazyClient(using, raw_keys)
 
 
 class _Cache:
-    """Maps a key to its server and its name there, as the cache does."""
+    """Maps a key to its client and its full name, as the cache does."""
 
     def __init__(self, using: str, version: Optional[int] = None) -> None:
         self._using = using
@@ -94,7 +92,7 @@ class _LazyClient(SimpleLazyObject):  # type: ignore[misc]
             return client
 
         super().__init__(resolve)
-        # An assignment would go to the client.
+        # A plain assignment would be forwarded to the client.
         self.__dict__["_using"] = using
 
     def _locate_lock(self, key: Key) -> tuple[Any, Key]:
@@ -123,7 +121,8 @@ def _client(using: str) -> Any:
         raise MutexConfigError(
             f"the cache {using!r} is sharded and has no single client: use cache_lock or with_cache_lock"
         )
-    # Of django-redis and django-valkey; of Django's own RedisCache, which has no public way to it.
+    # `client` in django-redis and django-valkey; `_cache` in Django's `RedisCache`, which has no
+    # public accessor.
     for attribute in ("client", "_cache"):
         get_client = getattr(getattr(backend, attribute, None), "get_client", None)
         if callable(get_client):

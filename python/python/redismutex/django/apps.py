@@ -1,10 +1,10 @@
-"""The application, for its management command."""
+"""The Django app that provides the `with_redismutex` management command."""
 
 from django.apps.config import AppConfig
 
 
 class RedisMutexConfig(AppConfig):  # type: ignore[misc]
     name = "redismutex.django"
-    # Not "django".
+    # The default label would be "django".
     label = "redismutex"
     verbose_name = "redismutex"

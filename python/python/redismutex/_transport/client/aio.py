@@ -1,7 +1,4 @@
-"""Locks through the user's own asyncio client.
-
-Knows how to do what `_dialect` says in a coroutine. Must not know what a reply means.
-"""
+"""The client transport for asyncio clients."""
 
 from __future__ import annotations
 
@@ -17,37 +14,37 @@ from ..._keys import Name
 from ..._types import NativeSettings
 from ...errors import BlockTimeExceedError, MutexUnavailableError
 from . import commands
-from .base import Grant, Transport, Work
-from .commands import Dialect, Todo
-from .waiters import Place, ring
+from .base import BaseClientGrant, BaseClientTransport, Work
+from .commands import Action, Dialect
+from .waiters import Waiter, wake
 
 T = TypeVar("T")
-# How often a waiter for a loss looks: nothing tells it of a renewal that failed.
-_LOOK_SECONDS = 0.05
-# How long a cancelled task goes on until the server has answered what is given back.
-_LONGEST_CLEANUP_SECONDS = 0.1
+# `wait_lost` polls at this interval, because a failed renewal sends no notification.
+_POLL_SECONDS = 0.05
+# How long a cancelled task waits for the reply to its cleanup.
+_CLEANUP_TIMEOUT_SECONDS = 0.1
 
 
-async def drive(work: Generator[Todo, Any, T]) -> T:
-    """Does what `work` says."""
+async def drive(work: Generator[Action, Any, T]) -> T:
+    """Runs the generator `work`: awaits each action and sends back the result or the exception."""
     result: Any = None
     failure: Optional[BaseException] = None
     cancelled = _cancelled()
     while True:
         try:
-            todo = work.send(result) if failure is None else work.throw(failure)
+            action = work.send(result) if failure is None else work.throw(failure)
         except StopIteration as end:
             value: T = end.value
             return value
         if isinstance(failure, GeneratorExit):
-            # A coroutine that is being closed may await nothing.
+            # A coroutine that is being closed must not await.
             continue
         result, failure = None, None
         try:
-            if isinstance(todo, float):
-                await asyncio.sleep(todo)
+            if isinstance(action, float):
+                await asyncio.sleep(action)
             else:
-                result = todo()
+                result = action()
                 if inspect.isawaitable(result):
                     result = await result
         except GeneratorExit as error:
@@ -56,55 +53,51 @@ async def drive(work: Generator[Todo, Any, T]) -> T:
         except BaseException as error:
             failure = error
         if _cancelled() > cancelled and not isinstance(failure, asyncio.CancelledError):
-            # The client took it for a failure of its own.
+            # The client swallowed the cancellation, or turned it into another error.
             cancelled = _cancelled()
             failure = asyncio.CancelledError()
 
 
 def _cancelled() -> int:
-    """How often this task has been asked to end; unknown before Python 3.11."""
+    """The task's count of cancellation requests; always 0 before Python 3.11."""
     if sys.version_info < (3, 11):
         return 0
     task = asyncio.current_task()
     return 0 if task is None else task.cancelling()
 
 
-class TaskPlace(Place):
-    """A task that waits."""
-
+class TaskWaiter(Waiter):
     def prepare(self) -> None:
-        self._bell = asyncio.get_running_loop().create_future()
+        self._wakeup = asyncio.get_running_loop().create_future()
 
     async def wait(self, seconds: float) -> bool:
-        await asyncio.wait({self._bell}, timeout=seconds)
-        rung = self._bell.done()
-        if rung:
+        await asyncio.wait({self._wakeup}, timeout=seconds)
+        woken = self._wakeup.done()
+        if woken:
             self.prepare()
-        return rung
+        return woken
 
-    def ring(self) -> bool:
-        loop = self._bell.get_loop()
+    def wake(self) -> bool:
+        loop = self._wakeup.get_loop()
         if loop is asyncio._get_running_loop():
-            self._rung()
+            self._set_result()
         elif loop.is_closed():
             return False
         else:
-            # It may be closed just now: then its lease runs out by itself.
+            # If the loop has just closed, the waiter's lease expires on the server.
             with contextlib.suppress(RuntimeError):
-                loop.call_soon_threadsafe(self._rung)
+                loop.call_soon_threadsafe(self._set_result)
         return True
 
-    def _rung(self) -> None:
-        if not self._bell.done():
-            self._bell.set_result(None)
+    def _set_result(self) -> None:
+        if not self._wakeup.done():
+            self._wakeup.set_result(None)
 
 
-class ClientTransport(Transport):
-    """Acquires through one client."""
-
+class ClientTransport(BaseClientTransport):
     async def try_acquire(self, key: Name, token: Optional[str]) -> Optional[ClientGrant]:
         try:
-            grant: ClientGrant = await self._acquire(key, token, self._once_tried())
+            grant: ClientGrant = await self._acquire(key, token, self._without_waiting())
         except BlockTimeExceedError:
             return None
         return grant
@@ -112,37 +105,36 @@ class ClientTransport(Transport):
     def _drive(self, work: Work) -> Any:
         return drive(work)
 
-    async def _run(self, key: Name, value: str, wanted: commands.Wanted, settings: NativeSettings) -> Any:
-        """Drives `wanted` to its end and returns the lock, or the other result that it may have."""
-        place, result = TaskPlace(self._dialect.client, key, value), None
+    async def _run(self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings) -> Any:
+        waiter, result = TaskWaiter(self._dialect.client, key, value), None
         loop = asyncio.get_running_loop()
         try:
-            result = await drive(commands.acquire(self._dialect, wanted, place, settings))
+            result = await drive(commands.acquire(self._dialect, acquirer, waiter, settings))
         except GeneratorExit:
-            # Nothing may be awaited.
-            _clean_up_later(loop, self._dialect, key, wanted.cleanup)
+            # A coroutine that is being closed must not await.
+            _clean_up_later(loop, self._dialect, key, acquirer.cleanup)
             raise
         except BaseException as error:
-            await self._clean_up(wanted, error)
+            await self._clean_up(acquirer, error)
             raise
         finally:
-            place.leave(isinstance(result, _core.Grant))
+            waiter.leave(isinstance(result, _core.Grant))
         if isinstance(result, _core.Grant):
             return ClientGrant(self._dialect, result, key, settings["renew"])
-        await self._clean_up(wanted, None)
+        await self._clean_up(acquirer, None)
         return result
 
-    async def _clean_up(self, wanted: commands.Wanted, error: Optional[BaseException]) -> None:
-        cleanup = wanted.cleanup()
+    async def _clean_up(self, acquirer: commands.Acquirer, error: Optional[BaseException]) -> None:
+        cleanup = acquirer.cleanup()
         if cleanup is not None:
-            cleaning = _in_background(drive(commands.run(self._dialect, cleanup, is_heard=False)))
+            cleaning = _in_background(drive(commands.run(self._dialect, cleanup, propagate=False)))
             if not cleanup.is_in_doubt and not isinstance(error, MutexUnavailableError):
-                # The caller that cancelled may look right after, and the loop may end. But it waits
-                # for no server that is silent.
-                await asyncio.wait({cleaning}, timeout=_LONGEST_CLEANUP_SECONDS)
+                # The cancelling caller may check the lock or stop the loop right away, so wait for
+                # the cleanup. The timeout covers an unresponsive server.
+                await asyncio.wait({cleaning}, timeout=_CLEANUP_TIMEOUT_SECONDS)
 
 
-# The loop itself holds tasks only weakly.
+# Strong references, because the event loop holds tasks only weakly.
 _background: set[asyncio.Task[Any]] = set()
 
 
@@ -154,17 +146,20 @@ def _in_background(work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
 
 
 async def _clean_up(dialect: Dialect, key: Name, cleanup: _core.Cleanup) -> None:
-    await drive(commands.run(dialect, cleanup, is_heard=False))
-    ring(dialect.client, key)
+    await drive(commands.run(dialect, cleanup, propagate=False))
+    wake(dialect.client, key)
 
 
 def _clean_up_later(
-    loop: asyncio.AbstractEventLoop, dialect: Dialect, key: Name, owed: Callable[[], Optional[_core.Cleanup]]
+    loop: asyncio.AbstractEventLoop,
+    dialect: Dialect,
+    key: Name,
+    make_cleanup: Callable[[], Optional[_core.Cleanup]],
 ) -> None:
-    """May be called from any thread. If the loop is closed, the lease runs out by itself."""
+    """Schedules a cleanup from any thread. If the loop is closed, the lease is left to expire."""
 
     def begin() -> None:
-        cleanup = owed()
+        cleanup = make_cleanup()
         if cleanup is not None:
             _in_background(_clean_up(dialect, key, cleanup))
 
@@ -172,16 +167,16 @@ def _clean_up_later(
         loop.call_soon_threadsafe(begin)
 
 
-class _Renewing:
-    """Renews until it is cancelled or there is nothing to be renewed."""
+class _RenewalTask:
+    """Renews a lease until cancelled or until the lease ends."""
 
     def __init__(self, dialect: Dialect, grant: _core.Grant) -> None:
-        self._moved: asyncio.Future[float] = asyncio.get_running_loop().create_future()
+        self._rescheduled: asyncio.Future[float] = asyncio.get_running_loop().create_future()
         self._task = _in_background(self._renew(dialect, grant))
 
-    def move(self, pause: float) -> None:
-        if not self._moved.done():
-            self._moved.set_result(pause)
+    def reschedule(self, pause: float) -> None:
+        if not self._rescheduled.done():
+            self._rescheduled.set_result(pause)
 
     def cancel(self) -> None:
         self._task.cancel()
@@ -189,29 +184,27 @@ class _Renewing:
     async def _renew(self, dialect: Dialect, grant: _core.Grant) -> None:
         pause: Optional[float] = grant.renewal_due()
         while pause is not None:
-            await asyncio.wait({self._moved}, timeout=pause)
-            if self._moved.done():
-                pause = self._moved.result()
-                self._moved = asyncio.get_running_loop().create_future()
+            await asyncio.wait({self._rescheduled}, timeout=pause)
+            if self._rescheduled.done():
+                pause = self._rescheduled.result()
+                self._rescheduled = asyncio.get_running_loop().create_future()
             else:
-                pause = await drive(commands.run(dialect, grant.renew(), is_heard=False))
+                pause = await drive(commands.run(dialect, grant.renew(), propagate=False))
 
 
-class ClientGrant(Grant):
-    """A lock that is held through a client."""
-
+class ClientGrant(BaseClientGrant):
     def __init__(self, dialect: Dialect, grant: _core.Grant, key: Name, renew: bool) -> None:
         loop = asyncio.get_running_loop()
-        renewing = _Renewing(dialect, grant) if renew else None
+        renewer = _RenewalTask(dialect, grant) if renew else None
 
-        def owe(release: _core.Release) -> None:
+        def release_later(release: _core.Release) -> None:
             _clean_up_later(loop, dialect, key, release.cleanup)
 
-        super().__init__(dialect, grant, key, renewing, owe)
+        super().__init__(dialect, grant, key, renewer, release_later)
 
     async def wait_lost(self) -> None:
         while not self.is_lost():
-            await asyncio.sleep(min(self.remaining(), _LOOK_SECONDS))
+            await asyncio.sleep(min(self.remaining(), _POLL_SECONDS))
 
     def _drive(self, work: Work) -> Any:
         return drive(work)

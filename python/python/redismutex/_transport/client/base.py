@@ -1,7 +1,7 @@
-"""Locks through the user's own client, whether that blocks or is awaited.
+"""The logic that the blocking and the asyncio client transport share.
 
-Knows what is asked for and whose a lock is. Must not know how anything is run: a method returns
-what `_drive` makes of a generator, the result or what is awaited for it.
+A method returns `_drive(generator)`: the result for a blocking client, or an awaitable for an
+asyncio client.
 """
 
 from __future__ import annotations
@@ -13,33 +13,32 @@ from typing import Any, Callable, Optional, Protocol
 
 from ... import _core
 from ..._keys import Name
-from ..._types import NativeSettings, When
+from ..._types import NativeSettings, Schedule
 from ...errors import LockLost, MutexUnlockError
 from . import commands
-from .commands import Dialect, Todo
-from .waiters import ring
+from .commands import Action, Dialect
+from .waiters import wake
 
-Work = Generator[Todo, Any, Any]
+Work = Generator[Action, Any, Any]
 
 
-class Transport:
-    """Acquires through one client."""
+class BaseClientTransport:
+    """Runs lock operations through one client."""
 
     def __init__(self, client: Any, settings: NativeSettings, dialect: Optional[Dialect] = None) -> None:
         self._dialect = dialect or Dialect(client)
         self._settings = settings
 
     def configured(self, settings: NativeSettings) -> Any:
-        """The same way with other settings."""
         return type(self)(self._dialect.client, settings, self._dialect)
 
     def acquire(self, key: Name, token: Optional[str] = None) -> Any:
         return self._acquire(key, token, self._settings)
 
     def adopt(self, key: Name, token: str) -> Any:
-        return self._acquire(key, None, self._once_tried(), token)
+        return self._acquire(key, None, self._without_waiting(), token)
 
-    def once(self, key: Name, when: When, retries: int) -> Any:
+    def once(self, key: Name, when: Schedule, retries: int) -> Any:
         value = str(uuid.uuid4())
         return self._run(key, value, _core.Once(key, value, self._settings, when, retries), self._settings)
 
@@ -49,51 +48,51 @@ class Transport:
     def release_by_force(self, key: Name) -> Any:
         return self._drive(commands.release_by_force(self._dialect, key))
 
-    def _once_tried(self) -> NativeSettings:
+    def _without_waiting(self) -> NativeSettings:
         return {**self._settings, "block_time": 0.0}
 
     def _acquire(
-        self, key: Name, token: Optional[str], settings: NativeSettings, giver: Optional[str] = None
+        self, key: Name, token: Optional[str], settings: NativeSettings, adopted_token: Optional[str] = None
     ) -> Any:
-        """`giver`: takes over the lock that stands under this owner token."""
+        """`adopted_token`: the owner token of a lock to adopt, instead of acquiring a free lock."""
         value = token or str(uuid.uuid4())
-        acquisition = _core.Acquisition(key, value, settings, self._dialect.has_queue, giver)
+        acquisition = _core.Acquisition(key, value, settings, self._dialect.has_queue, adopted_token)
         return self._run(key, value, acquisition, settings)
 
-    def _run(self, key: Name, value: str, wanted: commands.Wanted, settings: NativeSettings) -> Any:
-        """Drives `wanted` to its end and returns the lock, or the other result that it may have."""
+    def _run(self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings) -> Any:
+        """Runs `acquirer` to completion. Returns the grant, or the `SkippedRun` of a `once`."""
         raise NotImplementedError
 
     def _drive(self, work: Work) -> Any:
         raise NotImplementedError
 
 
-class Renewing(Protocol):
-    """What renews a lock in the background."""
+class Renewer(Protocol):
+    """The background job or task that renews a lease."""
 
-    def move(self, pause: float) -> None:
-        """The next renewal is due in `pause` seconds."""
+    def reschedule(self, pause: float) -> None:
+        """Moves the next renewal to `pause` seconds from now."""
 
     def cancel(self) -> None: ...
 
 
-class Grant:
-    """A lock that is held through a client."""
+class BaseClientGrant:
+    """A lock that is held through the user's client."""
 
     def __init__(
         self,
         dialect: Dialect,
         grant: _core.Grant,
         key: Name,
-        renewing: Optional[Renewing],
-        owe: Callable[[_core.Release], None],
+        renewer: Optional[Renewer],
+        release_later: Callable[[_core.Release], None],
     ) -> None:
-        """`owe`: has the background see to a release, without any I/O: the interpreter may be
-        anywhere. May not know this object."""
+        """`release_later` schedules a background release. It runs in a finalizer, so it must do no
+        I/O and must not refer to this object."""
         self._dialect = dialect
         self._grant = grant
         self._key = key
-        self._renewing = renewing
+        self._renewer = renewer
         self._process = process = os.getpid()
         self.value: str = grant.token
         self.fence: Optional[int] = grant.fence
@@ -105,8 +104,8 @@ class Grant:
 
         def give_back() -> None:
             if process == os.getpid():
-                # From here on nothing is renewed.
-                owe(grant.release())
+                # `grant.release()` also stops renewal.
+                release_later(grant.release())
 
         self._done = False
         self._unreleased = _core.Finalizer(give_back)
@@ -115,7 +114,7 @@ class Grant:
         return self._drive(self._extend(expiry))
 
     def note_end(self, exit_code: int) -> Any:
-        """Tells the server how the run went that began under this lock."""
+        """Records the exit code of the period's run on the server."""
         return self._drive(self._note_end(exit_code))
 
     def release(self) -> Any:
@@ -127,7 +126,7 @@ class Grant:
         self._grant.leak()
 
     def give_back(self) -> None:
-        """In the background, unless it is released."""
+        """Releases the lock in the background, unless already released."""
         self._done = True
         self._unreleased.run()
 
@@ -135,9 +134,9 @@ class Grant:
         self._check()
         if (yield from commands.run(self._dialect, self._grant.extend(expiry))) is None:
             raise LockLost(f"{self._key!r} is no longer ours", self._key)
-        if self._renewing is not None:
-            # It may last for less than the renewal was planned for.
-            self._renewing.move(self._grant.renewal_due())
+        if self._renewer is not None:
+            # The new lease may end before the planned renewal.
+            self._renewer.reschedule(self._grant.renewal_due())
 
     def _note_end(self, exit_code: int) -> Work:
         self._check()
@@ -156,12 +155,12 @@ class Grant:
             self._unreleased.run()
             raise
         finally:
-            ring(self._dialect.client, self._key)
+            wake(self._dialect.client, self._key)
 
     def _end(self) -> None:
         self._done = True
-        if self._renewing is not None:
-            self._renewing.cancel()
+        if self._renewer is not None:
+            self._renewer.cancel()
 
     def _check(self) -> None:
         if self._process != os.getpid():

@@ -1,8 +1,8 @@
-"""How requests are put to a client of redis-py's kind, and how its answers are read.
+"""Translates the core's requests into redis-py calls, and redis-py's exceptions into faults.
 
-Everything is a generator that yields what is to be done, a function to be called or a number of
-seconds to wait, and is sent the result: so the same words serve clients that block and clients that
-are awaited. Must not know which of them it is."""
+Each operation is a generator that yields an `Action` and is sent its result, so blocking and
+asyncio clients share this code. An action is a function to call or a pause in seconds.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from ..._redis_py import overrides
 from ..._types import HolderParts, NativeSettings
 from ...errors import MutexConfigError
 from .listener import Listener
-from .waiters import Place, pool_of, ring
+from .waiters import Waiter, pool_of, wake
 
-Todo = Union[Callable[[], Any], float]
+Action = Union[Callable[[], Any], float]
 
 # A waiter whose subscription takes longer polls instead.
 _SUBSCRIBE_TIMEOUT_SECONDS = 1.0
@@ -27,7 +27,7 @@ _CLIENT_ERRORS = (
     "ConnectionError", "TimeoutError", "OSError",
     "RedisError", "ValkeyError", "RedisClusterException", "ValkeyClusterException",
 )  # fmt: skip
-# The code that begins a server's error; the clients make a class of it and cut it off.
+# redis-py turns these error codes into exception classes and strips them from the message.
 _CODES = {
     "NoScriptError": "NOSCRIPT",
     "BusyLoadingError": "LOADING",
@@ -50,8 +50,8 @@ def _code(error: BaseException) -> Optional[str]:
 
 
 def _fault(error: Exception) -> Optional[_core.Fault]:
-    """What an exception of a client means; `None`: it is not about the server."""
-    # A pipeline repeats the command that failed, and with it the owner token.
+    """Converts a client's exception to a fault; `None` if it is no server or connection error."""
+    # A pipeline error quotes the failed command, including the owner token.
     text = re.sub(r"(?s)^Command # \d+ \(.*\) of pipeline caused error: ", "", str(error))
     code = _code(error)
     if code is not None:
@@ -61,41 +61,41 @@ def _fault(error: Exception) -> Optional[_core.Fault]:
         # The text quotes the bytes that did not parse. The client has closed the connection.
         return _core.Fault.unknown("the server's reply is not RESP")
     if "ResponseError" in names:
-        # The clients cut off the code ERR, and leave those that they have no class for. Redis 6
-        # names the place instead where a script met the error.
+        # Clients strip the code `ERR`, but keep codes for which they have no class. For an error
+        # inside a script, Redis 6 sends the script position instead of a code.
         has_code = re.match(r"[A-Z]+ |@user_script:", text)
         return _core.Fault.of_server(text if has_code else f"ERR {text}")
     if names.isdisjoint(_CLIENT_ERRORS) or "DataError" in names:
         return None
-    # No server has refused anything, so this is no reason to do without scripts.
+    # Not a refusal by the server, so no reason to stop using scripts.
     return _core.Fault.unknown(f"{type(error).__name__}: {text}")
 
 
 def _forget_frames(error: Exception) -> None:
-    """redis-py before version 4 keeps its errors in a circle, and with them every caller's guard:
-    thrown away, that would be given back at the next garbage collection only."""
+    """redis-py before version 4 keeps its exceptions in a reference cycle. The traceback would keep
+    the caller's dropped guard, and so its lock, until the next garbage collection."""
     error.__traceback__ = None
 
 
 class Operation(Protocol):
-    """Something that takes requests to a server."""
+    """A state machine of `_core` that sends requests."""
 
     def step(self) -> Any: ...
     def answered(self, reply: Any) -> None: ...
 
 
-# What ends with the lock.
-Wanted = Union[_core.Acquisition, _core.Once]
+# An operation whose result may be a grant.
+Acquirer = Union[_core.Acquisition, _core.Once]
 
 
 class Dialect:
-    """How to talk to one client's server."""
+    """Sends requests through one client, using the commands that its server accepts."""
 
     def __init__(self, client: Any) -> None:
         self.client: Any = client
         self._is_mocked = overrides.is_mocked(client)
         self._replaced = frozenset() if self._is_mocked else overrides.replaced(client)
-        # A test that answers for SET does not answer for scripts.
+        # A test that mocks `SET` does not mock scripts.
         self._known = _core.Dialect(not (self._is_mocked or self._replaced))
         #: Whether a connection made from the client's pool reaches the server of its commands.
         self.can_subscribe: bool = overrides.is_plain(client)
@@ -104,17 +104,17 @@ class Dialect:
 
     @property
     def has_queue(self) -> bool:
-        """Whether the server has one, as far as is known."""
+        """Whether the server is assumed to support the waiter queue."""
         return self._known.has_queue
 
-    def ask(self, request: _core.Request, is_heard: bool = True) -> Generator[Todo, Any, _core.Exchange]:
-        """Runs a request; returns what knows the reply. `is_heard`: whether anybody hears of an
-        exception that is not about the server."""
+    def ask(self, request: _core.Request, propagate: bool = True) -> Generator[Action, Any, _core.Exchange]:
+        """Executes a request and returns the finished `Exchange`. An exception unrelated to the
+        server is raised if `propagate`, and otherwise becomes a fault."""
         exchange, was_refused = _core.Exchange(self._known, request), False
         while (task := exchange.step()) is not None:
             try:
                 if was_refused:
-                    # What stands in for SET has the last word: there may be no server behind it.
+                    # A refusal by an overridden `set` is final: there may be no real server.
                     reply: Any = 0 if isinstance(task, _core.Change) else -1
                 elif isinstance(task, _core.Run):
                     reply = yield partial(self._run, task)
@@ -123,19 +123,19 @@ class Dialect:
                 else:
                     reply = yield partial(self._send, task)
                     if task[0] == b"SET":
-                        # A mock answers with another one.
+                        # A mock returns another mock.
                         reply = bool(reply)
                         was_refused = not reply and bool(self._replaced)
             except Exception as error:
                 reply = _fault(error)
                 if reply is None:
-                    if is_heard:
+                    if propagate:
                         raise
                     reply = _core.Fault.unknown(f"{type(error).__name__}: {error}")
                 _forget_frames(error)
             exchange.answered(reply)
         if warning := self._known.take_warning():
-            # The server's words may name the key, and would then be logged for each one.
+            # The server's error may name the key, so deduplicate by the text before it.
             cost = warning.partition(":")[0]
             _log.once(pool_of(self.client), f"the server refuses some commands: {warning}", topic=cost)
         return exchange
@@ -144,8 +144,8 @@ class Dialect:
         words = [len(script.keys), *script.keys, *script.args]
         if script.source is None:
             return self.client.evalsha(script.digest, *words)
-        # What an inspection finds may be no text, and a client that decodes replies would stop half
-        # way through it.
+        # An inspected value may be binary, and a client with `decode_responses` would fail halfway
+        # through the reply.
         return self.client.execute_command("EVAL", script.source, *words, NEVER_DECODE=True)
 
     def _send(self, words: list[bytes]) -> Any:
@@ -153,17 +153,17 @@ class Dialect:
         if command == b"SET":
             token, _, expiry, _ = more
             if self._replaced and int(expiry) % 1000 == 0:
-                # The arguments of 1.0.0, for which the replacement may have been written.
+                # Call with the arguments of 1.0.0, which the override may expect.
                 return client.set(_text(key), _text(token), nx=True, ex=int(expiry) // 1000)
             return client.set(key, token, px=int(expiry), nx=True)
         if command == b"GET":
             return client.get(_text(key) if self._replaced else key)
-        # What a mock answers for SET it need not answer for others.
+        # A test that mocks `SET` may not mock `PTTL`.
         return -1 if self._is_mocked else client.pttl(key)
 
-    def _change(self, change: _core.Change) -> Generator[Todo, Any, int]:
+    def _change(self, change: _core.Change) -> Generator[Action, Any, int]:
         if self._is_mocked:
-            # There may be no server, or one that knows nothing of what the mock has granted.
+            # There may be no server, or the server may lack the key that the mock granted.
             if change.words[0] != b"DEL":
                 return 0
             yield partial(self.client.delete, change.lock)
@@ -193,7 +193,7 @@ class Dialect:
         finally:
             yield pipe.reset
 
-    def _change_by_replacements(self, change: _core.Change) -> Generator[Todo, Any, int]:
+    def _change_by_replacements(self, change: _core.Change) -> Generator[Action, Any, int]:
         """GET, then the change, as 1.0.0 did: a transaction would bypass the replaced methods."""
         key = _text(change.lock)
         holder = yield partial(self.client.get, key)
@@ -209,13 +209,12 @@ class Dialect:
 
 
 def _text(word: bytes) -> Union[str, bytes]:
-    """`word` as a str, if no client's encoding can change it."""
+    """Decodes an ASCII `word`, which every client encoding leaves unchanged."""
     return word.decode() if word.isascii() else word
 
 
-def run(dialect: Dialect, operation: Operation, is_heard: bool = True) -> Generator[Todo, Any, Any]:
-    """Does what `operation` says until it is over; returns what came of it. `is_heard`: as in
-    `Dialect.ask`."""
+def run(dialect: Dialect, operation: Operation, propagate: bool = True) -> Generator[Action, Any, Any]:
+    """Runs `operation` to completion and returns its result. `propagate`: see `Dialect.ask`."""
     while True:
         step = operation.step()
         if isinstance(step, _core.Done):
@@ -223,78 +222,82 @@ def run(dialect: Dialect, operation: Operation, is_heard: bool = True) -> Genera
         if isinstance(step, float):
             yield step
         else:
-            operation.answered((yield from dialect.ask(step, is_heard)))
+            operation.answered((yield from dialect.ask(step, propagate)))
 
 
 def acquire(
-    dialect: Dialect, wanted: Wanted, place: Place, settings: NativeSettings, listener: Optional[Listener] = None
-) -> Generator[Todo, Any, Any]:
-    """Acquires, and returns what `wanted` is done with. Without a `listener` the waiter polls."""
+    dialect: Dialect,
+    acquirer: Acquirer,
+    waiter: Waiter,
+    settings: NativeSettings,
+    listener: Optional[Listener] = None,
+) -> Generator[Action, Any, Any]:
+    """Runs `acquirer` to completion and returns its result. Without a `listener`, polls."""
     pause = min(settings["delay"], settings["block_time"])
     if pause:
-        is_behind = place.others_wait()
-        # Before the first request: a message or a release may come before its reply.
-        place.join()
+        is_behind = waiter.others_wait()
+        # Join before the first request, because a wake-up may arrive before the reply.
+        waiter.join()
         if is_behind and not dialect.has_queue:
-            # Without the server's queue, only the line of this process keeps an order.
-            yield partial(place.wait, pause)
+            # Without a queue on the server, only the in-process queue keeps waiters in order.
+            yield partial(waiter.wait, pause)
     is_deferred = False
-    if listener is not None and isinstance(wanted, _core.Acquisition):
-        # A lock that is never busy costs no subscription.
+    if listener is not None and isinstance(acquirer, _core.Acquisition):
+        # Subscribe only after finding the lock busy.
         is_deferred = not listener.use()
         if is_deferred:
-            wanted.defer_queue()
+            acquirer.defer_queue()
         else:
-            wanted.join_queue(listener.channel)
+            acquirer.join_queue(listener.channel)
     while True:
-        step = wanted.step(True)
+        step = acquirer.step(True)
         if isinstance(step, _core.Done):
             return step.value
         if not isinstance(step, float):
             reply = yield from dialect.ask(step)
-            if not dialect.has_queue and isinstance(wanted, _core.Acquisition):
-                wanted.without_scripts()
+            if not dialect.has_queue and isinstance(acquirer, _core.Acquisition):
+                acquirer.without_scripts()
                 listener = None
-            wanted.answered(reply)
+            acquirer.answered(reply)
             continue
-        place.join()
-        if is_deferred and listener is not None and isinstance(wanted, _core.Acquisition):
+        waiter.join()
+        if is_deferred and listener is not None and isinstance(acquirer, _core.Acquisition):
             is_deferred = False
-            listener = yield from _subscribe(dialect, listener, place, settings["block_time"])
-            wanted.join_queue(None if listener is None else listener.channel)
+            listener = yield from _subscribe(dialect, listener, waiter, settings["block_time"])
+            acquirer.join_queue(None if listener is None else listener.channel)
         elif listener is not None and not listener.is_subscribed and pause < step:
             # No message can come until the listener has reconnected.
-            yield partial(place.wait, pause)
-            wanted.look()
-        elif (yield partial(place.wait, step)):
-            wanted.look()
+            yield partial(waiter.wait, pause)
+            acquirer.look()
+        elif (yield partial(waiter.wait, step)):
+            acquirer.look()
 
 
 def _subscribe(
-    dialect: Dialect, listener: Listener, place: Place, block_time: float
-) -> Generator[Todo, Any, Optional[Listener]]:
-    """Returns `listener` once its subscription stands; `None` if that fails or takes too long."""
+    dialect: Dialect, listener: Listener, waiter: Waiter, block_time: float
+) -> Generator[Action, Any, Optional[Listener]]:
+    """Returns `listener` once subscribed; `None` if subscribing fails or times out."""
     until = _log.now() + min(_SUBSCRIBE_TIMEOUT_SECONDS, block_time / 2)
     listener.start(dialect.client)
     while listener.is_connecting and (left := until - _log.now()) > 0:
-        yield partial(place.wait, left)
+        yield partial(waiter.wait, left)
     return listener if listener.use() else None
 
 
-def holder(dialect: Dialect, key: Name) -> Generator[Todo, Any, Optional[HolderParts]]:
+def holder(dialect: Dialect, key: Name) -> Generator[Action, Any, Optional[HolderParts]]:
     try:
         return _core.inspected(key, (yield from dialect.ask(_core.inspect(key))))
     except UnicodeDecodeError:
         raise _no_text(key) from None
 
 
-def release_by_force(dialect: Dialect, key: Name) -> Generator[Todo, Any, bool]:
+def release_by_force(dialect: Dialect, key: Name) -> Generator[Action, Any, bool]:
     try:
         return bool((yield from run(dialect, _core.ForcedRelease(key))))
     except UnicodeDecodeError:
         raise _no_text(key) from None
     finally:
-        ring(dialect.client, key)
+        wake(dialect.client, key)
 
 
 def _no_text(key: Name) -> MutexConfigError:

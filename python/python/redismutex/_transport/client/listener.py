@@ -1,6 +1,6 @@
 """Wakes the waiters of a blocking client when the server hands them the lock.
 
-A message only makes a waiter ask again: the reply to that request proves the lease. So a lost or
+A message only makes a waiter send another request, whose reply proves the lease. So a lost or
 garbled message costs time, never safety.
 """
 
@@ -15,8 +15,8 @@ from functools import partial
 from typing import Any, Optional
 
 from ... import _log
-from ..._runtime.threads import OncePerKind, start
-from .waiters import lines
+from ..._runtime.threads import ProcessLocal, start
+from .waiters import wait_queues
 
 # An unused subscription is closed after this time: there may be a client for each request.
 _IDLE_SECONDS = 5.0
@@ -39,17 +39,17 @@ class Listener:
         self._used_at = 0.0
         self._process = os.getpid()
         self._connection: Any = None
-        # A signal handler may acquire a lock while its thread is in here.
+        # Reentrant, because a signal handler may acquire a lock while its thread holds this one.
         self._lock = threading.RLock()
 
     def use(self) -> bool:
-        """Whether the subscription stands. It is kept for as long as the caller is in line."""
+        """Resets the idle timer and returns whether the subscription is active."""
         with self._lock:
             self._used_at = _log.now()
             return self.is_subscribed
 
     def start(self, client: Any) -> None:
-        """Subscribes in the background, and rings the client's waiters when that ends."""
+        """Subscribes in the background, and wakes the client's waiters on success or failure."""
         if not self._is_running:
             self.is_connecting = True
             try:
@@ -59,8 +59,8 @@ class Listener:
                 self.is_connecting = False
 
     def _run(self, client: Any) -> None:
-        # Claimed here and not in `start`, where a signal handler's exception could come between
-        # the claim and the thread.
+        # Set `_is_running` here, not in `start`, where a signal handler could raise between setting
+        # the flag and starting the thread.
         with self._lock:
             if self._is_running:
                 self.is_connecting &= not self.is_subscribed
@@ -83,7 +83,8 @@ class Listener:
     def _listen(self, client: Any) -> None:
         """Reads messages until the listener is idle. Any error closes the connection."""
         pool, channel = client.connection_pool, self.channel.encode()
-        # Not taken from the pool, whose last connection a waiter may need. Keys need not be text.
+        # Bypass the pool, whose last connection a waiter may need. Do not decode: keys may be
+        # binary.
         connection = pool.connection_class(**{**pool.connection_kwargs, "decode_responses": False})
         self._connection = connection
         try:
@@ -95,12 +96,13 @@ class Listener:
                 if message is None or message["channel"] != channel:
                     continue
                 if message["type"] == "subscribe":
-                    # Also after the client has reconnected by itself, and messages were lost.
+                    # Also sent after the client's automatic reconnect, which may have lost
+                    # messages.
                     self._set_subscribed(pool, True)
                 elif message["type"] == "message":
                     # <id> <time> <fence> <expiry> <length of token> <token><key>
                     *_, length, rest = message["data"].split(b" ", 5)
-                    lines().ring_waiter((id(pool), rest[int(length) :]), rest[: int(length)])
+                    wait_queues().wake_waiter((id(pool), rest[int(length) :]), rest[: int(length)])
         finally:
             if self._connection is connection:
                 self._connection = None
@@ -111,21 +113,21 @@ class Listener:
         changed = is_subscribed or self.is_subscribed or self.is_connecting
         self.is_subscribed, self.is_connecting = is_subscribed, False
         if changed:
-            lines().ring_pool(id(pool))
+            wait_queues().wake_pool(id(pool))
 
     def _stop_if_idle(self, pool: Any, idle_seconds: float) -> bool:
         if self._process != os.getpid():
             # Greenlets survive a fork.
             return True
         with self._lock:
-            is_idle = _log.now() - self._used_at >= idle_seconds and not lines().has_pool(id(pool))
+            is_idle = _log.now() - self._used_at >= idle_seconds and not wait_queues().has_pool(id(pool))
             if is_idle or self.is_refused:
                 self._is_running = self.is_subscribed = False
             return not self._is_running
 
 
 class _SingleConnection:
-    """The connection pool of a `PubSub` that has a connection of its own."""
+    """A stand-in pool that gives a `PubSub` one dedicated connection."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -142,7 +144,7 @@ def _is_permanent(error: Exception) -> bool:
     return type(error).__name__ == "NoPermissionError" or str(error).startswith(("NOPERM", "unknown command"))
 
 
-_listeners: OncePerKind[weakref.WeakKeyDictionary[Any, Listener]] = OncePerKind(weakref.WeakKeyDictionary)
+_listeners: ProcessLocal[weakref.WeakKeyDictionary[Any, Listener]] = ProcessLocal(weakref.WeakKeyDictionary)
 _all: weakref.WeakSet[Listener] = weakref.WeakSet()
 
 
@@ -156,8 +158,8 @@ def listener_of(client: Any) -> Optional[Listener]:
 
 
 def _after_fork_in_child() -> None:
-    """Closes the inherited sockets, which would keep a dead parent's waiters in the queue. The
-    clients shut a socket down only in the process that opened it."""
+    """Closes the inherited sockets, which would keep a dead parent's waiters in the queue. redis-py
+    calls `shutdown` only in the process that opened a socket."""
     for listener in list(_all):
         if listener._connection is not None:
             with contextlib.suppress(Exception):

@@ -1,7 +1,8 @@
-"""Who waits in this process for the same lock through the same client, in order.
+"""In-process FIFO queues of the waiters that share a lock and a connection pool.
 
-A release in the same process rings the first in line, and `_listener` rings the waiter that a
-message names. The waiter then asks at once, so the lock is not idle until its next poll."""
+A local release wakes the first waiter, and `Listener` wakes the waiter that a message names. The
+waiter retries at once, so the lock is not idle until the next poll.
+"""
 
 from __future__ import annotations
 
@@ -10,135 +11,134 @@ from collections import deque
 from typing import Any
 
 from ..._keys import Name, as_bytes
-from ..._runtime.threads import Bell, OncePerKind
+from ..._runtime.threads import ProcessLocal, Wakeup
 
-# The pool that the clients of one server share, and the lock's name.
-Lock = tuple[int, bytes]
+# The id of the connection pool, and the lock's key.
+LockId = tuple[int, bytes]
 
 
-class Place:
-    """One waiter. It may stand in line or not yet."""
+class Waiter:
+    """One acquisition's entry in the in-process queue."""
 
     def __init__(self, client: Any, key: Name, token: str) -> None:
         self.token = token.encode()
-        # Kept, so that no other object has its number meanwhile.
+        # Keeps the pool alive, so that its id is not reused.
         self._pool = pool_of(client)
         self._lock = (id(self._pool), as_bytes(key))
-        self._lines = lines()
+        self._queues = wait_queues()
         self._joined = False
 
     def others_wait(self) -> bool:
-        return not self._joined and self._lines.has(self._lock)
+        return not self._joined and self._queues.has(self._lock)
 
     def join(self) -> None:
-        """Goes to the end of the line, once."""
+        """Joins the end of the queue. Idempotent."""
         if not self._joined:
             self._joined = True
             self.prepare()
-            self._lines.join(self._lock, self)
+            self._queues.join(self._lock, self)
 
     def leave(self, has_lock: bool) -> None:
-        """To be called again where a signal handler has interrupted it."""
+        """Leaves the queue. Safe to repeat after a signal handler has interrupted the call."""
         if self._joined:
-            self._lines.leave(self._lock, self)
+            self._queues.leave(self._lock, self)
             self._joined = False
             if not has_lock:
-                # It may have been rung for, and the next one not.
-                self._lines.ring(self._lock)
+                # Pass on a wake-up that this waiter may have consumed.
+                self._queues.wake(self._lock)
 
     def prepare(self) -> None:
-        """It is about to wait for the first time."""
+        """Called before the first wait."""
         raise NotImplementedError
 
     def wait(self, seconds: float) -> Any:
-        """Waits, or returns what is to be awaited, for up to `seconds`; returns whether it was rung
-        for."""
+        """Waits up to `seconds` and returns whether it was woken. A coroutine for asyncio."""
         raise NotImplementedError
 
-    def ring(self) -> bool:
-        """The lock may be free. `False`: nobody is there to hear it any longer."""
+    def wake(self) -> bool:
+        """Signals that the lock may be free. Returns `False` if the waiter's event loop is
+        closed."""
         raise NotImplementedError
 
 
-class ThreadPlace(Place):
-    """A thread or a greenlet that waits."""
+class ThreadWaiter(Waiter):
+    """A waiting thread or greenlet."""
 
     def prepare(self) -> None:
-        self._bell = Bell()
+        self._wakeup = Wakeup()
 
     def wait(self, seconds: float) -> bool:
-        return self._bell.wait(seconds)
+        return self._wakeup.wait(seconds)
 
-    def ring(self) -> bool:
-        self._bell.ring()
+    def wake(self) -> bool:
+        self._wakeup.wake()
         return True
 
 
-class Lines:
-    """All lines of this process."""
+class WaitQueues:
+    """The queues of all locks in this process."""
 
     def __init__(self) -> None:
-        # A signal handler may acquire or release while this thread is in here.
-        self._guard = threading.RLock()
-        self._lines: dict[Lock, deque[Place]] = {}
+        # Reentrant, because a signal handler may acquire or release while its thread holds this.
+        self._mutex = threading.RLock()
+        self._queues: dict[LockId, deque[Waiter]] = {}
 
-    def has(self, lock: Lock) -> bool:
-        return lock in self._lines
+    def has(self, lock: LockId) -> bool:
+        return lock in self._queues
 
     def has_pool(self, pool: int) -> bool:
-        return any(lock[0] == pool for lock in list(self._lines))
+        return any(lock[0] == pool for lock in list(self._queues))
 
-    def first(self, lock: Lock) -> object:
-        with self._guard:
-            line = self._lines.get(lock)
-            return line[0] if line else None
+    def first(self, lock: LockId) -> object:
+        with self._mutex:
+            queue = self._queues.get(lock)
+            return queue[0] if queue else None
 
-    def join(self, lock: Lock, place: Place) -> None:
-        with self._guard:
-            self._lines.setdefault(lock, deque()).append(place)
+    def join(self, lock: LockId, waiter: Waiter) -> None:
+        with self._mutex:
+            self._queues.setdefault(lock, deque()).append(waiter)
 
-    def leave(self, lock: Lock, place: Place) -> None:
-        with self._guard:
-            line = self._lines.get(lock)
-            if line and place in line:
-                line.remove(place)
-            if not line:
-                self._lines.pop(lock, None)
+    def leave(self, lock: LockId, waiter: Waiter) -> None:
+        with self._mutex:
+            queue = self._queues.get(lock)
+            if queue and waiter in queue:
+                queue.remove(waiter)
+            if not queue:
+                self._queues.pop(lock, None)
 
-    def ring(self, lock: Lock) -> None:
-        while lock in self._lines:
+    def wake(self, lock: LockId) -> None:
+        while lock in self._queues:
             first = self.first(lock)
-            if not isinstance(first, Place) or first.ring():
+            if not isinstance(first, Waiter) or first.wake():
                 return
             self.leave(lock, first)
 
-    def ring_waiter(self, lock: Lock, token: bytes) -> None:
-        """Rings the waiter with this owner token; with an empty token, all waiters of the lock."""
-        with self._guard:
-            line = list(self._lines.get(lock, ()))
-        for place in line:
-            if not token or place.token == token:
-                place.ring()
+    def wake_waiter(self, lock: LockId, token: bytes) -> None:
+        """Wakes the waiter with this owner token, or all waiters of the lock if `token` is
+        empty."""
+        with self._mutex:
+            queue = list(self._queues.get(lock, ()))
+        for waiter in queue:
+            if not token or waiter.token == token:
+                waiter.wake()
 
-    def ring_pool(self, pool: int) -> None:
-        """Rings the waiters of all locks of a connection pool."""
-        for lock in list(self._lines):
+    def wake_pool(self, pool: int) -> None:
+        """Wakes the waiters of all locks of a connection pool."""
+        for lock in list(self._queues):
             if lock[0] == pool:
-                self.ring_waiter(lock, b"")
+                self.wake_waiter(lock, b"")
 
 
-lines = OncePerKind(Lines)
+wait_queues = ProcessLocal(WaitQueues)
 
 
-def ring(client: Any, key: Name) -> None:
-    """The lock of `key` was released through `client`: the first who waits for it here asks at
-    once."""
-    lines().ring((server_of(client), as_bytes(key)))
+def wake(client: Any, key: Name) -> None:
+    """Wakes the first local waiter for `key` after a release through `client`."""
+    wait_queues().wake((pool_id(client), as_bytes(key)))
 
 
-def server_of(client: Any) -> int:
-    """A number that clients of one server share if they share their connections, while they
-    live."""
+def pool_id(client: Any) -> int:
+    """Identifies the client's connection pool while that pool is alive."""
     return id(pool_of(client))
 
 

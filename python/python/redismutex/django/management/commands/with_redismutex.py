@@ -1,5 +1,4 @@
-"""`manage.py with_redismutex KEY COMMAND [ARGUMENTS]`: a management command that runs once at a
-time."""
+"""`manage.py with_redismutex KEY COMMAND [ARGUMENTS]`: runs a management command under a lock."""
 
 from __future__ import annotations
 
@@ -19,7 +18,7 @@ from django.core.management.base import BaseCommand, CommandError
 from redismutex import BlockTimeExceedError, Guard, LockLost, MutexError, MutexUnavailableError
 from redismutex.django import cache_lock
 
-# As the command line has them.
+# The defaults and exit codes of the `redismutex` command line.
 _EXPIRY_SECONDS = 30.0
 _KILL_AFTER_SECONDS = 5.0
 _EXIT_UNAVAILABLE = 69
@@ -28,25 +27,25 @@ _EXIT_LOST = 79
 
 
 class Command(BaseCommand):  # type: ignore[misc]
-    help = "Runs another management command under a lock: it is waited for, and renewed while the command runs."
-    # The command that is run makes its own.
+    help = "Waits for a lock, then runs another management command and renews the lock while it runs."
+    # The wrapped command runs its own checks.
     requires_system_checks: Any = []
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
-        parser.add_argument("key", help="which lock")
-        parser.add_argument("words", nargs=argparse.REMAINDER, metavar="command", help="with its arguments")
+        parser.add_argument("key", help="the key of the lock")
+        parser.add_argument("words", nargs=argparse.REMAINDER, metavar="command", help="the command to run")
         wait = parser.add_mutually_exclusive_group()
         wait.add_argument("-n", "--nonblock", action="store_true", help="give up at once if the lock is busy")
         wait.add_argument("-w", "--wait", type=float, metavar="SECONDS", help="give up after this time")
-        parser.add_argument("--quiet-busy", action="store_true", help="busy is fine: exit code 0 and not a word")
+        parser.add_argument("--quiet-busy", action="store_true", help="exit 0 silently if the lock is busy")
         parser.add_argument("--expiry", type=float, default=_EXPIRY_SECONDS, metavar="SECONDS")
         parser.add_argument("--using", default="default", help="the cache whose server has the lock")
 
     def handle(self, *_: Any, **options: Any) -> None:
         key, words = options["key"], options["words"]
         if not words:
-            raise CommandError("which command? manage.py with_redismutex KEY COMMAND [ARGUMENTS]")
-        # None waits for as long as it takes.
+            raise CommandError("which command? usage: manage.py with_redismutex KEY COMMAND [ARGUMENTS]")
+        # `None` waits forever.
         block_time = 0.0 if options["nonblock"] else options["wait"]
         with _unwind_on_signals():
             try:
@@ -64,7 +63,7 @@ class Command(BaseCommand):  # type: ignore[misc]
 
 
 class _Terminated(SystemExit):
-    """Raised in the command by a signal that would have ended the process with the lock held."""
+    """Raised by a signal that would otherwise kill the process with the lock held."""
 
     def __init__(self, number: int) -> None:
         super().__init__(128 + number)
@@ -74,11 +73,11 @@ class _Terminated(SystemExit):
 def _run(guard: Guard, words: list[str]) -> None:
     lost = f"{words[0]} was left without its lock: {guard.key!r} was lost"
     ended = threading.Event()
-    # A caller of call_command in another thread does not own the process.
+    # `call_command` in another thread must not signal the whole process.
     if threading.current_thread() is threading.main_thread():
         threading.Thread(target=_stop_on_loss, args=(guard, ended, lost), daemon=True).start()
     try:
-        # Not call_command: what it is given is words, and it may end as manage.py does.
+        # Unlike `call_command`, this parses arguments and exits as manage.py does.
         ManagementUtility([sys.argv[0], *words]).execute()
     finally:
         ended.set()
@@ -87,15 +86,16 @@ def _run(guard: Guard, words: list[str]) -> None:
         except LockLost:
             raise CommandError(lost, returncode=_EXIT_LOST) from None
         except MutexError as error:
-            # The command's exit code stands.
+            # Keep the command's exit code.
             sys.stderr.write(f"the lock was not released, and will expire: {error}\n")
 
 
 def _stop_on_loss(guard: Guard, ended: threading.Event, message: str) -> None:
-    """As `redismutex run`: TERM, which the command may handle, and then the end of the process."""
+    """Like `redismutex run`: sends SIGTERM when the lock is lost, and exits after a grace
+    period."""
     if not guard.lost.wait() or ended.is_set():
         return
-    # To the main thread, so that it interrupts a system call there.
+    # Sent to the main thread, to interrupt any system call there.
     signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
     if not ended.wait(_KILL_AFTER_SECONDS):
         os.write(2, f"{message}, and TERM did not stop it\n".encode())
@@ -117,7 +117,7 @@ def _unwind_on_signals() -> Iterator[None]:
     try:
         yield
     except _Terminated as terminated:
-        # A service manager takes an end by TERM for a clean stop, and exit code 143 for a failure.
+        # Service managers treat death by SIGTERM as a clean stop, but exit code 143 as a failure.
         signal.raise_signal(terminated.number)
         raise
     finally:
