@@ -2,14 +2,16 @@
 //!
 //! Knows what each code means. Must not know how a command comes by it.
 
+use nix::sys::signal::SigSet;
+use signal_hook::low_level::{emulate_default_handler, raise};
 use std::fmt::Write as _;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
 use std::sync::atomic::{AtomicI32, Ordering};
 
 /// The signal that ended the command or the wait; we end by it, too.
-static ENDED_BY: AtomicI32 = AtomicI32::new(0);
+static FATAL_SIGNAL: AtomicI32 = AtomicI32::new(0);
 
 /// Someone else has the lock, unless `--conflict-exit-code` says otherwise; of the other commands:
 /// no.
@@ -71,15 +73,15 @@ pub(crate) fn of_status(status: ExitStatus) -> u8 {
 /// The code that a shell shows for what this signal ended. To leave with it is to die of the
 /// signal.
 pub(crate) fn of_signal(signal: i32) -> u8 {
-    ENDED_BY.store(signal, Ordering::Relaxed);
+    FATAL_SIGNAL.store(signal, Ordering::Relaxed);
     u8::try_from(signal).map_or(u8::MAX, |signal| SIGNALLED.saturating_add(signal))
 }
 
 /// The end of the program, when all is put away.
 pub(crate) fn leave(code: u8) -> ExitCode {
-    let signal = ENDED_BY.load(Ordering::Relaxed);
+    let signal = FATAL_SIGNAL.load(Ordering::Relaxed);
     if signal != 0 && code == of_signal(signal) {
-        crate::signals::die_of(signal);
+        reraise(signal);
     }
     ExitCode::from(code)
 }
@@ -98,7 +100,7 @@ impl Failure {
 
     /// Says it on standard error, as far as anybody listens; the code is what remains.
     pub(crate) fn report(&self) -> u8 {
-        let _ = writeln!(std::io::stderr(), "redismutex: {}", self.message);
+        print_error(&self.message);
         self.code
     }
 
@@ -125,4 +127,30 @@ impl From<redismutex::Error> for Failure {
         };
         Self::new(code, message)
     }
+}
+
+/// Ends this process by the signal, so that who started it sees that: a shell's loop ends by Ctrl-C
+/// only then. Returns where that cannot be.
+fn reraise(number: i32) {
+    if std::process::id() == 1 {
+        // The first process of a container cannot be ended by its own signal.
+        return;
+    }
+    // The core is the command's to leave, not ours.
+    let _ = nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_CORE, 0, 0);
+    let _ = SigSet::all().thread_unblock();
+    let _ = emulate_default_handler(number);
+    // One that has no handler has its effect at once.
+    let _ = raise(number);
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::new(OTHER, format!("cannot write: {error}"))
+    }
+}
+
+/// Says on standard error what a watcher should know, as far as anybody listens.
+pub(crate) fn print_error(sentence: &str) {
+    let _ = writeln!(io::stderr(), "redismutex: {sentence}");
 }

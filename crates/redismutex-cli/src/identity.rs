@@ -35,7 +35,7 @@ pub(crate) fn ourselves() -> Result<PathBuf, Failure> {
     let found = std::env::current_exe().ok().or_else(|| {
         // Without /proc, what we were called has to do.
         let name: OsString = std::env::args_os().next()?;
-        crate::run::program::find(&name).ok()
+        crate::executable::find(&name).ok()
     });
     found.ok_or_else(|| {
         let message = "cannot find its own program file: mount /proc, or call it by its whole path";

@@ -3,11 +3,15 @@
 //! Knows which module does which command. Must not know how.
 
 mod args;
+mod env;
+mod executable;
 mod exit;
 mod fallbacks;
 mod hold;
 mod identity;
 mod local;
+mod parse;
+mod process;
 mod report;
 mod run;
 mod server;
@@ -15,7 +19,7 @@ mod signals;
 mod text;
 mod tools;
 
-use args::{Cli, Command};
+use args::Command;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -23,13 +27,13 @@ fn main() -> ExitCode {
     let code = run::guardian::step()
         .or_else(hold::holder_step)
         .or_else(local::step)
-        .unwrap_or_else(|| dispatch(Cli::read()));
+        .unwrap_or_else(|| dispatch(parse::command()));
     exit::leave(code)
 }
 
 fn dispatch(command: Command) -> u8 {
     // The background process of `hold` parses the same line again.
-    if let Some(warning) = command.key_warning().filter(|_| !hold::is_background()) {
+    if let Some(warning) = command.key_warning().filter(|_| !env::is_background_hold()) {
         report::warn(&warning, command.has_json_errors());
     }
     if matches!(command, Command::Run(_) | Command::Once(_) | Command::Lead(_) | Command::Hold(_)) {
@@ -38,7 +42,7 @@ fn dispatch(command: Command) -> u8 {
     let outcome = match command {
         Command::Run(args) => return run::run(&args),
         Command::Once(args) => return run::once(&args),
-        Command::Lead(args) => run::lead::lead(&args),
+        Command::Lead(args) => run::lead(&args),
         Command::Hold(args) => hold::hold(&args),
         Command::Ls(args) => tools::ls::run(&args),
         Command::Inspect(args) => tools::inspect::run(&args),

@@ -2,6 +2,7 @@
 //!
 //! Knows how things are written. Must not know what they are about.
 
+use redismutex::Holder;
 use redismutex_core::text::printable;
 pub(crate) use redismutex_core::text::steers_a_terminal;
 use std::io::IsTerminal;
@@ -72,7 +73,7 @@ pub(crate) fn fit(text: &str, most: usize) -> String {
 }
 
 /// The same, but the end gives way: a label begins with host and process.
-pub(crate) fn fit_begin(text: &str, most: usize) -> String {
+pub(crate) fn fit_start(text: &str, most: usize) -> String {
     if columns(text) <= most {
         return text.to_owned();
     }
@@ -128,6 +129,21 @@ pub(crate) fn is_interactive(stream: &impl IsTerminal) -> bool {
 /// Whether the terminal can only be written on line by line.
 pub(crate) fn is_dumb() -> bool {
     std::env::var_os("TERM").is_none_or(|term| term == "dumb" || term.is_empty())
+}
+
+/// A holder or waiter by its label. Never by its owner token: that proves ownership, and what
+/// stands under the key of another program may be anything, secrets included.
+pub(crate) fn client_name(label: Option<&str>, is_ours: bool) -> String {
+    match (label, is_ours) {
+        (Some(label), _) => clean(label),
+        (None, true) => "a redismutex client without a label".to_owned(),
+        (None, false) => "another program".to_owned(),
+    }
+}
+
+/// The holder by its label.
+pub(crate) fn holder_name(holder: &Holder) -> String {
+    client_name(holder.label.as_deref(), holder.fence.is_some())
 }
 
 #[cfg(test)]

@@ -1,9 +1,7 @@
 //! The options of `redismutex hold`.
 
-use super::{ServerArgs, key_parser, positive_span};
-use crate::exit;
+use super::{BusyArgs, ServerArgs, key_parser, positive_span};
 use clap::Args;
-use redismutex_core::parse_duration;
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -17,15 +15,8 @@ pub(crate) struct HoldArgs {
     /// The name of the lock.
     #[arg(value_parser = key_parser())]
     pub(crate) key: OsString,
-    /// Do not wait: give up at once if the lock is busy.
-    #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
-    pub(crate) nonblock: bool,
-    /// Give up after this time [default: wait for as long as it takes]
-    #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
-    pub(crate) wait: Option<Duration>,
-    /// Exit with this code if the lock is busy.
-    #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
-    pub(crate) conflict_exit_code: u8,
+    #[command(flatten)]
+    pub(crate) busy: BusyArgs,
     /// How long a grant lasts unless renewed. Unless set, it is never longer than `longest_lease`
     /// in the URL.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]

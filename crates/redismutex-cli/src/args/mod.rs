@@ -2,24 +2,24 @@
 //!
 //! Knows names, values and help texts. Must not know what the commands do.
 
+mod cli;
 pub(crate) mod examples;
 mod hold;
-mod line;
 mod once;
 mod run;
 mod server;
 
+pub(crate) use cli::{Cli, command_line};
 pub(crate) use hold::HoldArgs;
-pub(crate) use line::{Cli, command_line};
 pub(crate) use once::OnceArgs;
-pub(crate) use run::{OnLost, RunArgs};
+pub(crate) use run::{BusyArgs, OnLost, RunArgs};
 pub(crate) use server::ServerArgs;
 
 use crate::{exit, text};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args, Subcommand};
 use redismutex::unstable::UrlSummary;
-use redismutex_core::parse_duration;
+use redismutex_core::{SHORTEST_EXPIRY, parse_duration};
 use std::ffi::OsString;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -281,7 +281,7 @@ fn listen_address(text: &str) -> Result<SocketAddr, String> {
 
 fn positive_span(text: &str) -> Result<Duration, &'static str> {
     parse_duration(text).and_then(|span| {
-        let long_enough = span >= Duration::from_millis(10);
+        let long_enough = span >= SHORTEST_EXPIRY;
         long_enough.then_some(span).ok_or("at least 10ms")
     })
 }

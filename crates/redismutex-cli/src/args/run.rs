@@ -3,7 +3,7 @@
 use super::{ServerArgs, key_parser, positive_span};
 use crate::exit;
 use clap::{Args, ValueEnum};
-use redismutex_core::parse_duration;
+use redismutex_core::{LONGEST, SHORTEST_DELAY, parse_duration};
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -32,15 +32,8 @@ pub(crate) struct RunArgs {
     #[arg(short = 'c', long = "command", value_name = "STR", conflicts_with = "command")]
     pub(crate) shell_command: Option<OsString>,
 
-    /// Do not wait: give up at once if the lock is busy.
-    #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
-    pub(crate) nonblock: bool,
-    /// Give up after this time [default: wait for as long as it takes]
-    #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
-    pub(crate) wait: Option<Duration>,
-    /// Exit with this code if the lock is busy.
-    #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
-    pub(crate) conflict_exit_code: u8,
+    #[command(flatten)]
+    pub(crate) busy: BusyArgs,
     /// Exit with 0 and say nothing if the lock is busy.
     #[arg(long, conflicts_with = "conflict_exit_code")]
     pub(crate) quiet_busy: bool,
@@ -111,4 +104,27 @@ pub(crate) enum OnLost {
     Kill,
     /// Print a warning and let it run; the exit code is its own.
     Warn,
+}
+
+#[derive(Args, Clone)]
+pub(crate) struct BusyArgs {
+    /// Do not wait: give up at once if the lock is busy.
+    #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
+    pub(crate) nonblock: bool,
+    /// Give up after this time [default: wait for as long as it takes]
+    #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
+    pub(crate) wait: Option<Duration>,
+    /// Exit with this code if the lock is busy.
+    #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
+    pub(crate) conflict_exit_code: u8,
+}
+
+impl BusyArgs {
+    /// How long to wait for the lock.
+    pub(crate) fn timeout(&self) -> Duration {
+        // Five years stand in for "no limit".
+        let wait = if self.nonblock { Duration::ZERO } else { self.wait.unwrap_or(LONGEST / 2) };
+        // A wait below the shortest poll interval counts as no wait.
+        if wait < SHORTEST_DELAY { Duration::ZERO } else { wait }
+    }
 }

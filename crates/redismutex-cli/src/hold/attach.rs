@@ -5,10 +5,10 @@
 //! runs. It connects to the holder, which then watches the parent of its peer.
 
 use super::backup::Backup;
-use super::holder::VALUE;
-use super::steps::Steps;
+use super::shell::Shell;
+use crate::env::VALUE;
 use crate::exit::{Failure, LOST};
-use crate::run::guardian::family::Member;
+use crate::process::Process;
 use nix::unistd::{Pid, getsid};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
@@ -23,21 +23,9 @@ const ACCEPTED: &str = "ok\n";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const LONGEST_REQUEST: u64 = 256;
 
-/// A process that the lock is held for.
-pub(super) struct Shell {
-    pub(super) process: Member,
-    pub(super) steps: Option<Steps>,
-}
-
-impl Shell {
-    pub(super) fn of(pid: i32) -> Option<Self> {
-        Member::of(pid).map(|process| Self { process, steps: Steps::of(process) })
-    }
-}
-
 /// The shells that the holder watches.
 #[derive(Default)]
-pub(super) struct Watched {
+pub(super) struct WatchedShells {
     pub(super) shells: Vec<Shell>,
     /// `None` once the holder has ended in order.
     pub(super) backup: Option<Backup>,
@@ -47,7 +35,7 @@ pub(super) struct Watched {
     pub(super) is_closed: bool,
 }
 
-impl Watched {
+impl WatchedShells {
     /// Tells the backup of a change to `shells`.
     pub(super) fn back_up(&mut self) {
         if let Some(backup) = &mut self.backup {
@@ -56,17 +44,17 @@ impl Watched {
     }
 }
 
-pub(super) fn lock(watched: &Mutex<Watched>) -> MutexGuard<'_, Watched> {
+pub(super) fn lock(watched: &Mutex<WatchedShells>) -> MutexGuard<'_, WatchedShells> {
     watched.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Accepts shells on a thread of its own. Returns the name of the socket.
-pub(super) fn listen(watched: Arc<Mutex<Watched>>) -> io::Result<String> {
+pub(super) fn listen(watched: Arc<Mutex<WatchedShells>>) -> io::Result<String> {
     let random = crate::identity::token().ok_or_else(|| io::Error::other("no random numbers"))?;
     let name = format!("redismutex-hold-{random}");
     let listener = UnixListener::bind_addr(&address(&name)?)?;
     std::thread::Builder::new().name("attach".into()).spawn(move || {
-        crate::signals::leave_uncommon();
+        crate::signals::block_uncommon();
         for stream in listener.incoming().map_while(Result::ok) {
             // The peer reports a refusal.
             let _ = accept(&stream, &watched);
@@ -75,7 +63,7 @@ pub(super) fn listen(watched: Arc<Mutex<Watched>>) -> io::Result<String> {
     Ok(name)
 }
 
-fn accept(mut stream: &UnixStream, watched: &Mutex<Watched>) -> Option<()> {
+fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()> {
     stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
     let mut token = String::new();
     BufReader::new(stream.take(LONGEST_REQUEST)).read_line(&mut token).ok()?;
@@ -84,7 +72,7 @@ fn accept(mut stream: &UnixStream, watched: &Mutex<Watched>) -> Option<()> {
     let peer = peer(stream)?;
     // The parent of an orphan is init, and a loss ends all that the shell has started.
     let session = |pid| getsid(Some(Pid::from_raw(pid))).ok();
-    let parent = Member::parent_of(peer).filter(|it| *it > 0 && session(*it) == session(peer))?;
+    let parent = Process::parent_of(peer).filter(|it| *it > 0 && session(*it) == session(peer))?;
     let shell = Shell::of(parent)?;
     let mut watched = lock(watched);
     if watched.is_closed {

@@ -3,9 +3,8 @@
 //! The guardian keeps the lock until all children of a killed command have ended, so the lock is
 //! not released while the shells work.
 
-use super::BACKGROUND;
-use super::attach::Shell;
-use super::holder::end_all;
+use super::shell::{Shell, terminate_all};
+use crate::env::HOLD_FOR;
 use crate::exit::Failure;
 use crate::identity::ourselves;
 use crate::signals::Signals;
@@ -22,8 +21,8 @@ impl Backup {
     /// Returns once the backup catches signals.
     pub(super) fn start() -> Result<Self, Failure> {
         let mut command = Command::new(ourselves()?);
-        // `Steps` takes no process with `BACKGROUND` for a step.
-        command.arg(BACKUP).env(BACKGROUND, "");
+        // `Steps` takes no process with `HOLD_FOR` for a step.
+        command.arg(BACKUP).env(HOLD_FOR, "");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         child.stdout.as_mut().map(|out| out.read_exact(&mut [0])).transpose()?;
         Ok(Self(child))
@@ -55,6 +54,6 @@ pub(super) fn run() -> Result<(), Failure> {
         pids.retain(|pid| shells.iter().all(|it| it.process.pid() != *pid));
         shells.extend(pids.into_iter().filter_map(Shell::of));
     }
-    end_all(&shells);
+    terminate_all(&shells);
     Ok(())
 }

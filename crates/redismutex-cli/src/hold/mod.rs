@@ -9,17 +9,19 @@ mod backup;
 mod holder;
 pub(crate) mod release;
 mod script;
+mod shell;
 mod steps;
 
 pub(crate) use holder::step as holder_step;
 
 use crate::args::{HoldArgs, OnLost, RunArgs};
+use crate::env::{HOLD_FOR, is_background_hold};
 use crate::exit::{self, Failure, OTHER};
 use crate::identity::ourselves;
+use crate::process::{Process, has_procfs};
 use crate::run;
-use crate::run::guardian::family::{Member, is_known};
 use crate::signals::Signals;
-use nix::sys::signal::kill;
+use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getsid};
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Write as _};
@@ -29,13 +31,14 @@ use std::path::Path;
 use std::process::{ChildStdout, Stdio};
 use std::time::Duration;
 
-/// Tells the run in the background that it is that, and the number of the shell. Its command line
-/// is the user's.
-pub(crate) const BACKGROUND: &str = "REDISMUTEX_HOLD_FOR";
 /// Begins that of the holder.
 const HOLDER: &str = "__holder";
+/// What `ps` shows, and what `release --value` looks for.
+const HOLDER_NAME: &std::ffi::CStr = c"lock-holder";
+/// Asks the holder to give the lock back.
+const RELEASE_SIGNAL: Signal = Signal::SIGUSR1;
 /// Ends the holder's output. It is the one byte that no key on a command line contains.
-const END: u8 = 0;
+const END_MARK: u8 = 0;
 /// When the lock is lost, KILL follows TERM after this time.
 const KILL_AFTER: Duration = Duration::from_secs(5);
 /// The holder sees to that, and tells why: it may take this much longer.
@@ -46,15 +49,10 @@ const WHICH_SHELL: &str = "this system does not say which shell this is: say `ho
 pub(crate) fn hold(args: &HoldArgs) -> Result<u8, Failure> {
     let held = start(args);
     let code = held.as_ref().map_or_else(|failure| failure.code, |code| *code);
-    if code != 0 && !is_background() {
+    if code != 0 && !is_background_hold() {
         fail(code);
     }
     held
-}
-
-/// Whether this process is the run in the background.
-pub(crate) fn is_background() -> bool {
-    std::env::var_os(BACKGROUND).is_some()
 }
 
 /// Prints a command that fails: `eval` of nothing would succeed, and the script would go on without
@@ -65,7 +63,7 @@ pub(crate) fn fail(code: u8) {
 
 /// Starts the run, and prints what the holder says.
 fn start(args: &HoldArgs) -> Result<u8, Failure> {
-    if let Some(shell) = std::env::var_os(BACKGROUND) {
+    if let Some(shell) = std::env::var_os(HOLD_FOR) {
         #[cfg(target_os = "linux")]
         crate::local::close_inherited(&args.server.files().collect::<Vec<_>>());
         let mut command = vec![ourselves()?.into(), HOLDER.into(), shell];
@@ -75,16 +73,16 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     if args.server.files().any(|file| file == Path::new("/dev/stdin")) {
         return Err(Failure::usage("`hold` reads no standard input: name a file, or write <(...)"));
     }
-    if let Some(pid) = args.pid.filter(|pid| *pid > 0 && Member::of(*pid).is_none()) {
+    if let Some(pid) = args.pid.filter(|pid| *pid > 0 && Process::of(*pid).is_none()) {
         return Err(Failure::usage(format!("--pid {pid}: there is no such process")));
     }
-    if args.pid.is_none() && !is_known() {
+    if args.pid.is_none() && !has_procfs() {
         return Err(Failure::usage(WHICH_SHELL));
     }
-    let shell = args.pid.unwrap_or_else(holder::shell);
+    let shell = args.pid.unwrap_or_else(shell::caller);
     check(shell, args.pid.is_some())?;
     let mut command = std::process::Command::new(ourselves()?);
-    command.args(std::env::args_os().skip(1)).env(BACKGROUND, shell.to_string());
+    command.args(std::env::args_os().skip(1)).env(HOLD_FOR, shell.to_string());
     // A key of the terminal is for the shell; when that ends, the lock is given back.
     command.process_group(0).stdout(Stdio::piped());
     // Handed on, not inherited: who waits for the end of our output would wait for the end of the
@@ -96,19 +94,19 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     // It keeps an end of the pipe open.
     drop(command);
     let relay = std::thread::spawn(move || io::copy(&mut errors, &mut io::stderr()));
-    let mut said = match read_output(run.stdout.take(), &signals)? {
-        Ok(said) => said,
+    let mut output = match read_output(run.stdout.take(), &signals)? {
+        Ok(output) => output,
         // As from `timeout`. Dying without output would make `eval` succeed without the lock.
         Err(signal) => {
-            let _ = kill(Pid::from_raw(run.id().cast_signed()), holder::GIVE_BACK);
+            let _ = kill(Pid::from_raw(run.id().cast_signed()), RELEASE_SIGNAL);
             return Ok(exit::of_signal(signal));
         }
     };
-    let is_held = said.pop() == Some(END);
+    let is_held = output.pop() == Some(END_MARK);
     if is_held {
-        if let Err(error) = io::stdout().write_all(&said) {
+        if let Err(error) = io::stdout().write_all(&output) {
             // Nobody knows of the lock.
-            let _ = kill(Pid::from_raw(run.id().cast_signed()), holder::GIVE_BACK);
+            let _ = kill(Pid::from_raw(run.id().cast_signed()), RELEASE_SIGNAL);
             run.wait()?;
             return Err(error.into());
         }
@@ -133,11 +131,11 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
 fn read_output(out: Option<ChildStdout>, signals: &Signals) -> io::Result<Result<Vec<u8>, i32>> {
     let (done, closed_when_done) = UnixStream::pair()?;
     let reader = std::thread::spawn(move || {
-        let mut said = Vec::new();
+        let mut output = Vec::new();
         // After an error the output has no end mark.
-        let _ = out.map(|out| BufReader::new(out).read_until(END, &mut said));
+        let _ = out.map(|out| BufReader::new(out).read_until(END_MARK, &mut output));
         drop(closed_when_done);
-        said
+        output
     });
     loop {
         signals.wait(Some(&done), None);
@@ -173,9 +171,7 @@ fn as_run(args: &HoldArgs, command: Vec<OsString>) -> RunArgs {
         key: args.key.clone(),
         command,
         shell_command: None,
-        nonblock: args.nonblock,
-        wait: args.wait,
-        conflict_exit_code: args.conflict_exit_code,
+        busy: args.busy.clone(),
         quiet_busy: false,
         expiry: args.expiry,
         min_hold: None,
@@ -190,7 +186,7 @@ fn as_run(args: &HoldArgs, command: Vec<OsString>) -> RunArgs {
         verbose: args.verbose,
         json: false,
         status_fd: None,
-        label: args.label.clone().or_else(|| Some(holder::label())),
+        label: args.label.clone().or_else(|| Some(crate::identity::label("hold".as_ref()))),
         server: args.server.clone(),
     }
 }

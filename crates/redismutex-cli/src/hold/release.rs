@@ -1,8 +1,9 @@
 //! `redismutex release KEY [--value TOKEN]`: gives a lock back that this user holds.
 
-use super::holder::{GIVE_BACK, HOLDERS, NAME};
+use super::holder::HOLDERS;
+use super::{HOLDER_NAME, RELEASE_SIGNAL};
+use crate::env::HELD;
 use crate::exit::{Failure, LOST, UNAVAILABLE};
-use crate::run::program::OUTER;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use redismutex::Error;
@@ -22,7 +23,7 @@ const OTHER_TOKEN: &str = "--value: this shell holds the lock, but with another 
 
 /// Checks that `release` without options can tell which locks this shell holds.
 pub(crate) fn check_held() -> Result<(), Failure> {
-    match std::env::var_os(OUTER) {
+    match std::env::var_os(HELD) {
         Some(_) => Ok(()),
         None => Err(Failure::usage(
             "this shell holds no lock from `hold`: name the owner token with --value TOKEN, or say \
@@ -34,7 +35,7 @@ pub(crate) fn check_held() -> Result<(), Failure> {
 /// Asks the local holder of `value`, or of one of this shell's tokens, to release the lock. The
 /// holder knows its server, so none is needed here. Returns `false` if there is no such holder.
 pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Failure> {
-    let held = std::env::var(OUTER).unwrap_or_default();
+    let held = std::env::var(HELD).unwrap_or_default();
     let holder = match value {
         Some(value) => find(key, value),
         None => held.rsplit(' ').find_map(|value| find(key, value)),
@@ -45,15 +46,15 @@ pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Fai
         // The holder's standard input is the standard error of the background run, and ends when
         // that has released the lock and exited.
         let errors = fs::File::open(format!("/proc/{holder}/fd/0"));
-        let _ = kill(holder, GIVE_BACK);
+        let _ = kill(holder, RELEASE_SIGNAL);
         sender.send(errors.and_then(io::read_to_string))
     });
-    let said = receiver.recv_timeout(HOLDER_TIMEOUT);
+    let output = receiver.recv_timeout(HOLDER_TIMEOUT);
     // An error: the holder has ended meanwhile, and the server knows the rest.
-    let Ok(said) = said.map_err(|_| Failure::new(UNAVAILABLE, NO_ANSWER))? else {
+    let Ok(output) = output.map_err(|_| Failure::new(UNAVAILABLE, NO_ANSWER))? else {
         return Ok(false);
     };
-    for message in said.lines().filter_map(|line| line.strip_prefix("redismutex: ")) {
+    for message in output.lines().filter_map(|line| line.strip_prefix("redismutex: ")) {
         for (start, code) in [("the lock was lost", LOST), ("not released", UNAVAILABLE)] {
             if message.starts_with(start) {
                 return Err(Failure::new(code, message));
@@ -77,9 +78,10 @@ pub(crate) fn release_own(mutex: &RedisMutex, key: &[u8]) -> Result<u8, Failure>
 /// The owner token of the lock, if a `hold` of this shell has it. That of an enclosing `run` does
 /// not count: its command would lose the lock.
 fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
-    let held = std::env::var(OUTER).unwrap_or_default();
+    let held = std::env::var(HELD).unwrap_or_default();
     let is_own = |value: &String| {
-        held.split(' ').any(|it| it == value) && find(key, value).or_else(|| told(value)).is_some()
+        held.split(' ').any(|it| it == value)
+            && find(key, value).or_else(|| holder_from_env(value)).is_some()
     };
     Ok(mutex.holder(key)?.map(|holder| holder.value).filter(is_own))
 }
@@ -89,7 +91,7 @@ fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
 pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8, Failure> {
     let is_held = || mutex.holder(key).map(|it| it.is_some_and(|holder| holder.value == value));
     // Its number may be another's once the lock is lost.
-    let holder = told(value).filter(|_| is_held().unwrap_or(false));
+    let holder = holder_from_env(value).filter(|_| is_held().unwrap_or(false));
     let Some(holder) = holder else {
         // It is empty where the shell has lost the variable.
         return match !value.is_empty() && release_of(mutex, key, value)? {
@@ -98,10 +100,10 @@ pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8,
             false => Err(Failure::new(LOST, "--value: nobody holds the lock with this token")),
         };
     };
-    let _ = kill(holder, GIVE_BACK);
-    let give_up_at = Instant::now() + HOLDER_TIMEOUT;
+    let _ = kill(holder, RELEASE_SIGNAL);
+    let deadline = Instant::now() + HOLDER_TIMEOUT;
     while is_held()? {
-        if Instant::now() >= give_up_at {
+        if Instant::now() >= deadline {
             return Err(Failure::new(UNAVAILABLE, NO_ANSWER));
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -119,7 +121,7 @@ pub(crate) fn release_of(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<
 }
 
 /// The process that holds the lock with this owner token, as the shell knows it.
-fn told(value: &str) -> Option<Pid> {
+fn holder_from_env(value: &str) -> Option<Pid> {
     let holders = std::env::var(HOLDERS).ok()?;
     let pid = holders.split(' ').find_map(|it| it.strip_prefix(value)?.strip_prefix(':'));
     pid?.parse().ok().map(Pid::from_raw)
@@ -131,7 +133,7 @@ fn find(key: &[u8], value: &str) -> Option<Pid> {
         [[b"REDISMUTEX_KEY=", key].concat(), [b"REDISMUTEX_VALUE=", value.as_bytes()].concat()];
     let is_it = |pid: &i32| {
         let name = fs::read(format!("/proc/{pid}/comm")).unwrap_or_default();
-        name.trim_ascii() == NAME.to_bytes()
+        name.trim_ascii() == HOLDER_NAME.to_bytes()
             && fs::read(format!("/proc/{pid}/environ")).is_ok_and(|all| {
                 let has = |wanted: &Vec<u8>| all.split(|byte| *byte == 0).any(|it| it == wanted);
                 wanted.iter().all(has)

@@ -3,9 +3,9 @@
 //!
 //! Knows by what to tell them from other processes. Must not know what comes of them.
 
-use super::BACKGROUND;
-use super::holder::{NAME, VALUE, is_prompt};
-use crate::run::guardian::family::{Family, Member, of_session};
+use super::HOLDER_NAME;
+use crate::env::{HOLD_FOR, VALUE};
+use crate::process::{Process, ProcessSet, of_session};
 use crate::signals::mask_of;
 use nix::libc::SIGINT;
 use nix::unistd::{Pid, getsid};
@@ -20,29 +20,29 @@ pub(super) struct Steps {
     /// Where the shell's stack begins: the same in its copies, as for `( … )`, and by chance in
     /// no other process.
     stack: Option<String>,
-    shell: Marks,
+    shell: BackgroundMarks,
     /// The child that the shell was waiting for at the last poll. It is a step whatever its
     /// environment, session and standard input.
-    foreground: Option<Member>,
+    foreground: Option<Process>,
 }
 
 /// What a shell does to a process that it starts with `&`.
-struct Marks {
-    ignores_keys: bool,
+struct BackgroundMarks {
+    ignores_sigint: bool,
     has_no_input: bool,
 }
 
 impl Steps {
     /// To be called while the shell runs. `None`: a prompt, whose jobs are nobody's steps.
-    pub(super) fn of(shell: Member) -> Option<Self> {
+    pub(super) fn of(shell: Process) -> Option<Self> {
         let session = getsid(Some(Pid::from_raw(shell.pid()))).ok()?;
         let token = std::env::var_os(VALUE).filter(|token| !token.is_empty())?.into_vec();
         // A shell that is itself a copy has siblings, which may wait for this very lock.
-        let is_own = |it: &Member| Member::parent_of(it.pid()) == Some(shell.pid());
-        let is_copy = |it: &Member| *it != shell && stack(*it) == stack(shell);
+        let is_own = |it: &Process| Process::parent_of(it.pid()) == Some(shell.pid());
+        let is_copy = |it: &Process| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
-        let (stack, marks) = (stack(shell).filter(|_| is_first), Marks::of(shell));
-        (!is_prompt(shell)).then_some(Self {
+        let (stack, marks) = (stack(shell).filter(|_| is_first), BackgroundMarks::of(shell));
+        (!is_interactive(shell)).then_some(Self {
             session,
             token,
             stack,
@@ -52,7 +52,7 @@ impl Steps {
     }
 
     /// Records the foreground step: the youngest child of a shell that sleeps.
-    pub(super) fn record(&mut self, shell: Member) {
+    pub(super) fn record(&mut self, shell: Process) {
         let read = |what: &str| fs::read_to_string(format!("/proc/{}/{what}", shell.pid()));
         let is_asleep = || read("status").is_ok_and(|status| status.contains("\nState:\tS"));
         let was_asleep = is_asleep();
@@ -60,54 +60,64 @@ impl Steps {
         let children = read(&format!("task/{}/children", shell.pid())).unwrap_or_default();
         if was_asleep && is_asleep() {
             let youngest = children.split_whitespace().last().and_then(|pid| pid.parse().ok());
-            let is_step = |it: &Member| self.shell.ignores_keys || !Marks::of(*it).ignores_keys;
-            self.foreground = youngest.and_then(Member::of).filter(is_step);
+            let is_step = |it: &Process| {
+                self.shell.ignores_sigint || !BackgroundMarks::of(*it).ignores_sigint
+            };
+            self.foreground = youngest.and_then(Process::of).filter(is_step);
         }
     }
 
     /// Those that still run. What was started with `&` is not among them, as far as that shows: it
     /// is meant to stay.
-    pub(super) fn left(&self) -> Family {
-        let is_other_step = |it: &Member| Some(*it) != self.foreground && self.is_step(*it);
-        Family::of(of_session(self.session).filter(is_other_step).chain(self.foreground))
+    pub(super) fn left(&self) -> ProcessSet {
+        let is_other_step = |it: &Process| Some(*it) != self.foreground && self.is_step(*it);
+        ProcessSet::of(of_session(self.session).filter(is_other_step).chain(self.foreground))
     }
 
-    fn is_step(&self, process: Member) -> bool {
+    fn is_step(&self, process: Process) -> bool {
         let is_copy = self.stack.is_some() && stack(process) == self.stack;
-        (is_copy || self.is_told(process)) && !self.is_in_background(process)
+        (is_copy || self.has_token(process)) && !self.is_in_background(process)
     }
 
     /// Whether it has the token, and is not itself there to keep a lock.
-    fn is_told(&self, process: Member) -> bool {
+    fn has_token(&self, process: Process) -> bool {
         let read = |what| fs::read(format!("/proc/{}/{what}", process.pid())).unwrap_or_default();
         let environment = read("environ");
         let has = |text: &[u8]| environment.windows(text.len()).any(|it| it == text);
         let name = read("comm");
-        let keeps_a_lock = [NAME.to_bytes(), b"lock-guardian"].contains(&name.trim_ascii());
-        has(&self.token) && !has(BACKGROUND.as_bytes()) && !keeps_a_lock
+        let keeps_a_lock = [HOLDER_NAME.to_bytes(), b"lock-guardian"].contains(&name.trim_ascii());
+        has(&self.token) && !has(HOLD_FOR.as_bytes()) && !keeps_a_lock
     }
 
-    fn is_in_background(&self, process: Member) -> bool {
-        let marks = Marks::of(process);
-        marks.ignores_keys && !self.shell.ignores_keys
+    fn is_in_background(&self, process: Process) -> bool {
+        let marks = BackgroundMarks::of(process);
+        marks.ignores_sigint && !self.shell.ignores_sigint
             || marks.has_no_input && !self.shell.has_no_input
     }
 }
 
-impl Marks {
-    fn of(process: Member) -> Self {
+impl BackgroundMarks {
+    fn of(process: Process) -> Self {
         let pid = process.pid().to_string();
         let input = fs::read_link(format!("/proc/{pid}/fd/0"));
         Self {
-            ignores_keys: mask_of(&pid, "SigIgn:") >> (SIGINT - 1) & 1 == 1,
+            ignores_sigint: mask_of(&pid, "SigIgn:") >> (SIGINT - 1) & 1 == 1,
             has_no_input: input.is_ok_and(|input| input.as_os_str() == "/dev/null"),
         }
     }
 }
 
 /// Where the stack of a process begins. `None`: the system does not tell.
-fn stack(process: Member) -> Option<String> {
+fn stack(process: Process) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", process.pid())).ok()?;
     let (_, rest) = stat.rsplit_once(") ")?;
     rest.split(' ').nth(25).filter(|at| *at != "0").map(str::to_owned)
+}
+
+/// Whether a person types commands to this shell: it has no script, and reads from a terminal.
+pub(super) fn is_interactive(shell: Process) -> bool {
+    let line = fs::read(format!("/proc/{}/cmdline", shell.pid())).unwrap_or_default();
+    let input = fs::read_link(format!("/proc/{}/fd/0", shell.pid())).unwrap_or_default();
+    let mut words = line.split(|byte| *byte == 0).filter(|word| !word.is_empty()).skip(1);
+    words.all(|word| word.starts_with(b"-")) && input.starts_with("/dev/pts")
 }

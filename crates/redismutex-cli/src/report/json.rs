@@ -4,6 +4,7 @@ use crate::text::steers_a_terminal;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
+use std::time::{Duration, SystemTime};
 
 /// The name of a lock, which need not be text.
 #[derive(Serialize)]
@@ -24,17 +25,30 @@ impl Key {
 
 /// The same JSON where a terminal may show it: what would steer that stands in strings only, and
 /// there an escape means the same.
-pub(crate) fn harmless(json: &str) -> String {
-    let mut harmless = String::with_capacity(json.len());
+pub(crate) fn escape_controls(json: &str) -> String {
+    let mut escape_controls = String::with_capacity(json.len());
     for character in json.chars() {
         if steers_a_terminal(character) {
             let units = character.encode_utf16(&mut [0; 2]).to_vec();
-            harmless.extend(units.iter().map(|unit| format!("\\u{unit:04x}")));
+            escape_controls.extend(units.iter().map(|unit| format!("\\u{unit:04x}")));
         } else {
-            harmless.push(character);
+            escape_controls.push(character);
         }
     }
-    harmless
+    escape_controls
+}
+
+pub(crate) fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+pub(crate) fn unix_ms(time: SystemTime) -> u64 {
+    millis(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
+}
+
+/// Unix time, to the microsecond.
+pub(crate) fn unix_seconds(time: SystemTime) -> f64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as f64 / 1e6
 }
 
 #[cfg(test)]
@@ -44,7 +58,7 @@ mod tests {
     #[test]
     fn json_stays_the_same_when_made_harmless() {
         let text = "a\u{9b}2J\u{7f}\u{202e}\u{e0041}ü";
-        let json = harmless(&serde_json::to_string(text).unwrap());
+        let json = escape_controls(&serde_json::to_string(text).unwrap());
         assert!(json.chars().all(|character| !character.is_control()), "{json}");
         assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
     }

@@ -1,13 +1,14 @@
 //! The last run of a period, in words and for programs.
 
+use super::json::unix_ms;
 use crate::text;
 use redismutex::LastRun;
 use serde::Serialize;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// As programs read it. Times are Unix times by the server's clock.
 #[derive(Serialize)]
-pub(crate) struct Told {
+pub(crate) struct LastRunJson {
     label: Option<String>,
     due_time_ms: u64,
     started_time_ms: u64,
@@ -18,7 +19,7 @@ pub(crate) struct Told {
     running: bool,
 }
 
-impl Told {
+impl LastRunJson {
     pub(crate) fn of(run: &LastRun) -> Self {
         Self {
             label: run.label.clone(),
@@ -30,11 +31,6 @@ impl Told {
             running: run.is_running,
         }
     }
-}
-
-pub(crate) fn unix_ms(time: SystemTime) -> u64 {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// `web-3:412 report, for 12s, exit code 0, 2 tries`

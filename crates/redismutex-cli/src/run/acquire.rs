@@ -1,30 +1,27 @@
 //! Waiting for the lock: until it is ours, or busy for too long, or a signal ends the wait.
 
-use super::line::ending;
+use super::interrupt::interrupting_signal;
 use super::periods::Periods;
-use super::program::OUTER;
+use super::validate::check_nesting;
 use crate::args::RunArgs;
 use crate::exit::Failure;
-use crate::report::wait_line::{self, held_by};
+use crate::report::wait_status::{self, held_by};
 use crate::report::{Event, Report};
 use crate::signals::Signals;
 use crate::{identity, text};
 use redismutex::blocking::{Guard, RedisMutex, Turn, interruptible};
 use redismutex::{Error, LastRun, Once, Schedule};
 use std::cell::Cell;
-use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// For as long as it takes; the library's limit is ten years.
-const FOR_EVER: Duration = Duration::from_secs(5 * 365 * 24 * 3600);
 /// A wait shorter than this is not worth a word.
 pub(super) const MESSAGE_AFTER: Duration = Duration::from_secs(1);
 
 /// What came of the wait.
 #[allow(clippy::large_enum_variant, reason = "there is one in the whole run")]
-pub(crate) enum Acquired {
+pub(crate) enum AcquireOutcome {
     Held(Lock),
     /// The run that is due had its turn. The next one is due then, by the server's clock.
     HadTurn {
@@ -87,30 +84,6 @@ fn ask(mutex: &RedisMutex, key: &[u8], schedule: Option<&Schedule>) -> Result<Lo
     })
 }
 
-/// How long to wait at most.
-pub(crate) fn patience(args: &RunArgs) -> Duration {
-    let wait = if args.nonblock { Duration::ZERO } else { args.wait.unwrap_or(FOR_EVER) };
-    // What is shorter than the library's shortest wait is none.
-    if wait < Duration::from_millis(1) { Duration::ZERO } else { wait }
-}
-
-/// An error where the lock is held by a run that this process is part of: it would wait for its own
-/// end.
-pub(crate) fn check_nesting(key: &OsStr, mutex: &RedisMutex) -> Result<(), Failure> {
-    let Some(outer) = std::env::var_os(OUTER) else { return Ok(()) };
-    // A server that does not answer is the wait's own trouble.
-    let Ok(Some(holder)) = mutex.holder(key.as_bytes()) else { return Ok(()) };
-    let outer = outer.to_string_lossy();
-    if outer.split(' ').all(|value| value != holder.value) {
-        return Ok(());
-    }
-    let key = text::clean(&key.to_string_lossy());
-    Err(Failure::usage(format!(
-        "{key} is held by the `redismutex run` or `hold` that this was started under: it would \
-         wait for itself. Leave one of them out, or choose another key"
-    )))
-}
-
 /// `periods`: only for the run that is due, and only if it had no turn.
 pub(crate) fn acquire(
     args: &RunArgs,
@@ -118,8 +91,8 @@ pub(crate) fn acquire(
     mutex: &RedisMutex,
     signals: &Rc<Signals>,
     report: &Report,
-) -> Result<Acquired, Failure> {
-    if !patience(args).is_zero() {
+) -> Result<AcquireOutcome, Failure> {
+    if !args.busy.timeout().is_zero() {
         check_nesting(&args.key, mutex)?;
     }
     let (key, token) = (args.key.as_bytes(), identity::token());
@@ -127,9 +100,10 @@ pub(crate) fn acquire(
     let interrupted = Rc::new(Cell::new(None));
     let look = {
         let (signals, interrupted) = (signals.clone(), interrupted.clone());
-        let mut line = (!args.quiet).then(|| wait_line::starter(mutex, key, token.clone(), report));
+        let mut line =
+            (!args.quiet).then(|| wait_status::starter(mutex, key, token.clone(), report));
         move || {
-            interrupted.set(ending(&signals));
+            interrupted.set(interrupting_signal(&signals));
             if let Some(start) = line.take_if(|_| started.elapsed() >= MESSAGE_AFTER) {
                 start();
             }
@@ -148,35 +122,35 @@ pub(crate) fn acquire(
             // `--repeat` asks again after its own run, and may ask twice in a period.
             let is_known = record(args, periods, last.due, report);
             let (key, last) = (&*args.key, &last);
-            report.say(&match last.is_missed() {
+            report.emit(&match last.is_missed() {
                 true => Event::Missed { key, due: last.due, next, quiet: is_known },
                 false => {
                     let quiet = is_known || args.quiet || args.quiet_busy;
                     Event::HadTurn { key, last, next, quiet }
                 }
             });
-            Ok(Acquired::HadTurn { next })
+            Ok(AcquireOutcome::HadTurn { next })
         }
         (Ok(Ok(lock)), None) => {
             if let Some(due) = lock.due() {
                 record(args, periods, due, report);
             }
-            report.say(&Event::Acquired { guard: lock.guard(), waited: started.elapsed() });
-            Ok(Acquired::Held(lock))
+            report.emit(&Event::Acquired { guard: lock.guard(), waited: started.elapsed() });
+            Ok(AcquireOutcome::Held(lock))
         }
         // Both at once: what was asked for last is to end.
         (Ok(Ok(lock)), Some(number)) => {
             lock.decline();
-            report.say(&Event::Interrupted { number });
-            Ok(Acquired::Interrupted(number))
+            report.emit(&Event::Interrupted { number });
+            Ok(AcquireOutcome::Interrupted(number))
         }
         (Err(Error::BlockTimeExceeded { .. }), _) => {
             busy(args, mutex, report);
-            Ok(Acquired::Busy)
+            Ok(AcquireOutcome::Busy)
         }
         (Err(Error::Interrupted), Some(number)) => {
-            report.say(&Event::Interrupted { number });
-            Ok(Acquired::Interrupted(number))
+            report.emit(&Event::Interrupted { number });
+            Ok(AcquireOutcome::Interrupted(number))
         }
         (Err(error), _) => Err(error.into()),
     }
@@ -194,7 +168,7 @@ fn record(args: &RunArgs, periods: Option<&Periods<'_>>, due: SystemTime, report
             text::time(first),
             text::time(due)
         );
-        report.say(&Event::Warning { message: &message });
+        report.emit(&Event::Warning { message: &message });
     }
     before == Some(due)
 }
@@ -205,5 +179,5 @@ fn busy(args: &RunArgs, mutex: &RedisMutex, report: &Report) {
     // Who has it is worth a look, not a failure.
     let seen = asked.then(|| mutex.inspect(args.key.as_bytes()).ok()).flatten();
     let holder = seen.as_ref().and_then(held_by);
-    report.say(&Event::Busy { key: &args.key, holder, quiet });
+    report.emit(&Event::Busy { key: &args.key, holder, quiet });
 }

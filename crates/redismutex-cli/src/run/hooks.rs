@@ -1,12 +1,12 @@
 //! What the user wants to be run beside the command: at its start, and when it has ended well or
 //! badly.
 
-use super::guardian::Output;
-use super::guardian::family::{Family, Member};
-use super::line::ending;
-use super::output::Printed;
+use super::guardian::OutputPipes;
+use super::interrupt::interrupting_signal;
+use super::output::OutputCapture;
 use crate::args::RunArgs;
 use crate::exit::{self, Failure};
+use crate::process::{Process, ProcessSet};
 use crate::signals::Signals;
 use nix::libc::SIGKILL;
 use nix::sys::signal::SigSet;
@@ -25,14 +25,14 @@ pub(super) struct Hooks<'a> {
     args: &'a RunArgs,
     has_begun: Cell<bool>,
     /// What the command has printed, where the user wants it to be told.
-    printed: Option<Printed>,
+    captured: Option<OutputCapture>,
 }
 
 impl<'a> Hooks<'a> {
     /// Also returns where the command is to print, if not where we do.
-    pub(super) fn new(args: &'a RunArgs) -> io::Result<(Self, Option<Output>)> {
-        let (printed, output) = args.hook_output.then(Printed::start).transpose()?.unzip();
-        Ok((Self { args, has_begun: Cell::new(false), printed }, output))
+    pub(super) fn new(args: &'a RunArgs) -> io::Result<(Self, Option<OutputPipes>)> {
+        let (captured, output) = args.hook_output.then(OutputCapture::start).transpose()?.unzip();
+        Ok((Self { args, has_begun: Cell::new(false), captured }, output))
     }
 
     /// Runs beside the command and holds nothing up.
@@ -47,9 +47,9 @@ impl<'a> Hooks<'a> {
     /// until then, or until a signal comes, which ends the hook, too, and is returned.
     pub(super) fn at_end(&self, code: u8, signals: &Signals) -> Option<i32> {
         // In any case: our end would cut off what the command has printed.
-        let printed = self.printed.as_ref().map_or(Ok(Vec::new()), |it| it.end(signals));
-        let printed = match printed {
-            Ok(printed) => printed,
+        let captured = self.captured.as_ref().map_or(Ok(Vec::new()), |it| it.end(signals));
+        let captured = match captured {
+            Ok(captured) => captured,
             Err(number) => return Some(number),
         };
         let line = if code == 0 { &self.args.on_success } else { &self.args.on_failure };
@@ -57,7 +57,7 @@ impl<'a> Hooks<'a> {
         self.run(
             line.as_ref().filter(|_| self.has_begun.get() || cannot_start)?,
             code,
-            &printed,
+            &captured,
             signals,
         )
     }
@@ -77,25 +77,25 @@ impl<'a> Hooks<'a> {
             None => &Rc::new(Signals::catch_all()?),
         };
         let input = if args.hook_output { format!("{}\n", failure.message) } else { String::new() };
-        let hooks = Self { args, has_begun: Cell::new(false), printed: None };
+        let hooks = Self { args, has_begun: Cell::new(false), captured: None };
         hooks.run(line, failure.code, input.as_bytes(), signals).map(exit::of_signal).ok_or(failure)
     }
 
     fn run(&self, line: &OsStr, code: u8, input: &[u8], signals: &Signals) -> Option<i32> {
         let mut hook = self.start(line, Some(code), input)?;
-        let give_up_at = Instant::now() + HOOK_TIMEOUT;
+        let deadline = Instant::now() + HOOK_TIMEOUT;
         loop {
             // First: it also hears of the end of the hook.
-            if let Some(number) = ending(signals) {
-                Family::of(Member::of(hook.id().cast_signed())).signal_all(number);
+            if let Some(number) = interrupting_signal(signals) {
+                ProcessSet::of(Process::of(hook.id().cast_signed())).signal_all(number);
                 return Some(number);
             }
             if !matches!(hook.try_wait(), Ok(None)) {
                 return None;
             }
-            let left = give_up_at.saturating_duration_since(Instant::now());
+            let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                Family::of(Member::of(hook.id().cast_signed())).signal_all(SIGKILL);
+                ProcessSet::of(Process::of(hook.id().cast_signed())).signal_all(SIGKILL);
                 let message = format!("the hook was killed after {HOOK_TIMEOUT:?}");
                 Failure::new(code, message).report();
                 return None;
@@ -108,7 +108,7 @@ impl<'a> Hooks<'a> {
     fn start(&self, line: &OsStr, code: Option<u8>, input: &[u8]) -> Option<Child> {
         let mut command = Command::new("/bin/sh");
         let stdin = if input.is_empty() { Stdio::null() } else { Stdio::piped() };
-        command.arg("-c").arg(line).stdin(stdin).env("REDISMUTEX_KEY", &self.args.key);
+        command.arg("-c").arg(line).stdin(stdin).env(crate::env::KEY, &self.args.key);
         if let Some(code) = code {
             command.env("REDISMUTEX_EXIT_CODE", code.to_string());
         }

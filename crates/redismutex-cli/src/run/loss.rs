@@ -1,12 +1,11 @@
 //! Why a lock was lost.
 
-use super::guardian::Moment;
+use super::guardian::BootInstant;
 use crate::args::{OnLost, RunArgs};
-use crate::report::wait_line::held_by;
-use crate::text;
+use crate::report::LossReason;
+use crate::report::wait_status::held_by;
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
-use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
@@ -19,55 +18,8 @@ const MAX_HOLD_MARGIN: Duration = Duration::from_millis(100);
 const MARGIN_DIVISOR: u32 = 20;
 const LONGEST_MARGIN: Duration = Duration::from_secs(1);
 
-/// Why a lock was lost.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
-    /// `--max-hold` is over.
-    MaxHold(Duration),
-    /// The server says that it is not ours: somebody deleted it, or took it.
-    Taken(Option<String>),
-    /// Nobody renewed it: we were stopped, or the machine slept.
-    Stopped,
-    /// The server did not renew it, and this is what it says.
-    NotRenewed(Option<String>),
-}
-
-impl Reason {
-    /// What a program is told.
-    pub(crate) fn name(&self) -> &'static str {
-        match self {
-            Self::MaxHold(_) => "max_hold",
-            Self::Taken(_) => "taken",
-            Self::Stopped => "stopped",
-            Self::NotRenewed(_) => "not_renewed",
-        }
-    }
-
-    /// What a person is told.
-    pub(crate) fn sentence(&self) -> String {
-        match self {
-            Self::MaxHold(most) => {
-                format!("it was held for all of --max-hold ({})", text::span(*most))
-            }
-            Self::Taken(Some(holder)) => format!("it was taken away, and is held by {holder}"),
-            Self::Taken(None) => "its key was deleted, or released by force".to_owned(),
-            Self::Stopped => {
-                "redismutex was stopped for longer than the lease, or the machine slept".to_owned()
-            }
-            Self::NotRenewed(Some(why)) => format!("it could not be renewed: {why}"),
-            Self::NotRenewed(None) => {
-                "it could not be renewed: the server did not answer for the whole lease".to_owned()
-            }
-        }
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        json!({"event": "lost", "reason": self.name(), "message": self.sentence()})
-    }
-}
-
 /// How to react to a loss, and what is known about it.
-pub(super) struct Loss<'a> {
+pub(super) struct LossContext<'a> {
     pub(super) on_lost: OnLost,
     pub(super) kill_after: Duration,
     args: &'a RunArgs,
@@ -75,7 +27,7 @@ pub(super) struct Loss<'a> {
     held_since: Instant,
 }
 
-impl<'a> Loss<'a> {
+impl<'a> LossContext<'a> {
     pub(super) fn new(args: &'a RunArgs, mutex: &'a RedisMutex) -> Self {
         let (on_lost, kill_after) = (args.on_lost, args.kill_after);
         Self { on_lost, kill_after, args, mutex, held_since: Instant::now() }
@@ -85,7 +37,7 @@ impl<'a> Loss<'a> {
     pub(super) fn margin(&self) -> Duration {
         let longest = self.args.max_hold.unwrap_or(Duration::MAX).min(self.args.expiry);
         // The TERM of `hold` passes through two processes, the guardian and the holder.
-        let hops = if crate::hold::is_background() { 2 } else { 1 };
+        let hops = if crate::env::is_background_hold() { 2 } else { 1 };
         (longest / MARGIN_DIVISOR * hops).min(LONGEST_MARGIN)
     }
 
@@ -100,23 +52,28 @@ impl<'a> Loss<'a> {
 
     /// Why it was lost, now that it is. `lease_end`: when it would have ended, as far as we looked.
     /// `stopped`: we did not look for a long time. `fault`: what the last renewal met.
-    pub(super) fn reason(&self, lease_end: Moment, stopped: bool, fault: Option<String>) -> Reason {
+    pub(super) fn reason(
+        &self,
+        lease_end: BootInstant,
+        stopped: bool,
+        fault: Option<String>,
+    ) -> LossReason {
         let is_over = |most: &Duration| self.held_for() + self.margin() + MAX_HOLD_MARGIN >= *most;
         if let Some(most) = self.args.max_hold.filter(is_over) {
-            return Reason::MaxHold(most);
+            return LossReason::MaxHold(most);
         }
         if stopped {
-            return Reason::Stopped;
+            return LossReason::Stopped;
         }
         if fault.is_some() {
-            return Reason::NotRenewed(fault);
+            return LossReason::NotRenewed(fault);
         }
         let is_early = !lease_end.left().is_zero();
         match self.look() {
-            Some(Ok(holder)) if is_early => Reason::Taken(holder),
-            Some(Err(why)) => Reason::NotRenewed(Some(why)),
+            Some(Ok(holder)) if is_early => LossReason::Taken(holder),
+            Some(Err(why)) => LossReason::NotRenewed(Some(why)),
             // Again, or still not.
-            Some(Ok(_)) | None => Reason::NotRenewed(None),
+            Some(Ok(_)) | None => LossReason::NotRenewed(None),
         }
     }
 

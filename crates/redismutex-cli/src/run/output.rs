@@ -1,9 +1,9 @@
 //! What the command prints, for the hook that tells how it went: it is handed on, and the end of it
 //! is kept.
 
-use super::guardian::Output;
-use super::line::ending;
-use crate::signals::{Signals, leave_uncommon};
+use super::guardian::OutputPipes;
+use super::interrupt::interrupting_signal;
+use crate::signals::{Signals, block_uncommon};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::ioctl_fionread;
 use std::collections::VecDeque;
@@ -13,26 +13,26 @@ use std::thread;
 use std::time::Duration;
 
 /// As much as fits into a mail or a request.
-const KEPT: usize = 10_000;
+const TAIL_BYTES: usize = 10_000;
 /// How often to look whether the rest of it is handed on.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-type Kept = Arc<Mutex<VecDeque<u8>>>;
+type Tail = Arc<Mutex<VecDeque<u8>>>;
 
 /// What was printed until now.
-pub(super) struct Printed {
-    kept: Kept,
+pub(super) struct OutputCapture {
+    kept: Tail,
     /// Open while its bytes are passed on: the command must notice when its reader has gone.
     pipes: [Weak<PipeReader>; 2],
 }
 
-impl Printed {
+impl OutputCapture {
     /// The other ends are the command's.
-    pub(super) fn start() -> io::Result<(Self, Output)> {
+    pub(super) fn start() -> io::Result<(Self, OutputPipes)> {
         let ((out, their_out), (errors, their_errors)) = (io::pipe()?, io::pipe()?);
-        let kept = Kept::default();
-        let pipes = [hand_on(out, io::stdout(), &kept)?, hand_on(errors, io::stderr(), &kept)?];
-        Ok((Self { kept, pipes }, Output { out: their_out, errors: their_errors }))
+        let kept = Tail::default();
+        let pipes = [forward(out, io::stdout(), &kept)?, forward(errors, io::stderr(), &kept)?];
+        Ok((Self { kept, pipes }, OutputPipes { out: their_out, errors: their_errors }))
     }
 
     /// The end of it, once all is handed on; or the signal that ended the wait for that.
@@ -41,10 +41,10 @@ impl Printed {
             if let Some(kept) = self.kept.try_lock().ok().filter(|_| self.is_empty()) {
                 return Ok(kept.iter().copied().collect());
             }
-            if let Some(number) = ending(signals) {
+            if let Some(number) = interrupting_signal(signals) {
                 return Err(number);
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -56,15 +56,15 @@ impl Printed {
 
 /// Copies until nobody writes any more, or nobody reads what we write: then the command is told as
 /// it would be without us.
-fn hand_on(
+fn forward(
     from: PipeReader,
     mut to: impl Write + Send + 'static,
-    kept: &Kept,
+    kept: &Tail,
 ) -> io::Result<Weak<PipeReader>> {
     let (from, kept) = (Arc::new(from), kept.clone());
     let pipe = Arc::downgrade(&from);
     let copy = move || {
-        leave_uncommon();
+        block_uncommon();
         let mut bytes = [0; 8192];
         loop {
             let _ = poll(&mut [PollFd::new(&*from, PollFlags::IN)], None);
@@ -76,7 +76,7 @@ fn hand_on(
                 return;
             }
             kept.extend(read);
-            let surplus = kept.len().saturating_sub(KEPT);
+            let surplus = kept.len().saturating_sub(TAIL_BYTES);
             kept.drain(..surplus);
         }
     };

@@ -1,7 +1,7 @@
 //! What `once` knows about its runs, from one period to the next.
 
 use crate::args::OnceArgs;
-use crate::report::last_run::unix_ms;
+use crate::report::json::unix_ms;
 use redismutex::Schedule;
 use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

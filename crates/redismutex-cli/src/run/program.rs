@@ -3,17 +3,14 @@
 use super::acquire::Lock;
 use crate::args::RunArgs;
 use crate::exit::{Failure, NOT_EXECUTABLE, NOT_FOUND};
-use crate::text;
-use nix::unistd::{AccessFlags, access};
+use crate::{env, executable, text};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::SystemTime;
 
 const SHELL: &str = "/bin/sh";
-/// The owner tokens of all locks that the command runs under, the outermost first.
-pub(crate) const OUTER: &str = "REDISMUTEX_HELD";
 
 /// A program that exists, and its arguments.
 pub(crate) struct Program {
@@ -38,31 +35,9 @@ impl Program {
             (None, Some((name, rest))) => (name.clone(), rest.to_vec()),
             (None, None) => return Err(Failure::usage("name a command to be run")),
         };
-        let file = find(&name)?;
+        let file = executable::find(&name)?;
         Ok(Self { name, file, args })
     }
-}
-
-/// The file that a shell would run for this name.
-pub(crate) fn find(name: &OsStr) -> Result<PathBuf, Failure> {
-    let shown = text::clean(&name.to_string_lossy());
-    let candidates: Vec<PathBuf> = if name.as_bytes().contains(&b'/') {
-        vec![name.into()]
-    } else {
-        let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
-        std::env::split_paths(&path).map(|dir| dir.join(name)).collect()
-    };
-    if let Some(file) = candidates.iter().find(|file| is_executable(file)) {
-        return Ok(file.clone());
-    }
-    Err(match candidates.iter().any(|file| file.exists()) && !name.is_empty() {
-        true => Failure::new(NOT_EXECUTABLE, format!("{shown}: cannot be executed")),
-        false => Failure::new(NOT_FOUND, format!("{shown}: command not found")),
-    })
-}
-
-fn is_executable(file: &Path) -> bool {
-    file.is_file() && access(file, AccessFlags::X_OK).is_ok()
 }
 
 /// What the command finds in its environment about the lock and, of `once`, about the run.
@@ -70,22 +45,22 @@ pub(super) fn environment(lock: &Lock) -> Vec<(&'static str, OsString)> {
     let guard = lock.guard();
     let key = OsStr::from_bytes(guard.key().as_bytes()).to_owned();
     let mut found = vec![
-        ("REDISMUTEX_KEY", key),
-        ("REDISMUTEX_VALUE", guard.value().into()),
-        ("REDISMUTEX_EXPIRES_AT", unix_time(SystemTime::now() + guard.remaining()).into()),
+        (env::KEY, key),
+        (env::VALUE, guard.value().into()),
+        (env::EXPIRES_AT, unix_time(SystemTime::now() + guard.remaining()).into()),
     ];
     // Shell arithmetic knows no fractions, and only periods like `500ms` need one.
     let due = lock.due().map(|due| unix_time(due).trim_end_matches(".000").into());
     found.extend(due.map(|due| ("REDISMUTEX_DUE_AT", due)));
     // Empty, not absent, where the server gives none: an inherited one would be another lock's.
     let fence = guard.fence().map(|fence| fence.0.to_string()).unwrap_or_default();
-    found.push(("REDISMUTEX_FENCE", fence.into()));
-    let mut outer = std::env::var_os(OUTER).unwrap_or_default();
+    found.push((env::FENCE, fence.into()));
+    let mut outer = std::env::var_os(env::HELD).unwrap_or_default();
     if !outer.is_empty() {
         outer.push(" ");
     }
     outer.push(guard.value());
-    found.push((OUTER, outer));
+    found.push((env::HELD, outer));
     found
 }
 

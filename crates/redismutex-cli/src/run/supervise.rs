@@ -2,14 +2,14 @@
 //! the lock.
 
 use super::acquire::Lock;
-use super::guardian::{Guardian, Inbox, Moment, News, Order, end_orphans};
+use super::guardian::{BootInstant, Guardian, MessageReader, Notice, Request, end_orphans};
 use super::hooks::Hooks;
-use super::line::reap;
-use super::loss::{Loss, Reason};
+use super::interrupt::reap;
+use super::loss::LossContext;
 use super::program::{Program, environment, not_started};
 use crate::exit::{Failure, OTHER};
-use crate::report::{Event, Report};
-use crate::signals::{self, Effect, Signals, effect};
+use crate::report::{Event, LossReason, Report};
+use crate::signals::{self, DefaultAction, Signals, default_action};
 use nix::libc::SIGCHLD;
 use redismutex::blocking::Guard;
 use std::ffi::OsString;
@@ -20,7 +20,7 @@ use std::thread;
 use std::time::Duration;
 
 /// How it ended.
-pub(super) struct Ended {
+pub(super) struct CommandExit {
     /// `None`: it did not begin, the lock was lost before.
     pub(super) status: Option<ExitStatus>,
     /// The lock was lost before.
@@ -30,7 +30,7 @@ pub(super) struct Ended {
 /// What is left of the lease is looked at again after this part of it, so that the guardian hears
 /// of a renewal in time, however late that came.
 const LEASE_CHECK_DIVISOR: u32 = 8;
-const SHORTEST_LOOK: Duration = Duration::from_millis(2);
+const SHORTEST_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// How soon the thread that waits for a loss notices that the lock was given back.
 const RELEASE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -40,19 +40,19 @@ pub(super) fn run(
     guardian: &Guardian,
     lock: &Lock,
     signals: &Signals,
-    loss: &Loss<'_>,
+    loss: &LossContext<'_>,
     hooks: &Hooks<'_>,
     report: &Report,
-) -> Result<Ended, Failure> {
-    let news = guardian.news()?;
+) -> Result<CommandExit, Failure> {
+    let notices = guardian.notices()?;
     let guard = lock.guard();
-    let mut orders: Vec<Order> = environment(lock).into_iter().map(variable).collect();
+    let mut requests: Vec<Request> = environment(lock).into_iter().map(variable).collect();
     let margin = loss.margin();
     let lease_end = end_of(guard, margin);
-    orders.push(Order::Start(lease_end));
-    guardian.tell(&orders);
+    requests.push(Request::Start(lease_end));
+    guardian.send(&requests);
     let (status, lost, stopped) = (None, false, false);
-    let watch = Watch {
+    let watch = Supervisor {
         program,
         guardian,
         guard,
@@ -60,51 +60,51 @@ pub(super) fn run(
         loss,
         hooks,
         report,
-        news,
+        notices,
         lease_end,
         margin,
         status,
         lost,
         stopped,
-        is_told_of_loss: false,
+        is_watching_lease: false,
     };
     watch.until_end()
 }
 
-struct Watch<'a> {
+struct Supervisor<'a> {
     program: &'a Program,
     guardian: &'a Guardian,
     guard: &'a Guard,
     signals: &'a Signals,
-    loss: &'a Loss<'a>,
+    loss: &'a LossContext<'a>,
     hooks: &'a Hooks<'a>,
     report: &'a Report,
-    news: Inbox,
+    notices: MessageReader,
     /// As the guardian knows it.
-    lease_end: Moment,
+    lease_end: BootInstant,
     margin: Duration,
     status: Option<ExitStatus>,
     lost: bool,
     /// We were, for a long time.
     stopped: bool,
     /// A thread waits for the loss.
-    is_told_of_loss: bool,
+    is_watching_lease: bool,
 }
 
-impl Watch<'_> {
-    fn until_end(mut self) -> Result<Ended, Failure> {
+impl Supervisor<'_> {
+    fn until_end(mut self) -> Result<CommandExit, Failure> {
         loop {
             self.wait();
             self.pass_signals();
-            let Some(news) = self.news.read() else {
+            let Some(notices) = self.notices.read() else {
                 end_orphans(self.loss.kill_after);
                 let message =
                     "the process that watched over the command was killed: the command was ended";
                 return Err(Failure::new(OTHER, message));
             };
-            for news in news {
-                if self.take(news)? {
-                    return Ok(Ended { status: self.status, lost: self.lost });
+            for notice in notices {
+                if self.handle(notice)? {
+                    return Ok(CommandExit { status: self.status, lost: self.lost });
                 }
             }
         }
@@ -113,17 +113,17 @@ impl Watch<'_> {
     /// Waits for something to do. Tells the guardian when the lease was renewed.
     fn wait(&mut self) {
         if self.lost {
-            return self.signals.wait(Some(self.news.line()), None);
+            return self.signals.wait(Some(self.notices.socket()), None);
         }
-        let patience = (self.lease_end.left() / LEASE_CHECK_DIVISOR).max(SHORTEST_LOOK);
-        let look_at = Moment::now().after(patience);
-        self.signals.wait(Some(self.news.line()), Some(patience));
-        self.stopped |= look_at.after(self.loss.stall()).left().is_zero();
-        if look_at.left().is_zero() {
+        let timeout = (self.lease_end.left() / LEASE_CHECK_DIVISOR).max(SHORTEST_CHECK_INTERVAL);
+        let check_at = BootInstant::now().after(timeout);
+        self.signals.wait(Some(self.notices.socket()), Some(timeout));
+        self.stopped |= check_at.after(self.loss.stall()).left().is_zero();
+        if check_at.left().is_zero() {
             self.watch_lease();
             if self.guard.is_valid() {
                 self.lease_end = end_of(self.guard, self.margin);
-                self.guardian.tell(&[Order::Lease(self.lease_end)]);
+                self.guardian.send(&[Request::Lease(self.lease_end)]);
             }
         }
     }
@@ -132,7 +132,7 @@ impl Watch<'_> {
     /// lost early by a renewal that is refused, and that comes later. Most commands have ended by
     /// then.
     fn watch_lease(&mut self) {
-        if std::mem::replace(&mut self.is_told_of_loss, true) {
+        if std::mem::replace(&mut self.is_watching_lease, true) {
             return;
         }
         let (lease, alarm) = (self.guard.lease(), self.guardian.alarm());
@@ -154,58 +154,58 @@ impl Watch<'_> {
                 reap();
                 continue;
             }
-            self.guardian.tell(&[Order::Signal(number)]);
-            if effect(number) == Effect::Stops {
-                signals::stop_here();
+            self.guardian.send(&[Request::Signal(number)]);
+            if default_action(number) == DefaultAction::Stops {
+                signals::suspend();
             }
         }
     }
 
     /// Returns whether that was the last word.
-    fn take(&mut self, news: News) -> Result<bool, Failure> {
-        match news {
-            News::Started => self.hooks.at_start(),
-            News::Lost(told) => {
+    fn handle(&mut self, notice: Notice) -> Result<bool, Failure> {
+        match notice {
+            Notice::Started => self.hooks.at_start(),
+            Notice::Lost(told) => {
                 self.lost = true;
                 let (on_lost, reason) = (self.loss.on_lost, self.reason());
-                self.report.say(&Event::Lost { on_lost, told, reason });
+                self.report.emit(&Event::Lost { on_lost, told, reason });
             }
-            News::Heard(number) => {
+            Notice::CheckSignal(number) => {
                 self.pass_signals();
-                self.guardian.tell(&[Order::Looked(number)]);
+                self.guardian.send(&[Request::SignalChecked(number)]);
             }
-            News::Refused(number) => self.report.say(&Event::Refused { number }),
-            News::TooLate => {
+            Notice::Refused(number) => self.report.emit(&Event::Refused { number }),
+            Notice::TooLate => {
                 self.lost = true;
-                self.report.say(&Event::TooLate { reason: self.reason() });
+                self.report.emit(&Event::TooLate { reason: self.reason() });
                 return Ok(true);
             }
-            News::Ended(raw) => self.status = Some(ExitStatus::from_raw(raw)),
-            News::NotStarted(error) => {
+            Notice::Ended(raw) => self.status = Some(ExitStatus::from_raw(raw)),
+            Notice::NotStarted(error) => {
                 return Err(not_started(&self.program.name, &io::Error::from_raw_os_error(error)));
             }
-            News::Done => return Ok(true),
+            Notice::Done => return Ok(true),
         }
         Ok(false)
     }
 
-    fn reason(&self) -> Reason {
+    fn reason(&self) -> LossReason {
         let fault = self.guard.lease().renewal_fault().map(|fault| fault.to_string());
         self.loss.reason(self.lease_end, self.stopped, fault)
     }
 }
 
-fn variable((name, value): (&str, OsString)) -> Order {
+fn variable((name, value): (&str, OsString)) -> Request {
     let mut pair = OsString::from(name);
     pair.push("=");
     pair.push(value);
-    Order::Environment(pair)
+    Request::Environment(pair)
 }
 
 /// When the lease ends, as far as the guardian is concerned: a little before, so that it is in time
 /// on a busy machine, too. The clock is read first: should we be stopped in between, the end is
 /// told too early, never too late.
-fn end_of(guard: &Guard, margin: Duration) -> Moment {
-    let now = Moment::now();
+fn end_of(guard: &Guard, margin: Duration) -> BootInstant {
+    let now = BootInstant::now();
     now.after(guard.remaining().saturating_sub(margin))
 }

@@ -11,4 +11,4 @@ pub(super) const UNCOMMON: [i32; 14] = [
 ];
 
 /// There is nothing to be left to another thread.
-pub(crate) fn leave() {}
+pub(crate) fn block_uncommon() {}

@@ -9,7 +9,7 @@ mod uncommon;
 #[cfg(target_os = "linux")]
 mod uncommon;
 
-pub(crate) use uncommon::leave as leave_uncommon;
+pub(crate) use uncommon::block_uncommon;
 
 use crate::exit::{Failure, OTHER};
 use nix::sys::signal::SigSet;
@@ -20,7 +20,7 @@ use signal_hook::consts::{
 };
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::SignalOnly;
-use signal_hook::low_level::{emulate_default_handler, raise};
+use signal_hook::low_level::raise;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -31,25 +31,24 @@ use std::time::{Duration, Instant};
 /// A command that got INT or QUIT, and has not ended after this time, goes on.
 const LONGEST_SHUTDOWN: Duration = Duration::from_secs(60);
 /// They ask a program to end.
-pub(crate) const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
+pub(crate) const TERMINATION_SIGNALS: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 /// What commonly ends a program that waits, and SIGCHLD.
-const WHILE_WAITING: [i32; 8] =
-    [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGALRM, SIGUSR1, SIGUSR2, SIGCHLD];
+const HANDLED: [i32; 8] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGALRM, SIGUSR1, SIGUSR2, SIGCHLD];
 
 /// What a signal does to a program that does not catch it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum DefaultAction {
     Ends,
     Stops,
     None,
 }
 
 /// What the signal does to a program that does not catch it.
-pub(crate) fn effect(number: i32) -> Effect {
+pub(crate) fn default_action(number: i32) -> DefaultAction {
     match number {
-        SIGCHLD | SIGCONT | SIGURG | SIGWINCH => Effect::None,
-        SIGTSTP | SIGTTIN | SIGTTOU => Effect::Stops,
-        _ => Effect::Ends,
+        SIGCHLD | SIGCONT | SIGURG | SIGWINCH => DefaultAction::None,
+        SIGTSTP | SIGTTIN | SIGTTOU => DefaultAction::Stops,
+        _ => DefaultAction::Ends,
     }
 }
 
@@ -63,10 +62,10 @@ pub(crate) fn name(number: i32) -> String {
 pub(crate) struct Signals {
     delivery: RefCell<SignalDelivery<UnixStream, SignalOnly>>,
     #[cfg(target_os = "linux")]
-    uncommon: Option<uncommon::Uncommon>,
+    uncommon: Option<uncommon::SignalQueue>,
     /// The signals that were ignored when we were started, as bits.
     ignored: u64,
-    asked_to_end: Cell<bool>,
+    got_termination_signal: Cell<bool>,
     was_terminated: Cell<bool>,
     interrupted: Cell<Option<Instant>>,
 }
@@ -74,16 +73,16 @@ pub(crate) struct Signals {
 impl Signals {
     /// Catches those that ask a program to end, from now on.
     pub(crate) fn catch() -> Result<Self, Failure> {
-        Self::with_handlers(&ENDING)
+        Self::with_handlers(&TERMINATION_SIGNALS)
     }
 
     /// Catches all that can be passed on, from now on. To be called on the thread that asks for
-    /// them; every other has to [`leave_uncommon`].
+    /// them; every other has to [`block_uncommon`].
     pub(crate) fn catch_all() -> Result<Self, Failure> {
-        let caught = Self::with_handlers(&WHILE_WAITING)?;
+        let caught = Self::with_handlers(&HANDLED)?;
         #[cfg(target_os = "linux")]
         let caught =
-            Self { uncommon: Some(uncommon::Uncommon::catch().map_err(failed)?), ..caught };
+            Self { uncommon: Some(uncommon::SignalQueue::catch().map_err(failed)?), ..caught };
         #[cfg(not(target_os = "linux"))]
         caught.handle(&uncommon::UNCOMMON)?;
         Ok(caught)
@@ -97,7 +96,7 @@ impl Signals {
             #[cfg(target_os = "linux")]
             uncommon: None,
             ignored: ignored(),
-            asked_to_end: Cell::default(),
+            got_termination_signal: Cell::default(),
             was_terminated: Cell::default(),
             interrupted: Cell::default(),
         };
@@ -126,8 +125,8 @@ impl Signals {
         #[cfg(target_os = "linux")]
         pending.extend(self.uncommon.iter().flat_map(|uncommon| uncommon.pending()));
         pending.retain(|number| self.is_wanted(*number));
-        for number in pending.iter().filter(|number| ENDING.contains(number)) {
-            self.asked_to_end.set(true);
+        for number in pending.iter().filter(|number| TERMINATION_SIGNALS.contains(number)) {
+            self.got_termination_signal.set(true);
             match *number {
                 SIGTERM => self.was_terminated.set(true),
                 // It may only ask to read a configuration again.
@@ -139,13 +138,13 @@ impl Signals {
     }
 
     /// Whether a signal has ever asked for the end.
-    pub(crate) fn asked_to_end(&self) -> bool {
-        self.asked_to_end.get()
+    pub(crate) fn got_termination_signal(&self) -> bool {
+        self.got_termination_signal.get()
     }
 
     /// Whether the command may be ending because a signal has told it to. One that goes on for long
     /// after INT or QUIT means something else by these, as a shell does.
-    pub(crate) fn is_told_to_end(&self) -> bool {
+    pub(crate) fn is_terminating(&self) -> bool {
         let is_ending = |since: Instant| since.elapsed() < LONGEST_SHUTDOWN;
         self.was_terminated.get() || self.interrupted.get().is_some_and(is_ending)
     }
@@ -156,15 +155,15 @@ impl Signals {
     }
 
     /// Waits until a signal comes, or `line` has something to be read, or the time is up.
-    pub(crate) fn wait(&self, line: Option<&UnixStream>, patience: Option<Duration>) {
+    pub(crate) fn wait(&self, line: Option<&UnixStream>, timeout: Option<Duration>) {
         let delivery = self.delivery.borrow();
         let mut lines = vec![reading(delivery.get_read().as_fd())];
         lines.extend(line.map(|line| reading(line.as_fd())));
         #[cfg(target_os = "linux")]
         lines.extend(self.uncommon.iter().map(|uncommon| reading(uncommon.fd())));
-        let patience = patience.and_then(|patience| Timespec::try_from(patience).ok());
+        let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
         // An error is a signal that has come meanwhile.
-        let _ = poll(&mut lines, patience.as_ref());
+        let _ = poll(&mut lines, timeout.as_ref());
     }
 }
 
@@ -188,7 +187,7 @@ fn ignored() -> u64 {
     let Ok(said) = shell.output() else { return 0 };
     let said = String::from_utf8_lossy(&said.stdout).into_owned();
     let trapped: Vec<i32> = said.lines().filter_map(|line| line.parse().ok()).collect();
-    let ignored = ENDING.iter().filter(|number| !trapped.contains(number));
+    let ignored = TERMINATION_SIGNALS.iter().filter(|number| !trapped.contains(number));
     ignored.fold(0, |mask, number| mask | 1 << (number - 1))
 }
 
@@ -200,21 +199,6 @@ pub(crate) fn mask_of(process: &str, kind: &str) -> u64 {
 }
 
 /// Stops this process, as a signal does that asks for it and is not caught.
-pub(crate) fn stop_here() {
+pub(crate) fn suspend() {
     let _ = raise(signal_hook::consts::SIGSTOP);
-}
-
-/// Ends this process by the signal, so that who started it sees that: a shell's loop ends by Ctrl-C
-/// only then. Returns where that cannot be.
-pub(crate) fn die_of(number: i32) {
-    if std::process::id() == 1 {
-        // The first process of a container cannot be ended by its own signal.
-        return;
-    }
-    // The core is the command's to leave, not ours.
-    let _ = nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_CORE, 0, 0);
-    let _ = SigSet::all().thread_unblock();
-    let _ = emulate_default_handler(number);
-    // One that has no handler has its effect at once.
-    let _ = raise(number);
 }

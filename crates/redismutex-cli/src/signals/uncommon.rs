@@ -1,18 +1,18 @@
 //! The signals that hardly ever come, some fifty. A handler for each would cost more than a short
 //! command does, so that Linux is asked to queue them: they are blocked, and read like a file.
 
-use super::WHILE_WAITING;
+use super::HANDLED;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
 /// What has come of them.
-pub(super) struct Uncommon(SignalFd);
+pub(super) struct SignalQueue(SignalFd);
 
-impl Uncommon {
+impl SignalQueue {
     pub(super) fn catch() -> io::Result<Self> {
-        leave();
+        block_uncommon();
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         Ok(Self(SignalFd::with_flags(&set(), flags)?))
     }
@@ -29,7 +29,7 @@ impl Uncommon {
 
 /// Leaves them to the thread that reads them. For every thread of the program: one that does not
 /// would die of them.
-pub(crate) fn leave() {
+pub(crate) fn block_uncommon() {
     let _ = set().thread_block();
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn leave() {
 fn set() -> SigSet {
     let mut set = SigSet::all();
     let faults = [Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE, Signal::SIGPIPE];
-    let handled = WHILE_WAITING.into_iter().filter_map(|number| Signal::try_from(number).ok());
+    let handled = HANDLED.into_iter().filter_map(|number| Signal::try_from(number).ok());
     handled.chain(faults).for_each(|signal| set.remove(signal));
     set
 }

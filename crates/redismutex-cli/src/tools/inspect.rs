@@ -1,14 +1,14 @@
 //! `redismutex inspect KEY`: all that is known of one lock.
 
-use super::json::Object;
-use super::output::Output;
-use super::words::{ago, holder_name, key_text, name, table};
+use super::json::JsonRecord;
+use super::output::Stdout;
+use super::table::{ago, key_text, table};
 use crate::args::InspectArgs;
 use crate::exit::Failure;
 use crate::report::last_run;
-use crate::report::wait_line::settling;
+use crate::report::wait_status::settling;
 use crate::server::connect;
-use crate::text::span;
+use crate::text::{client_name, holder_name, span};
 use redismutex::Inspection;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
@@ -17,16 +17,16 @@ use std::os::unix::ffi::OsStrExt as _;
 pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
     let seen = connect(&args.server)?.inspect(key)?;
-    let mut out = Output::new();
+    let mut out = Stdout::new();
     if args.json {
-        Object::inspected(key, &seen).write(&mut out)?;
+        JsonRecord::inspected(key, &seen).write(&mut out)?;
     } else {
-        people(&mut out, key, &seen)?;
+        write_text(&mut out, key, &seen)?;
     }
     Ok(0)
 }
 
-fn people(out: &mut dyn Write, key: &[u8], seen: &Inspection) -> io::Result<()> {
+fn write_text(out: &mut dyn Write, key: &[u8], seen: &Inspection) -> io::Result<()> {
     let mut lines = vec![("key", key_text(key))];
     match &seen.holder {
         None => {
@@ -61,7 +61,7 @@ fn people(out: &mut dyn Write, key: &[u8], seen: &Inspection) -> io::Result<()> 
 
     let waiters = seen.waiters.iter().enumerate().map(|(place, waiter)| {
         let since = format!("for {}", ago(waiter.since, seen.server_time));
-        vec![format!("{:>5}.", place + 1), name(waiter.label.as_deref(), true), since]
+        vec![format!("{:>5}.", place + 1), client_name(waiter.label.as_deref(), true), since]
     });
     table(out, &waiters.collect::<Vec<_>>())?;
     let unlisted = seen.waiting.saturating_sub(seen.waiters.len() as u64);

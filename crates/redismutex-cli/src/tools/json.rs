@@ -4,10 +4,9 @@
 //! `server_time_ms` is Unix time by the server's clock. No owner token is in them: that proves
 //! ownership. `age`, `remaining`, `since` and `time` are in seconds, and deprecated.
 
-use super::locks::{Row, Run};
-use super::words::unix_seconds;
-use crate::report::json::{Key, harmless};
-use crate::report::last_run::{self, unix_ms};
+use super::locks::{LockRow, RunRecord};
+use crate::report::json::{Key, escape_controls, millis, unix_ms, unix_seconds};
+use crate::report::last_run;
 use redismutex::Inspection;
 use serde::Serialize;
 use std::io::{self, Write};
@@ -16,7 +15,7 @@ use std::time::Duration;
 /// Everything that the commands that look print with `--json`.
 #[derive(Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub(super) enum Object {
+pub(super) enum JsonRecord {
     /// `ls`: a lock that is held.
     Listed {
         #[serde(flatten)]
@@ -33,7 +32,7 @@ pub(super) enum Object {
     Ran {
         #[serde(flatten)]
         key: Key,
-        last_run: last_run::Told,
+        last_run: last_run::LastRunJson,
         server_time_ms: u64,
     },
     /// `ls`: the server may have forgotten grants, and grants no free lock for that long.
@@ -45,7 +44,7 @@ pub(super) enum Object {
         holder: Option<InspectedHolder>,
         waiting: u64,
         waiters: Vec<Waiter>,
-        last_run: Option<last_run::Told>,
+        last_run: Option<last_run::LastRunJson>,
         settles_ms: Option<u64>,
         server_time_ms: u64,
         time: f64,
@@ -78,8 +77,8 @@ pub(super) struct Waiter {
     since: f64,
 }
 
-impl Object {
-    pub(super) fn listed(row: &Row) -> Self {
+impl JsonRecord {
+    pub(super) fn listed(row: &LockRow) -> Self {
         let holder = Holder {
             label: row.label.clone(),
             held_ms: row.age.map(millis),
@@ -98,10 +97,10 @@ impl Object {
         }
     }
 
-    pub(super) fn ran(run: &Run) -> Self {
+    pub(super) fn ran(run: &RunRecord) -> Self {
         Self::Ran {
             key: Key::of(&run.key),
-            last_run: last_run::Told::of(&run.last),
+            last_run: last_run::LastRunJson::of(&run.last),
             server_time_ms: unix_ms(run.server_time),
         }
     }
@@ -133,7 +132,7 @@ impl Object {
             holder,
             waiting: seen.waiting,
             waiters: waiters.collect(),
-            last_run: seen.last_run.as_ref().map(last_run::Told::of),
+            last_run: seen.last_run.as_ref().map(last_run::LastRunJson::of),
             settles_ms: seen.settles.map(millis),
             server_time_ms: unix_ms(seen.server_time),
             time: unix_seconds(seen.server_time),
@@ -142,10 +141,6 @@ impl Object {
 
     /// Writes it on a line of its own.
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{}", harmless(&serde_json::to_string(self)?))
+        writeln!(out, "{}", escape_controls(&serde_json::to_string(self)?))
     }
-}
-
-fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }

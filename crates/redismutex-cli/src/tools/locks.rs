@@ -1,19 +1,19 @@
 //! Which locks there are, and what each is.
 
-use super::scan::{QUESTIONS_PER_BATCH, Server, servers};
-use super::words::name;
+use super::scan::{COMMANDS_PER_BATCH, Server, servers};
 use crate::exit::Failure;
+use crate::text::client_name;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Inspection, LastRun};
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 /// The key of a lock that nobody takes.
-const UNUSED: &[u8] = b"redismutex:unused";
+const PROBE_KEY: &[u8] = b"redismutex:unused";
 
 /// One lock that somebody holds.
 #[derive(Clone, Debug)]
-pub(crate) struct Row {
+pub(crate) struct LockRow {
     /// Its key.
     pub(crate) key: Vec<u8>,
     /// What the holder said of itself.
@@ -32,7 +32,7 @@ pub(crate) struct Row {
     pub(crate) server_time: SystemTime,
 }
 
-impl Row {
+impl LockRow {
     /// `None` where nobody holds it.
     fn of(key: Vec<u8>, seen: Inspection) -> Option<Self> {
         let Inspection { holder, waiting, waiters, server_time, .. } = seen;
@@ -52,13 +52,13 @@ impl Row {
 
     /// The holder by its label.
     pub(crate) fn holder(&self) -> String {
-        name(self.label.as_deref(), self.fence.is_some())
+        client_name(self.label.as_deref(), self.fence.is_some())
     }
 }
 
 /// The last run of a key of `once`.
 #[derive(Clone, Debug)]
-pub(super) struct Run {
+pub(super) struct RunRecord {
     pub(super) key: Vec<u8>,
     pub(super) last: LastRun,
     /// The server's clock when it was seen.
@@ -67,36 +67,39 @@ pub(super) struct Run {
 
 /// What was seen at one look, by key.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Look {
+pub(crate) struct Snapshot {
     /// The locks that are held.
-    pub(crate) locks: Vec<Row>,
+    pub(crate) locks: Vec<LockRow>,
     /// The last runs of `once`, where they were looked for.
-    pub(super) runs: Vec<Run>,
+    pub(super) runs: Vec<RunRecord>,
     /// The server grants no free lock for that long: it may have forgotten grants.
     pub(crate) settles: Option<Duration>,
 }
 
 /// The locks that are held: all that redismutex granted, or, with a pattern, all strings whose key
 /// matches it, so that the locks of plain `SET NX` clients are among them.
-pub(crate) fn locks(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Look, Failure> {
+pub(crate) fn locks(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Snapshot, Failure> {
     let mut keys = BTreeSet::new();
     for server in servers(mutex)? {
         keys.extend(held(&server, pattern)?);
     }
-    Ok(look(mutex, keys)?)
+    Ok(snapshot(mutex, keys)?)
 }
 
 /// The same, and the last runs of `once`.
-pub(super) fn locks_and_runs(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Look, Failure> {
-    let (look, failure) = reachable_locks_and_runs(mutex, pattern)?;
-    failure.map_or(Ok(look), Err)
+pub(super) fn locks_and_runs(
+    mutex: &RedisMutex,
+    pattern: Option<&[u8]>,
+) -> Result<Snapshot, Failure> {
+    let (snapshot, failure) = reachable_locks_and_runs(mutex, pattern)?;
+    failure.map_or(Ok(snapshot), Err)
 }
 
 /// The same of the shards that answer, with the error of one that does not.
 pub(super) fn reachable_locks_and_runs(
     mutex: &RedisMutex,
     pattern: Option<&[u8]>,
-) -> Result<(Look, Option<Failure>), Failure> {
+) -> Result<(Snapshot, Option<Failure>), Failure> {
     let (mut keys, mut failure) = (BTreeSet::new(), None);
     for server in servers(mutex)? {
         match server.held_or_ran(pattern) {
@@ -107,30 +110,31 @@ pub(super) fn reachable_locks_and_runs(
     match failure {
         // An empty list would say that no lock is held.
         Some(error) if keys.is_empty() => Err(error),
-        failure => Ok((look(mutex, keys)?, failure)),
+        failure => Ok((snapshot(mutex, keys)?, failure)),
     }
 }
 
-fn look(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Look, Error> {
+fn snapshot(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Snapshot, Error> {
     let all = inspect(mutex, keys)?;
-    let mut look = Look::default();
+    let mut snapshot = Snapshot::default();
     if all.is_empty() {
-        look.settles = settles(mutex);
+        snapshot.settles = settles(mutex);
     }
     for (key, seen) in all {
         let server_time = seen.server_time;
-        let run = seen.last_run.clone().map(|last| Run { key: key.clone(), last, server_time });
-        look.runs.extend(run);
-        look.settles = look.settles.max(seen.settles);
-        look.locks.extend(Row::of(key, seen));
+        let run =
+            seen.last_run.clone().map(|last| RunRecord { key: key.clone(), last, server_time });
+        snapshot.runs.extend(run);
+        snapshot.settles = snapshot.settles.max(seen.settles);
+        snapshot.locks.extend(LockRow::of(key, seen));
     }
-    Ok(look)
+    Ok(snapshot)
 }
 
 /// For how long the server grants no free lock.
 pub(super) fn settles(mutex: &RedisMutex) -> Option<Duration> {
     // Any lock tells it. Not every user may look at this one.
-    mutex.inspect(UNUSED).ok()?.settles
+    mutex.inspect(PROBE_KEY).ok()?.settles
 }
 
 fn held(server: &Server, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Failure> {
@@ -148,7 +152,7 @@ fn inspect(
     let keys: Vec<Vec<u8>> = keys.into_iter().collect();
     let mut all = Vec::with_capacity(keys.len());
     let mut refused = None;
-    for batch in keys.chunks(QUESTIONS_PER_BATCH) {
+    for batch in keys.chunks(COMMANDS_PER_BATCH) {
         for (key, seen) in batch.iter().zip(mutex.inspect_all(batch)?) {
             match seen {
                 Ok(seen) => all.push((key.clone(), seen)),

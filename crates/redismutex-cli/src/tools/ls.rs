@@ -1,15 +1,15 @@
 //! `redismutex ls`: who holds what, since when, for how long yet, and how many wait; and the last
 //! runs of `once`.
 
-use super::json::Object;
-use super::locks::{Look, Row, Run, locks_and_runs, reachable_locks_and_runs};
-use super::looks::Looks;
-use super::output::{Output, print_error};
-use super::words::{ago, key_text, left, table, table_width};
+use super::json::JsonRecord;
+use super::locks::{LockRow, RunRecord, Snapshot, locks_and_runs, reachable_locks_and_runs};
+use super::output::Stdout;
+use super::poller::Poller;
+use super::table::{ago, key_text, left, table, table_width};
 use crate::args::LsArgs;
-use crate::exit::Failure;
+use crate::exit::{Failure, print_error};
 use crate::report::last_run;
-use crate::report::wait_line::settling;
+use crate::report::wait_status::settling;
 use crate::server::connect;
 use crate::text;
 use redismutex::blocking::RedisMutex;
@@ -41,31 +41,31 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     let mutex = connect(&args.server)?;
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
     // What is wrong from the start ends the command; what comes later may pass.
-    let (look, failure) = reachable_locks_and_runs(&mutex, pattern.as_deref())?;
+    let (snapshot, failure) = reachable_locks_and_runs(&mutex, pattern.as_deref())?;
     let in_place = args.watch.is_some() && !args.json && text::is_interactive(&io::stdout());
-    let mut list = List { out: Output::new(), json: args.json, in_place, told: None };
-    list.show(&look)?;
+    let mut list = List { out: Stdout::new(), json: args.json, in_place, last_warning: None };
+    list.show(&snapshot)?;
     if let Some(error) = failure {
         print_error("the list is incomplete");
         return Err(error);
     }
     match args.watch {
-        Some(pause) => watch(mutex, pattern, pause, list, look),
+        Some(pause) => watch(mutex, pattern, pause, list, snapshot),
         None => Ok(0),
     }
 }
 
 /// Lists again and again where the screen cannot be drawn on.
 #[cfg(feature = "top")]
-pub(super) fn watch_plainly(
+pub(super) fn watch_as_text(
     mutex: RedisMutex,
     pattern: Option<Vec<u8>>,
     pause: Duration,
 ) -> Result<u8, Failure> {
-    let look = locks_and_runs(&mutex, pattern.as_deref())?;
-    let mut list = List { out: Output::new(), json: false, in_place: false, told: None };
-    list.show(&look)?;
-    watch(mutex, pattern, pause, list, look)
+    let snapshot = locks_and_runs(&mutex, pattern.as_deref())?;
+    let mut list = List { out: Stdout::new(), json: false, in_place: false, last_warning: None };
+    list.show(&snapshot)?;
+    watch(mutex, pattern, pause, list, snapshot)
 }
 
 /// Goes on until its reader goes away, even if the server is down.
@@ -74,86 +74,86 @@ fn watch(
     pattern: Option<Vec<u8>>,
     pause: Duration,
     mut list: List,
-    mut look: Look,
+    mut snapshot: Snapshot,
 ) -> Result<u8, Failure> {
-    let (mut seen, mut trouble) = (Instant::now(), None);
+    let (mut seen, mut error_text) = (Instant::now(), None);
     sleep(pause);
-    let looks = Looks::start(pause, move || locks_and_runs(&mutex, pattern.as_deref()))?;
+    let poller = Poller::start(pause, move || locks_and_runs(&mutex, pattern.as_deref()))?;
     loop {
-        match looks.next_within(AGE_SHOWN_EVERY) {
+        match poller.next_within(AGE_SHOWN_EVERY) {
             Some(Ok(fresh)) => {
-                (look, seen, trouble) = (fresh, Instant::now(), None);
-                list.again(&look)?;
+                (snapshot, seen, error_text) = (fresh, Instant::now(), None);
+                list.again(&snapshot)?;
                 continue;
             }
-            Some(Err(error)) => trouble = Some(error.message),
-            None if trouble.is_none() && seen.elapsed() < pause + STALE_AFTER => continue,
+            Some(Err(error)) => error_text = Some(error.message),
+            None if error_text.is_none() && seen.elapsed() < pause + STALE_AFTER => continue,
             None => {}
         }
-        let why = trouble.as_deref().unwrap_or("the server does not answer");
-        list.is_old(&look, seen.elapsed(), why)?;
+        let why = error_text.as_deref().unwrap_or("the server does not answer");
+        list.show_stale(&snapshot, seen.elapsed(), why)?;
     }
 }
 
 /// Where the locks are listed, and how.
 struct List {
-    out: Output,
+    out: Stdout,
     json: bool,
     /// The list stays where it is, as with watch(1).
     in_place: bool,
     /// When trouble was last told in a log.
-    told: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 impl List {
-    fn again(&mut self, look: &Look) -> io::Result<()> {
-        self.told = None;
+    fn again(&mut self, snapshot: &Snapshot) -> io::Result<()> {
+        self.last_warning = None;
         if !self.in_place && !self.json {
             writeln!(self.out)?;
         }
-        self.show(look)
+        self.show(snapshot)
     }
 
-    fn show(&mut self, look: &Look) -> io::Result<()> {
+    fn show(&mut self, snapshot: &Snapshot) -> io::Result<()> {
         if self.in_place {
             // Home and clear.
             write!(self.out, "\x1b[H\x1b[2J")?;
         }
         let out = &mut self.out;
         if self.json {
-            look.locks.iter().try_for_each(|row| Object::listed(row).write(out))?;
-            look.runs.iter().try_for_each(|run| Object::ran(run).write(out))?;
-            look.settles.iter().try_for_each(|left| Object::settling(*left).write(out))?;
+            snapshot.locks.iter().try_for_each(|row| JsonRecord::listed(row).write(out))?;
+            snapshot.runs.iter().try_for_each(|run| JsonRecord::ran(run).write(out))?;
+            snapshot.settles.iter().try_for_each(|left| JsonRecord::settling(*left).write(out))?;
         } else {
-            write_table(out, locks(&look.locks))?;
-            if !look.runs.is_empty() {
+            write_table(out, locks(&snapshot.locks))?;
+            if !snapshot.runs.is_empty() {
                 writeln!(out)?;
-                write_table(out, last_runs(&look.runs))?;
+                write_table(out, last_runs(&snapshot.runs))?;
             }
-            look.settles.iter().try_for_each(|left| writeln!(out, "\n{}", settling(*left)))?;
+            snapshot.settles.iter().try_for_each(|left| writeln!(out, "\n{}", settling(*left)))?;
         }
         self.out.flush()
     }
 
     /// Says that the locks shown are those of `age` ago, and why.
-    fn is_old(&mut self, look: &Look, age: Duration, why: &str) -> io::Result<()> {
+    fn show_stale(&mut self, snapshot: &Snapshot, age: Duration, why: &str) -> io::Result<()> {
         let sentence = format!("as of {} ago: {}", text::span(age), text::escaped(why));
         if !self.in_place {
-            if self.told.is_none_or(|when| when.elapsed() >= REPEAT_INTERVAL) {
+            if self.last_warning.is_none_or(|when| when.elapsed() >= REPEAT_INTERVAL) {
                 print_error(&sentence);
-                self.told = Some(Instant::now());
+                self.last_warning = Some(Instant::now());
             }
             return Ok(());
         }
-        self.show(look)?;
+        self.show(snapshot)?;
         writeln!(self.out, "\n{sentence}")?;
         self.out.flush()
     }
 }
 
 /// A line for each lock.
-fn locks(rows: &[Row]) -> Vec<[String; 6]> {
-    let cells = |row: &Row| {
+fn locks(rows: &[LockRow]) -> Vec<[String; 6]> {
+    let cells = |row: &LockRow| {
         [
             key_text(&row.key),
             row.holder(),
@@ -168,8 +168,8 @@ fn locks(rows: &[Row]) -> Vec<[String; 6]> {
 }
 
 /// A line for the last run of each key of `once`.
-fn last_runs(runs: &[Run]) -> Vec<[String; 6]> {
-    let cells = |Run { key, last, server_time }: &Run| {
+fn last_runs(runs: &[RunRecord]) -> Vec<[String; 6]> {
+    let cells = |RunRecord { key, last, server_time }: &RunRecord| {
         let code = last.exit_code.map(|code| code.to_string());
         [
             key_text(key),
@@ -189,18 +189,18 @@ fn last_runs(runs: &[Run]) -> Vec<[String; 6]> {
 fn write_table(out: &mut dyn Write, lines: Vec<[String; 6]>) -> io::Result<()> {
     let mut lines: Vec<Vec<String>> = lines.into_iter().map(Vec::from).collect();
     if let Some((Width(room), _)) = terminal_size_of(io::stdout()) {
-        keep_to(&mut lines, room.into());
+        fit_to_width(&mut lines, room.into());
     }
     table(out, &lines)
 }
 
-fn keep_to(lines: &mut [Vec<String>], room: usize) {
+fn fit_to_width(lines: &mut [Vec<String>], room: usize) {
     let beyond = |lines: &[Vec<String>]| table_width(lines).saturating_sub(room);
     if beyond(lines) > 0 {
         lines.iter_mut().for_each(|line| line.truncate(5));
     }
     // Labels give way before keys do.
-    fit(lines, 1, room, SHORTEST_LABEL, text::fit_begin);
+    fit(lines, 1, room, SHORTEST_LABEL, text::fit_start);
     fit(lines, 0, room, SHORTEST_KEY, text::fit);
 }
 
@@ -235,7 +235,7 @@ mod tests {
         };
         for (room, has_fence) in [(100, true), (80, false), (60, false), (40, false)] {
             let mut lines = vec![line("deploy/production", "1797631277949554"); 2];
-            keep_to(&mut lines, room);
+            fit_to_width(&mut lines, room);
             assert!(table_width(&lines) <= room, "{lines:?}");
             let key = if room == 40 { "deploy…uction" } else { "deploy/production" };
             assert!(lines[1][0] == key && lines[1][1].starts_with("web-1:7 d"), "{lines:?}");

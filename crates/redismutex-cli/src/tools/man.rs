@@ -1,6 +1,6 @@
 //! `redismutex man`: the manual pages, from the same descriptions as `--help`.
 
-use super::output::Output;
+use super::output::Stdout;
 use crate::args::{ManArgs, command_line, examples};
 use crate::exit::{self, Failure, OTHER};
 use clap::Command;
@@ -42,7 +42,7 @@ pub(crate) fn run(args: &ManArgs) -> Result<u8, Failure> {
             .find(|command| command.get_name() == wanted)
             .ok_or_else(|| Failure::usage(format!("there is no command `{wanted}`")))?,
     };
-    let mut out = Output::new();
+    let mut out = Stdout::new();
     out.write_all(&page(command)?)?;
     out.flush()?;
     Ok(0)

@@ -9,15 +9,15 @@ pub(crate) mod exporter;
 pub(crate) mod inspect;
 mod json;
 mod locks;
-mod looks;
 pub(crate) mod ls;
 pub(crate) mod man;
 mod output;
 #[cfg(feature = "pictures")]
 pub(crate) mod pictures;
+mod poller;
 pub(crate) mod release;
 mod scan;
+mod table;
 #[cfg(feature = "top")]
 pub(crate) mod top;
 pub(crate) mod wait;
-mod words;

@@ -1,11 +1,12 @@
 //! `redismutex release --force KEY`: takes a lock away from its holder. For emergencies.
 
-use super::output::Output;
-use super::words::{holder_name, key_text};
+use super::output::Stdout;
+use super::table::key_text;
 use crate::args::ReleaseArgs;
 use crate::exit::{BUSY, Failure, OTHER};
 use crate::hold::release::{release_local, release_of};
 use crate::server::connect;
+use crate::text::holder_name;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -27,21 +28,21 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
         return crate::hold::release::release(&mutex, key, value);
     }
     let name = key_text(key);
-    let mut out = Output::new();
+    let mut out = Stdout::new();
     let mut is_first = true;
     while let Some(holder) = mutex.holder(key)? {
-        let who = holder_name(&holder);
+        let owner = holder_name(&holder);
         if !is_first {
             writeln!(out, "{name} has changed hands meanwhile")?;
             out.flush()?;
         }
-        if !args.yes && !agreed(&name, &who)? {
-            writeln!(out, "{name} stays with {who}")?;
+        if !args.yes && !confirm(&name, &owner)? {
+            writeln!(out, "{name} stays with {owner}")?;
             return Ok(NOT_RELEASED);
         }
         // No owner token is empty.
         if !holder.value.is_empty() && release_of(&mutex, key, &holder.value)? {
-            writeln!(out, "released {name}, held by {who}")?;
+            writeln!(out, "released {name}, held by {owner}")?;
             return Ok(0);
         }
         // Shown with a substitute for what is no text, it would never be the same.
@@ -56,18 +57,18 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
     Ok(NOT_RELEASED)
 }
 
-fn agreed(name: &str, holder: &str) -> Result<bool, Failure> {
-    let person = io::stdin();
-    if !person.is_terminal() {
+fn confirm(name: &str, holder: &str) -> Result<bool, Failure> {
+    let stdin = io::stdin();
+    if !stdin.is_terminal() {
         return Err(Failure::usage(format!(
             "{name} is held by {holder}; there is no terminal to ask on: say --yes"
         )));
     }
     // Not on standard output, which may go to a file.
-    let mut question = io::stderr().lock();
-    write!(question, "{name} is held by {holder}, who may be at work. Take it away? [y/N] ")?;
-    question.flush()?;
+    let mut prompt = io::stderr().lock();
+    write!(prompt, "{name} is held by {holder}, who may be at work. Take it away? [y/N] ")?;
+    prompt.flush()?;
     let mut answer = String::new();
-    person.read_line(&mut answer)?;
+    stdin.read_line(&mut answer)?;
     Ok(matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }

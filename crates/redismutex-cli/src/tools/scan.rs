@@ -26,7 +26,7 @@ const KEYS_PER_EXTRA_STEP: usize = 100;
 const MAX_SCAN_MIB: usize = 256;
 const BYTES_PER_KEY: usize = 64;
 /// How many questions leave together.
-pub(super) const QUESTIONS_PER_BATCH: usize = 500;
+pub(super) const COMMANDS_PER_BATCH: usize = 500;
 /// How many keys the first EXISTS covers, and into how many groups one is split where some are
 /// held.
 const KEYS_PER_EXISTS: usize = 1000;
@@ -86,7 +86,7 @@ impl Server {
         let mut groups: Vec<&[Vec<u8>]> = keys.chunks(KEYS_PER_EXISTS).collect();
         let (mut held, mut refused, mut may_count) = (BTreeSet::new(), Vec::new(), false);
         while !groups.is_empty() {
-            let counts = self.ask_all(&groups, |group| {
+            let counts = self.pipeline(&groups, |group| {
                 [&b"EXISTS"[..]].into_iter().chain(group.iter().map(Vec::as_slice)).collect()
             })?;
             let mut mixed = Vec::new();
@@ -116,7 +116,7 @@ impl Server {
         let mut keys = self.scan(&[b"MATCH", pattern, b"TYPE", b"string"])?;
         keys.retain(|key| !key.starts_with(COMPANION));
         let keys: Vec<Vec<u8>> = keys.into_iter().collect();
-        let lengths = self.ask_all(&keys, |key| vec![b"STRLEN", key])?;
+        let lengths = self.pipeline(&keys, |key| vec![b"STRLEN", key])?;
         // As above: a user who may ask for no length at all shall see the locks all the same.
         let may_ask = lengths.iter().any(Result::is_ok);
         let is_short = |length| match length {
@@ -132,16 +132,16 @@ impl Server {
     }
 
     /// The answers to one question about each of `subjects`, a batch at a time.
-    fn ask_all<'a, T>(
+    fn pipeline<'a, T>(
         &self,
         subjects: &'a [T],
-        question: impl Fn(&'a T) -> Vec<&'a [u8]>,
+        command: impl Fn(&'a T) -> Vec<&'a [u8]>,
     ) -> Result<Vec<Result<Value, Error>>, Error> {
-        let mut answers = Vec::with_capacity(subjects.len());
-        for batch in subjects.chunks(QUESTIONS_PER_BATCH) {
-            answers.extend(self.0.commands(&batch.iter().map(&question).collect::<Vec<_>>())?);
+        let mut replies = Vec::with_capacity(subjects.len());
+        for batch in subjects.chunks(COMMANDS_PER_BATCH) {
+            replies.extend(self.0.commands(&batch.iter().map(&command).collect::<Vec<_>>())?);
         }
-        Ok(answers)
+        Ok(replies)
     }
 
     /// The keys of this database that `filter` lets through; SCAN may tell one twice.

@@ -1,12 +1,12 @@
 //! `redismutex wait KEY`: until nobody holds it. Takes no lock and joins no queue.
 
-use super::looks::Looks;
-use super::words::key_text;
+use super::poller::Poller;
+use super::table::key_text;
 use crate::args::WaitArgs;
 use crate::exit::{self, Failure};
 use crate::report::Report;
-use crate::report::wait_line::Line;
-use crate::run::acquire::check_nesting;
+use crate::report::wait_status::WaitStatus;
+use crate::run::check_nesting;
 use crate::server::connect;
 use crate::signals::Signals;
 use redismutex::{Error, Inspection};
@@ -18,9 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a signal may wait to be seen.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A shorter wait is not worth a line, and the line is renewed this often.
-const SECOND: Duration = Duration::from_secs(1);
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-type Look = Result<Inspection, Error>;
+type Sample = Result<Inspection, Error>;
 
 /// Blocks until nobody holds the lock, or the time is up, or a signal comes.
 pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
@@ -32,46 +32,48 @@ pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
     // From here on a signal must not leave the line behind.
     let signals = Signals::catch()?;
     let key = args.key.as_bytes().to_vec();
-    let looks = Looks::start(POLL_INTERVAL, move || mutex.inspect(&key))?;
-    let code = until_free(args, &looks, &signals, &report);
+    let poller = Poller::start(POLL_INTERVAL, move || mutex.inspect(&key))?;
+    let code = until_free(args, &poller, &signals, &report);
     report.end_waiting();
     code
 }
 
 fn until_free(
     args: &WaitArgs,
-    looks: &Looks<Look>,
+    poller: &Poller<Sample>,
     signals: &Signals,
     report: &Report,
 ) -> Result<u8, Failure> {
     let name = key_text(args.key.as_bytes());
-    let (began, mut last, mut shown) = (Instant::now(), None::<Look>, None::<Instant>);
+    let (began, mut last, mut shown) = (Instant::now(), None::<Sample>, None::<Instant>);
     loop {
         if let Some(number) = signals.ending() {
             return Ok(exit::of_signal(number));
         }
         let left = args.wait.map(|wait| wait.saturating_sub(began.elapsed()));
         // Not before it was looked once, however short the time.
-        if let Some(look) = last.take_if(|_| left == Some(Duration::ZERO)) {
-            return look.map(|_| args.conflict_exit_code).map_err(Failure::from);
+        if let Some(sample) = last.take_if(|_| left == Some(Duration::ZERO)) {
+            return sample.map(|_| args.conflict_exit_code).map_err(Failure::from);
         }
-        let look = looks.next_within(
+        let sample = poller.next_within(
             left.unwrap_or(SIGNAL_POLL_INTERVAL)
                 .clamp(Duration::from_millis(1), SIGNAL_POLL_INTERVAL),
         );
-        match look {
+        match sample {
             // A server that settles may have forgotten a holder.
             Some(Ok(Inspection { holder: None, settles: None, .. })) => return Ok(0),
             // A server that restarts is back soon, as for those who wait to get the lock.
             Some(Err(error)) if !matches!(error, Error::Unavailable { .. }) => {
                 return Err(error.into());
             }
-            Some(look) => last = Some(look),
+            Some(sample) => last = Some(sample),
             None => {}
         }
-        let is_due = shown.is_none_or(|when| when.elapsed() >= SECOND);
-        if let (Some(look), true) = (&last, is_due && !args.quiet && began.elapsed() >= SECOND) {
-            report.waiting(&Line::of(&name, None, look));
+        let is_due = shown.is_none_or(|when| when.elapsed() >= STATUS_INTERVAL);
+        if let (Some(sample), true) =
+            (&last, is_due && !args.quiet && began.elapsed() >= STATUS_INTERVAL)
+        {
+            report.waiting(&WaitStatus::of(&name, None, sample));
             shown = Some(Instant::now());
         }
     }

@@ -1,9 +1,8 @@
 //! The command at work: its start, its signals, its end.
 
-use super::family::{Family, group_is_alive, is_known};
+use crate::process::{ProcessSet, group_is_alive, has_procfs, signal_to};
 use crate::signals;
 use nix::libc::{ENOEXEC, SIGCONT, SIGKILL, SIGTERM};
-use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::process::{WaitOptions, wait};
 use std::ffi::OsString;
@@ -14,7 +13,7 @@ use std::process::{Command, Stdio};
 
 /// The command to run.
 #[derive(Default)]
-pub(super) struct Call {
+pub(super) struct JobSpec {
     pub(super) file: OsString,
     /// As the user called it.
     pub(super) name: OsString,
@@ -29,27 +28,27 @@ pub(super) struct Job {
     /// the system does not list processes, and no terminal is there to be shared.
     leads_group: bool,
     status: Option<i32>,
-    family: Family,
+    processes: ProcessSet,
 }
 
 impl Job {
-    pub(super) fn start(call: &mut Call) -> io::Result<Self> {
-        let leads_group = !is_known() && std::fs::File::open("/dev/tty").is_err();
-        let input = call.input.take();
-        let mut command = Command::new(&call.file);
-        command.arg0(&call.name).args(&call.args);
-        let started = spawn(&mut command, call, &input, leads_group);
+    pub(super) fn start(spec: &mut JobSpec) -> io::Result<Self> {
+        let leads_group = !has_procfs() && std::fs::File::open("/dev/tty").is_err();
+        let input = spec.input.take();
+        let mut command = Command::new(&spec.file);
+        command.arg0(&spec.name).args(&spec.args);
+        let started = spawn(&mut command, spec, &input, leads_group);
         let started = started.or_else(|error| {
             if error.raw_os_error() != Some(ENOEXEC) {
                 return Err(error);
             }
             // A script without an interpreter line: as every shell has it.
             let mut command = Command::new("/bin/sh");
-            command.arg(&call.file).args(&call.args);
-            spawn(&mut command, call, &input, leads_group)
+            command.arg(&spec.file).args(&spec.args);
+            spawn(&mut command, spec, &input, leads_group)
         });
         let pid = Pid::from_raw(started?.id().cast_signed());
-        Ok(Self { pid, leads_group, status: None, family: Family::default() })
+        Ok(Self { pid, leads_group, status: None, processes: ProcessSet::default() })
     }
 
     /// Asks the system about every child that has ended, those included that lost their parents and
@@ -87,7 +86,7 @@ impl Job {
 
     /// Notes what is to end with the command. To be called before the signal is sent.
     pub(super) fn gather(&mut self) {
-        self.family.join(self.pid);
+        self.processes.join(self.pid);
     }
 
     /// Sends the command and all that it has started a signal that asks for the end.
@@ -97,7 +96,7 @@ impl Job {
         }
         self.gather();
         let sent = self.signal(number);
-        self.family.signal(number);
+        self.processes.signal(number);
         sent
     }
 
@@ -114,17 +113,17 @@ impl Job {
 
     /// Whether anything that was told to end with it is still there after its own end.
     pub(super) fn left_something(&self) -> bool {
-        if self.leads_group { group_is_alive(self.pid) } else { self.family.is_alive() }
+        if self.leads_group { group_is_alive(self.pid) } else { self.processes.is_alive() }
     }
 }
 
 fn spawn(
     command: &mut Command,
-    call: &Call,
+    spec: &JobSpec,
     input: &Option<OwnedFd>,
     leads_group: bool,
 ) -> io::Result<std::process::Child> {
-    command.envs(call.environment.iter().map(|(name, value)| (name, value)));
+    command.envs(spec.environment.iter().map(|(name, value)| (name, value)));
     if let Some(input) = input {
         command.stdin(Stdio::from(input.try_clone()?));
     }
@@ -132,21 +131,4 @@ fn spawn(
         command.process_group(0);
     }
     command.spawn()
-}
-
-/// Sends a signal of any number. What has ended needs none.
-pub(super) fn signal_to(to: Pid, number: i32) -> nix::Result<()> {
-    let sent = match Signal::try_from(number) {
-        Ok(signal) => kill(to, signal),
-        // The safe libraries have no names for real-time signals; every shell has numbers.
-        Err(_) => {
-            let script = format!("kill -{number} {to} 2>/dev/null");
-            let _ = Command::new("/bin/sh").args(["-c", &script]).stdin(Stdio::null()).status();
-            Ok(())
-        }
-    };
-    match sent {
-        Err(nix::Error::ESRCH) => Ok(()),
-        sent => sent,
-    }
 }

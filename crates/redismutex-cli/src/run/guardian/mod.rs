@@ -6,14 +6,13 @@
 //! The program may be stopped, killed, or stuck; the guardian talks to no server and writes to no
 //! terminal, so that nothing holds it up. It is this very program in another mode: see `watch`.
 
-pub(crate) mod family;
-mod heard;
 mod job;
-mod watch;
-mod words;
+mod monitor;
+mod protocol;
+mod signal_log;
 
-pub(crate) use watch::step;
-pub(super) use words::{Inbox, Moment, News, Order};
+pub(crate) use monitor::step;
+pub(super) use protocol::{BootInstant, MessageReader, Notice, Request};
 
 use super::program::Program;
 use crate::args::OnLost;
@@ -32,39 +31,39 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-const WORD: &str = "__guard";
+const SUBCOMMAND: &str = "__guard";
 /// What `ps` shows. Without the name of the program in it: `pkill redismutex` is for the program.
-const SHOWN_AS: &str = "lock-guardian";
+const PROCESS_NAME: &str = "lock-guardian";
 /// The guardian reads at once, unless it is stopped.
 const SEND_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// What to do when the lock is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Orders {
+pub(super) struct LossPolicy {
     pub(super) on_lost: OnLost,
     pub(super) kill_after: Duration,
 }
 
 /// Where the command prints, if not where we do.
-pub(super) struct Output {
+pub(super) struct OutputPipes {
     pub(super) out: PipeWriter,
     pub(super) errors: PipeWriter,
 }
 
 /// The line to the guardian. When it is dropped, the guardian takes the lock for lost.
 pub(super) struct Guardian {
-    line: UnixStream,
+    socket: UnixStream,
     pid: Option<Pid>,
 }
 
 impl Drop for Guardian {
     /// Waits for its end: the first process of a container may never reap it.
     fn drop(&mut self) {
-        let _ = self.line.shutdown(Shutdown::Both);
-        let give_up_at = Instant::now() + SEND_TIMEOUT;
+        let _ = self.socket.shutdown(Shutdown::Both);
+        let deadline = Instant::now() + SEND_TIMEOUT;
         // An error: it is gone, and our other thread has asked.
         while matches!(waitpid(self.pid, WaitOptions::NOHANG), Ok(None))
-            && Instant::now() < give_up_at
+            && Instant::now() < deadline
         {
             std::thread::sleep(Duration::from_micros(100));
         }
@@ -72,54 +71,54 @@ impl Drop for Guardian {
 }
 
 impl Guardian {
-    /// Starts it. The command waits for [`Order::Start`]. To be called before signals are caught:
+    /// Starts it. The command waits for [`Request::Start`]. To be called before signals are caught:
     /// the command inherits from the guardian how signals are treated.
     pub(super) fn start(
         program: &Program,
-        orders: Orders,
-        output: Option<Output>,
+        policy: LossPolicy,
+        output: Option<OutputPipes>,
     ) -> Result<Self, Failure> {
         // Should the guardian be killed, the command becomes our child, and is found.
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_child_subreaper(true);
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
         let mut command = Command::new(ourselves()?);
-        let on_lost = orders.on_lost.to_possible_value().map(|it| it.get_name().to_owned());
-        command.arg0(SHOWN_AS).arg(WORD).arg(on_lost.unwrap_or_default());
-        command.arg(orders.kill_after.as_millis().to_string());
+        let on_lost = policy.on_lost.to_possible_value().map(|it| it.get_name().to_owned());
+        command.arg0(PROCESS_NAME).arg(SUBCOMMAND).arg(on_lost.unwrap_or_default());
+        command.arg(policy.kill_after.as_millis().to_string());
         command.stdin(Stdio::from(OwnedFd::from(theirs)));
-        if let Some(Output { out, errors }) = output {
+        if let Some(OutputPipes { out, errors }) = output {
             command.stdout(out).stderr(errors);
         }
-        command.env_remove(crate::hold::BACKGROUND);
+        command.env_remove(crate::env::HOLD_FOR);
         server::withhold_password(&mut command);
         let pid = command.spawn().map_err(failed)?.id();
-        hand_over_input(&ours).map_err(failed)?;
+        send_stdin(&ours).map_err(failed)?;
         // Not on its command line: `pkill -9 -f job.sh` would kill it, and nobody would end what
         // the job has started.
         let words = [program.file.as_os_str(), &program.name].into_iter();
         let words = words.chain(program.args.iter().map(|arg| arg.as_os_str()));
-        let words: Vec<_> = words.map(|word| Order::Argument(word.to_owned())).collect();
-        words::send(&ours, &words);
+        let words: Vec<_> = words.map(|word| Request::Argument(word.to_owned())).collect();
+        protocol::send(&ours, &words);
         ours.set_write_timeout(Some(SEND_TIMEOUT)).map_err(failed)?;
-        Ok(Self { line: ours, pid: Pid::from_raw(pid.cast_signed()) })
+        Ok(Self { socket: ours, pid: Pid::from_raw(pid.cast_signed()) })
     }
 
     /// `false`: it is gone, or stopped.
-    pub(super) fn tell(&self, orders: &[Order]) -> bool {
-        words::send(&self.line, orders)
+    pub(super) fn send(&self, requests: &[Request]) -> bool {
+        protocol::send(&self.socket, requests)
     }
 
     /// What it says.
-    pub(super) fn news(&self) -> Result<Inbox, Failure> {
-        self.line.try_clone().map(Inbox::new).map_err(failed)
+    pub(super) fn notices(&self) -> Result<MessageReader, Failure> {
+        self.socket.try_clone().map(MessageReader::new).map_err(failed)
     }
 
     /// What tells it of a loss, from any thread.
     pub(super) fn alarm(&self) -> Result<impl FnOnce() + Send + 'static, Failure> {
-        let (line, pid) = (self.line.try_clone().map_err(failed)?, self.pid);
+        let (socket, pid) = (self.socket.try_clone().map_err(failed)?, self.pid);
         Ok(move || {
-            words::send(&line, &[Order::Lost]);
+            protocol::send(&socket, &[Request::Lost]);
             // Should somebody have stopped it.
             let _ = pid.map(|pid| kill_process(pid, Signal::CONT));
         })
@@ -128,20 +127,20 @@ impl Guardian {
 
 /// Our standard input is the command's. The guardian's own is the line to us: it is the one
 /// descriptor that a program is given without being told a number.
-fn hand_over_input(line: &UnixStream) -> io::Result<()> {
+fn send_stdin(socket: &UnixStream) -> io::Result<()> {
     let input = io::stdin();
     let input = [input.as_fd()];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&input));
-    sendmsg(line, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
+    sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
     Ok(())
 }
 
 /// Ends what a guardian that was killed has left: it is our own child by now.
 pub(super) fn end_orphans(kill_after: Duration) {
     let us = nix::unistd::Pid::this();
-    family::Family::default().end(kill_after, |family| family.join(us), |_| {});
+    crate::process::ProcessSet::default().end(kill_after, |processes| processes.join(us), |_| {});
 }
 
 fn failed(error: impl Into<io::Error>) -> Failure {

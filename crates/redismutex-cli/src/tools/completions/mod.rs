@@ -1,7 +1,7 @@
 //! `redismutex completions SHELL`: what the shell is to read, from the same description as
 //! `--help`, and with the keys of the locks that were taken lately.
 
-use super::output::Output;
+use super::output::Stdout;
 use super::scan::servers;
 use crate::args::{CompletionsArgs, KeysArgs, ServerArgs, command_line};
 use crate::exit::{Failure, UNAVAILABLE};
@@ -13,14 +13,14 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 /// A person who has pressed TAB waits for it.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Prints the completions.
 pub(crate) fn run(args: &CompletionsArgs) -> Result<u8, Failure> {
     // By way of memory: the generator panics when its reader has gone away.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command_line(), "redismutex", &mut script);
-    let mut out = Output::new();
+    let mut out = Stdout::new();
     out.write_all(with_keys(args.shell, &String::from_utf8_lossy(&script)).as_bytes())?;
     out.flush()?;
     Ok(0)
@@ -52,9 +52,9 @@ pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
     let server = args.server.clone();
     std::thread::spawn(move || sender.send(granted(&server)));
     let silent = |_| Failure::new(UNAVAILABLE, "the server does not answer in time");
-    let mut keys = answer.recv_timeout(PATIENCE).map_err(silent)??;
+    let mut keys = answer.recv_timeout(TIMEOUT).map_err(silent)??;
     keys.sort_unstable();
-    let mut out = Output::new();
+    let mut out = Stdout::new();
     for key in keys.iter().filter(|key| !String::from_utf8_lossy(key).contains(steers_a_terminal)) {
         out.write_all(key)?;
         out.write_all(b"\n")?;

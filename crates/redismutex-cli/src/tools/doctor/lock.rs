@@ -5,8 +5,8 @@
 //! the server does is.
 
 use super::Finding;
+use super::command;
 use super::permissions::Account;
-use crate::server::command;
 use crate::text::clean_key;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex::{Error, Value};
@@ -45,10 +45,10 @@ pub(super) fn examine(mutex: &RedisMutex, prefix: Option<&[u8]>, expiry: Duratio
         Ok(()) => Finding::ok("extend", "this user may"),
         Err(error) => Finding::remedy("extend", refused(&error, &account, &mutex)),
     });
-    let (handed_on, released) = hand_on(&mutex, &account, guard);
+    let (handed_on, released) = hand_off(&mutex, &account, guard);
     findings.push(handed_on);
     findings.push(released);
-    findings.push(look(&mutex, key));
+    findings.push(listing(&mutex, key));
     // It would be gone in ten minutes; where it may not be deleted, it goes then.
     let _ = command(&mutex, &[b"DEL", &account.grant]);
     findings
@@ -84,11 +84,11 @@ fn scripting(guard: &Guard, account: &Account, mutex: &RedisMutex) -> Finding {
 
 /// Lets a second one wait and releases: tells how the waiter is told, and whether the release
 /// worked.
-fn hand_on(mutex: &RedisMutex, account: &Account, guard: Guard) -> (Finding, Finding) {
+fn hand_off(mutex: &RedisMutex, account: &Account, guard: Guard) -> (Finding, Finding) {
     let (fenced, key) = (guard.fence().is_some(), account.key.as_slice());
     thread::scope(|scope| {
         let waiter = scope.spawn(|| mutex.acquire(key));
-        let pushed = fenced.then(|| is_told(mutex, key)).flatten();
+        let pushed = fenced.then(|| is_notified(mutex, key)).flatten();
         let released = match guard.release() {
             Ok(()) => Finding::ok("release", "this user may"),
             Err(error) => Finding::remedy("release", refused(&error, account, mutex)),
@@ -134,7 +134,7 @@ fn channels(
 }
 
 /// Whether the first in the queue is told by a message. `None` where the queue cannot be seen.
-fn is_told(mutex: &RedisMutex, key: &[u8]) -> Option<bool> {
+fn is_notified(mutex: &RedisMutex, key: &[u8]) -> Option<bool> {
     let began = Instant::now();
     while began.elapsed() < WAIT_TIMEOUT / 2 {
         if let Some(first) = mutex.inspect(key).ok()?.waiters.first() {
@@ -145,7 +145,7 @@ fn is_told(mutex: &RedisMutex, key: &[u8]) -> Option<bool> {
     None
 }
 
-fn look(mutex: &RedisMutex, key: &[u8]) -> Finding {
+fn listing(mutex: &RedisMutex, key: &[u8]) -> Finding {
     if let Err(error) = mutex.inspect(key) {
         return Finding::warning("look", format!("ls, inspect and top do not work: {error}"));
     }

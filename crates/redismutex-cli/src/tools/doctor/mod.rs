@@ -8,17 +8,18 @@ mod permissions;
 mod server;
 mod voters;
 
-use super::json::Object;
+use super::json::JsonRecord;
 use super::locks::locks;
-use super::output::Output;
-use super::words::table;
+use super::output::Stdout;
+use super::table::table;
 use crate::args::DoctorArgs;
 use crate::exit::{BUSY, Failure};
-use crate::report::wait_line::settling;
-use crate::server::{allowed, command, connect};
+use crate::report::wait_status::settling;
+use crate::server::{allowed, connect};
 use crate::text::clean_key;
 use permissions::prefix_of;
-use redismutex::Error;
+use redismutex::blocking::RedisMutex;
+use redismutex::{Error, Value};
 use redismutex_core::text::printable;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
@@ -66,7 +67,7 @@ impl Finding {
         Self { text: format!("{name}: {}", self.text), ..self }
     }
 
-    fn word(&self) -> &'static str {
+    fn level_name(&self) -> &'static str {
         match self.level {
             Level::Ok => "ok",
             Level::Warning => "warning",
@@ -117,16 +118,21 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     findings.iter_mut().for_each(|it| it.text = printable(&it.text, MAX_FINDING_BYTES));
 
     // Only now that no lock is held any more: the output may end the process.
-    let mut out = Output::new();
+    let mut out = Stdout::new();
     if args.json {
         for finding in &findings {
-            let (check, level, text) = (finding.check, finding.word(), finding.text.clone());
-            Object::Checked { check, level, text }.write(&mut out)?;
+            let (check, level, text) = (finding.check, finding.level_name(), finding.text.clone());
+            JsonRecord::Checked { check, level, text }.write(&mut out)?;
         }
     } else {
-        let row = |it: &Finding| vec![it.word().into(), it.check.into(), it.text.clone()];
+        let row = |it: &Finding| vec![it.level_name().into(), it.check.into(), it.text.clone()];
         table(&mut out, &findings.iter().map(row).collect::<Vec<_>>())?;
     }
-    let ill = findings.iter().any(|finding| finding.level == Level::Remedy);
-    Ok(if ill { BUSY } else { 0 })
+    let needs_remedy = findings.iter().any(|finding| finding.level == Level::Remedy);
+    Ok(if needs_remedy { BUSY } else { 0 })
+}
+
+/// One plain command to the server, or to the first of a cluster.
+fn command(mutex: &RedisMutex, words: &[&[u8]]) -> Result<Value, Error> {
+    mutex.servers()?.swap_remove(0).command(words)
 }

@@ -3,8 +3,8 @@
 //! Asks by doing: each command that a lock needs, on keys where it changes nothing. The rules are
 //! those of ACL SETUSER, and open no keys but those that the user has already and their companions.
 
+use super::command;
 use crate::identity;
-use crate::server::command;
 use crate::text::escaped;
 use redismutex::Value;
 use redismutex::blocking::RedisMutex;
@@ -67,7 +67,7 @@ impl Account {
         // now.
         let (lock, grant) = ([&self.key, &b"-"[..]].concat(), [&self.grant, &b"-"[..]].concat());
         let (lock, grant) = (lock.as_slice(), grant.as_slice());
-        let harmless: [&[&[u8]]; 19] = [
+        let probes: [&[&[u8]]; 19] = [
             &[b"EVAL", b"return 1", b"0"],
             &[b"EVALSHA", b"0000000000000000000000000000000000000000", b"0"],
             &[b"GET", lock],
@@ -88,9 +88,9 @@ impl Account {
             &[b"ZREM", grant, b"-"],
             &[b"ZSCORE", grant, b"-"],
         ];
-        let ask = || mutex.servers()?.swap_remove(0).commands(&harmless);
+        let ask = || mutex.servers()?.swap_remove(0).commands(&probes);
         let mut rules = Vec::new();
-        for (words, answer) in harmless.iter().zip(ask().unwrap_or_default()) {
+        for (words, answer) in probes.iter().zip(ask().unwrap_or_default()) {
             let Some(error) = answer.err().map(|error| error.to_string()) else { continue };
             let Some((_, said)) = error.split_once("NOPERM ") else { continue };
             // Servers word it differently, but all name what it is about.

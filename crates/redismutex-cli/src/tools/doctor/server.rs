@@ -279,9 +279,9 @@ mod tests {
 
     #[test]
     fn acknowledgement_wants_a_majority_and_a_spare_replica() {
-        let of_one = [0, 1, 2, 3].map(|replicas| acknowledgement("", replicas, 1).word());
+        let of_one = [0, 1, 2, 3].map(|replicas| acknowledgement("", replicas, 1).level_name());
         assert_eq!(of_one, ["remedy", "warning", "ok", "remedy"]);
-        assert_eq!(acknowledgement("", 4, 2).word(), "ok");
+        assert_eq!(acknowledgement("", 4, 2).level_name(), "ok");
     }
 
     #[test]
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn time_is_read_to_the_microsecond() {
         let reply = Value::List(vec![Value::Bytes(b"5".to_vec()), Value::Bytes(b"7".to_vec())]);
-        let past = moment(&reply).unwrap().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-        assert_eq!(past, Duration::from_micros(5_000_007));
+        let history = moment(&reply).unwrap().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(history, Duration::from_micros(5_000_007));
     }
 }

@@ -4,7 +4,7 @@ use super::Finding;
 use super::server::{examine as examine_each, name_in_cluster};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
-use crate::report::wait_line::settling;
+use crate::report::wait_status::settling;
 use crate::server::{acknowledged_by, voters};
 use crate::tools::locks::settles;
 use redismutex::Error;
@@ -96,8 +96,8 @@ mod tests {
             quorum(&hosts.iter().map(|host| format!("redis://{host}:6379/0")).collect::<Vec<_>>())
         };
         assert_eq!(of(&["a", "b", "c"]), Finding::ok(QUORUM, "3 servers vote, and 1 may fail"));
-        assert_eq!(of(&["a", "b"]).word(), "warning");
-        assert_eq!(of(&["a", "b", "a"]).word(), "warning");
+        assert_eq!(of(&["a", "b"]).level_name(), "warning");
+        assert_eq!(of(&["a", "b", "a"]).level_name(), "warning");
         assert_eq!(host("redis://[::1]:6379/0"), "[::1]");
     }
 }

@@ -3,17 +3,18 @@
 //! One thread scans the server all the time, so that hand-offs are counted and a server that hangs
 //! delays no scrape.
 
+mod gauges;
 mod http;
+mod metrics;
 mod runs;
-mod totals;
 
 use super::locks::locks_and_runs;
-use super::looks::pause_after;
-use super::output::print_error;
+use super::poller::pause_after;
 use super::scan::{Server, servers};
 use crate::args::ExporterArgs;
-use crate::exit::{Failure, OTHER};
-use crate::server::looker;
+use crate::exit::{Failure, OTHER, print_error};
+use crate::server::inspection_builder;
+use metrics::{Metrics, Status};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::engine::lock;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -24,25 +25,24 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
-use totals::{Status, Totals};
 
 /// Serves until a signal ends the process.
 pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     let cannot_listen = |error| Failure::new(OTHER, format!("--listen {}: {error}", args.listen));
     let listener = TcpListener::bind(args.listen).map_err(cannot_listen)?;
     // Does not connect: a server that is down is reported as `up 0`.
-    let mutex = looker(&args.server)?.build()?;
+    let mutex = inspection_builder(&args.server)?.build()?;
     // The first process of a container is ended by no signal that it does not catch.
     for signal in [SIGINT, SIGTERM] {
         register_conditional_shutdown(signal, 0, Arc::new(AtomicBool::new(true)))?;
     }
     print_error(&format!("metrics are at http://{}/metrics", listener.local_addr()?));
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
-    let totals = Arc::new(Mutex::new(Totals::default()));
-    let (shared, delay) = (totals.clone(), args.delay);
+    let metrics = Arc::new(Mutex::new(Metrics::default()));
+    let (shared, delay) = (metrics.clone(), args.delay);
     let scans = move || scan_forever(&mutex, pattern.as_deref(), delay, &shared);
     thread::Builder::new().name("scan".into()).spawn(scans)?;
-    let Err(error) = http::serve(listener, move || lock(&totals).text());
+    let Err(error) = http::serve(listener, move || lock(&metrics).text());
     Err(cannot_listen(error))
 }
 
@@ -51,29 +51,29 @@ fn scan_forever(
     mutex: &RedisMutex,
     pattern: Option<&[u8]>,
     delay: Duration,
-    totals: &Mutex<Totals>,
+    metrics: &Mutex<Metrics>,
 ) {
     let (mut failed_scans, mut is_reported) = (0_u32, false);
     loop {
         let began = Instant::now();
         let scanned = probe(mutex).inspect_err(|_| failed_scans = 0).and_then(|()| {
             // Scans that keep failing must not make `up` flap: that would reset an alert's `for`.
-            if let mut totals = lock(totals)
-                && totals.status == Status::Down
+            if let mut metrics = lock(metrics)
+                && metrics.status == Status::Down
                 && failed_scans < 2
             {
-                totals.status = Status::Scanning;
+                metrics.status = Status::Scanning;
             }
             locks_and_runs(mutex, pattern)
                 .inspect_err(|_| failed_scans = failed_scans.saturating_add(1))
         });
         match scanned {
-            Ok(look) => {
-                lock(totals).update(&look, Instant::now());
+            Ok(snapshot) => {
+                lock(metrics).update(&snapshot, Instant::now());
                 (failed_scans, is_reported) = (0, false);
             }
             Err(failure) => {
-                lock(totals).status = Status::Down;
+                lock(metrics).status = Status::Down;
                 if !std::mem::replace(&mut is_reported, true) {
                     print_error(&failure.message);
                 }

@@ -1,8 +1,9 @@
 //! Metrics of the last runs of `once`, by key.
 
-use super::totals::{Gauges, prefix_of};
-use crate::tools::locks::Run;
-use crate::tools::words::{key_text, unix_seconds};
+use super::gauges::{GaugeSpec, prefix_of, register};
+use crate::report::json::unix_seconds;
+use crate::tools::locks::RunRecord;
+use crate::tools::table::key_text;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::collections::{BTreeMap, HashMap};
@@ -28,15 +29,15 @@ pub(super) struct Runs {
 
 impl Runs {
     /// Takes in all runs that the server has a record of.
-    pub(super) fn update(&mut self, runs: &[Run]) {
+    pub(super) fn update(&mut self, runs: &[RunRecord]) {
         let mut sizes = HashMap::<_, usize>::new();
         runs.iter().for_each(|run| *sizes.entry(prefix_of(&run.key)).or_default() += 1);
         // Small prefixes first: a key for each customer must not crowd out `backup`.
-        let mut runs: Vec<&Run> = runs.iter().collect();
+        let mut runs: Vec<&RunRecord> = runs.iter().collect();
         runs.sort_by_key(|run| sizes[prefix_of(&run.key)]);
         self.omitted = runs.len().saturating_sub(MAX_KEYS);
         let mut before = std::mem::take(&mut self.jobs);
-        for Run { key, last, .. } in runs.into_iter().take(MAX_KEYS) {
+        for RunRecord { key, last, .. } in runs.into_iter().take(MAX_KEYS) {
             let key = key_text(key);
             let mut job = before.remove(&key).unwrap_or_default();
             job.last_start = unix_seconds(last.started);
@@ -51,8 +52,7 @@ impl Runs {
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        type Value = fn(&Job) -> Option<f64>;
-        let gauges: [(&str, &str, Value); 3] = [
+        let gauges: [GaugeSpec<Job>; 3] = [
             ("once_last_start_timestamp_seconds", "When the last run began", |job| {
                 Some(job.last_start)
             }),
@@ -63,15 +63,7 @@ impl Runs {
                 job.last_exit_code
             }),
         ];
-        for (name, help, value) in gauges {
-            let family = Gauges::default();
-            for (key, job) in &self.jobs {
-                if let Some(value) = value(job) {
-                    family.get_or_create(&vec![("key", key.clone())]).set(value);
-                }
-            }
-            registry.register(name, help, family);
-        }
+        register(registry, &gauges, "key", &self.jobs);
         let omitted = Gauge::<i64>::default();
         omitted.set(self.omitted.try_into().unwrap_or(i64::MAX));
         registry.register("once_keys_omitted", "Keys of once beyond the limit of series", omitted);

@@ -6,11 +6,11 @@
 
 mod svg;
 
-use super::locks::Row;
+use super::locks::LockRow;
 use super::top::{State, draw};
 use crate::args::PicturesArgs;
 use crate::exit::{Failure, OTHER};
-use crate::report::wait_line::Line;
+use crate::report::wait_status::WaitStatus;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::buffer::Buffer;
@@ -32,7 +32,7 @@ pub(crate) fn run(args: &PicturesArgs) -> Result<u8, Failure> {
 }
 
 /// Key, holder, lease left and full in seconds, waiters, hand-offs in the last ten seconds.
-const DAY: [(&str, &str, f64, f64, u64, u64); 8] = [
+const EXAMPLE_LOCKS: [(&str, &str, f64, f64, u64, u64); 8] = [
     ("cron/backup", "db-1:811 pg_dump", 24.6, 30.0, 0, 0),
     ("cron/mail-digest", "web-2:20144 digest", 21.2, 30.0, 1, 0),
     ("deploy/production", "ci-runner-4:5127 deploy.sh", 26.3, 30.0, 3, 1),
@@ -47,14 +47,14 @@ fn top() -> Result<Buffer, Failure> {
     let mut state = State::new("redis://locks.internal:6379/0".into());
     let begin = Instant::now();
     // Enough samples to see every hand-off of the busiest lock.
-    let looks = 2 * (DAY.iter().map(|day| day.5).max().unwrap_or_default() + 1);
+    let looks = 2 * (EXAMPLE_LOCKS.iter().map(|day| day.5).max().unwrap_or_default() + 1);
     for look in 0..=looks {
         let left = looks - look;
-        let rows = DAY.iter().map(|day| row(day, left)).collect();
+        let rows = EXAMPLE_LOCKS.iter().map(|day| row(day, left)).collect();
         let at = begin + Duration::from_secs(10).mul_f64(look as f64 / looks as f64);
-        state.take(Ok(rows), at);
+        state.update(Ok(rows), at);
     }
-    let mut terminal = Terminal::new(TestBackend::new(WIDTH, DAY.len() as u16 + 5))
+    let mut terminal = Terminal::new(TestBackend::new(WIDTH, EXAMPLE_LOCKS.len() as u16 + 5))
         .map_err(|error| Failure::new(OTHER, error.to_string()))?;
     terminal
         .draw(|frame| draw(frame, &mut state))
@@ -63,10 +63,10 @@ fn top() -> Result<Buffer, Failure> {
 }
 
 /// One lock, `looks` before the picture; the last hand-off is no later than one look before it.
-fn row(day: &(&str, &str, f64, f64, u64, u64), looks: u64) -> Row {
+fn row(day: &(&str, &str, f64, f64, u64, u64), looks: u64) -> LockRow {
     let (key, label, left, full, waiting, hand_offs) = *day;
     let age = Duration::from_secs_f64(full - left);
-    Row {
+    LockRow {
         key: key.into(),
         label: Some(label.into()),
         age: Some(age),
@@ -83,7 +83,7 @@ fn row(day: &(&str, &str, f64, f64, u64, u64), looks: u64) -> Row {
 }
 
 fn wait() -> Buffer {
-    let line = Line::example().text(WIDTH.into());
+    let line = WaitStatus::example().text(WIDTH.into());
     let mut buffer = Buffer::empty(ratatui::layout::Rect::new(0, 0, WIDTH, 2));
     let call = "redismutex run deploy/production -- ./deploy.sh";
     buffer.set_string(0, 0, "$ ", Style::new().fg(Color::Green));

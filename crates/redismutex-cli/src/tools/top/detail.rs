@@ -1,11 +1,11 @@
 //! One lock, drawn in full: holder, lease, waiters in order, and who had it before.
 
-use super::draw::{Coloured as _, bar};
-use super::past::Past;
-use super::state::{Detail, Shown, State};
+use super::history::LockHistory;
+use super::state::{Detail, LockView, State};
+use super::widgets::{Coloured as _, bar};
 use crate::report::last_run;
-use crate::text::span;
-use crate::tools::words::{ago, key_text, name};
+use crate::text::{client_name, span};
+use crate::tools::table::{ago, key_text};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
@@ -15,11 +15,11 @@ use std::time::Instant;
 
 /// Draws the lock that is opened.
 pub(super) fn draw(frame: &mut Frame<'_>, state: &mut State, area: Rect) {
-    let Some((detail, shown, past)) = state.opened() else { return };
+    let Some((detail, shown, history)) = state.opened() else { return };
     let mut lines = holder(detail, shown);
     lines.extend(last(detail));
     lines.extend(waiters(detail));
-    lines.extend(hand_offs(past, state.now));
+    lines.extend(hand_offs(history, state.now));
     let last = u16::try_from(lines.len()).unwrap_or(u16::MAX).saturating_sub(area.height);
     let scrolled = detail.scrolled_lines.min(last);
     frame.render_widget(Paragraph::new(lines).scroll((scrolled, 0)), area);
@@ -28,7 +28,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, state: &mut State, area: Rect) {
     }
 }
 
-fn holder(detail: &Detail, shown: Option<&Shown>) -> Vec<Line<'static>> {
+fn holder(detail: &Detail, shown: Option<&LockView>) -> Vec<Line<'static>> {
     let line =
         |title: &str, text: Span<'static>| Line::from(vec![format!("{title:<9}").into(), text]);
     let bold = Style::new().add_modifier(Modifier::BOLD);
@@ -62,7 +62,7 @@ fn waiters(detail: &Detail) -> Vec<Line<'static>> {
     let Some(seen) = &detail.seen else { return Vec::new() };
     let mut lines = section(format!("{} in line", seen.waiting));
     lines.extend(seen.waiters.iter().enumerate().map(|(place, waiter)| {
-        let name = name(waiter.label.as_deref(), true);
+        let name = client_name(waiter.label.as_deref(), true);
         let polls = if waiter.polls { ", polls" } else { "" };
         let since = ago(waiter.since, seen.server_time);
         Line::from(format!("{:>4}. {name}, for {since}{polls}", place + 1))
@@ -74,8 +74,8 @@ fn waiters(detail: &Detail) -> Vec<Line<'static>> {
     lines
 }
 
-fn hand_offs(past: Option<&Past>, now: Instant) -> Vec<Line<'static>> {
-    let history = past.map(|past| &past.history).into_iter().flatten();
+fn hand_offs(history: Option<&LockHistory>, now: Instant) -> Vec<Line<'static>> {
+    let history = history.map(|history| &history.history).into_iter().flatten();
     let mut lines = section("had it before, as far as it was seen".to_owned());
     let empty = lines.len();
     lines.extend(history.map(|former| {

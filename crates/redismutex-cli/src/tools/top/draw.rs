@@ -4,18 +4,16 @@
 //! a terminal, or the buffer of a test.
 
 use super::detail;
-use super::state::{Shown, Sort, State};
-use crate::report::wait_line::settling;
-use crate::text::{columns, escaped, fit, fit_begin, span};
-use crate::tools::words::left;
+use super::state::{LockView, Sort, State};
+use super::widgets::{BAR, Coloured as _, bar};
+use crate::report::wait_status::settling;
+use crate::text::{columns, escaped, fit, fit_start, span};
+use crate::tools::table::left;
 use ratatui::Frame;
 use ratatui::layout::{Alignment, Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Cell, Clear, HighlightSpacing, Paragraph, Row, Table};
-
-/// How many cells the bar of a lease has, with its brackets and the time left.
-const BAR: usize = 20;
 
 const HELP: [(&str, &str); 10] = [
     ("↑ ↓ j k", "move"),
@@ -109,28 +107,17 @@ fn summary(state: &State) -> Vec<Line<'static>> {
         "  waiters ".into(),
         bold(waiting.to_string()),
         "  hand-offs/s ".into(),
-        bold(per_second(rate, state.shown.iter().any(|it| it.is_floor))),
+        bold(per_second(rate, state.shown.iter().any(|it| it.is_lower_bound))),
     ];
     if state.paused {
         first.push("  paused".fg(Color::Yellow));
     }
     first.push(format!("  {}", state.address).fg(Color::Cyan));
     let age = state.age().map(|age| format!("as of {} ago", span(age)));
-    let trouble = state.trouble.as_deref().map(escaped);
+    let error_text = state.error_text.as_deref().map(escaped);
     let settles = state.settles.map(settling);
-    let second = [age, trouble, settles].into_iter().flatten().collect::<Vec<_>>().join(": ");
+    let second = [age, error_text, settles].into_iter().flatten().collect::<Vec<_>>().join(": ");
     vec![Line::from(first), Line::from(second.fg(Color::Red))]
-}
-
-/// Colour by name at the end of a text: reads in the order in which it is seen.
-pub(super) trait Coloured {
-    fn fg(self, color: Color) -> Span<'static>;
-}
-
-impl<T: Into<String>> Coloured for T {
-    fn fg(self, color: Color) -> Span<'static> {
-        Span::styled(self.into(), Style::new().fg(color))
-    }
 }
 
 fn locks(frame: &mut Frame<'_>, state: &mut State, area: Rect) {
@@ -169,29 +156,29 @@ fn locks(frame: &mut Frame<'_>, state: &mut State, area: Rect) {
 }
 
 /// The widths for keys and holders in this much room: keys get what they need, but for a third.
-fn shares(shown: &[Shown], room: usize, with_holder: bool) -> (usize, usize) {
+fn shares(shown: &[LockView], room: usize, with_holder: bool) -> (usize, usize) {
     if !with_holder {
         return (room, 0);
     }
-    let need = |text: fn(&Shown) -> &str| shown.iter().map(|it| columns(text(it))).max();
+    let need = |text: fn(&LockView) -> &str| shown.iter().map(|it| columns(text(it))).max();
     let holder = need(|it| &it.holder).unwrap_or_default().clamp(6, (room / 3).max(6));
     let key = need(|it| &it.key).unwrap_or_default().max(6).min(room.saturating_sub(holder));
     (key, room - key)
 }
 
-fn cell(kind: Column, shown: &Shown, key: usize, holder: usize) -> Cell<'static> {
+fn cell(kind: Column, shown: &LockView, key: usize, holder: usize) -> Cell<'static> {
     let right = |text: String| Line::from(text).alignment(Alignment::Right);
     let waiting = shown.row.waiting;
     match kind {
         Column::Key => Cell::from(fit(&shown.key, key)),
-        Column::Holder => Cell::from(fit_begin(&shown.holder, holder)),
+        Column::Holder => Cell::from(fit_start(&shown.holder, holder)),
         Column::Lease => Cell::from(bar(shown)),
         Column::Left => Cell::from(left(shown.row.remaining)),
         Column::Waiters => {
             let colour = if waiting == 0 { Color::DarkGray } else { Color::Yellow };
             Cell::from(right(waiting.to_string())).style(Style::new().fg(colour))
         }
-        Column::HandOffs => Cell::from(right(per_second(shown.hand_offs, shown.is_floor))),
+        Column::HandOffs => Cell::from(right(per_second(shown.hand_offs, shown.is_lower_bound))),
         Column::Fence => {
             let fence = shown.row.fence.map_or_else(|| "-".to_owned(), |it| it.to_string());
             Cell::from(fence).style(Style::new().fg(Color::DarkGray))
@@ -199,43 +186,8 @@ fn cell(kind: Column, shown: &Shown, key: usize, holder: usize) -> Cell<'static>
     }
 }
 
-fn per_second(rate: f64, is_floor: bool) -> String {
-    format!("{}{rate:.1}", if is_floor { "≥" } else { "" })
-}
-
-/// `[||||||     12s]`, as htop draws its meters.
-pub(super) fn bar(shown: &Shown) -> Line<'static> {
-    let Some(share) = shown.lease else {
-        // Nobody gets this lock if its holder dies.
-        return Line::from("forever".fg(Color::Red));
-    };
-    let left = shown.row.remaining.map(span).unwrap_or_default();
-    let inner = BAR - 2;
-    let full = ((share.clamp(0.0, 1.0) * inner as f64).round() as usize).min(inner);
-    let mut cells: Vec<char> = (0..inner).map(|at| if at < full { '|' } else { ' ' }).collect();
-    // The time stands at the right end, over the bar where that reaches so far.
-    let start = inner.saturating_sub(left.chars().count());
-    for (cell, character) in cells.iter_mut().skip(start).zip(left.chars()) {
-        *cell = character;
-    }
-    let upto = full.min(start);
-    let text = |range: &[char]| range.iter().collect::<String>();
-    Line::from(vec![
-        "[".into(),
-        text(&cells[..upto]).fg(colour(share)),
-        text(&cells[upto..]).fg(Color::Gray),
-        "]".into(),
-    ])
-}
-
-/// A holder that lives renews at a third of its lease: half gone is late, little left is about to
-/// be lost.
-fn colour(share: f64) -> Color {
-    match share {
-        share if share > 0.5 => Color::Green,
-        share if share > 0.2 => Color::Yellow,
-        _ => Color::Red,
-    }
+fn per_second(rate: f64, is_lower_bound: bool) -> String {
+    format!("{}{rate:.1}", if is_lower_bound { "≥" } else { "" })
 }
 
 fn footer(state: &State) -> Line<'static> {

@@ -5,25 +5,26 @@
 
 mod detail;
 mod draw;
-mod ending;
-mod past;
+mod history;
+mod shutdown;
 mod state;
+mod widgets;
 
 pub(super) use draw::draw;
 pub(super) use state::State;
 
-use super::locks::{Look as Seen, locks};
-use super::looks::Looks;
+use super::locks::{Snapshot, locks};
 use super::ls;
+use super::poller::Poller;
 use crate::args::TopArgs;
 use crate::exit::{Failure, of_signal};
 use crate::server::connect;
 use crate::text;
-use ending::Ending;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyEventKind};
 use redismutex::Inspection;
 use redismutex::blocking::RedisMutex;
+use shutdown::ShutdownWatcher;
 use std::io::{self, IsTerminal as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -37,10 +38,10 @@ const AGE_SHOWN_EVERY: Duration = Duration::from_secs(1);
 const PLAIN_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The key of the lock that is looked at more closely.
-type Opened = Arc<Mutex<Option<Vec<u8>>>>;
+type OpenedKey = Arc<Mutex<Option<Vec<u8>>>>;
 
 /// What the thread that looks has seen: the locks, and the one that is opened.
-type Look = (Result<Seen, String>, Option<(Vec<u8>, Inspection)>);
+type Sample = (Result<Snapshot, String>, Option<(Vec<u8>, Inspection)>);
 
 /// Shows the view until it is left.
 pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
@@ -50,28 +51,28 @@ pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
     let mutex = connect(&args.server)?;
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
     if text::is_dumb() {
-        return ls::watch_plainly(mutex, pattern, args.delay.max(PLAIN_INTERVAL));
+        return ls::watch_as_text(mutex, pattern, args.delay.max(PLAIN_INTERVAL));
     }
     let state = State::new(mutex.address().to_owned());
-    let opened = Opened::default();
-    let looks = Looks::start(args.delay, look(mutex, pattern, opened.clone()))?;
-    let ending = Ending::watch()?;
+    let opened = OpenedKey::default();
+    let poller = Poller::start(args.delay, sampler(mutex, pattern, opened.clone()))?;
+    let shutdown = ShutdownWatcher::watch()?;
     // Restores the terminal when it panics, too.
     let mut terminal = ratatui::try_init()?;
-    let shown = show(&mut terminal, state, &looks, &opened, &ending);
+    let shown = show(&mut terminal, state, &poller, &opened, &shutdown);
     ratatui::restore();
-    if let Some(signal) = ending.signal() {
+    if let Some(signal) = shutdown.signal() {
         return Ok(of_signal(signal));
     }
     shown?;
     Ok(0)
 }
 
-fn look(
+fn sampler(
     mutex: RedisMutex,
     pattern: Option<Vec<u8>>,
-    opened: Opened,
-) -> impl FnMut() -> Look + Send + 'static {
+    opened: OpenedKey,
+) -> impl FnMut() -> Sample + Send + 'static {
     move || {
         let sample = locks(&mutex, pattern.as_deref()).map_err(|failure| match failure.code {
             crate::exit::UNAVAILABLE => format!("no answer: {}", failure.message),
@@ -86,18 +87,18 @@ fn look(
 fn show(
     terminal: &mut DefaultTerminal,
     mut state: State,
-    looks: &Looks<Look>,
-    opened: &Opened,
-    ending: &Ending,
+    poller: &Poller<Sample>,
+    opened: &OpenedKey,
+    shutdown: &ShutdownWatcher,
 ) -> io::Result<()> {
     let mut drawn = None::<Instant>;
     // A signal would leave the terminal as it is now: it ends the loop instead.
-    while !state.left && ending.signal().is_none() {
-        while let Some((seen, detail)) = looks.next_within(Duration::ZERO) {
+    while !state.should_quit && shutdown.signal().is_none() {
+        while let Some((seen, detail)) = poller.next_within(Duration::ZERO) {
             state.settles = seen.as_ref().ok().and_then(|seen| seen.settles);
-            state.take(seen.map(|seen| seen.locks), Instant::now());
+            state.update(seen.map(|seen| seen.locks), Instant::now());
             if let Some((key, seen)) = detail {
-                state.take_detail(&key, seen);
+                state.update_detail(&key, seen);
             }
             drawn = None;
         }

@@ -2,9 +2,9 @@
 //!
 //! Knows no terminal and no server: samples, moments and keys come in as arguments.
 
-use super::past::Past;
-use crate::tools::locks::Row;
-use crate::tools::words::key_text;
+use super::history::LockHistory;
+use crate::tools::locks::LockRow;
+use crate::tools::table::key_text;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratatui::widgets::TableState;
 use redismutex::Inspection;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const STALE_AFTER: Duration = Duration::from_secs(3);
 
 /// One look: the locks, or why there was nothing to see.
-pub(crate) type Sample = Result<Vec<Row>, String>;
+pub(crate) type Sample = Result<Vec<LockRow>, String>;
 
 /// By what the locks are sorted, in the order in which `s` goes through them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,16 +39,16 @@ impl Sort {
 
 /// One lock as it is shown.
 #[derive(Clone, Debug)]
-pub(super) struct Shown {
+pub(super) struct LockView {
     pub(super) key: String,
     pub(super) holder: String,
-    pub(super) row: Row,
+    pub(super) row: LockRow,
     /// What is left of the lease, of 1; `None` where it never ends.
     pub(super) lease: Option<f64>,
     /// Per second, as far as they were seen.
     pub(super) hand_offs: f64,
     /// There may be more of them: between two looks one at most is seen.
-    pub(super) is_floor: bool,
+    pub(super) is_lower_bound: bool,
 }
 
 /// One lock, looked at more closely.
@@ -62,14 +62,14 @@ pub(super) struct Detail {
 /// The view.
 pub(crate) struct State {
     pub(super) address: String,
-    pub(super) shown: Vec<Shown>,
+    pub(super) shown: Vec<LockView>,
     pub(super) table: TableState,
     pub(super) sort: Sort,
     pub(super) filter: String,
     pub(super) typing: bool,
     pub(super) paused: bool,
     pub(super) help: bool,
-    pub(super) trouble: Option<String>,
+    pub(super) error_text: Option<String>,
     /// The server grants no free lock for that long.
     pub(super) settles: Option<Duration>,
     pub(super) detail: Option<Detail>,
@@ -77,9 +77,9 @@ pub(crate) struct State {
     /// When the locks were last seen.
     seen: Option<Instant>,
     /// Whether the person has had enough.
-    pub(crate) left: bool,
-    all: Vec<Shown>,
-    past: HashMap<Vec<u8>, Past>,
+    pub(crate) should_quit: bool,
+    all: Vec<LockView>,
+    history: HashMap<Vec<u8>, LockHistory>,
 }
 
 impl State {
@@ -93,38 +93,38 @@ impl State {
             typing: false,
             paused: false,
             help: false,
-            trouble: None,
+            error_text: None,
             settles: None,
             detail: None,
             now: Instant::now(),
             seen: None,
-            left: false,
+            should_quit: false,
             all: Vec::new(),
-            past: HashMap::new(),
+            history: HashMap::new(),
         }
     }
 
     /// Takes in one look.
-    pub(crate) fn take(&mut self, sample: Sample, now: Instant) {
+    pub(crate) fn update(&mut self, sample: Sample, now: Instant) {
         if self.paused {
             return;
         }
         self.now = now;
         match sample {
             Ok(rows) => {
-                self.trouble = None;
+                self.error_text = None;
                 self.seen = Some(now);
                 self.all = rows.into_iter().map(|row| self.remember(row, now)).collect();
-                self.past.retain(|_, past| past.is_fresh(now));
+                self.history.retain(|_, history| history.is_fresh(now));
             }
             // The last look stays on the screen, with the reason why it is old.
-            Err(why) => self.trouble = Some(why),
+            Err(why) => self.error_text = Some(why),
         }
         self.arrange();
     }
 
     /// Takes in the closer look at the lock that is opened.
-    pub(super) fn take_detail(&mut self, key: &[u8], seen: Inspection) {
+    pub(super) fn update_detail(&mut self, key: &[u8], seen: Inspection) {
         if let Some(detail) = self.detail.as_mut().filter(|it| it.key == key && !self.paused) {
             detail.seen = Some(seen);
         }
@@ -133,27 +133,30 @@ impl State {
     /// How old the picture is, where that is worth a word.
     pub(super) fn age(&self) -> Option<Duration> {
         let age = self.now.saturating_duration_since(self.seen?);
-        (self.trouble.is_some() || age > STALE_AFTER).then_some(age)
+        (self.error_text.is_some() || age > STALE_AFTER).then_some(age)
     }
 
-    fn remember(&mut self, row: Row, now: Instant) -> Shown {
-        let past = self.past.entry(row.key.clone()).or_insert_with(|| Past::new(row.clone(), now));
-        past.see(&row, now);
-        Shown {
+    fn remember(&mut self, row: LockRow, now: Instant) -> LockView {
+        let history = self
+            .history
+            .entry(row.key.clone())
+            .or_insert_with(|| LockHistory::new(row.clone(), now));
+        history.update(&row, now);
+        LockView {
             key: key_text(&row.key),
             holder: row.holder(),
-            lease: past.lease(),
-            hand_offs: past.hand_offs(),
-            is_floor: past.is_floor(),
+            lease: history.lease(),
+            hand_offs: history.hand_offs(),
+            is_lower_bound: history.is_lower_bound(),
             row,
         }
     }
 
     /// What is known of the lock that is opened.
-    pub(super) fn opened(&self) -> Option<(&Detail, Option<&Shown>, Option<&Past>)> {
+    pub(super) fn opened(&self) -> Option<(&Detail, Option<&LockView>, Option<&LockHistory>)> {
         let detail = self.detail.as_ref()?;
         let shown = self.all.iter().find(|shown| shown.row.key == detail.key);
-        Some((detail, shown, self.past.get(&detail.key)))
+        Some((detail, shown, self.history.get(&detail.key)))
     }
 
     /// Sorts and filters anew.
@@ -169,7 +172,7 @@ impl State {
             Sort::Waiters => b.row.waiting.cmp(&a.row.waiting),
             // A lease that never ends comes last.
             Sort::Lease => {
-                let left = |it: &Shown| it.row.remaining.unwrap_or(Duration::MAX);
+                let left = |it: &LockView| it.row.remaining.unwrap_or(Duration::MAX);
                 left(a).cmp(&left(b))
             }
             Sort::HandOffs => b.hand_offs.total_cmp(&a.hand_offs),
@@ -181,14 +184,14 @@ impl State {
         self.table.select(last.map(|last| place.min(last)));
     }
 
-    fn selected(&self) -> Option<&Shown> {
+    fn selected(&self) -> Option<&LockView> {
         self.shown.get(self.table.selected()?)
     }
 
     /// Does what the key says.
     pub(crate) fn key(&mut self, key: KeyEvent) {
         if key.modifiers.contains(KeyModifiers::CONTROL) {
-            self.left |= key.code == KeyCode::Char('c');
+            self.should_quit |= key.code == KeyCode::Char('c');
             return;
         }
         if self.typing {
@@ -196,7 +199,7 @@ impl State {
             return;
         }
         if std::mem::take(&mut self.help) {
-            self.left |= key.code == KeyCode::Char('q');
+            self.should_quit |= key.code == KeyCode::Char('q');
             return;
         }
         if self.detail.is_some() {
@@ -204,7 +207,7 @@ impl State {
             return;
         }
         match key.code {
-            KeyCode::Char('q') | KeyCode::F(10) => self.left = true,
+            KeyCode::Char('q') | KeyCode::F(10) => self.should_quit = true,
             KeyCode::Enter | KeyCode::Right => self.open(),
             KeyCode::Esc => self.filter.clear(),
             KeyCode::Down | KeyCode::Char('j') => self.table.select_next(),
@@ -231,7 +234,7 @@ impl State {
         let Some(detail) = &mut self.detail else { return };
         let line = &mut detail.scrolled_lines;
         match code {
-            KeyCode::Char('q') | KeyCode::F(10) => self.left = true,
+            KeyCode::Char('q') | KeyCode::F(10) => self.should_quit = true,
             KeyCode::Char('?' | 'h') | KeyCode::F(1) => self.help = true,
             KeyCode::Char(' ') => self.paused = !self.paused,
             KeyCode::Down | KeyCode::Char('j') => *line = line.saturating_add(1),

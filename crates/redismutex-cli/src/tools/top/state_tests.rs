@@ -7,8 +7,8 @@ use ratatui::backend::TestBackend;
 use ratatui::style::Color;
 use std::time::SystemTime;
 
-fn row(key: &str, fence: u64, waiting: u64, left_s: u64) -> Row {
-    Row {
+fn row(key: &str, fence: u64, waiting: u64, left_s: u64) -> LockRow {
+    LockRow {
         key: key.into(),
         label: Some(format!("web-1:7 {key}.sh")),
         age: Some(Duration::from_secs(3)),
@@ -23,7 +23,7 @@ fn row(key: &str, fence: u64, waiting: u64, left_s: u64) -> Row {
 fn view() -> (State, Instant) {
     let mut state = State::new("localhost:6379".into());
     let now = Instant::now();
-    state.take(Ok(vec![row("build", 1, 0, 30), row("deploy", 2, 3, 30)]), now);
+    state.update(Ok(vec![row("build", 1, 0, 30), row("deploy", 2, 3, 30)]), now);
     (state, now)
 }
 
@@ -61,7 +61,7 @@ fn a_lease_that_runs_out_turns_yellow_then_red() {
     let (mut state, now) = view();
     let colours = [30, 12, 3].map(|left| {
         // On the second row: the bar of the selection hides the colours of the first.
-        state.take(Ok(vec![row("build", 1, 0, 30), row("zoo", 9, 0, left)]), now);
+        state.update(Ok(vec![row("build", 1, 0, 30), row("zoo", 9, 0, left)]), now);
         let mut terminal = Terminal::new(TestBackend::new(110, 14)).unwrap();
         terminal.draw(|frame| draw(frame, &mut state)).unwrap();
         let cells = terminal.backend().buffer().content();
@@ -75,11 +75,11 @@ fn a_changed_fence_is_a_hand_off() {
     let (mut state, now) = view();
     for (second, fence) in [(1, 10), (2, 11), (3, 11), (4, 12)] {
         let at = now + Duration::from_secs(second);
-        state.take(Ok(vec![row("build", fence, 0, 30), row("deploy", 2, 3, 30)]), at);
+        state.update(Ok(vec![row("build", fence, 0, 30), row("deploy", 2, 3, 30)]), at);
     }
     assert_eq!(state.shown[0].hand_offs, 3.0 / 4.0);
     assert_eq!(state.shown[1].hand_offs, 0.0);
-    state.take(Ok(vec![row("build", 12, 0, 30)]), now + Duration::from_secs(60));
+    state.update(Ok(vec![row("build", 12, 0, 30)]), now + Duration::from_secs(60));
     assert_eq!(state.shown[0].hand_offs, 0.0);
 }
 
@@ -89,7 +89,7 @@ fn more_hand_offs_than_looks_are_shown_as_a_lower_bound() {
     for look in 1..=20 {
         // A thousand a second; the other once in five seconds.
         let rows = vec![row("build", 500 * look, 0, 30), row("deploy", 2 + look / 10, 3, 30)];
-        state.take(Ok(rows), now + Duration::from_millis(500 * look));
+        state.update(Ok(rows), now + Duration::from_millis(500 * look));
     }
     let picture = drawn(&mut state);
     assert!(picture.contains("≥2.0") && picture.contains(" 0.2"), "{picture}");
@@ -113,7 +113,7 @@ fn s_sorts_and_the_bar_stays_on_its_lock() {
 fn the_filter_takes_letters_that_are_keys_elsewhere() {
     let (mut state, _) = view();
     press(&mut state, "/q");
-    assert!(keys(&state).is_empty() && !state.left);
+    assert!(keys(&state).is_empty() && !state.should_quit);
     assert!(drawn(&mut state).contains("none matches"));
     state.key(KeyEvent::from(KeyCode::Backspace));
     press(&mut state, "DEPL");
@@ -127,17 +127,17 @@ fn the_filter_takes_letters_that_are_keys_elsewhere() {
 fn what_is_paused_stays() {
     let (mut state, now) = view();
     press(&mut state, " ");
-    state.take(Ok(Vec::new()), now);
+    state.update(Ok(Vec::new()), now);
     assert_eq!(keys(&state).len(), 2);
     press(&mut state, " ");
-    state.take(Ok(Vec::new()), now);
+    state.update(Ok(Vec::new()), now);
     assert!(drawn(&mut state).contains("nobody holds a lock"));
 }
 
 #[test]
 fn trouble_is_told_and_the_last_look_stays() {
     let (mut state, now) = view();
-    state.take(Err("connection refused".into()), now);
+    state.update(Err("connection refused".into()), now);
     let picture = drawn(&mut state);
     assert!(picture.contains("connection refused") && picture.contains("deploy"), "{picture}");
 }
@@ -156,20 +156,20 @@ fn q_and_ctrl_c_leave_and_question_mark_helps() {
     press(&mut state, "?");
     assert!(drawn(&mut state).contains("filter by key or holder"));
     press(&mut state, "j");
-    assert!(!state.help && !state.left);
+    assert!(!state.help && !state.should_quit);
     press(&mut state, "q");
-    assert!(state.left);
+    assert!(state.should_quit);
     let (mut state, _) = view();
     press(&mut state, "/");
     state.key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL));
-    assert!(state.left);
+    assert!(state.should_quit);
 }
 
 /// Keys and holders as long as they are in earnest.
 fn long_names() -> State {
     let mut state = State::new("redis://locks.internal:6379/0".into());
     let keys = ["app:production:tenant-118:invoice:4711", "app:production:tenant-118:invoice:4712"];
-    state.take(Ok(keys.map(|key| row(key, 1, 2, 30)).to_vec()), Instant::now());
+    state.update(Ok(keys.map(|key| row(key, 1, 2, 30)).to_vec()), Instant::now());
     state
 }
 
@@ -206,7 +206,7 @@ fn an_old_picture_says_its_age() {
     assert!(!drawn(&mut state).contains("as of"));
     state.now = now + Duration::from_secs(12);
     assert!(drawn(&mut state).contains("as of 12s ago"));
-    state.take(Err("connection refused".into()), now + Duration::from_secs(13));
+    state.update(Err("connection refused".into()), now + Duration::from_secs(13));
     assert!(drawn(&mut state).contains("as of 13s ago: connection refused"));
 }
 
@@ -217,21 +217,21 @@ fn an_opened_lock_tells_who_had_it_before() {
     assert!(drawn(&mut state).contains("nobody since top was started"));
     let mut next = row("build", 5, 0, 30);
     next.label = Some("web-2:8 next.sh".into());
-    state.take(Ok(vec![next]), now + Duration::from_secs(1));
+    state.update(Ok(vec![next]), now + Duration::from_secs(1));
     let picture = drawn(&mut state);
     for word in ["web-2:8 next.sh", "web-1:7 build.sh, for 3.0s", "Back"] {
         assert!(picture.contains(word), "{word} is missing:\n{picture}");
     }
-    state.take(Ok(Vec::new()), now + Duration::from_secs(2));
+    state.update(Ok(Vec::new()), now + Duration::from_secs(2));
     assert!(drawn(&mut state).contains("nobody"), "it is free now");
     state.key(KeyEvent::from(KeyCode::Esc));
-    assert!(state.detail.is_none() && !state.left);
+    assert!(state.detail.is_none() && !state.should_quit);
 }
 
 #[test]
 fn names_of_any_length_are_drawn() {
     let mut state = State::new("localhost".into());
-    state.take(Ok(vec![row(&"k".repeat(70_000), 1, 0, 30)]), Instant::now());
+    state.update(Ok(vec![row(&"k".repeat(70_000), 1, 0, 30)]), Instant::now());
     for width in [20, 80, 200] {
         drawn_at(&mut state, width);
         state.key(KeyEvent::from(KeyCode::Enter));

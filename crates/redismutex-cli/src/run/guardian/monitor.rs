@@ -1,14 +1,14 @@
 //! The guardian at work: one thread that waits for signals, for the program's words, and for the
 //! clock.
 
-use super::family::{self, POLL_INTERVAL};
-use super::heard::{By, SAME_SIGNAL_WINDOW, SignalLog, Verdict};
-use super::job::{Call, Job};
-use super::words::{self, Inbox, Moment, News, Order};
-use super::{Orders, WORD};
+use super::job::{Job, JobSpec};
+use super::protocol::{self, BootInstant, MessageReader, Notice, Request};
+use super::signal_log::{Recipient, SAME_SIGNAL_WINDOW, SignalLog, Verdict};
+use super::{LossPolicy, SUBCOMMAND};
 use crate::args::OnLost;
 use crate::exit::{Failure, OTHER};
-use crate::signals::{self, Signals, leave_uncommon};
+use crate::process::{self, POLL_INTERVAL};
+use crate::signals::{self, Signals, block_uncommon};
 use clap::ValueEnum as _;
 use nix::libc::{SIGCHLD, SIGINT, SIGQUIT};
 use nix::sys::signal::SigSet;
@@ -27,17 +27,17 @@ use std::time::{Duration, Instant};
 /// Watches over a command if this process was started as a guardian; `None`: it was not.
 pub(crate) fn step() -> Option<u8> {
     let mut words = std::env::args_os().skip(1);
-    if words.next()? != WORD {
+    if words.next()? != SUBCOMMAND {
         return None;
     }
     let on_lost = OnLost::from_str(words.next()?.to_str()?, false).ok()?;
     let kill_after = Duration::from_millis(words.next()?.to_str()?.parse().ok()?);
     // Standard error is the command's: nothing is said here, the program will notice that we are
     // gone.
-    Some(watch(Orders { on_lost, kill_after }).map_or(OTHER, |()| 0))
+    Some(monitor(LossPolicy { on_lost, kill_after }).map_or(OTHER, |()| 0))
 }
 
-fn watch(orders: Orders) -> Result<(), Failure> {
+fn monitor(policy: LossPolicy) -> Result<(), Failure> {
     #[cfg(target_os = "linux")]
     {
         // What loses its parent becomes our child, and is found.
@@ -47,44 +47,44 @@ fn watch(orders: Orders) -> Result<(), Failure> {
     // The command is to have the mask that its caller wanted it to have; we hear every signal.
     let mask = SigSet::thread_get_mask().map_err(io::Error::from)?;
     let signals = Signals::catch_all()?;
-    let program = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let mut call = Call { input: input(&program)?, ..Call::default() };
-    let mut program = Inbox::new(program);
-    let Some((lease_end, rest)) = until_start(&mut call, &signals, &mut program) else {
+    let supervisor = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let mut spec = JobSpec { input: input(&supervisor)?, ..JobSpec::default() };
+    let mut supervisor = MessageReader::new(supervisor);
+    let Some((lease_end, rest)) = until_start(&mut spec, &signals, &mut supervisor) else {
         return Ok(());
     };
     if lease_end.left().is_zero() {
-        words::send(program.line(), &[News::TooLate]);
+        protocol::send(supervisor.socket(), &[Notice::TooLate]);
         return Ok(());
     }
     let before = Instant::now();
     signals.pending();
     mask.thread_set_mask().map_err(io::Error::from)?;
-    let job = Job::start(&mut call);
+    let job = Job::start(&mut spec);
     SigSet::all().thread_unblock().map_err(io::Error::from)?;
-    leave_uncommon();
+    block_uncommon();
     match job {
         Ok(job) => {
-            words::send(program.line(), &[News::Started]);
-            let mut watch = Watch::new(job, orders, lease_end, program, signals);
+            protocol::send(supervisor.socket(), &[Notice::Started]);
+            let mut monitor = Monitor::new(job, policy, lease_end, supervisor, signals);
             // It may have come before there was a command to hear it.
-            watch.hear(before);
-            watch.run(rest);
+            monitor.record_signals(before);
+            monitor.run(rest);
         }
         Err(error) => {
             let error = error.raw_os_error().unwrap_or_default();
-            words::send(program.line(), &[News::NotStarted(error)]);
+            protocol::send(supervisor.socket(), &[Notice::NotStarted(error)]);
         }
     }
     Ok(())
 }
 
 /// The command's standard input, which the program sends us first of all.
-fn input(program: &UnixStream) -> io::Result<Option<OwnedFd>> {
+fn input(supervisor: &UnixStream) -> io::Result<Option<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut byte = [0];
-    recvmsg(program, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::empty())?;
+    recvmsg(supervisor, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::empty())?;
     let input = control.drain().find_map(|message| match message {
         RecvAncillaryMessage::ScmRights(mut sent) => sent.next(),
         _ => None,
@@ -97,25 +97,28 @@ fn input(program: &UnixStream) -> io::Result<Option<OwnedFd>> {
 /// The end of the lease, once the lock is there, and what was said after that. `None`: the program
 /// ended before. Signals are the program's until then.
 fn until_start(
-    call: &mut Call,
+    spec: &mut JobSpec,
     signals: &Signals,
-    program: &mut Inbox,
-) -> Option<(Moment, Vec<Order>)> {
+    supervisor: &mut MessageReader,
+) -> Option<(BootInstant, Vec<Request>)> {
     loop {
-        signals.wait(Some(program.line()), None);
+        signals.wait(Some(supervisor.socket()), None);
         signals.pending();
-        let mut orders = program.read::<Order>()?.into_iter();
-        while let Some(order) = orders.next() {
-            match order {
-                Order::Argument(word) => call.args.push(word),
-                Order::Environment(pair) => call.environment.push(variable(&pair)),
-                Order::Start(lease_end) => {
-                    let args = call.args.split_off(call.args.len().min(2));
-                    [call.file, call.name] =
-                        std::mem::replace(&mut call.args, args).try_into().ok()?;
-                    return Some((lease_end, orders.collect()));
+        let mut requests = supervisor.read::<Request>()?.into_iter();
+        while let Some(request) = requests.next() {
+            match request {
+                Request::Argument(word) => spec.args.push(word),
+                Request::Environment(pair) => spec.environment.push(variable(&pair)),
+                Request::Start(lease_end) => {
+                    let args = spec.args.split_off(spec.args.len().min(2));
+                    [spec.file, spec.name] =
+                        std::mem::replace(&mut spec.args, args).try_into().ok()?;
+                    return Some((lease_end, requests.collect()));
                 }
-                Order::Lease(_) | Order::Lost | Order::Signal(_) | Order::Looked(_) => {}
+                Request::Lease(_)
+                | Request::Lost
+                | Request::Signal(_)
+                | Request::SignalChecked(_) => {}
             }
         }
     }
@@ -129,68 +132,74 @@ fn variable(pair: &OsString) -> (OsString, OsString) {
     (word(&pair[..at]), word(pair.get(at + 1..).unwrap_or_default()))
 }
 
-struct Watch {
+struct Monitor {
     job: Job,
     began: Instant,
-    orders: Orders,
-    program: Inbox,
+    policy: LossPolicy,
+    supervisor: MessageReader,
     signals: Signals,
-    program_lives: bool,
-    lease_end: Moment,
+    is_supervisor_alive: bool,
+    lease_end: BootInstant,
     lost: bool,
     /// The command and its children were told to end.
-    told: bool,
+    is_terminating: bool,
     /// When to tell what has outlived a command that a signal ended.
-    tell_rest_at: Option<Instant>,
+    terminate_rest_at: Option<Instant>,
     kill_at: Option<Instant>,
     signal_log: SignalLog,
 }
 
-impl Watch {
-    fn new(job: Job, orders: Orders, lease_end: Moment, program: Inbox, signals: Signals) -> Self {
+impl Monitor {
+    fn new(
+        job: Job,
+        policy: LossPolicy,
+        lease_end: BootInstant,
+        supervisor: MessageReader,
+        signals: Signals,
+    ) -> Self {
         Self {
             job,
             began: Instant::now(),
-            orders,
-            program,
+            policy,
+            supervisor,
             signals,
-            program_lives: true,
+            is_supervisor_alive: true,
             lease_end,
             lost: false,
-            told: false,
-            tell_rest_at: None,
+            is_terminating: false,
+            terminate_rest_at: None,
             kill_at: None,
             signal_log: SignalLog::default(),
         }
     }
 
-    fn run(mut self, rest: Vec<Order>) {
-        rest.into_iter().for_each(|order| self.take(order));
+    fn run(mut self, rest: Vec<Request>) {
+        rest.into_iter().for_each(|request| self.handle(request));
         self.reap();
         while !self.is_done() {
             self.wait();
             // Signals come first: one that was sent to all may have ended the command.
-            self.hear(Instant::now());
-            self.listen();
-            self.look_at_the_clock();
+            self.record_signals(Instant::now());
+            self.read_requests();
+            self.run_timers();
         }
-        self.say(News::Done);
+        self.emit(Notice::Done);
     }
 
     fn wait(&self) {
         // The line would always have something to tell once nobody is there.
-        let line = self.program_lives.then(|| self.program.line());
-        self.signals.wait(line, self.next_look());
+        let socket = self.is_supervisor_alive.then(|| self.supervisor.socket());
+        self.signals.wait(socket, self.next_timeout());
     }
 
     /// Takes in the signals that have come.
-    fn hear(&mut self, when: Instant) {
+    fn record_signals(&mut self, when: Instant) {
         let mut has_ended = false;
         for number in self.signals.pending() {
             if number == SIGCHLD {
                 has_ended = true;
             } else {
-                self.signal_log.hear(number, By::Guardian, when);
+                self.signal_log.record(number, Recipient::Guardian, when);
             }
         }
         if has_ended {
@@ -199,16 +208,16 @@ impl Watch {
     }
 
     /// Takes in what the program says.
-    fn listen(&mut self) {
-        if !self.program_lives {
+    fn read_requests(&mut self) {
+        if !self.is_supervisor_alive {
             return;
         }
-        match self.program.read() {
-            Some(orders) => orders.into_iter().for_each(|order| self.take(order)),
+        match self.supervisor.read() {
+            Some(requests) => requests.into_iter().for_each(|request| self.handle(request)),
             None => {
                 // Nobody renews the lease from now on.
-                self.program_lives = false;
-                self.lose();
+                self.is_supervisor_alive = false;
+                self.handle_loss();
             }
         }
     }
@@ -216,14 +225,14 @@ impl Watch {
     fn is_done(&self) -> bool {
         // A command that nobody may end, or that runs on as ordered, needs no guardian without a
         // program.
-        let is_left_alone = !self.program_lives && self.lost && !self.told;
+        let is_left_alone = !self.is_supervisor_alive && self.lost && !self.is_terminating;
         // A signal that ended the command may have been sent to all that it has started.
-        let is_judged = self.signal_log.due().is_none() && self.tell_rest_at.is_none();
+        let is_judged = self.signal_log.due().is_none() && self.terminate_rest_at.is_none();
         let is_over = self.job.has_ended() && is_judged;
-        is_left_alone || is_over && !(self.told && self.job.left_something())
+        is_left_alone || is_over && !(self.is_terminating && self.job.left_something())
     }
 
-    fn next_look(&self) -> Option<Duration> {
+    fn next_timeout(&self) -> Option<Duration> {
         let until = |when: Instant| when.saturating_duration_since(Instant::now());
         let lease = (!self.lost).then(|| self.lease_end.left());
         let look = self.job.has_ended().then_some(POLL_INTERVAL);
@@ -231,37 +240,39 @@ impl Watch {
         others.chain(lease).chain(look).min()
     }
 
-    fn take(&mut self, order: Order) {
-        match order {
-            Order::Signal(number) => self.signal_log.hear(number, By::Program, Instant::now()),
-            Order::Looked(number) => self.signal_log.answer(number),
-            Order::Lease(end) => self.lease_end = end,
-            Order::Lost => self.lose(),
-            Order::Argument(_) | Order::Environment(_) | Order::Start(_) => {}
+    fn handle(&mut self, request: Request) {
+        match request {
+            Request::Signal(number) => {
+                self.signal_log.record(number, Recipient::Supervisor, Instant::now())
+            }
+            Request::SignalChecked(number) => self.signal_log.answer(number),
+            Request::Lease(end) => self.lease_end = end,
+            Request::Lost => self.handle_loss(),
+            Request::Argument(_) | Request::Environment(_) | Request::Start(_) => {}
         }
     }
 
-    fn look_at_the_clock(&mut self) {
-        let lives = self.program_lives;
-        let can_answer = || lives && !family::is_stopped(parent_id().cast_signed());
+    fn run_timers(&mut self) {
+        let lives = self.is_supervisor_alive;
+        let can_answer = || lives && !process::is_stopped(parent_id().cast_signed());
         while let Some(verdict) = self.signal_log.judge(Instant::now(), self.began, can_answer) {
-            self.pass(verdict);
+            self.apply(verdict);
         }
         let is_due = |when: &mut Instant| *when <= Instant::now();
         if self.signal_log.due().is_none()
-            && self.tell_rest_at.take_if(is_due).is_some()
-            && !self.told
+            && self.terminate_rest_at.take_if(is_due).is_some()
+            && !self.is_terminating
         {
-            self.told = true;
+            self.is_terminating = true;
             // Who may not be told may not be killed either: the wait for it ends all the same.
             let _ = self.job.terminate();
         }
         if self.lease_end.left().is_zero() {
-            self.lose();
+            self.handle_loss();
         }
-        if self.told && self.job.has_ended() && self.kill_at.is_none() {
+        if self.is_terminating && self.job.has_ended() && self.kill_at.is_none() {
             // A command that obeyed may have left others behind that did not, or not yet.
-            self.kill_at = Some(Instant::now() + self.orders.kill_after);
+            self.kill_at = Some(Instant::now() + self.policy.kill_after);
         }
         if self.kill_at.is_some_and(|when| when <= Instant::now()) {
             // Who refuses a KILL has refused a signal before, and the program knows.
@@ -271,7 +282,7 @@ impl Watch {
 
     fn reap(&mut self) {
         let Some(status) = self.job.reap() else { return };
-        self.say(News::Ended(status));
+        self.emit(Notice::Ended(status));
         let signal = ExitStatus::from_raw(status).signal();
         // What ignores a key of the terminal in the background may stay.
         if self.lost || signal.is_none_or(|number| matches!(number, SIGINT | SIGQUIT)) {
@@ -281,64 +292,68 @@ impl Watch {
         // sent to all, they have it, and we are about to hear of it.
         self.job.gather();
         if self.job.left_something() {
-            self.tell_rest_at = Some(Instant::now() + SAME_SIGNAL_WINDOW);
+            self.terminate_rest_at = Some(Instant::now() + SAME_SIGNAL_WINDOW);
         }
     }
 
-    fn pass(&mut self, verdict: Verdict) {
+    fn apply(&mut self, verdict: Verdict) {
         let (number, times) = match verdict {
-            Verdict::Ask(number) if self.program_lives => return self.say(News::Heard(number)),
+            Verdict::Ask(number) if self.is_supervisor_alive => {
+                return self.emit(Notice::CheckSignal(number));
+            }
             Verdict::Ask(number) => return self.signal_log.answer(number),
             // One that it does not catch would have ended it.
-            Verdict::Doubt(number) if !self.job.catches(number) => (number, 1),
-            Verdict::Reached(number) | Verdict::Doubt(number) if self.job.shares_group() => {
+            Verdict::MaybeDelivered(number) if !self.job.catches(number) => (number, 1),
+            Verdict::Delivered(number) | Verdict::MaybeDelivered(number)
+                if self.job.shares_group() =>
+            {
                 (number, 0)
             }
-            Verdict::Reached(number) | Verdict::Doubt(number) => (number, 1),
-            Verdict::Pass(number, times) => (number, times),
+            Verdict::Delivered(number) | Verdict::MaybeDelivered(number) => (number, 1),
+            Verdict::Forward(number, times) => (number, times),
         };
-        let is_ending = signals::ENDING.contains(&number);
+        let is_ending = signals::TERMINATION_SIGNALS.contains(&number);
         // It asks for the end, and the end is when nothing works on: the lock is not given back
         // before. A key of the terminal is meant for the foreground: what ignores it in the
         // background may stay.
         if is_ending && !(times == 0 && matches!(number, SIGINT | SIGQUIT)) {
-            self.told = true;
+            self.is_terminating = true;
             self.job.gather();
         }
         for _ in 0..times {
             let sent = if is_ending { self.job.end_by(number) } else { self.job.signal(number) };
             if sent.is_err() {
-                self.told = false;
-                self.say(News::Refused(number));
+                self.is_terminating = false;
+                self.emit(Notice::Refused(number));
             }
         }
     }
 
-    fn lose(&mut self) {
+    fn handle_loss(&mut self) {
         if std::mem::replace(&mut self.lost, true) {
             return;
         }
         // First the deed, then the word: the lease has ended.
-        let done = match self.orders.on_lost {
+        let done = match self.policy.on_lost {
             OnLost::Term => {
-                self.told = true;
-                self.kill_at = Some(Instant::now() + self.orders.kill_after);
+                self.is_terminating = true;
+                self.kill_at = Some(Instant::now() + self.policy.kill_after);
                 self.job.terminate()
             }
             OnLost::Kill => self.kill(),
             OnLost::Warn => Ok(()),
         };
-        self.say(News::Lost(done.is_ok()));
+        self.emit(Notice::Lost(done.is_ok()));
     }
 
     fn kill(&mut self) -> nix::Result<()> {
         self.kill_at = None;
         // Killed processes need no waiting.
-        self.told = false;
+        self.is_terminating = false;
         self.job.kill()
     }
 
-    fn say(&self, news: News) {
-        words::send(self.program.line(), &[news]);
+    fn emit(&self, notice: Notice) {
+        protocol::send(self.supervisor.socket(), &[notice]);
     }
 }

@@ -22,7 +22,7 @@ pub(crate) fn starter(
         let name = text::clean(&String::from_utf8_lossy(&key));
         loop {
             let seen = mutex.inspect(&key);
-            let line = Line::of(&name, token.as_deref(), &seen);
+            let line = WaitStatus::of(&name, token.as_deref(), &seen);
             let line = line.with(mutex.wait_trouble(&key).map(|cause| cause.to_string()));
             if !report.waiting(&line) {
                 return;
@@ -35,7 +35,7 @@ pub(crate) fn starter(
 }
 
 /// What is told of a wait.
-pub(crate) struct Line {
+pub(crate) struct WaitStatus {
     /// The key.
     name: String,
     /// Our turn, after a comma.
@@ -48,10 +48,10 @@ pub(crate) struct Line {
     pub(crate) place: Option<usize>,
     pub(crate) waiting: u64,
     /// Why nobody gets it, or why nothing of that is known.
-    pub(crate) trouble: Option<String>,
+    pub(crate) error_text: Option<String>,
 }
 
-impl Line {
+impl WaitStatus {
     pub(crate) fn of(name: &str, token: Option<&str>, seen: &Result<Inspection, Error>) -> Self {
         let seen = match seen {
             Ok(seen) => seen,
@@ -67,30 +67,34 @@ impl Line {
         let mut line = Self::held(name, turn, held_by(seen), held);
         if let (None, Some(left)) = (&seen.holder, seen.settles) {
             (line.state, line.without_times) = (settling(left), "settling".to_owned());
-            line.trouble = Some(line.state.clone());
+            line.error_text = Some(line.state.clone());
         }
         Self { place, waiting: seen.waiting, ..line }
     }
 
     /// If nobody has the lock: why we do not get it either.
     fn with(self, refusal: Option<String>) -> Self {
-        match refusal.filter(|_| self.holder.is_none() && self.trouble.is_none()) {
-            Some(why) => {
-                Self { state: why.clone(), without_times: why.clone(), trouble: Some(why), ..self }
-            }
+        match refusal.filter(|_| self.holder.is_none() && self.error_text.is_none()) {
+            Some(why) => Self {
+                state: why.clone(),
+                without_times: why.clone(),
+                error_text: Some(why),
+                ..self
+            },
             None => self,
         }
     }
 
     /// The server does not tell, and why.
     pub(crate) fn unknown(name: &str, error: &Error) -> Self {
-        let trouble = match error {
+        let error_text = match error {
             Error::Unavailable { cause, .. } => cause.to_string(),
             error => format!("who has it is not told: {error}"),
         };
-        let (name, state, without_times) = (name.to_owned(), trouble.clone(), trouble.clone());
-        let (turn, trouble) = (String::new(), Some(trouble));
-        Self { name, turn, state, without_times, holder: None, place: None, waiting: 0, trouble }
+        let (name, state, without_times) =
+            (name.to_owned(), error_text.clone(), error_text.clone());
+        let (turn, error_text) = (String::new(), Some(error_text));
+        Self { name, turn, state, without_times, holder: None, place: None, waiting: 0, error_text }
     }
 
     /// Held by `holder` for `held`.
@@ -102,7 +106,7 @@ impl Line {
         };
         let without_times = format!("{holder:?}");
         let name = name.to_owned();
-        Self { name, turn, state, without_times, holder, place: None, waiting: 0, trouble: None }
+        Self { name, turn, state, without_times, holder, place: None, waiting: 0, error_text: None }
     }
 
     /// The line of the documentation's picture.
@@ -160,21 +164,16 @@ pub(crate) fn settling(left: Duration) -> String {
 
 /// Who holds the lock, in a few words fit for a terminal.
 pub(crate) fn held_by(seen: &Inspection) -> Option<String> {
-    let holder = seen.holder.as_ref()?;
-    Some(match (&holder.label, holder.fence) {
-        (Some(label), _) => text::clean(label),
-        (None, Some(_)) => "a redismutex client without a label".to_owned(),
-        (None, None) => "another program".to_owned(),
-    })
+    seen.holder.as_ref().map(text::holder_name)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn line(name: &str, turn: &str, state: &str) -> Line {
+    fn line(name: &str, turn: &str, state: &str) -> WaitStatus {
         let [name, turn, state] = [name, turn, state].map(str::to_owned);
-        Line {
+        WaitStatus {
             name,
             turn,
             state,
@@ -182,7 +181,7 @@ mod tests {
             holder: None,
             place: None,
             waiting: 0,
-            trouble: None,
+            error_text: None,
         }
     }
 

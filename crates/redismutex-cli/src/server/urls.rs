@@ -1,17 +1,12 @@
-//! Which server, and how to reach it: where a URL may come from, and in which order.
-
-mod password;
+//! Chooses the server URLs from `--url`, `--local` and the environment, in that order.
 
 use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::local;
-use redismutex::blocking::{Builder, RedisMutex};
-use redismutex::unstable::{Pem, UrlSummary, split_urls};
-use redismutex::{Error, Value};
-use redismutex_core::{DEFAULT_EXPIRY, SHORTEST_EXPIRY};
-use std::path::PathBuf;
+use redismutex::unstable::{UrlSummary, split_urls};
+use redismutex_core::SHORTEST_EXPIRY;
 use std::process::Command;
-use std::sync::{Once, OnceLock};
+use std::sync::Once;
 use std::time::Duration;
 
 /// The variable that is ours alone: commands and hooks get it only if it has no password.
@@ -35,16 +30,16 @@ const URL_WITHHELD: &str = "an outer redismutex withheld REDISMUTEX_URL, because
                             --password-file, or set REDISMUTEX_URL again for this one";
 
 /// The URLs of the servers to use: one, or several that vote.
-struct Urls {
+pub(super) struct Urls {
     /// The option or variable that they came from.
-    origin: &'static str,
-    urls: Vec<String>,
-    summaries: Vec<UrlSummary>,
+    pub(super) origin: &'static str,
+    pub(super) urls: Vec<String>,
+    pub(super) summaries: Vec<UrlSummary>,
 }
 
 impl Urls {
     /// What is configured is used or fails: there is no falling back to another server.
-    fn of(args: &ServerArgs) -> Result<Self, Failure> {
+    pub(super) fn of(args: &ServerArgs) -> Result<Self, Failure> {
         if !args.url.is_empty() {
             let urls = Self::parse("--url", args.url.clone())?;
             return if urls.has_password() {
@@ -77,7 +72,7 @@ impl Urls {
         })
     }
 
-    fn parse(origin: &'static str, urls: Vec<String>) -> Result<Self, Failure> {
+    pub(super) fn parse(origin: &'static str, urls: Vec<String>) -> Result<Self, Failure> {
         let summarize = |(url, number): (&String, usize)| {
             let which = if urls.len() > 1 { format!(" (URL {number})") } else { String::new() };
             UrlSummary::parse(url).map_err(|why| Failure::usage(format!("{origin}{which}: {why}")))
@@ -95,59 +90,10 @@ impl Urls {
     }
 
     /// `expiry`, or `longest_lease` where that is shorter.
-    fn allowed(&self, expiry: Duration) -> Duration {
+    pub(super) fn allowed(&self, expiry: Duration) -> Duration {
         let longest = self.summaries.iter().filter_map(|url| url.deployment.longest_lease);
         longest.fold(expiry, Duration::min).max(SHORTEST_EXPIRY)
     }
-
-    /// A builder that knows the URLs alone.
-    fn builder(&self) -> Builder {
-        let mut urls = self.urls.iter();
-        let first = RedisMutex::builder(urls.next().cloned().unwrap_or_default());
-        urls.fold(first, Builder::node).expiry(self.allowed(DEFAULT_EXPIRY))
-    }
-
-    /// A builder that knows the files of the options, too.
-    fn configured(&self, args: &ServerArgs) -> Result<Builder, Failure> {
-        let (roots, client) = pem_files(args)?;
-        let option = if roots.is_some() { "--ca-file" } else { "--cert-file" };
-        let has_files = roots.is_some() || client.is_some();
-        if has_files && !self.summaries.iter().all(|url| url.is_encrypted) {
-            let origin = self.origin;
-            let message = format!("{option} needs TLS: write rediss:// for redis:// in {origin}");
-            return Err(Failure::usage(message));
-        }
-        let builder = self.builder().tls_pem(roots, client);
-        if let Err(error @ Error::Config { .. }) = builder.clone().build() {
-            // An error about a file of ours begins with its option.
-            let message = error.to_string();
-            return Err(Failure::usage(match message.starts_with("--") {
-                true => message,
-                false => format!("{}: {message}", self.origin),
-            }));
-        }
-        match &args.password_file {
-            Some(file) => password::from_file(builder, file),
-            None => Ok(builder),
-        }
-    }
-}
-
-/// The authorities, and our certificate with its key.
-type PemFiles = (Option<Pem>, Option<(Pem, Pem)>);
-
-/// Opens the files once for the process, as they may be pipes.
-fn pem_files(args: &ServerArgs) -> Result<PemFiles, Failure> {
-    static FILES: OnceLock<Result<PemFiles, String>> = OnceLock::new();
-    let open = |option, file: &Option<PathBuf>| {
-        file.as_ref().map(|file| Pem::open(option, file)).transpose()
-    };
-    let files = FILES.get_or_init(|| {
-        let roots = open("--ca-file", &args.ca_file)?;
-        let chain = open("--cert-file", &args.cert_file)?;
-        Ok((roots, chain.zip(open("--key-file", &args.key_file)?)))
-    });
-    files.clone().map_err(Failure::usage)
 }
 
 /// Earlier releases preferred the variables to --local, so a script may mean either server.
@@ -177,56 +123,4 @@ pub(crate) fn withhold_password(command: &mut Command) {
         Some(Err(_)) => String::new(),
     };
     command.env_remove(VARIABLE).env(WITHHELD, addresses);
-}
-
-/// `expiry`, or `longest_lease` of the URLs where that is shorter.
-pub(crate) fn allowed(args: &ServerArgs, expiry: Duration) -> Duration {
-    // The URL of the private server says nothing about it, and this must not start that server.
-    if args.local && args.url.is_empty() {
-        return expiry;
-    }
-    // What is wrong with the URLs is told when they are used.
-    Urls::of(args).map_or(expiry, |urls| urls.allowed(expiry))
-}
-
-/// How many replicas have to acknowledge a lease, by the URLs.
-pub(crate) fn acknowledged_by(args: &ServerArgs) -> Result<u32, Failure> {
-    let urls = Urls::of(args)?;
-    Ok(urls.summaries.iter().filter_map(|url| url.deployment.acknowledged_by).min().unwrap_or(0))
-}
-
-/// The builder of a mutex with all options about the server. `expiry`: that of --expiry.
-pub(crate) fn builder(args: &ServerArgs, expiry: Duration) -> Result<Builder, Failure> {
-    let urls = Urls::of(args)?;
-    let builder = urls.configured(args)?.expiry(expiry);
-    if expiry > urls.allowed(expiry)
-        && let Err(error @ Error::Config { .. }) = builder.clone().build()
-    {
-        return Err(Failure::usage(format!("--expiry: {error}")));
-    }
-    Ok(builder)
-}
-
-/// The same for commands that look at locks.
-pub(crate) fn looker(args: &ServerArgs) -> Result<Builder, Failure> {
-    Urls::of(args)?.configured(args)
-}
-
-/// The same for each of several servers that vote.
-pub(crate) fn voters(args: &ServerArgs) -> Result<Vec<Builder>, Failure> {
-    let Urls { origin, urls, .. } = Urls::of(args)?;
-    urls.into_iter().map(|url| Urls::parse(origin, vec![url])?.configured(args)).collect()
-}
-
-/// A mutex that is connected, for commands that only look; or, within seconds, that there is no
-/// answer.
-pub(crate) fn connect(args: &ServerArgs) -> Result<RedisMutex, Failure> {
-    let mutex = looker(args)?.build()?;
-    mutex.servers()?;
-    Ok(mutex)
-}
-
-/// One plain command to the server, or to the first of a cluster.
-pub(crate) fn command(mutex: &RedisMutex, words: &[&[u8]]) -> Result<Value, Error> {
-    mutex.servers()?.swap_remove(0).command(words)
 }

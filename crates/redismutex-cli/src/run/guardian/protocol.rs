@@ -2,6 +2,7 @@
 //!
 //! Knows how they are written. Must not know what comes of them.
 
+use redismutex_core::Instant;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 use std::ffi::{OsStr, OsString};
@@ -13,45 +14,45 @@ use std::time::Duration;
 /// A moment on a clock that all processes of the machine share, and that goes on while the machine
 /// sleeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment(u64);
+pub(crate) struct BootInstant(Instant);
 
-impl Moment {
+impl BootInstant {
     pub(crate) fn now() -> Self {
-        Self(redismutex::clock::now().0)
+        Self(redismutex::clock::now())
     }
 
     pub(crate) fn after(self, span: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)))
+        Self(self.0 + span)
     }
 
     /// What is left until then.
     pub(crate) fn left(self) -> Duration {
-        Duration::from_nanos(self.0.saturating_sub(Self::now().0))
+        Self::now().0.until(self.0)
     }
 }
 
 /// What the program tells the guardian.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum Request {
     /// The file to run, then its name as the user called it, then each argument.
     Argument(OsString),
     /// `NAME=value`, for the environment of the command.
     Environment(OsString),
     /// The lock is ours until then: start the command.
-    Start(Moment),
+    Start(BootInstant),
     /// The lease was renewed: it lasts until then.
-    Lease(Moment),
+    Lease(BootInstant),
     /// The lock is lost before its time.
     Lost,
     /// This signal came to the program.
     Signal(i32),
     /// The program has looked whether this signal came. If so, it has told before.
-    Looked(i32),
+    SignalChecked(i32),
 }
 
 /// What the guardian tells the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum Notice {
     /// The command could not be started: an error of the system.
     NotStarted(i32),
     /// The command runs.
@@ -59,7 +60,7 @@ pub(crate) enum News {
     /// The lease had ended when the command was to begin: it did not.
     TooLate,
     /// This signal came to the guardian: did it come to the program, too?
-    Heard(i32),
+    CheckSignal(i32),
     /// It has ended, with this status of the system.
     Ended(i32),
     /// This signal could not be sent to it: it runs as another user.
@@ -72,21 +73,21 @@ pub(crate) enum News {
 }
 
 /// A word on the line.
-pub(crate) trait Word: Sized {
+pub(crate) trait Message: Sized {
     fn write(&self) -> (u8, Vec<u8>);
     fn read(kind: u8, rest: &[u8]) -> Option<Self>;
 }
 
-impl Word for Order {
+impl Message for Request {
     fn write(&self) -> (u8, Vec<u8>) {
         match self {
-            Self::Argument(word) => (b'a', word.as_bytes().to_vec()),
+            Self::Argument(message) => (b'a', message.as_bytes().to_vec()),
             Self::Environment(pair) => (b'e', pair.as_bytes().to_vec()),
-            Self::Start(end) => (b's', number(end.0)),
-            Self::Lease(end) => (b'l', number(end.0)),
+            Self::Start(end) => (b's', number(end.0.0)),
+            Self::Lease(end) => (b'l', number(end.0.0)),
             Self::Lost => (b'x', Vec::new()),
             Self::Signal(signal) => (b'k', number(signal)),
-            Self::Looked(signal) => (b'q', number(signal)),
+            Self::SignalChecked(signal) => (b'q', number(signal)),
         }
     }
 
@@ -94,23 +95,23 @@ impl Word for Order {
         Some(match kind {
             b'a' => Self::Argument(OsString::from_vec(rest.to_vec())),
             b'e' => Self::Environment(OsString::from_vec(rest.to_vec())),
-            b's' => Self::Start(Moment(parse(rest)?)),
-            b'l' => Self::Lease(Moment(parse(rest)?)),
+            b's' => Self::Start(BootInstant(Instant(parse(rest)?))),
+            b'l' => Self::Lease(BootInstant(Instant(parse(rest)?))),
             b'x' => Self::Lost,
             b'k' => Self::Signal(parse(rest)?),
-            b'q' => Self::Looked(parse(rest)?),
+            b'q' => Self::SignalChecked(parse(rest)?),
             _ => return None,
         })
     }
 }
 
-impl Word for News {
+impl Message for Notice {
     fn write(&self) -> (u8, Vec<u8>) {
         match self {
             Self::NotStarted(error) => (b'n', number(error)),
             Self::Started => (b's', Vec::new()),
             Self::TooLate => (b't', Vec::new()),
-            Self::Heard(signal) => (b'q', number(signal)),
+            Self::CheckSignal(signal) => (b'q', number(signal)),
             Self::Ended(status) => (b'e', number(status)),
             Self::Refused(signal) => (b'r', number(signal)),
             Self::Lost(told) => (b'x', number(told)),
@@ -123,7 +124,7 @@ impl Word for News {
             b'n' => Self::NotStarted(parse(rest)?),
             b's' => Self::Started,
             b't' => Self::TooLate,
-            b'q' => Self::Heard(parse(rest)?),
+            b'q' => Self::CheckSignal(parse(rest)?),
             b'e' => Self::Ended(parse(rest)?),
             b'r' => Self::Refused(parse(rest)?),
             b'x' => Self::Lost(parse(rest)?),
@@ -142,47 +143,47 @@ fn parse<T: std::str::FromStr>(bytes: &[u8]) -> Option<T> {
 }
 
 /// Sends words. `false`: the other side is gone, or has not read for a long time.
-pub(crate) fn send<W: Word>(mut line: &UnixStream, words: &[W]) -> bool {
+pub(crate) fn send<W: Message>(mut socket: &UnixStream, messages: &[W]) -> bool {
     let mut bytes = Vec::new();
-    for word in words {
-        let (kind, rest) = word.write();
+    for message in messages {
+        let (kind, rest) = message.write();
         bytes.push(kind);
         bytes.extend(rest);
         bytes.push(0);
     }
-    line.write_all(&bytes).is_ok()
+    socket.write_all(&bytes).is_ok()
 }
 
 /// The words that come from the other side.
-pub(crate) struct Inbox {
-    line: UnixStream,
+pub(crate) struct MessageReader {
+    socket: UnixStream,
     /// The beginning of a word whose end has not come yet.
-    begun: Vec<u8>,
+    partial: Vec<u8>,
 }
 
-impl Inbox {
-    pub(crate) fn new(line: UnixStream) -> Self {
-        Self { line, begun: Vec::new() }
+impl MessageReader {
+    pub(crate) fn new(socket: UnixStream) -> Self {
+        Self { socket, partial: Vec::new() }
     }
 
-    pub(crate) fn line(&self) -> &UnixStream {
-        &self.line
+    pub(crate) fn socket(&self) -> &UnixStream {
+        &self.socket
     }
 
     /// What has come. `None`: the other side is gone, and has said all.
-    pub(crate) fn read<W: Word>(&mut self) -> Option<Vec<W>> {
+    pub(crate) fn read<W: Message>(&mut self) -> Option<Vec<W>> {
         let mut bytes = [0; 4096];
-        let count = match recv(&self.line, &mut bytes, RecvFlags::DONTWAIT) {
+        let count = match recv(&self.socket, &mut bytes, RecvFlags::DONTWAIT) {
             Ok((0, _)) => return None,
             Ok((count, _)) => count,
             Err(Errno::AGAIN | Errno::INTR) => 0,
             Err(_) => return None,
         };
-        self.begun.extend(&bytes[..count]);
-        let end = self.begun.iter().rposition(|byte| *byte == 0).map_or(0, |at| at + 1);
-        let whole: Vec<u8> = self.begun.drain(..end).collect();
-        let words = whole.split(|byte| *byte == 0);
-        Some(words.filter_map(|word| W::read(*word.first()?, &word[1..])).collect())
+        self.partial.extend(&bytes[..count]);
+        let end = self.partial.iter().rposition(|byte| *byte == 0).map_or(0, |at| at + 1);
+        let whole: Vec<u8> = self.partial.drain(..end).collect();
+        let messages = whole.split(|byte| *byte == 0);
+        Some(messages.filter_map(|message| W::read(*message.first()?, &message[1..])).collect())
     }
 }
 
@@ -194,18 +195,23 @@ mod tests {
     fn words_arrive_as_they_were_sent() {
         let (ours, theirs) = UnixStream::pair().unwrap();
         let pair = OsString::from_vec(b"REDISMUTEX_KEY=caf\xe9 \n= x".to_vec());
-        let end = Moment::now().after(Duration::from_secs(7));
-        let orders = || {
-            [Order::Environment(pair.clone()), Order::Start(end), Order::Signal(64), Order::Lost]
+        let end = BootInstant::now().after(Duration::from_secs(7));
+        let requests = || {
+            [
+                Request::Environment(pair.clone()),
+                Request::Start(end),
+                Request::Signal(64),
+                Request::Lost,
+            ]
         };
-        assert!(send(&ours, &orders()));
-        let news = [News::Ended(256), News::Refused(15), News::Done];
-        assert!(send(&theirs, &news));
-        let (mut ours, mut theirs) = (Inbox::new(ours), Inbox::new(theirs));
-        assert_eq!(ours.read::<News>(), Some(news.to_vec()));
-        assert_eq!(ours.read::<News>(), Some(Vec::new()));
+        assert!(send(&ours, &requests()));
+        let notices = [Notice::Ended(256), Notice::Refused(15), Notice::Done];
+        assert!(send(&theirs, &notices));
+        let (mut ours, mut theirs) = (MessageReader::new(ours), MessageReader::new(theirs));
+        assert_eq!(ours.read::<Notice>(), Some(notices.to_vec()));
+        assert_eq!(ours.read::<Notice>(), Some(Vec::new()));
         drop(ours);
-        assert_eq!(theirs.read::<Order>(), Some(orders().into()));
-        assert_eq!(theirs.read::<Order>(), None);
+        assert_eq!(theirs.read::<Request>(), Some(requests().into()));
+        assert_eq!(theirs.read::<Request>(), None);
     }
 }

@@ -19,27 +19,27 @@ const LATE_REPORT_WINDOW: Duration = Duration::from_secs(1);
 
 /// Who got a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum By {
-    Program,
+pub(super) enum Recipient {
+    Supervisor,
     Guardian,
 }
 
 /// A signal that came, and how often to whom.
 #[derive(Debug)]
-struct Heard {
+struct SignalCount {
     number: i32,
     first: Instant,
-    program: usize,
+    supervisor: usize,
     guardian: usize,
-    question: Question,
+    query: Query,
 }
 
 /// Whether the program got what the guardian got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Question {
-    Open,
+enum Query {
+    NotSent,
     /// To be looked after at this time.
-    Asked(Instant),
+    Sent(Instant),
     /// It has looked: what it got, it has told before that.
     Answered,
 }
@@ -50,46 +50,46 @@ pub(super) enum Verdict {
     /// Ask the program whether it got it, too.
     Ask(i32),
     /// The command has got it.
-    Reached(i32),
+    Delivered(i32),
     /// It was sent to all while the command began, which may have missed it.
-    Doubt(i32),
+    MaybeDelivered(i32),
     /// Pass it on, this number of times.
-    Pass(i32, usize),
+    Forward(i32, usize),
 }
 
 /// The signals of the last moment.
 #[derive(Debug, Default)]
 pub(super) struct SignalLog {
-    open: Vec<Heard>,
+    open: Vec<SignalCount>,
     /// What was sent to all, and when. The program may tell late of a second one to itself alone,
     /// as `timeout` sends it.
     reached: Vec<(i32, Instant)>,
 }
 
 impl SignalLog {
-    pub(super) fn hear(&mut self, number: i32, by: By, now: Instant) {
-        let known = self.open.iter().position(|heard| heard.number == number);
+    pub(super) fn record(&mut self, number: i32, recipient: Recipient, now: Instant) {
+        let known = self.open.iter().position(|count| count.number == number);
         let at = known.unwrap_or_else(|| {
-            let question = Question::Open;
-            self.open.push(Heard { number, first: now, program: 0, guardian: 0, question });
+            let query = Query::NotSent;
+            self.open.push(SignalCount { number, first: now, supervisor: 0, guardian: 0, query });
             self.open.len() - 1
         });
-        match by {
-            By::Program => self.open[at].program += 1,
-            By::Guardian => self.open[at].guardian += 1,
+        match recipient {
+            Recipient::Supervisor => self.open[at].supervisor += 1,
+            Recipient::Guardian => self.open[at].guardian += 1,
         }
     }
 
     /// The program has looked whether it got this one.
     pub(super) fn answer(&mut self, number: i32) {
-        for heard in self.open.iter_mut().filter(|heard| heard.number == number) {
-            heard.question = Question::Answered;
+        for count in self.open.iter_mut().filter(|count| count.number == number) {
+            count.query = Query::Answered;
         }
     }
 
     /// When the next verdict is due.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.open.iter().map(Heard::due).min()
+        self.open.iter().map(SignalCount::due).min()
     }
 
     /// A signal that is old enough to be judged. `began`: when the command had begun. `can_answer`:
@@ -100,40 +100,42 @@ impl SignalLog {
         began: Instant,
         can_answer: impl Fn() -> bool,
     ) -> Option<Verdict> {
-        let at = self.open.iter().position(|heard| heard.due() <= now)?;
-        let heard = &mut self.open[at];
-        match heard.question {
-            Question::Open if heard.program == 0 => {
-                heard.question = Question::Asked(now + POLL_INTERVAL);
-                return Some(Verdict::Ask(heard.number));
+        let at = self.open.iter().position(|count| count.due() <= now)?;
+        let count = &mut self.open[at];
+        match count.query {
+            Query::NotSent if count.supervisor == 0 => {
+                count.query = Query::Sent(now + POLL_INTERVAL);
+                return Some(Verdict::Ask(count.number));
             }
-            Question::Asked(look)
-                if heard.program == 0 && look < heard.first + ANSWER_TIMEOUT && can_answer() =>
+            Query::Sent(recheck)
+                if count.supervisor == 0
+                    && recheck < count.first + ANSWER_TIMEOUT
+                    && can_answer() =>
             {
-                heard.question = Question::Asked(now + POLL_INTERVAL);
+                count.query = Query::Sent(now + POLL_INTERVAL);
                 return None;
             }
             _ => {}
         }
-        let Heard { number, first, program, guardian, .. } = self.open.remove(at);
+        let SignalCount { number, first, supervisor, guardian, .. } = self.open.remove(at);
         self.reached.retain(|(_, when)| *when + LATE_REPORT_WINDOW > now);
-        let to_all = program > 0 && guardian > 0;
+        let to_all = supervisor > 0 && guardian > 0;
         let is_echo = guardian == 0 && self.reached.iter().any(|(known, _)| *known == number);
         if is_echo || to_all {
             self.reached.push((number, now));
         }
         Some(match is_echo || to_all {
-            true if first > began => Verdict::Reached(number),
-            true => Verdict::Doubt(number),
-            false => Verdict::Pass(number, program + guardian),
+            true if first > began => Verdict::Delivered(number),
+            true => Verdict::MaybeDelivered(number),
+            false => Verdict::Forward(number, supervisor + guardian),
         })
     }
 }
 
-impl Heard {
+impl SignalCount {
     fn due(&self) -> Instant {
-        match self.question {
-            Question::Asked(look) if self.program == 0 => look,
+        match self.query {
+            Query::Sent(recheck) if self.supervisor == 0 => recheck,
             _ => self.first + SAME_SIGNAL_WINDOW,
         }
     }
@@ -146,12 +148,12 @@ mod tests {
     const TERM: i32 = 15;
 
     /// What becomes of signals that came to these, long after the command began.
-    fn judged(heard: &[By]) -> Verdict {
+    fn judged(count: &[Recipient]) -> Verdict {
         let began = Instant::now();
         let now = began + SAME_SIGNAL_WINDOW * 10;
         let mut signal_log = SignalLog::default();
-        for by in heard {
-            signal_log.hear(TERM, *by, now);
+        for recipient in count {
+            signal_log.record(TERM, *recipient, now);
         }
         assert_eq!(
             signal_log.judge(now, began, || true),
@@ -163,17 +165,20 @@ mod tests {
 
     #[test]
     fn a_signal_to_all_is_not_passed_on() {
-        assert_eq!(judged(&[By::Program, By::Guardian]), Verdict::Reached(TERM));
-        assert_eq!(judged(&[By::Guardian, By::Program]), Verdict::Reached(TERM));
+        assert_eq!(judged(&[Recipient::Supervisor, Recipient::Guardian]), Verdict::Delivered(TERM));
+        assert_eq!(judged(&[Recipient::Guardian, Recipient::Supervisor]), Verdict::Delivered(TERM));
         // timeout(1) signals the program, and then its group.
-        let twice = [By::Program, By::Program, By::Guardian];
-        assert_eq!(judged(&twice), Verdict::Reached(TERM));
+        let twice = [Recipient::Supervisor, Recipient::Supervisor, Recipient::Guardian];
+        assert_eq!(judged(&twice), Verdict::Delivered(TERM));
     }
 
     #[test]
     fn a_signal_to_the_program_is_passed_on_as_often_as_it_came() {
-        assert_eq!(judged(&[By::Program]), Verdict::Pass(TERM, 1));
-        assert_eq!(judged(&[By::Program, By::Program]), Verdict::Pass(TERM, 2));
+        assert_eq!(judged(&[Recipient::Supervisor]), Verdict::Forward(TERM, 1));
+        assert_eq!(
+            judged(&[Recipient::Supervisor, Recipient::Supervisor]),
+            Verdict::Forward(TERM, 2)
+        );
     }
 
     #[test]
@@ -181,17 +186,17 @@ mod tests {
         let began = Instant::now();
         let now = began + SAME_SIGNAL_WINDOW * 10;
         for (comes_late, expected) in
-            [(false, Verdict::Pass(TERM, 1)), (true, Verdict::Reached(TERM))]
+            [(false, Verdict::Forward(TERM, 1)), (true, Verdict::Delivered(TERM))]
         {
             let mut signal_log = SignalLog::default();
-            signal_log.hear(TERM, By::Guardian, now);
+            signal_log.record(TERM, Recipient::Guardian, now);
             assert_eq!(
                 signal_log.judge(now + SAME_SIGNAL_WINDOW, began, || true),
                 Some(Verdict::Ask(TERM))
             );
             assert_eq!(signal_log.judge(now + SAME_SIGNAL_WINDOW * 2, began, || true), None);
             if comes_late {
-                signal_log.hear(TERM, By::Program, now + SAME_SIGNAL_WINDOW * 3);
+                signal_log.record(TERM, Recipient::Supervisor, now + SAME_SIGNAL_WINDOW * 3);
             }
             signal_log.answer(TERM);
             assert_eq!(
@@ -206,7 +211,7 @@ mod tests {
         let began = Instant::now();
         let (now, seconds) = (began + SAME_SIGNAL_WINDOW * 10, Duration::from_secs);
         let mut signal_log = SignalLog::default();
-        signal_log.hear(TERM, By::Guardian, now);
+        signal_log.record(TERM, Recipient::Guardian, now);
         assert_eq!(
             signal_log.judge(now + SAME_SIGNAL_WINDOW, began, || true),
             Some(Verdict::Ask(TERM))
@@ -214,7 +219,7 @@ mod tests {
         assert_eq!(signal_log.judge(now + seconds(5), began, || true), None);
         assert_eq!(signal_log.due(), Some(now + seconds(5) + POLL_INTERVAL));
         let stopped = signal_log.judge(now + seconds(6), began, || false);
-        assert_eq!(stopped, Some(Verdict::Pass(TERM, 1)));
+        assert_eq!(stopped, Some(Verdict::Forward(TERM, 1)));
     }
 
     #[test]
@@ -222,16 +227,16 @@ mod tests {
         let began = Instant::now();
         let now = began + SAME_SIGNAL_WINDOW;
         let mut signal_log = SignalLog::default();
-        signal_log.hear(TERM, By::Program, now);
-        signal_log.hear(TERM, By::Guardian, now);
+        signal_log.record(TERM, Recipient::Supervisor, now);
+        signal_log.record(TERM, Recipient::Guardian, now);
         assert_eq!(
             signal_log.judge(now + SAME_SIGNAL_WINDOW, began, || true),
-            Some(Verdict::Reached(TERM))
+            Some(Verdict::Delivered(TERM))
         );
-        signal_log.hear(TERM, By::Program, now + SAME_SIGNAL_WINDOW * 2);
+        signal_log.record(TERM, Recipient::Supervisor, now + SAME_SIGNAL_WINDOW * 2);
         assert_eq!(
             signal_log.judge(now + SAME_SIGNAL_WINDOW * 3, began, || true),
-            Some(Verdict::Reached(TERM))
+            Some(Verdict::Delivered(TERM))
         );
     }
 
@@ -239,11 +244,11 @@ mod tests {
     fn a_signal_to_all_while_the_command_begins_is_in_doubt() {
         let began = Instant::now();
         let mut signal_log = SignalLog::default();
-        signal_log.hear(TERM, By::Program, began);
-        signal_log.hear(TERM, By::Guardian, began);
+        signal_log.record(TERM, Recipient::Supervisor, began);
+        signal_log.record(TERM, Recipient::Guardian, began);
         assert_eq!(
             signal_log.judge(began + SAME_SIGNAL_WINDOW, began, || true),
-            Some(Verdict::Doubt(TERM))
+            Some(Verdict::MaybeDelivered(TERM))
         );
         assert_eq!(signal_log.due(), None);
     }

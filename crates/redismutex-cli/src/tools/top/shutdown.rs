@@ -5,7 +5,7 @@
 use crate::exit::of_signal;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use ratatui::crossterm::terminal::disable_raw_mode;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::consts::SIGHUP;
 use signal_hook::iterator::Signals;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -19,13 +19,13 @@ use std::time::Duration;
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The signal that asked for the end, once there was one.
-pub(super) struct Ending(Arc<AtomicI32>);
+pub(super) struct ShutdownWatcher(Arc<AtomicI32>);
 
-impl Ending {
+impl ShutdownWatcher {
     /// Watches the signals and the terminal from now on.
     pub(super) fn watch() -> io::Result<Self> {
         let asked = Arc::new(AtomicI32::new(0));
-        let mut signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM])?;
+        let mut signals = Signals::new(crate::signals::TERMINATION_SIGNALS)?;
         let noted = asked.clone();
         let obey = move || {
             if let Some(signal) = signals.forever().next() {

@@ -2,7 +2,7 @@
 //!
 //! Knows no terminal and no server: looks and moments come in as arguments.
 
-use crate::tools::locks::Row;
+use crate::tools::locks::LockRow;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -14,24 +14,24 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 const LONGEST_HISTORY: usize = 50;
 
 /// One lock's past.
-pub(super) struct Past {
+pub(super) struct LockHistory {
     /// The present holder, as it was last seen.
-    row: Row,
+    row: LockRow,
     /// The longest lease seen under this fence: what a full one must at least be.
     longest: Duration,
     /// When the fence was seen to change.
     changes: VecDeque<Instant>,
     /// When it was looked, from the second look on.
-    looks: VecDeque<Instant>,
+    samples: VecDeque<Instant>,
     first: Instant,
     last: Instant,
     /// Who had it before, the latest first.
-    pub(super) history: VecDeque<Former>,
+    pub(super) history: VecDeque<FormerHolder>,
 }
 
 /// Somebody who had the lock.
 #[derive(Clone, Debug)]
-pub(super) struct Former {
+pub(super) struct FormerHolder {
     pub(super) holder: String,
     /// How long it had the lock when it was last seen with it.
     pub(super) held: Option<Duration>,
@@ -39,29 +39,29 @@ pub(super) struct Former {
     pub(super) until: Instant,
 }
 
-impl Past {
-    pub(super) fn new(row: Row, now: Instant) -> Self {
-        let (changes, looks, history) = Default::default();
+impl LockHistory {
+    pub(super) fn new(row: LockRow, now: Instant) -> Self {
+        let (changes, samples, history) = Default::default();
         let longest = Duration::ZERO;
-        Self { row, longest, changes, looks, first: now, last: now, history }
+        Self { row, longest, changes, samples, first: now, last: now, history }
     }
 
     /// Takes in one more look.
-    pub(super) fn see(&mut self, row: &Row, now: Instant) {
+    pub(super) fn update(&mut self, row: &LockRow, now: Instant) {
         self.last = now;
         if self.first < now {
-            self.looks.push_back(now);
+            self.samples.push_back(now);
         }
         if self.row.fence != row.fence {
             self.longest = Duration::ZERO;
             self.changes.push_back(now);
             let (holder, held) = (self.row.holder(), self.row.age);
-            self.history.push_front(Former { holder, held, until: now });
+            self.history.push_front(FormerHolder { holder, held, until: now });
             self.history.truncate(LONGEST_HISTORY);
         }
         self.row = row.clone();
         self.longest = row.remaining.map_or(self.longest, |left| self.longest.max(left));
-        for seen in [&mut self.changes, &mut self.looks] {
+        for seen in [&mut self.changes, &mut self.samples] {
             while seen
                 .front()
                 .is_some_and(|when| now.saturating_duration_since(*when) > RATE_WINDOW)
@@ -86,8 +86,8 @@ impl Past {
 
     /// Whether there may be more of them: between two looks one at most is seen, so a lock that has
     /// changed hands at most looks has probably done so more than once between some.
-    pub(super) fn is_floor(&self) -> bool {
-        self.changes.len() * 2 > self.looks.len()
+    pub(super) fn is_lower_bound(&self) -> bool {
+        self.changes.len() * 2 > self.samples.len()
     }
 
     pub(super) fn is_fresh(&self, now: Instant) -> bool {

@@ -1,15 +1,15 @@
 //! Metrics of the locks, by the prefix of their keys.
 
+use super::gauges::{GaugeSpec, prefix_of, register};
 use super::runs::Runs;
 use crate::text::clean_key;
-use crate::tools::locks::Look;
+use crate::tools::locks::Snapshot;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 /// Keys may hold a number for each customer; Prometheus keeps a series for each name that it is
@@ -24,11 +24,10 @@ const REPLACEMENT_WINDOW: Duration = Duration::from_secs(600);
 const OTHERS: &str = "others";
 
 type Labels = Vec<(&'static str, String)>;
-pub(super) type Gauges = Family<Labels, Gauge<f64, AtomicU64>>;
 
 /// What is told of all locks whose keys begin alike.
 #[derive(Default)]
-struct Group {
+struct PrefixStats {
     held: u64,
     without_expiry: u64,
     waiting: u64,
@@ -51,28 +50,28 @@ pub(super) enum Status {
 
 /// The numbers of the last look, and hand-offs since the first.
 #[derive(Default)]
-pub(super) struct Totals {
+pub(super) struct Metrics {
     pub(super) status: Status,
     runs: Runs,
     /// When prefixes were replaced, within the window.
     replacements: Vec<Instant>,
-    groups: BTreeMap<String, Group>,
+    groups: BTreeMap<String, PrefixStats>,
     /// The fence that each key was last seen with.
     fences: HashMap<Vec<u8>, Option<u64>>,
 }
 
-impl Totals {
+impl Metrics {
     /// Takes in one look.
-    pub(super) fn update(&mut self, look: &Look, now: Instant) {
+    pub(super) fn update(&mut self, snapshot: &Snapshot, now: Instant) {
         self.status = Status::Scanned;
-        self.runs.update(&look.runs);
+        self.runs.update(&snapshot.runs);
         self.replacements.retain(|at| now - *at < REPLACEMENT_WINDOW);
         self.groups.retain(|_, group| {
-            let Group { hand_offs, last_held, .. } = *group;
-            *group = Group { hand_offs, last_held, ..Group::default() };
+            let PrefixStats { hand_offs, last_held, .. } = *group;
+            *group = PrefixStats { hand_offs, last_held, ..PrefixStats::default() };
             last_held.is_some_and(|at| now - at < IDLE_PREFIX_KEPT)
         });
-        let rows = look.locks.iter().map(|row| (clean_key(prefix_of(&row.key)), row));
+        let rows = snapshot.locks.iter().map(|row| (clean_key(prefix_of(&row.key)), row));
         let mut rows: Vec<_> = rows.collect();
         // Known prefixes first, so that none of them looks idle when a new one needs a place.
         rows.sort_by_cached_key(|(prefix, _)| !self.groups.contains_key(prefix));
@@ -98,7 +97,7 @@ impl Totals {
         self.fences = fences;
     }
 
-    fn group(&mut self, prefix: String, now: Instant) -> &mut Group {
+    fn group(&mut self, prefix: String, now: Instant) -> &mut PrefixStats {
         let has_place = self.groups.contains_key(&prefix)
             || self.groups.len() - usize::from(self.groups.contains_key(OTHERS)) < MAX_PREFIXES
             || self.remove_idle_prefix(now);
@@ -130,7 +129,7 @@ impl Totals {
         }
         let hand_offs = Family::<Labels, Counter>::default();
         for (prefix, group) in &self.groups {
-            hand_offs.get_or_create(&labels(prefix)).inc_by(group.hand_offs);
+            hand_offs.get_or_create(&vec![("prefix", prefix.clone())]).inc_by(group.hand_offs);
         }
         let help = "Hand-offs that were seen: at most one for each lock and look";
         registry.register("hand_offs", help, hand_offs);
@@ -141,8 +140,7 @@ impl Totals {
     }
 
     fn gauges(&self, registry: &mut Registry) {
-        type Value = fn(&Group) -> Option<f64>;
-        let gauges: [(&str, &str, Value); 6] = [
+        let gauges: [GaugeSpec<PrefixStats>; 6] = [
             ("locks_held", "Locks that are held", |it| Some(it.held as f64)),
             ("locks_without_expiry", "Locks that stay if their holder dies", |it| {
                 Some(it.without_expiry as f64)
@@ -158,35 +156,18 @@ impl Totals {
                 Some(it.least_left?.as_secs_f64())
             }),
         ];
-        for (name, help, value) in gauges {
-            let family = Gauges::default();
-            for (prefix, group) in &self.groups {
-                if let Some(value) = value(group) {
-                    family.get_or_create(&labels(prefix)).set(value);
-                }
-            }
-            registry.register(name, help, family);
-        }
+        register(registry, &gauges, "prefix", &self.groups);
     }
-}
-
-/// What stands before the first `:` or `/`.
-pub(super) fn prefix_of(key: &[u8]) -> &[u8] {
-    key.split(|byte| matches!(byte, b':' | b'/')).next().unwrap_or(key)
-}
-
-fn labels(prefix: &str) -> Labels {
-    vec![("prefix", prefix.to_owned())]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::locks::Row;
+    use crate::tools::locks::LockRow;
     use std::time::SystemTime;
 
-    fn row(key: &str, fence: u64) -> Row {
-        Row {
+    fn row(key: &str, fence: u64) -> LockRow {
+        LockRow {
             key: key.into(),
             label: None,
             age: Some(Duration::from_secs(90)),
@@ -198,36 +179,36 @@ mod tests {
         }
     }
 
-    impl Totals {
-        fn take(&mut self, rows: &[Row]) {
-            self.update(&Look { locks: rows.to_vec(), ..Look::default() }, Instant::now());
+    impl Metrics {
+        fn take(&mut self, rows: &[LockRow]) {
+            self.update(&Snapshot { locks: rows.to_vec(), ..Snapshot::default() }, Instant::now());
         }
     }
 
     #[test]
     fn prefixes_are_replaced_at_a_limited_rate_and_expire() {
-        let (mut totals, start) = (Totals::default(), Instant::now());
+        let (mut metrics, start) = (Metrics::default(), Instant::now());
         let mut names = std::collections::BTreeSet::new();
         for scan in 0..50 {
             let orders = (0..80).map(|number| row(&format!("order-{scan}-{number}"), 1));
-            totals.take(&orders.chain([row("steady:1", 1)]).collect::<Vec<_>>());
-            assert_eq!(totals.groups["steady"].held, 1);
-            names.extend(totals.groups.keys().cloned());
+            metrics.take(&orders.chain([row("steady:1", 1)]).collect::<Vec<_>>());
+            assert_eq!(metrics.groups["steady"].held, 1);
+            names.extend(metrics.groups.keys().cloned());
         }
         assert_eq!(names.len(), 2 * MAX_PREFIXES + 1);
-        let look = Look { locks: vec![row("late:1", 1)], ..Look::default() };
-        totals.update(&look, start + 2 * REPLACEMENT_WINDOW);
-        assert_eq!(totals.groups["late"].held, 1);
-        totals.update(&look, start + 2 * IDLE_PREFIX_KEPT);
-        assert_eq!(totals.groups.len(), 1);
+        let snapshot = Snapshot { locks: vec![row("late:1", 1)], ..Snapshot::default() };
+        metrics.update(&snapshot, start + 2 * REPLACEMENT_WINDOW);
+        assert_eq!(metrics.groups["late"].held, 1);
+        metrics.update(&snapshot, start + 2 * IDLE_PREFIX_KEPT);
+        assert_eq!(metrics.groups.len(), 1);
     }
 
     #[test]
     fn totals_are_by_prefix_and_count_hand_offs() {
-        let mut totals = Totals::default();
-        totals.take(&[row("job:1", 1), row("job:2", 1), row("deploy/web", 1), row("cron", 1)]);
-        totals.take(&[row("job:1", 2), row("job:2", 1), row("deploy/web", 1)]);
-        let text = totals.text();
+        let mut metrics = Metrics::default();
+        metrics.take(&[row("job:1", 1), row("job:2", 1), row("deploy/web", 1), row("cron", 1)]);
+        metrics.take(&[row("job:1", 2), row("job:2", 1), row("deploy/web", 1)]);
+        let text = metrics.text();
         for line in [
             "redismutex_up 1",
             "redismutex_locks_held{prefix=\"job\"} 2.0",
@@ -242,11 +223,11 @@ mod tests {
 
     #[test]
     fn the_number_of_series_is_limited() {
-        let mut totals = Totals::default();
-        let rows: Vec<Row> =
+        let mut metrics = Metrics::default();
+        let rows: Vec<LockRow> =
             (0..1000).map(|number| row(&format!("customer-{number}"), 1)).collect();
-        totals.take(&rows);
-        assert!(totals.groups.len() <= MAX_PREFIXES + 1);
-        assert!(totals.text().contains("redismutex_locks_held{prefix=\"others\"} 900.0"));
+        metrics.take(&rows);
+        assert!(metrics.groups.len() <= MAX_PREFIXES + 1);
+        assert!(metrics.text().contains("redismutex_locks_held{prefix=\"others\"} 900.0"));
     }
 }

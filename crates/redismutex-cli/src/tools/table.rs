@@ -3,8 +3,7 @@
 //! Knows text only. Keys and labels come from strangers: nothing of them reaches a terminal
 //! uncleaned.
 
-use crate::text::{clean, clean_key, columns, span};
-use redismutex::Holder;
+use crate::text::{clean_key, columns, span};
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
@@ -21,11 +20,6 @@ pub(super) fn key_text(key: &[u8]) -> String {
     format!("{shown}#{:08x}", key.iter().fold(0x811c_9dc5, mix))
 }
 
-/// Unix time, to the microsecond.
-pub(super) fn unix_seconds(time: SystemTime) -> f64 {
-    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as f64 / 1e6
-}
-
 /// What is left of a lease.
 pub(super) fn left(remaining: Option<Duration>) -> String {
     remaining.map_or_else(|| "forever".to_owned(), span)
@@ -34,21 +28,6 @@ pub(super) fn left(remaining: Option<Duration>) -> String {
 /// How long ago, by the server's clock at both ends.
 pub(super) fn ago(since: SystemTime, now: SystemTime) -> String {
     span(now.duration_since(since).unwrap_or_default())
-}
-
-/// A holder or waiter by its label. Never by its owner token: that proves ownership, and what
-/// stands under the key of another program may be anything, secrets included.
-pub(super) fn name(label: Option<&str>, is_ours: bool) -> String {
-    match (label, is_ours) {
-        (Some(label), _) => clean(label),
-        (None, true) => "a redismutex client without a label".to_owned(),
-        (None, false) => "another program".to_owned(),
-    }
-}
-
-/// The holder by its label.
-pub(super) fn holder_name(holder: &Holder) -> String {
-    name(holder.label.as_deref(), holder.fence.is_some())
 }
 
 /// How many columns of a terminal [`table`] takes.

@@ -10,10 +10,10 @@ use std::time::Duration;
 /// week.
 const MAX_QUEUED_LINES: usize = 1024;
 
-enum Word {
+enum Message {
     Text(String),
     /// To be answered when all before it is written.
-    Mark(std::sync::mpsc::Sender<()>),
+    Flush(std::sync::mpsc::Sender<()>),
 }
 
 type Out = Box<dyn Write + Send>;
@@ -22,52 +22,52 @@ type Out = Box<dyn Write + Send>;
 pub(super) struct BackgroundWriter {
     /// Until the first word.
     out: Option<Out>,
-    writer: Option<SyncSender<Word>>,
+    writer: Option<SyncSender<Message>>,
     /// Nobody read for as long as we could wait before our end.
-    is_given_up: bool,
+    has_timed_out: bool,
 }
 
 impl BackgroundWriter {
     pub(super) fn new(out: Out) -> Self {
-        Self { out: Some(out), writer: None, is_given_up: false }
+        Self { out: Some(out), writer: None, has_timed_out: false }
     }
 
-    pub(super) fn say(&mut self, text: String) {
+    pub(super) fn emit(&mut self, text: String) {
         if let Some(out) = self.out.take() {
             self.writer = start(out);
         }
         if let Some(writer) = &self.writer {
-            let _ = writer.try_send(Word::Text(text));
+            let _ = writer.try_send(Message::Text(text));
         }
     }
 
     /// Waits until all is written, but no longer than this. Returns whether it is.
-    pub(super) fn wait(&self, patience: Duration) -> bool {
-        let (mark, written) = channel();
+    pub(super) fn wait(&self, timeout: Duration) -> bool {
+        let (done, written) = channel();
         self.writer.as_ref().is_none_or(|writer| {
-            writer.try_send(Word::Mark(mark)).is_ok() && written.recv_timeout(patience).is_ok()
+            writer.try_send(Message::Flush(done)).is_ok() && written.recv_timeout(timeout).is_ok()
         })
     }
 
     /// The same before our end, and once only.
-    pub(super) fn finish(&mut self, patience: Duration) {
-        self.is_given_up = self.is_given_up || !self.wait(patience);
+    pub(super) fn finish(&mut self, timeout: Duration) {
+        self.has_timed_out = self.has_timed_out || !self.wait(timeout);
     }
 }
 
 /// Without a thread nothing is said: that is the lesser evil beside a command without a watch.
-fn start(mut out: Out) -> Option<SyncSender<Word>> {
-    let (writer, words) = sync_channel(MAX_QUEUED_LINES);
+fn start(mut out: Out) -> Option<SyncSender<Message>> {
+    let (writer, messages) = sync_channel(MAX_QUEUED_LINES);
     let write = move || {
-        for word in words {
-            match word {
+        for message in messages {
+            match message {
                 // A reader that has gone away does not stop the command.
-                Word::Text(text) => {
+                Message::Text(text) => {
                     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
                 }
-                Word::Mark(mark) => drop(mark.send(())),
+                Message::Flush(done) => drop(done.send(())),
             }
         }
     };
-    thread::Builder::new().name("voice".into()).spawn(write).ok().map(|_| writer)
+    thread::Builder::new().name("writer".into()).spawn(write).ok().map(|_| writer)
 }

@@ -1,11 +1,8 @@
 //! The line as a whole: a command, and options for the server before or after it.
 
 use super::{Command, ServerArgs, examples};
-use crate::{exit, server};
-use clap::error::{ContextKind, ContextValue};
-use clap::parser::ValueSource;
-use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
-use std::ffi::OsString;
+use crate::exit;
+use clap::{CommandFactory as _, Parser};
 
 /// Run any program under a lock on Redis or Valkey, and see who holds what.
 ///
@@ -22,35 +19,8 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// The command that was typed. Ends the process where it is not understood.
-    pub(crate) fn read() -> Command {
-        Self::read_from(std::env::args_os())
-    }
-
-    /// The command in `words`, the first of which is the program's name.
-    pub(crate) fn read_from(words: impl IntoIterator<Item = OsString>) -> Command {
-        let words: Vec<OsString> = words.into_iter().collect();
-        let matches = command_line().try_get_matches_from(&words);
-        let read = matches.and_then(|matches| {
-            Ok((Self::from_arg_matches(&matches)?, has_default_expiry(&matches)))
-        });
-        let (read, has_default_expiry) = read.unwrap_or_else(|error| {
-            let as_far = command_line().ignore_errors(true).try_get_matches_from(&words);
-            let is_hold = as_far.is_ok_and(|it| it.subcommand_name() == Some("hold"));
-            if is_hold && error.use_stderr() {
-                crate::hold::fail(exit::USAGE);
-            }
-            without_passwords(error).exit()
-        });
-        let mut command = read.whole();
-        if has_default_expiry {
-            shorten_expiry(&mut command);
-        }
-        command
-    }
-
     /// The command, with the options for the server that stood before it.
-    fn whole(self) -> Command {
+    pub(crate) fn into_command(self) -> Command {
         let Self { server, mut command } = self;
         let own = match &mut command {
             Command::Run(args) | Command::Lead(args) => &mut args.server,
@@ -74,39 +44,6 @@ impl Cli {
     }
 }
 
-/// clap repeats an argument that it does not understand, which may be a misplaced URL.
-fn without_passwords(mut error: clap::Error) -> clap::Error {
-    for kind in [ContextKind::InvalidSubcommand, ContextKind::InvalidArg, ContextKind::InvalidValue]
-    {
-        if let Some(ContextValue::String(text)) = error.get(kind)
-            && (text.contains(':') && text.contains('@')
-                || text.to_lowercase().contains("password="))
-        {
-            error.insert(kind, ContextValue::String("(hidden: it may hold a password)".into()));
-            error.remove(ContextKind::Suggested);
-        }
-    }
-    error
-}
-
-fn has_default_expiry(matches: &ArgMatches) -> bool {
-    matches.subcommand().is_some_and(|(_, own)| {
-        own.try_contains_id("expiry").is_ok()
-            && own.value_source("expiry") == Some(ValueSource::DefaultValue)
-    })
-}
-
-/// Where the URL allows only shorter leases than the default, they are that short.
-fn shorten_expiry(command: &mut Command) {
-    let (expiry, server) = match command {
-        Command::Run(args) | Command::Lead(args) => (&mut args.expiry, &args.server),
-        Command::Once(args) => (&mut args.run.expiry, &args.run.server),
-        Command::Hold(args) => (&mut args.expiry, &args.server),
-        _ => return,
-    };
-    *expiry = server::allowed(server, *expiry);
-}
-
 /// The whole command line, with examples for each command.
 pub(crate) fn command_line() -> clap::Command {
     let with_examples = |command: clap::Command| {
@@ -126,7 +63,7 @@ mod tests {
     use super::*;
 
     fn read(words: &[&str]) -> Command {
-        Cli::try_parse_from([&["redismutex"], words].concat()).unwrap().whole()
+        Cli::try_parse_from([&["redismutex"], words].concat()).unwrap().into_command()
     }
 
     #[test]

@@ -1,0 +1,15 @@
+//! The environment variables that redismutex sets for commands, hooks and its own processes.
+
+pub(crate) const KEY: &str = "REDISMUTEX_KEY";
+/// The owner token.
+pub(crate) const VALUE: &str = "REDISMUTEX_VALUE";
+pub(crate) const FENCE: &str = "REDISMUTEX_FENCE";
+pub(crate) const EXPIRES_AT: &str = "REDISMUTEX_EXPIRES_AT";
+/// The owner tokens of all locks that the command runs under, outermost first.
+pub(crate) const HELD: &str = "REDISMUTEX_HELD";
+/// Marks the background run of `hold`, which has the user's command line. Holds the shell's PID.
+pub(crate) const HOLD_FOR: &str = "REDISMUTEX_HOLD_FOR";
+
+pub(crate) fn is_background_hold() -> bool {
+    std::env::var_os(HOLD_FOR).is_some()
+}

@@ -1,0 +1,275 @@
+//! The events of a run, as text and as JSON.
+
+use super::json::{Key, millis, unix_ms};
+use super::last_run;
+use crate::args::OnLost;
+use crate::{signals, text};
+use redismutex::LastRun;
+use redismutex::blocking::Guard;
+use serde_json::{Value, json};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+use std::time::{Duration, SystemTime};
+
+/// Something worth saying.
+pub(crate) enum Event<'a> {
+    Acquired {
+        guard: &'a Guard,
+        waited: Duration,
+    },
+    Busy {
+        key: &'a OsStr,
+        holder: Option<String>,
+        quiet: bool,
+    },
+    /// The run that is due had its turn, here or elsewhere.
+    HadTurn {
+        key: &'a OsStr,
+        last: &'a LastRun,
+        next: SystemTime,
+        quiet: bool,
+    },
+    /// No host started the run in time.
+    Missed {
+        key: &'a OsStr,
+        due: SystemTime,
+        next: SystemTime,
+        quiet: bool,
+    },
+    /// A run of `once --repeat`.
+    RunFailed {
+        key: &'a OsStr,
+        exit_code: u8,
+    },
+    Warning {
+        message: &'a str,
+    },
+    Interrupted {
+        number: i32,
+    },
+    Lost {
+        on_lost: OnLost,
+        told: bool,
+        reason: LossReason,
+    },
+    /// Before the command began.
+    TooLate {
+        reason: LossReason,
+    },
+    /// After the command ended.
+    LostLate {
+        reason: LossReason,
+    },
+    Refused {
+        number: i32,
+    },
+    Exited {
+        status: ExitStatus,
+    },
+    Released {
+        kept: Duration,
+    },
+    NotReleased {
+        message: &'a str,
+    },
+    /// How the run of a period went.
+    NotNoted {
+        message: &'a str,
+    },
+    Failed {
+        message: &'a str,
+    },
+    Done {
+        exit_code: u8,
+    },
+}
+
+impl Event<'_> {
+    /// For people: only what they would not expect.
+    pub(super) fn sentence(&self) -> Option<String> {
+        match self {
+            Self::Busy { key, holder, quiet: false } => {
+                let key = text::clean(&key.to_string_lossy());
+                let holder = holder.as_deref().unwrap_or("someone else");
+                Some(format!("{key} is busy: held by {holder}"))
+            }
+            Self::HadTurn { quiet: false, .. } => self.detail(),
+            Self::Missed { key, due, next, quiet: false } => Some(format!(
+                "{}: skipped the run due at {}: it is too late to start (see --max-late). The next \
+                 is due at {}",
+                text::clean_key(key.as_bytes()),
+                text::time(*due),
+                text::time(*next)
+            )),
+            Self::RunFailed { key, exit_code } => {
+                let key = text::clean_key(key.as_bytes());
+                Some(format!("{key}: the run failed with exit code {exit_code}"))
+            }
+            Self::Warning { message } => Some(format!("warning: {message}")),
+            Self::Lost { on_lost, told, reason } => {
+                let done = match on_lost {
+                    _ if !told => {
+                        "the command runs on: it is another user's process, and only that user can end it"
+                    }
+                    OnLost::Term => "the command was told to end",
+                    OnLost::Kill => "the command was killed",
+                    OnLost::Warn => "the command runs on without it",
+                };
+                Some(format!("the lock was lost: {}: {done}", reason.sentence()))
+            }
+            Self::TooLate { reason } => {
+                Some(format!("the lock was lost before the command began: {}", reason.sentence()))
+            }
+            Self::LostLate { reason } => {
+                Some(format!("the lock was lost before the command ended: {}", reason.sentence()))
+            }
+            Self::Refused { number } => Some(format!(
+                "{} did not reach the command: it is another user's process, and only that user can end it",
+                signals::name(*number)
+            )),
+            Self::NotReleased { message } => {
+                Some(format!("not released: the lock is free when its lease ends: {message}"))
+            }
+            Self::NotNoted { message } => Some(format!(
+                "the server does not know how the run ended, so others may treat it as failed: {message}"
+            )),
+            Self::Failed { message } => Some((*message).to_owned()),
+            _ => None,
+        }
+    }
+
+    /// For people who want to know it all.
+    pub(super) fn detail(&self) -> Option<String> {
+        match self {
+            Self::Acquired { guard, waited } => {
+                let key = text::clean_key(guard.key().as_bytes());
+                let fence = guard.fence().map(|fence| format!(", fence {}", fence.0));
+                let waited = text::span(*waited);
+                Some(format!("acquired {key} after {waited}{}", fence.unwrap_or_default()))
+            }
+            Self::HadTurn { key, last, .. } => {
+                let key = text::clean_key(key.as_bytes());
+                Some(format!("{key} had its turn: {}", last_run::sentence(last)))
+            }
+            Self::Interrupted { number } => {
+                Some(format!("{} ended the wait", signals::name(*number)))
+            }
+            Self::Exited { status } => Some(match (status.code(), status.signal()) {
+                (None, Some(number)) => format!("{} ended the command", signals::name(number)),
+                (code, _) => format!("the command ended with code {}", code.unwrap_or_default()),
+            }),
+            Self::Released { kept: Duration::ZERO } => Some("released".to_owned()),
+            Self::Released { kept } => {
+                Some(format!("the lock is free after {}, by --min-hold", text::span(*kept)))
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn json(&self) -> Value {
+        match self {
+            Self::Acquired { guard, waited } => with_key(
+                guard.key().as_bytes(),
+                json!({
+                    "event": "acquired",
+                    "fence": guard.fence().map(|fence| fence.0),
+                    "waited_ms": millis(*waited),
+                    "left_ms": millis(guard.remaining()),
+                }),
+            ),
+            Self::Busy { key, holder, .. } => {
+                with_key(key.as_bytes(), json!({"event": "busy", "holder": holder}))
+            }
+            Self::HadTurn { key, last, next, .. } => with_key(
+                key.as_bytes(),
+                json!({
+                    "event": "had_turn",
+                    "last_run": last_run::LastRunJson::of(last),
+                    "next_time_ms": unix_ms(*next),
+                }),
+            ),
+            Self::Missed { key, due, next, .. } => with_key(
+                key.as_bytes(),
+                json!({
+                    "event": "missed",
+                    "due_time_ms": unix_ms(*due),
+                    "next_time_ms": unix_ms(*next),
+                }),
+            ),
+            // `exited` and `done` have the exit code.
+            Self::RunFailed { .. } => Value::Null,
+            Self::Warning { message } => json!({"event": "warning", "message": message}),
+            Self::Interrupted { number } => json!({"event": "interrupted", "signal": number}),
+            Self::Lost { reason, .. } | Self::TooLate { reason } | Self::LostLate { reason } => {
+                reason.json()
+            }
+            Self::Refused { number } => json!({"event": "refused", "signal": number}),
+            Self::Exited { status } => {
+                json!({"event": "exited", "code": status.code(), "signal": status.signal()})
+            }
+            Self::Released { kept } => json!({"event": "released", "kept_ms": millis(*kept)}),
+            Self::NotReleased { message } => {
+                json!({"event": "release_failed", "message": message})
+            }
+            Self::NotNoted { message } => json!({"event": "note_failed", "message": message}),
+            Self::Failed { message } => json!({"event": "failed", "message": message}),
+            Self::Done { exit_code } => json!({"event": "done", "exit_code": exit_code}),
+        }
+    }
+}
+
+/// Why a lock was lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum LossReason {
+    /// `--max-hold` is over.
+    MaxHold(Duration),
+    /// The server says that it is not ours: somebody deleted it, or took it.
+    Taken(Option<String>),
+    /// Nobody renewed it: we were stopped, or the machine slept.
+    Stopped,
+    /// The server did not renew it, and this is what it says.
+    NotRenewed(Option<String>),
+}
+
+impl LossReason {
+    /// What a program is told.
+    fn name(&self) -> &'static str {
+        match self {
+            Self::MaxHold(_) => "max_hold",
+            Self::Taken(_) => "taken",
+            Self::Stopped => "stopped",
+            Self::NotRenewed(_) => "not_renewed",
+        }
+    }
+
+    /// What a person is told.
+    fn sentence(&self) -> String {
+        match self {
+            Self::MaxHold(most) => {
+                format!("it was held for all of --max-hold ({})", text::span(*most))
+            }
+            Self::Taken(Some(holder)) => format!("it was taken away, and is held by {holder}"),
+            Self::Taken(None) => "its key was deleted, or released by force".to_owned(),
+            Self::Stopped => {
+                "redismutex was stopped for longer than the lease, or the machine slept".to_owned()
+            }
+            Self::NotRenewed(Some(why)) => format!("it could not be renewed: {why}"),
+            Self::NotRenewed(None) => {
+                "it could not be renewed: the server did not answer for the whole lease".to_owned()
+            }
+        }
+    }
+
+    fn json(&self) -> Value {
+        json!({"event": "lost", "reason": self.name(), "message": self.sentence()})
+    }
+}
+
+fn with_key(key: &[u8], mut object: Value) -> Value {
+    let Key { key, key_base64 } = Key::of(key);
+    object["key"] = key.into();
+    object["key_base64"] = key_base64.into();
+    object
+}

@@ -1,0 +1,173 @@
+//! One pass through the stages of a run: start up, acquire, supervise, release, end hook.
+
+use super::RunOutcome;
+use super::acquire::{AcquireOutcome, Lock, acquire};
+use super::connect::{builder, connect};
+use super::guardian::{Guardian, LossPolicy};
+use super::hooks::Hooks;
+use super::interrupt::interrupting_signal;
+use super::loss::LossContext;
+use super::periods::Periods;
+use super::program::Program;
+use super::release::{ReleaseOutcome, record_exit, release};
+use super::supervise::{self, CommandExit};
+use super::validate::{check_min_hold, check_options};
+use crate::args::{OnLost, RunArgs};
+use crate::exit::{self, Failure};
+use crate::report::{Event, Report};
+use crate::signals::{Signals, block_uncommon};
+use redismutex::blocking::RedisMutex;
+use std::os::unix::ffi::OsStrExt as _;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime};
+
+/// How long a server may take to be restarted, where the user sets no limit to the wait.
+const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) struct Attempt<'a> {
+    pub(super) args: &'a RunArgs,
+    /// The schedule of `once`.
+    pub(super) periods: Option<&'a Periods<'a>>,
+    /// Set by `lead` and `once --repeat`, which catch signals across attempts.
+    pub(super) caught: Option<&'a Rc<Signals>>,
+    pub(super) report: &'a Report,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn run(&self) -> Result<RunOutcome, Failure> {
+        let Self { args, periods, caught, report } = *self;
+        check_options(args)?;
+        // Before acquiring: a missing command must not delay other waiters.
+        let program = match Program::find(args) {
+            Ok(program) => program,
+            Err(failure) => return Hooks::not_found(args, failure, caught).map(RunOutcome::Exit),
+        };
+        let (hooks, guardian, mutex) = self.start_up(&program)?;
+        check_min_hold(args, &mutex)?;
+        // Up to here signals keep their default action, as there is nothing to clean up.
+        let signals = match caught {
+            Some(signals) => signals,
+            None => &Rc::new(Signals::catch_all()?),
+        };
+        block_uncommon();
+        let lock = match acquire(args, periods, &mutex, signals, report)? {
+            AcquireOutcome::Held(lock) => lock,
+            AcquireOutcome::HadTurn { next } => {
+                return Ok(RunOutcome::HadTurn(until(next, args, &mutex)));
+            }
+            AcquireOutcome::Busy if args.quiet_busy => return Ok(RunOutcome::Exit(0)),
+            AcquireOutcome::Busy => return Ok(RunOutcome::Exit(args.busy.conflict_exit_code)),
+            AcquireOutcome::Interrupted(signal) => {
+                return Ok(RunOutcome::Exit(exit::of_signal(signal)));
+            }
+        };
+        if let Some(signal) = interrupting_signal(signals) {
+            lock.decline();
+            report.emit(&Event::Interrupted { number: signal });
+            return Ok(RunOutcome::Exit(exit::of_signal(signal)));
+        }
+        let loss = LossContext::new(args, &mutex);
+        let ended = supervise::run(&program, &guardian, &lock, signals, &loss, &hooks, report);
+        let CommandExit { status, lost } = match ended {
+            Ok(ended) => ended,
+            Err(failure) => {
+                match failure.code {
+                    exit::NOT_EXECUTABLE | exit::NOT_FOUND => lock.decline(),
+                    _ => drop(lock),
+                }
+                hooks.at_end(failure.code, signals);
+                return Err(failure);
+            }
+        };
+        let Some(status) = status else {
+            lock.decline();
+            return Ok(RunOutcome::Lost);
+        };
+        report.emit(&Event::Exited { status });
+        let (code, due) = (exit::of_status(status), lock.due());
+        let lost = lost || self.release(lock, code, signals, &loss, &mutex) == ReleaseOutcome::Lost;
+        let end = if lost && args.on_lost != OnLost::Warn {
+            RunOutcome::Lost
+        } else {
+            RunOutcome::Ran(code)
+        };
+        Ok(self.finish(end, due, &hooks, signals, &mutex))
+    }
+
+    /// Starts the guardian and connects in parallel, as both take about equally long.
+    fn start_up(&self, program: &Program) -> Result<(Hooks<'a>, Guardian, RedisMutex), Failure> {
+        let Self { args, caught, report, .. } = *self;
+        let builder = builder(args, &program.name)?;
+        let policy = LossPolicy { on_lost: args.on_lost, kill_after: args.kill_after };
+        // `lead` and `once --repeat` have their own backoff.
+        let timeout = match caught.is_none() && !args.busy.nonblock {
+            true => args.busy.wait.unwrap_or(SERVER_RESTART_TIMEOUT),
+            false => Duration::ZERO,
+        };
+        let (hooks, output) = Hooks::new(args)?;
+        let (guardian, mutex) = std::thread::scope(|scope| {
+            let connecting = std::thread::Builder::new().spawn_scoped(scope, || {
+                block_uncommon();
+                connect(args, &builder, timeout, report)
+            });
+            let guardian = Guardian::start(program, policy, output);
+            (guardian, connecting.map(|thread| thread.join()))
+        });
+        Ok((hooks, guardian?, mutex?.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?))
+    }
+
+    /// Records the exit code of a scheduled run, then releases the lock or applies `--min-hold`.
+    fn release(
+        &self,
+        lock: Lock,
+        code: u8,
+        signals: &Rc<Signals>,
+        loss: &LossContext<'_>,
+        mutex: &RedisMutex,
+    ) -> ReleaseOutcome {
+        if let Lock::Turn(turn) = &lock {
+            record_exit(turn, code, signals, self.report);
+        }
+        let rest = self.args.min_hold.unwrap_or_default().saturating_sub(loss.held_for());
+        let outcome = release(lock.into_guard(), rest, signals, loss, self.report);
+        if self.caught.is_none()
+            && matches!(outcome, ReleaseOutcome::Released | ReleaseOutcome::Interrupted)
+        {
+            // The process is about to exit. Dropping the last handle would join the library's
+            // threads and contact the server once more.
+            std::mem::forget(mutex.clone());
+        }
+        outcome
+    }
+
+    /// Runs the end hook, and schedules the retry of a failed run of `once --repeat`.
+    fn finish(
+        &self,
+        end: RunOutcome,
+        due: Option<SystemTime>,
+        hooks: &Hooks<'_>,
+        signals: &Signals,
+        mutex: &RedisMutex,
+    ) -> RunOutcome {
+        let (args, exit_code) = (self.args, end.code());
+        // `--repeat` keeps running, so its own exit code cannot report the failure.
+        let failed = self.periods.filter(|periods| periods.args.repeat && exit_code != 0);
+        if failed.is_some() && !signals.got_termination_signal() {
+            self.report.emit(&Event::RunFailed { key: &args.key, exit_code });
+        }
+        if let Some(number) = hooks.at_end(exit_code, signals) {
+            return RunOutcome::Exit(exit::of_signal(number));
+        }
+        let retried =
+            failed.filter(|periods| periods.args.retry > 0 && !signals.got_termination_signal());
+        let delay =
+            retried.and_then(|it| Some(it.retry_delay(until(it.after(due?)?, args, mutex))));
+        delay.map_or(end, |delay| RunOutcome::Retry(exit_code, delay))
+    }
+}
+
+/// How long it is until then, by the server's clock.
+fn until(then: SystemTime, args: &RunArgs, mutex: &RedisMutex) -> Duration {
+    let seen = mutex.inspect(args.key.as_bytes());
+    let now = seen.map_or_else(|_| SystemTime::now(), |seen| seen.server_time);
+    then.duration_since(now).unwrap_or_default()
+}

@@ -1,0 +1,65 @@
+//! Connects to the server, and retries while the server restarts.
+
+use super::acquire;
+use crate::args::RunArgs;
+use crate::exit::Failure;
+use crate::report::Report;
+use crate::report::wait_status::WaitStatus;
+use crate::{identity, server, text};
+use redismutex::Error;
+use redismutex::blocking::{Builder, RedisMutex};
+use std::ffi::OsStr;
+use std::time::{Duration, Instant};
+
+/// A server that cannot be reached is tried again after this time.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The builder of the mutex. Starts the private server of --local.
+pub(super) fn builder(args: &RunArgs, program: &OsStr) -> Result<Builder, Failure> {
+    let label = args.label.clone().unwrap_or_else(|| identity::label(program));
+    let builder =
+        server::builder(&args.server, args.expiry)?.block_time(args.busy.timeout()).label(label);
+    Ok(match args.max_hold {
+        Some(max_hold) => builder.max_hold(max_hold),
+        None => builder,
+    })
+}
+
+/// Connects. The wait for the lock covers a server that is restarted just now.
+pub(super) fn connect(
+    args: &RunArgs,
+    builder: &Builder,
+    timeout: Duration,
+    report: &Report,
+) -> Result<RedisMutex, Error> {
+    let began = Instant::now();
+    loop {
+        let error = match builder.clone().connect() {
+            Err(error)
+                if is_transient(args, &error) && began.elapsed() + RECONNECT_PAUSE < timeout =>
+            {
+                error
+            }
+            Ok(mutex) => {
+                let left = args.busy.timeout().saturating_sub(began.elapsed());
+                return Ok(mutex.with_block_time(left));
+            }
+            Err(error) => return Err(error),
+        };
+        if !args.quiet && began.elapsed() >= acquire::MESSAGE_AFTER {
+            let key = text::clean(&args.key.to_string_lossy());
+            report.waiting(&WaitStatus::unknown(&key, &error));
+        }
+        std::thread::sleep(RECONNECT_PAUSE);
+    }
+}
+
+/// Whether it may be over soon: a server that is restarted, or a password that was changed on the
+/// server and not yet in its file. Without a limit for the wait, a wrong password is told at once.
+fn is_transient(args: &RunArgs, error: &Error) -> bool {
+    match error {
+        Error::Unavailable { .. } => true,
+        Error::Denied { .. } => args.busy.wait.is_some() && args.server.password_file.is_some(),
+        _ => false,
+    }
+}

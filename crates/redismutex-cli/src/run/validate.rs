@@ -1,0 +1,61 @@
+//! Rejects options that cannot work, before the lock is requested.
+
+use crate::args::RunArgs;
+use crate::env::HELD;
+use crate::exit::Failure;
+use crate::text;
+use redismutex::blocking::RedisMutex;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+
+/// Linux allows 128 KiB for a variable, with its name and the final NUL.
+const LONGEST_KEY: usize = 128 * 1024 - "REDISMUTEX_KEY=\0".len();
+
+/// Refuses contradicting options before the command runs.
+pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
+    if args.key.len() > LONGEST_KEY {
+        return Err(Failure::usage(format!(
+            "the key has {} bytes, and REDISMUTEX_KEY holds {LONGEST_KEY}: use a shorter key",
+            args.key.len()
+        )));
+    }
+    match (args.min_hold, args.max_hold) {
+        (Some(least), Some(most)) if least > most => Err(Failure::usage(format!(
+            "--min-hold ({}) is longer than --max-hold ({}): the lock would be free before its time",
+            text::span(least),
+            text::span(most)
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// `--min-hold` leaves a lease behind, and servers that can fail over limit the length of a lease.
+pub(super) fn check_min_hold(args: &RunArgs, mutex: &RedisMutex) -> Result<(), Failure> {
+    match args.min_hold {
+        Some(least) if mutex.check_expiry(least).is_err() => Err(Failure::usage(format!(
+            "--min-hold ({}) is longer than longest_lease, the longest lease that these servers \
+             wait for after a failover. Shorten it, or set longest_lease={} in the URL of every \
+             client; for one run in each period, use `redismutex once`",
+            text::span(least),
+            least.as_secs_f64().ceil()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// An error where the lock is held by a run that this process is part of: it would wait for its own
+/// end.
+pub(crate) fn check_nesting(key: &OsStr, mutex: &RedisMutex) -> Result<(), Failure> {
+    let Some(outer) = std::env::var_os(HELD) else { return Ok(()) };
+    // A server that does not answer is the wait's own trouble.
+    let Ok(Some(holder)) = mutex.holder(key.as_bytes()) else { return Ok(()) };
+    let outer = outer.to_string_lossy();
+    if outer.split(' ').all(|value| value != holder.value) {
+        return Ok(());
+    }
+    let key = text::clean(&key.to_string_lossy());
+    Err(Failure::usage(format!(
+        "{key} is held by the `redismutex run` or `hold` that this was started under: it would \
+         wait for itself. Leave one of them out, or choose another key"
+    )))
+}

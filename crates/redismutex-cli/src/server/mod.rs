@@ -1,0 +1,113 @@
+//! Which server, and how to reach it: where a URL may come from, and in which order.
+
+mod password;
+mod urls;
+
+pub(crate) use urls::withhold_password;
+
+use crate::args::ServerArgs;
+use crate::exit::Failure;
+use redismutex::Error;
+use redismutex::blocking::{Builder, RedisMutex};
+use redismutex::unstable::Pem;
+use redismutex_core::DEFAULT_EXPIRY;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::Duration;
+use urls::Urls;
+
+/// The authorities, and our certificate with its key.
+type PemFiles = (Option<Pem>, Option<(Pem, Pem)>);
+
+/// Opens the files once for the process, as they may be pipes.
+fn pem_files(args: &ServerArgs) -> Result<PemFiles, Failure> {
+    static FILES: OnceLock<Result<PemFiles, String>> = OnceLock::new();
+    let open = |option, file: &Option<PathBuf>| {
+        file.as_ref().map(|file| Pem::open(option, file)).transpose()
+    };
+    let files = FILES.get_or_init(|| {
+        let roots = open("--ca-file", &args.ca_file)?;
+        let chain = open("--cert-file", &args.cert_file)?;
+        Ok((roots, chain.zip(open("--key-file", &args.key_file)?)))
+    });
+    files.clone().map_err(Failure::usage)
+}
+
+/// `expiry`, or `longest_lease` of the URLs where that is shorter.
+pub(crate) fn allowed(args: &ServerArgs, expiry: Duration) -> Duration {
+    // The URL of the private server says nothing about it, and this must not start that server.
+    if args.local && args.url.is_empty() {
+        return expiry;
+    }
+    // What is wrong with the URLs is told when they are used.
+    Urls::of(args).map_or(expiry, |urls| urls.allowed(expiry))
+}
+
+/// How many replicas have to acknowledge a lease, by the URLs.
+pub(crate) fn acknowledged_by(args: &ServerArgs) -> Result<u32, Failure> {
+    let urls = Urls::of(args)?;
+    Ok(urls.summaries.iter().filter_map(|url| url.deployment.acknowledged_by).min().unwrap_or(0))
+}
+
+/// The builder of a mutex with all options about the server. `expiry`: that of --expiry.
+pub(crate) fn builder(args: &ServerArgs, expiry: Duration) -> Result<Builder, Failure> {
+    let urls = Urls::of(args)?;
+    let builder = configured(&urls, args)?.expiry(expiry);
+    if expiry > urls.allowed(expiry)
+        && let Err(error @ Error::Config { .. }) = builder.clone().build()
+    {
+        return Err(Failure::usage(format!("--expiry: {error}")));
+    }
+    Ok(builder)
+}
+
+/// The same for commands that look at locks.
+pub(crate) fn inspection_builder(args: &ServerArgs) -> Result<Builder, Failure> {
+    configured(&Urls::of(args)?, args)
+}
+
+/// The same for each of several servers that vote.
+pub(crate) fn voters(args: &ServerArgs) -> Result<Vec<Builder>, Failure> {
+    let Urls { origin, urls, .. } = Urls::of(args)?;
+    urls.into_iter().map(|url| configured(&Urls::parse(origin, vec![url])?, args)).collect()
+}
+
+/// A mutex that is connected, for commands that only look; or, within seconds, that there is no
+/// answer.
+pub(crate) fn connect(args: &ServerArgs) -> Result<RedisMutex, Failure> {
+    let mutex = inspection_builder(args)?.build()?;
+    mutex.servers()?;
+    Ok(mutex)
+}
+
+/// A builder that knows the URLs alone.
+fn base_builder(urls: &Urls) -> Builder {
+    let mut nodes = urls.urls.iter();
+    let first = RedisMutex::builder(nodes.next().cloned().unwrap_or_default());
+    nodes.fold(first, Builder::node).expiry(urls.allowed(DEFAULT_EXPIRY))
+}
+
+/// A builder that knows the files of the options, too.
+fn configured(urls: &Urls, args: &ServerArgs) -> Result<Builder, Failure> {
+    let (roots, client) = pem_files(args)?;
+    let option = if roots.is_some() { "--ca-file" } else { "--cert-file" };
+    let has_files = roots.is_some() || client.is_some();
+    if has_files && !urls.summaries.iter().all(|url| url.is_encrypted) {
+        let origin = urls.origin;
+        let message = format!("{option} needs TLS: write rediss:// for redis:// in {origin}");
+        return Err(Failure::usage(message));
+    }
+    let builder = base_builder(urls).tls_pem(roots, client);
+    if let Err(error @ Error::Config { .. }) = builder.clone().build() {
+        // An error about a file of ours begins with its option.
+        let message = error.to_string();
+        return Err(Failure::usage(match message.starts_with("--") {
+            true => message,
+            false => format!("{}: {message}", urls.origin),
+        }));
+    }
+    match &args.password_file {
+        Some(file) => password::from_file(builder, file),
+        None => Ok(builder),
+    }
+}
