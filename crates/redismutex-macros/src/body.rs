@@ -1,8 +1,6 @@
-//! The function's body, as something that can be handed to the library.
+//! Wraps the function's body in an async block or a closure.
 //!
-//! Knows how the body of a function becomes that of an async block or of a closure without the
-//! compiler knowing less of its type than before: `?` and coercions in it need that. Must not know
-//! what the library does with it.
+//! The wrapper must declare the return type, which `?` and coercions in the body depend on.
 
 use crate::function::Function;
 use proc_macro2::{Span, TokenStream};
@@ -11,11 +9,11 @@ use syn::parse::Parser;
 use syn::visit_mut::{self, VisitMut};
 use syn::{Block, Expr, ExprAsync, Stmt, Type, parse_quote};
 
-/// `async move { … }`, out of which `return` and `?` lead to the library.
+/// Wraps the body in `async move { … }`, so that `return` and `?` cannot skip the release.
 pub(crate) fn future(function: &Function) -> TokenStream {
     let returned = annotation(&function.returned);
     let body = &function.body;
-    // Never run: tells what the block returns, for which there is no syntax.
+    // The dead `return` fixes the block's type, because async blocks have no syntax for that.
     quote_spanned! {Span::mixed_site()=>
         async move {
             if let ::core::option::Option::Some(it) = ::core::option::Option::None::<#returned> {
@@ -26,18 +24,18 @@ pub(crate) fn future(function: &Function) -> TokenStream {
     }
 }
 
-/// `move |_| -> … { … }`, likewise. What it is handed is the guard.
+/// Wraps the body in `move |_| -> … { … }`. The ignored argument is the guard.
 pub(crate) fn closure(function: &Function) -> TokenStream {
     let returned = annotation(&function.returned);
     let body = &function.body;
     quote_spanned!(Span::mixed_site()=> move |_| -> #returned { #body })
 }
 
-/// The async block of a function whose body is `Box::pin(async move { … })` and nothing else: an
-/// async method made usable as `dyn`, mostly by an attribute on its trait.
+/// The async block of a body that is exactly `Box::pin(async move { … })`, as `async_trait`
+/// generates.
 pub(crate) fn boxed(function: &Function) -> Option<ExprAsync> {
     let statements = Block::parse_within.parse2(function.body.clone()).ok()?;
-    // Alone, as a `return` before it would lead past the lock.
+    // No other statement is allowed: an earlier `return` would bypass the lock.
     let [Stmt::Expr(Expr::Call(call), None)] = <[Stmt; 1]>::try_from(statements).ok()? else {
         return None;
     };
@@ -52,10 +50,10 @@ pub(crate) fn boxed(function: &Function) -> Option<ExprAsync> {
     }
 }
 
-/// The returned type as it may be written inside a function, where `impl Trait` may not.
+/// The return type with each `impl Trait` replaced by `_`, which is valid inside a function.
 fn annotation(returned: &Type) -> Type {
-    struct Unnamed;
-    impl VisitMut for Unnamed {
+    struct EraseImplTrait;
+    impl VisitMut for EraseImplTrait {
         fn visit_type_mut(&mut self, found: &mut Type) {
             match found {
                 Type::ImplTrait(_) => *found = parse_quote!(_),
@@ -64,6 +62,6 @@ fn annotation(returned: &Type) -> Type {
         }
     }
     let mut returned = returned.clone();
-    Unnamed.visit_type_mut(&mut returned);
+    EraseImplTrait.visit_type_mut(&mut returned);
     returned
 }

@@ -1,7 +1,4 @@
-//! What the function becomes: one call of the library, with the body handed to it.
-//!
-//! Knows the name of the library's method and of the mutex. Must not know how a lock is acquired or
-//! released.
+//! Generates the function: one call of the library, which receives the original body.
 
 use crate::body;
 use crate::function::Function;
@@ -24,7 +21,7 @@ fn guarded(options: &Options, function: &Function) -> TokenStream {
     let boxed = if is_async(function) { None } else { body::boxed(function) };
     let blocking = !is_async(function) && boxed.is_none();
     let prepared = prepared(options, blocking);
-    // Where the compiler points when what is returned is no `Result` or cannot hold our error.
+    // The span of the compiler's error if the return type is not a suitable `Result`.
     let here = Span::mixed_site().located_at(function.returned.span());
     let call = if let Some(body) = boxed {
         quote_spanned! {here=>
@@ -46,14 +43,14 @@ fn is_async(function: &Function) -> bool {
     function.signature.asyncness.is_some()
 }
 
-/// What is read from the arguments before the body takes them: a mutex and a key of our own.
+/// Evaluates an owned mutex and key before the body moves the arguments.
 fn prepared(options: &Options, blocking: bool) -> TokenStream {
     let here = Span::mixed_site();
     let library = library(options, here);
     let face = if blocking { quote!(#library::blocking) } else { library };
     let Options { mutex, key, settings, .. } = options;
     let key = key.owned();
-    // By its type, not by a method call: references, `Arc`s and `LazyLock`s are seen through.
+    // A typed call, not a method call, so that references, `Arc`s and `LazyLock`s are dereferenced.
     let borrowed = quote_spanned!(here.located_at(mutex.span())=> &(#mutex));
     let settings = settings.iter().map(|(name, value)| {
         let method = format_ident!("with_{name}");

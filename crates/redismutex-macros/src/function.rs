@@ -1,7 +1,4 @@
-//! The function that the attribute stands on.
-//!
-//! Knows which functions can run under a lock, and says of the others why not. Must not know what
-//! they become.
+//! Parses the annotated function, and rejects functions that cannot run under a lock.
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
@@ -10,22 +7,22 @@ use syn::spanned::Spanned;
 use syn::{AttrStyle, Attribute, Error, Result, ReturnType, Signature, Token, Type, Visibility};
 
 const RESULT: &str = "it must return `Result<_, E>` with `E: From<redismutex::Error>`: the lock \
-     may not be had, or be lost";
+     may be busy, unavailable or lost";
 
 const RESULT_NOT_FUTURE: &str = "it must return `Result<_, E>` with `E: From<redismutex::Error>`; \
-     if this is a future of one, write an `async fn`: the lock would be given back before it runs";
+     if this is a future of one, write an `async fn`: the lock would be released before it runs";
 
 const EXTERN: &str = "an `extern` function cannot run under a lock, as its caller would not know a \
      `Result`: put the attribute on a function that it calls";
 
 /// A function with a body.
 pub(crate) struct Function {
-    /// Those before it, and those that stood at the beginning of its body.
+    /// The outer attributes, followed by the inner attributes of the body.
     pub(crate) attributes: Vec<Attribute>,
     pub(crate) visibility: Visibility,
     pub(crate) signature: Signature,
     pub(crate) returned: Type,
-    /// What stands between the braces. Not parsed: it may be newer than our parser.
+    /// The tokens between the braces. Not parsed, because the syntax may be newer than `syn`.
     pub(crate) body: TokenStream,
 }
 
@@ -56,12 +53,12 @@ fn parse_signature(input: ParseStream<'_>) -> Result<Signature> {
         .map_err(|_| Error::new(here, "`#[with_redismutex]` goes on a function or a method"))
 }
 
-/// What stood inside the body means the same in front of the function.
+/// Converts an inner attribute into the equivalent outer one.
 fn outer(attribute: Attribute) -> Attribute {
     Attribute { style: AttrStyle::Outer, ..attribute }
 }
 
-/// The type that it returns, if it is a function that can run under a lock.
+/// The return type, or an error if the function cannot run under a lock.
 fn checked(signature: &Signature) -> Result<Type> {
     if let Some(constness) = &signature.constness {
         return refuse(constness, "a `const fn` cannot run under a lock: that takes I/O");
@@ -79,8 +76,7 @@ fn checked(signature: &Signature) -> Result<Type> {
     }
 }
 
-/// Whether it cannot be a `Result`, whatever the names in it stand for. Of the others the compiler
-/// will say whether they are.
+/// Whether the syntax alone rules out a `Result`. The compiler checks paths, which may be aliases.
 fn is_no_result(returned: &Type) -> bool {
     !matches!(returned, Type::Path(_) | Type::Macro(_) | Type::Paren(_) | Type::Group(_))
 }

@@ -1,7 +1,7 @@
 //! The key: a literal, a format string over the function's arguments, or any expression.
 //!
-//! Knows the syntax of format strings as far as it goes beyond the compiler's: fields of arguments.
-//! Whether an argument exists and can be displayed is the compiler's to say, so it must not know.
+//! Extends format strings with field access, such as `{self.id}`. The compiler checks that each
+//! argument exists and can be displayed.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote_spanned};
@@ -15,20 +15,20 @@ const HALF_A_BRACE: &str = "a brace without its other half (a brace itself is wr
 const NOT_PLAIN: &str = "is neither an argument nor a field of one; for anything more give an \
      expression, `key = format!(…)` (a brace itself is written twice)";
 
-/// What `key = …` says.
+/// The value of the `key` option.
 pub(crate) enum Key {
     /// A string literal without anything in braces.
     Static(LitStr),
     /// A format string, with the fields that it names.
     Format(LitStr, Vec<Expr>),
-    /// Anything else: bytes as they are.
+    /// Any other expression, used as bytes.
     Bytes(Expr),
 }
 
 impl Parse for Key {
     fn parse(input: ParseStream<'_>) -> Result<Self> {
         let mut expression = input.parse()?;
-        // A literal that came through a macro is a format string all the same.
+        // A literal that was passed through a macro is still a format string.
         while let Expr::Group(group) = expression {
             expression = *group.expr;
         }
@@ -50,16 +50,16 @@ impl Key {
         if !text.contains(['{', '}']) {
             return Ok(Self::Static(literal));
         }
-        let mut rewritten = Rewritten::new(literal.span());
+        let mut rewritten = FormatString::new(literal.span());
         rewritten.text(&text)?;
         if rewritten.fields.is_empty() {
-            // The user's own token, so that the compiler can point into it.
+            // Keeps the user's token, so that the compiler's errors point into it.
             return Ok(Self::Format(literal, Vec::new()));
         }
         Ok(Self::Format(LitStr::new(&rewritten.format, literal.span()), rewritten.fields))
     }
 
-    /// An expression that owns the key: the arguments it was made of may move afterwards.
+    /// An expression that yields an owned key, because the body may move the arguments.
     pub(crate) fn owned(&self) -> TokenStream {
         let here = Span::mixed_site();
         match self {
@@ -77,19 +77,19 @@ impl Key {
     }
 }
 
-/// A name that no argument has: format strings know nothing of hygiene.
+/// A name that cannot collide with an argument, because format strings are not hygienic.
 fn field_name(index: usize) -> Ident {
     format_ident!("redismutex_field_{index}")
 }
 
 /// A format string in which each field of an argument, `{self.id}`, has become a named argument.
-struct Rewritten {
+struct FormatString {
     format: String,
     fields: Vec<Expr>,
     span: Span,
 }
 
-impl Rewritten {
+impl FormatString {
     fn new(span: Span) -> Self {
         Self { format: String::new(), fields: Vec::new(), span }
     }
@@ -105,7 +105,7 @@ impl Rewritten {
         Ok(())
     }
 
-    /// Takes what begins with a brace; returns what follows it.
+    /// Consumes one placeholder or escaped brace, and returns the rest.
     fn brace<'a>(&mut self, braced: &'a str) -> Result<&'a str> {
         for doubled in ["{{", "}}"] {
             if let Some(rest) = braced.strip_prefix(doubled) {
@@ -121,7 +121,7 @@ impl Rewritten {
         Ok(rest)
     }
 
-    /// `name`, `name.field`, each perhaps with `:` and how to show it.
+    /// Handles `name` or `name.field`, with an optional `:` and format spec.
     fn argument(&mut self, argument: &str) -> Result<()> {
         let (value, how) = argument.split_at(argument.find(':').unwrap_or(argument.len()));
         let value = value.trim();
@@ -148,7 +148,7 @@ impl Rewritten {
     }
 }
 
-/// `a`, `a.b`, `a.b.0`: what reads a value and does nothing else.
+/// A variable or a field access: `a`, `a.b`, `a.b.0`.
 fn is_plain(expression: &Expr) -> bool {
     match expression {
         Expr::Path(path) => path.path.get_ident().is_some(),

@@ -1,8 +1,6 @@
 //! The attribute macro of `redismutex`, which re-exports it: depend on that crate, not on this one.
 //!
-//! It knows the syntax of functions and of its own options. It must not know anything of locks:
-//! what it makes of a function is one call of the library, and all that can go wrong is decided
-//! there.
+//! The macro contains no locking logic: it expands to one call of the library.
 
 mod body;
 mod expand;
@@ -19,7 +17,7 @@ use proc_macro::TokenStream;
 ///
 /// #[with_redismutex(mutex, key = "user:{user_id}")]
 /// async fn settle(mutex: &RedisMutex, user_id: u64) -> Result<(), Error> {
-///     // Nobody else is in here for the same user, on whatever machine.
+///     // Only one call runs at a time for each user, across all machines.
 ///     Ok(())
 /// }
 /// ```
@@ -73,10 +71,10 @@ use proc_macro::TokenStream;
 /// #[with_redismutex(
 ///     mutex,
 ///     key = "report",
-///     block_time = patience,
+///     block_time = timeout,
 ///     max_hold = Duration::from_secs(600),
 /// )]
-/// async fn report(mutex: &RedisMutex, patience: Duration) -> Result<(), Error> {
+/// async fn report(mutex: &RedisMutex, timeout: Duration) -> Result<(), Error> {
 ///     Ok(())
 /// }
 /// ```
@@ -132,7 +130,7 @@ pub fn with_redismutex(options: TokenStream, item: TokenStream) -> TokenStream {
     let item = proc_macro2::TokenStream::from(item);
     match expand::expand(options.into(), item.clone()) {
         Ok(expanded) => expanded,
-        // The function stays, so that the mistake is reported and not also each of its callers.
+        // Keeps the function, so that its callers cause no follow-up errors.
         Err(error) => [error.into_compile_error(), item].into_iter().collect(),
     }
     .into()

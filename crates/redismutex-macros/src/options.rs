@@ -1,7 +1,4 @@
-//! What stands in the parentheses: the mutex, then options by name.
-//!
-//! Knows which options there are, and refuses what is missing, doubled or unknown. Must not know
-//! what they become.
+//! Parses the attribute's arguments: the mutex, then named options.
 
 use crate::key::Key;
 use proc_macro2::Span;
@@ -9,8 +6,8 @@ use syn::ext::IdentExt;
 use syn::parse::{Parse, ParseStream};
 use syn::{Error, Expr, Ident, Path, Result, Token};
 
-/// The settings that can be changed for one function, in the order in which people are told of
-/// them. Each is a method `with_…` of the mutex.
+/// The settings that one function can override, in the order in which errors list them. Each has a
+/// `with_…` method on the mutex.
 const SETTINGS: [&str; 6] = ["block_time", "delay", "expiry", "renew", "max_hold", "label"];
 
 const MUTEX_FIRST: &str = "the mutex comes first: `#[with_redismutex(mutex, key = \"…\")]`, where \
@@ -19,13 +16,13 @@ const MUTEX_FIRST: &str = "the mutex comes first: `#[with_redismutex(mutex, key 
 const WHICH_LOCK: &str = "the option `key` is missing: which lock? `key = \"report\"`, or with the \
      function's arguments `key = \"user:{user_id}\"`";
 
-/// The options, checked.
+/// The validated arguments of the attribute.
 pub(crate) struct Options {
     pub(crate) mutex: Expr,
     pub(crate) key: Key,
-    /// Only those that were given, in the order in which they were written.
+    /// The given settings, in source order.
     pub(crate) settings: Vec<(Ident, Expr)>,
-    /// Where the library is, if it was renamed.
+    /// The path of the `redismutex` crate, which the user may have renamed.
     pub(crate) library: Option<Path>,
 }
 
@@ -35,7 +32,7 @@ impl Parse for Options {
             return Err(Error::new(input.span(), MUTEX_FIRST));
         }
         let mutex = input.parse()?;
-        let mut named = Named::default();
+        let mut named = NamedOptions::default();
         while !input.is_empty() {
             input.parse::<Token![,]>()?;
             if input.is_empty() {
@@ -52,15 +49,15 @@ fn is_option(input: ParseStream<'_>) -> bool {
     input.peek(Ident::peek_any) && input.peek2(Token![=]) && !input.peek2(Token![==])
 }
 
-/// The options by name that were seen so far.
+/// The named options parsed so far.
 #[derive(Default)]
-struct Named {
+struct NamedOptions {
     key: Option<Key>,
     settings: Vec<(Ident, Expr)>,
     library: Option<Path>,
 }
 
-impl Named {
+impl NamedOptions {
     fn take_one(&mut self, input: ParseStream<'_>) -> Result<()> {
         if !is_option(input) {
             let message = format!("expected an option, `name = value`: {}", listed());

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Names the lock that a handler needs; see the [crate](crate) for an example.
 pub trait LockKey {
-    /// What the key is made of: another extractor, or a tuple of some.
+    /// The extractor, or tuple of extractors, from which the key is built.
     type Parts;
 
     /// The key of the lock.
@@ -18,16 +18,16 @@ pub trait LockKey {
 
 /// The lock of a request, as an argument of its handler; see the [crate](crate) for an example.
 ///
-/// The lock is released when the handler drops this, at its end unless it does so earlier. The
+/// The lock is released when this value is dropped, at the latest when the handler returns. The
 /// [`RedisMutex`] comes from the state of the router. If another request has the lock, the handler
 /// is not called, and the response is that of a [`MutexLayer`](crate::MutexLayer).
 ///
-/// A handler that may outlive its lock looks at [`Guard::lost`].
+/// A handler that may outlive its lease should watch [`Guard::lost`].
 #[derive(Debug)]
 pub struct Locked<K: LockKey> {
     /// The lock.
     pub guard: Guard,
-    /// What its key was made of.
+    /// The extracted input of the key.
     pub parts: K::Parts,
 }
 

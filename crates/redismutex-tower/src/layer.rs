@@ -16,7 +16,7 @@ use tower_service::Service;
 /// The lock is held until the service has made its response, and the next request may have it when
 /// the client sees that response. A body that is streamed after that is not covered.
 ///
-/// What is refused gets an empty response, with the [`redismutex::Error`] in its extensions as an
+/// A refused request gets an empty response. Its extensions hold the [`redismutex::Error`] in an
 /// `Arc`, for a layer that writes logs or bodies:
 ///
 /// - 409 and `Retry-After`, if another request has the lock
@@ -31,19 +31,19 @@ pub struct MutexLayer<K> {
 }
 
 impl<K> MutexLayer<K> {
-    /// `key` names the lock of a request; `None`: it needs none.
+    /// `key` returns the lock key of a request, or `None` if the request needs no lock.
     pub fn new(mutex: RedisMutex, key: K) -> Self {
         let mutex = mutex.with_block_time(Duration::ZERO);
         Self { mutex, key, retry_after: DEFAULT_RETRY_AFTER }
     }
 
-    /// How long a request waits in line for its lock before it is refused; not at all unless set.
+    /// How long a request queues for its lock before it is refused; zero unless set.
     #[must_use]
     pub fn wait(self, longest: Duration) -> Self {
         Self { mutex: self.mutex.with_block_time(longest), ..self }
     }
 
-    /// What `Retry-After` says, in whole seconds; 1 unless set.
+    /// The value of `Retry-After`, in whole seconds; 1 unless set.
     #[must_use]
     pub fn retry_after(self, retry_after: Duration) -> Self {
         Self { retry_after, ..self }
@@ -89,7 +89,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // Only this one is ready: its clone takes the next request.
+        // Only this instance was polled ready, so the clone stays behind for the next request.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         let key = (self.layer.key)(&request);

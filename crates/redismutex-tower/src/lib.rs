@@ -14,7 +14,7 @@ use redismutex::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// When a refused client is told to ask again, unless set otherwise.
+/// The default of `Retry-After`.
 const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The response to a request that did not get its lock, or lost it.
@@ -22,7 +22,7 @@ fn refusal<B: Default>(error: Error, retry_after: Duration) -> Response<B> {
     let status = match error {
         Error::BlockTimeExceeded { .. } => StatusCode::CONFLICT,
         Error::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
-        // After a loss the request may be half done: nobody is told to repeat it.
+        // The request may be half done after a loss, so the response invites no retry.
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     let mut response = Response::new(B::default());

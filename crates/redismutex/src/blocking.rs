@@ -1,4 +1,4 @@
-//! The same mutex without `.await`: no runtime, and no thread between the caller and the socket.
+//! The mutex without `.await`: no runtime, and no thread between the caller and the socket.
 //!
 //! Threads that wait share one connection and take turns at reading it.
 //!
@@ -20,11 +20,11 @@ pub use server::Server;
 
 use crate::face::MutexInner;
 use crate::inspect_all::inspect_all;
-use crate::mutex::builder::{Plan, builder_settings};
+use crate::mutex::builder::{BuilderConfig, builder_settings};
 use crate::mutex::mutex_settings;
 use crate::once::once;
 use crate::runtime::block_on;
-use crate::runtime::core::Core;
+use crate::runtime::client::Client;
 use crate::runtime::os::Reader;
 use crate::{Cause, Error, Holder, Inspection, Once, Schedule};
 use std::fmt;
@@ -52,8 +52,8 @@ pub fn interruptible<T>(interrupt: impl FnMut() -> bool + 'static, work: impl Fn
     block_on::interruptible(Box::new(interrupt), work)
 }
 
-/// What the future gives, unless the wait for it is interrupted.
-fn wait<T>(core: &Core, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+/// Blocks on the future, unless the wait is interrupted.
+fn wait<T>(core: &Client, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     block_on::block_on(core, future).unwrap_or(Err(Error::Interrupted))
 }
 
@@ -70,7 +70,7 @@ fn wait<T>(core: &Core, future: impl Future<Output = Result<T, Error>>) -> Resul
 /// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until it connects"]
-pub struct Builder(Plan);
+pub struct Builder(BuilderConfig);
 
 impl Builder {
     builder_settings!();
@@ -97,9 +97,9 @@ impl Builder {
 /// A distributed mutex for threads: a connection and settings. Cheap to clone; it holds no locks
 /// itself.
 ///
-/// See [`crate::RedisMutex`] for what each method promises: these do the same, and block. Choose it
-/// for threads and programs without a runtime. In async code it would hold up the other tasks of
-/// its thread, the one that has the lock among them.
+/// The methods are blocking versions of [`crate::RedisMutex`]'s, with the same guarantees. Do not
+/// call them in async code: they would block the executor's other tasks, possibly including the
+/// lock's holder.
 ///
 /// ```no_run
 /// use redismutex::blocking::RedisMutex;
@@ -126,12 +126,12 @@ impl RedisMutex {
         Self::builder(url).connect()
     }
 
-    /// Begins with the default settings.
+    /// Returns a builder with the default settings.
     pub fn builder(url: impl Into<String>) -> Builder {
-        Builder(Plan::new(url.into()))
+        Builder(BuilderConfig::new(url.into()))
     }
 
-    /// Acquires the lock of `key`, waiting in line for up to `block_time`.
+    /// Acquires the lock of `key`, queueing for up to `block_time`.
     ///
     /// # Errors
     /// As [`crate::RedisMutex::acquire`].
@@ -156,14 +156,13 @@ impl RedisMutex {
         self.wait(self.0.adopt(key.as_ref(), value.as_ref())).map(Guard)
     }
 
-    /// Acquires the lock, runs `work`, releases. Nothing can stop `work` when the lock is lost
-    /// meanwhile: it is handed the guard, to look at [`Guard::is_valid`] before each step that
-    /// matters.
+    /// Acquires the lock, runs `work`, and releases the lock. A loss cannot stop `work`, which
+    /// should check [`Guard::is_valid`] before each critical step.
     ///
     /// # Errors
     /// As for [`acquire`](Self::acquire). [`Error::Lost`] if the lock was no longer ours when
     /// `work` ended; then its value is dropped. If the server does not answer the release, the
-    /// value is returned all the same.
+    /// value is returned anyway.
     pub fn with<T>(
         &self,
         key: impl AsRef<[u8]>,
@@ -200,13 +199,12 @@ impl RedisMutex {
         self.wait(once(&self.0, key.as_ref(), &schedule.into())).map(|begun| begun.map(Turn::new))
     }
 
-    /// Why a wait for the lock of `key` gets no answer at present, as
-    /// [`crate::RedisMutex::wait_trouble`] tells. For another thread than the one that waits.
+    /// Like [`crate::RedisMutex::wait_trouble`]. Call it from a thread other than the waiting one.
     pub fn wait_trouble(&self, key: impl AsRef<[u8]>) -> Option<Cause> {
         self.0.wait_trouble(key.as_ref())
     }
 
-    /// Who holds the lock of `key`, for people and logs.
+    /// The current holder of `key`, for diagnostics.
     ///
     /// # Errors
     /// As [`crate::RedisMutex::holder`].
@@ -214,7 +212,7 @@ impl RedisMutex {
         Ok(self.inspect(key)?.holder)
     }
 
-    /// Who holds the lock of `key` and who waits for it, for people and logs.
+    /// The current holder and waiters of `key`, for diagnostics.
     ///
     /// # Errors
     /// As [`crate::RedisMutex::holder`].
@@ -223,7 +221,7 @@ impl RedisMutex {
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.
-    /// The answers have the order of `keys`; ask for some hundreds at a time.
+    /// The results are in the order of `keys`. Pass up to a few hundred keys at a time.
     ///
     /// # Errors
     /// As [`crate::RedisMutex::inspect_all`].
@@ -234,7 +232,7 @@ impl RedisMutex {
         self.wait(inspect_all(&self.0, keys))
     }
 
-    /// Releases the lock of `key`, no matter who holds it. Returns whether anybody held it.
+    /// Releases the lock of `key` for any holder. Returns whether the lock was held.
     ///
     /// # Errors
     /// As [`crate::RedisMutex::release_by_force`].
@@ -242,8 +240,8 @@ impl RedisMutex {
         self.wait(self.0.release_by_force(key.as_ref()))
     }
 
-    /// The servers that together have all locks, for tools that send other commands: one server, or
-    /// those of a cluster.
+    /// The servers that store the locks, such as the primaries of a cluster, for tools that send
+    /// other commands.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if they cannot be reached within seconds, however long `block_time`

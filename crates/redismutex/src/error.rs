@@ -1,7 +1,7 @@
 //! Errors, by what the caller can do about them.
 
 use crate::Key;
-use crate::runtime::core::Unusable;
+use crate::runtime::client::StartError;
 use redismutex_core::engine::NotAcquired;
 use redismutex_core::external;
 use redismutex_core::machine::{LossReason, Outcome};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Why a lock could not be acquired, kept or released.
 ///
-/// [`BlockTimeExceeded`](Self::BlockTimeExceeded) means that somebody else has the lock,
+/// [`BlockTimeExceeded`](Self::BlockTimeExceeded) means that another client holds the lock,
 /// [`Unavailable`](Self::Unavailable) that trying again later may help, and [`Lost`](Self::Lost)
 /// that the work must stop. The other errors need a change of settings, permissions or code.
 ///
@@ -28,7 +28,7 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Someone else held the lock for the whole of `block_time`. Try later, or wait for longer.
+    /// Another client held the lock for the whole of `block_time`. Try later, or wait longer.
     #[error("{key:?} was held by someone else for the whole wait of {waited:.1?}")]
     #[non_exhaustive]
     BlockTimeExceeded {
@@ -38,14 +38,13 @@ pub enum Error {
         waited: Duration,
     },
 
-    /// The lease ended, or somebody took the lock away: work done under it since then was not
-    /// protected.
+    /// The lease expired or the key was removed. Work done since then was not protected.
     #[error("{key:?} is no longer ours: {loss}")]
     #[non_exhaustive]
     Lost {
         /// The lock's key.
         key: Key,
-        /// Why.
+        /// Why the lock was lost.
         loss: Loss,
     },
 
@@ -54,11 +53,11 @@ pub enum Error {
     #[error("{}{}: {cause}", prefix(key), cause.about())]
     #[non_exhaustive]
     Unavailable {
-        /// The lock's key, where the error is about one.
+        /// The lock's key, if the error concerns one lock.
         key: Option<Key>,
-        /// What the server or the system said.
+        /// The underlying error of the server or the operating system.
         cause: Cause,
-        /// The same as `cause`, by its former name.
+        /// The former name of `cause`.
         // With `r#`, thiserror does not return it from `source()`: reports would print it twice.
         #[deprecated(note = "renamed to `cause`")]
         r#source: Cause,
@@ -68,9 +67,9 @@ pub enum Error {
     #[error("{}{cause}", prefix(key))]
     #[non_exhaustive]
     Denied {
-        /// The lock's key, where the error is about one.
+        /// The lock's key, if the error concerns one lock.
         key: Option<Key>,
-        /// What the server said, with the remedy.
+        /// The server's error, with a remedy.
         cause: Cause,
     },
 
@@ -87,14 +86,14 @@ pub enum Error {
     #[error("{}{message}", prefix(key))]
     #[non_exhaustive]
     Config {
-        /// The lock's key, where the error is about one.
+        /// The lock's key, if the error concerns one lock.
         key: Option<Key>,
-        /// What is wrong and what to do about it.
+        /// The problem and its remedy.
         message: String,
     },
 }
 
-/// What the server or the system said.
+/// The underlying error of the server or the operating system.
 ///
 /// ```
 /// use redismutex::Error;
@@ -108,7 +107,7 @@ pub enum Error {
 pub struct Cause(pub(crate) Fault);
 
 impl Cause {
-    /// What the cause explains.
+    /// The prefix of the message of [`Error::Unavailable`].
     fn about(&self) -> &'static str {
         match self.code() {
             Some("SETTLING") => "not granted yet",
@@ -149,7 +148,7 @@ pub enum Loss {
     /// No renewal succeeded before the lease ended; with the error of the last one, if there was
     /// one.
     Expired(Option<String>),
-    /// The key was deleted, or somebody else has it.
+    /// The key was deleted, or another client holds it.
     TakenAway,
     /// The lock was held for `max_hold`.
     MaxHold,
@@ -174,7 +173,7 @@ impl fmt::Display for Loss {
             Self::Expired(Some(fault)) => {
                 write!(f, "its lease ended and could not be renewed: {fault}")
             }
-            Self::TakenAway => f.write_str("the key was deleted or somebody else has it"),
+            Self::TakenAway => f.write_str("the key was deleted or another client holds it"),
             Self::MaxHold => f.write_str("it was held for max_hold"),
         }
     }
@@ -207,8 +206,8 @@ impl Error {
         }
     }
 
-    /// The error of a lock that somebody else had for the whole wait. For tests of code that
-    /// handles errors, as [`of_loss`](Self::of_loss) and [`of_reply`](Self::of_reply) are.
+    /// Creates [`Error::BlockTimeExceeded`]. Like [`of_loss`](Self::of_loss) and
+    /// [`of_reply`](Self::of_reply), this is for testing code that handles errors.
     ///
     /// ```
     /// use redismutex::Error;
@@ -221,12 +220,12 @@ impl Error {
         Self::BlockTimeExceeded { key: Key::new(key.as_ref()), waited }
     }
 
-    /// The error of a lock that was lost.
+    /// Creates [`Error::Lost`].
     pub fn of_loss(key: impl AsRef<[u8]>, loss: Loss) -> Self {
         Self::Lost { key: Key::new(key.as_ref()), loss }
     }
 
-    /// The error that a server's error reply brings, such as `READONLY You can't write`.
+    /// Creates the error for a server's error reply, such as `READONLY You can't write`.
     pub fn of_reply(key: impl AsRef<[u8]>, reply: &str) -> Self {
         Self::of_fault(Some(&Key::new(key.as_ref())), Fault::of_server(reply))
     }
@@ -245,14 +244,16 @@ impl Error {
             FaultKind::Misconfigured => Self::Config { key, message: fault.message },
             FaultKind::WrongType => Self::Config {
                 key,
-                message: "the key, or one of those that redismutex keeps beside it, holds something that is not a \
-                          lock: choose another key, or delete it"
-                    .into(),
+                message:
+                    "the key or one of its companion keys holds something that is not a lock: \
+                          choose another key, or delete it"
+                        .into(),
             },
             FaultKind::Denied | FaultKind::Nonsense | FaultKind::NoScript => {
                 Self::Denied { key, cause: Cause(fault) }
             }
-            FaultKind::NotSent | FaultKind::Unknown | FaultKind::Refusing => {
+            FaultKind::NotSent | FaultKind::Unknown | FaultKind::Refusing =>
+            {
                 #[allow(deprecated, reason = "programs still read the field")]
                 Self::Unavailable { key, source: Cause(fault.clone()), cause: Cause(fault) }
             }
@@ -266,10 +267,10 @@ impl Error {
         }
     }
 
-    pub(crate) fn of_unusable(unusable: Unusable) -> Self {
-        match unusable {
-            Unusable::Forked => Self::Forked,
-            Unusable::NoThread(error) => {
+    pub(crate) fn of_start_error(error: StartError) -> Self {
+        match error {
+            StartError::Forked => Self::Forked,
+            StartError::NoThread(error) => {
                 Self::of_fault(None, Fault::not_sent(format!("cannot start a thread: {error}")))
             }
         }

@@ -19,7 +19,7 @@
 //! # Ok::<(), Error>(())
 //! ```
 
-use crate::net::connection::Connection as Link;
+use crate::net::connection::Connection as Inner;
 use crate::net::dial::attempt::Attach;
 use crate::runtime::os::Reader;
 use crate::{Builder, Error, RedisMutex};
@@ -30,19 +30,18 @@ use std::task::{Context, Waker};
 
 /// A connection that your event loop reads and writes; see the [module](self) for an example.
 #[derive(Clone)]
-pub struct Connection(Arc<Link>);
+pub struct Connection(Arc<Inner>);
 
 impl Connection {
-    /// Reads what is there. To be called whenever the socket is readable; `false`: the connection
-    /// has ended.
+    /// Reads the available input. Call it whenever the socket is readable. Returns `false` once the
+    /// connection is closed.
     pub fn read_ready(&self) -> bool {
         while self.0.read_ready().is_ok_and(|drained| !drained) {}
         !self.0.is_closed()
     }
 
-    /// Writes what has not been written yet. Returns whether something is left, to be written when
-    /// the socket is writable;
-    /// `waker` is woken when there is more later.
+    /// Writes pending output. Returns whether any is left: if so, call it again when the socket is
+    /// writable. `waker` is woken when new output is pending.
     pub fn flush(&self, waker: &Waker) -> bool {
         self.0.flush(&mut Context::from_waker(waker))
     }
@@ -56,11 +55,10 @@ impl AsFd for Connection {
 }
 
 /// Checks the settings without connecting yet, as [`Builder::build`] does. Each connection that the
-/// mutex opens is handed to
-/// `opened`, which may be called on any thread.
+/// mutex opens is handed to `opened`, which may be called on any thread.
 ///
-/// The last handle on the mutex waits in its drop, for up to a second, until the server has
-/// answered what is given back: drop it on a thread of its own.
+/// Dropping the last handle on the mutex blocks for up to a second while pending releases finish,
+/// so drop it outside the event loop's thread.
 ///
 /// # Errors
 /// As [`Builder::build`].
@@ -71,8 +69,8 @@ pub fn build(
     let opened = Arc::new(opened);
     let driver = Arc::new(move || {
         let opened = opened.clone();
-        let attach = move |link: &Arc<Link>| {
-            opened(Connection(link.clone()));
+        let attach = move |inner: &Arc<Inner>| {
+            opened(Connection(inner.clone()));
             Ok(())
         };
         Box::new(attach) as Attach

@@ -1,9 +1,9 @@
-//! What the async and the blocking API share: they check the arguments and convert the errors.
+//! The implementation that the async and the blocking `RedisMutex` share.
 
 use crate::error::Cause;
 use crate::hold::Hold;
-use crate::runtime::core::Core;
-use crate::runtime::telemetry::Waiting;
+use crate::runtime::client::Client;
+use crate::runtime::telemetry::WaitMetrics;
 use crate::{Error, Inspection};
 use redismutex_core::Settings;
 use redismutex_core::engine::{Env as _, Lane, NotAcquired, acquire, adopt, lock};
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// The state of a `RedisMutex`: servers and settings.
 #[derive(Clone)]
 pub(crate) struct MutexInner {
-    pub(crate) core: Arc<Core>,
+    pub(crate) core: Arc<Client>,
     pub(crate) settings: Arc<Settings>,
     /// The `expiry` of a mutex for which none is set.
     default_expiry: Duration,
@@ -32,7 +32,7 @@ pub(crate) struct MutexInner {
 const LISTED_WAITERS: usize = 100;
 
 impl MutexInner {
-    pub(crate) fn new(core: Arc<Core>, settings: Settings, default_expiry: Duration) -> Self {
+    pub(crate) fn new(core: Arc<Client>, settings: Settings, default_expiry: Duration) -> Self {
         Self { core, settings: Arc::new(settings), default_expiry, value: None }
     }
 
@@ -52,7 +52,7 @@ impl MutexInner {
 
     /// Connects now, so that errors are reported now.
     pub(crate) async fn connected(self) -> Result<Self, Error> {
-        self.core.ready().map_err(Error::of_unusable)?;
+        self.core.ready().map_err(Error::of_start_error)?;
         self.core.servers.connect().await.map_err(|fault| Error::of_fault(None, fault))?;
         Ok(self)
     }
@@ -60,7 +60,7 @@ impl MutexInner {
     pub(crate) async fn acquire(&self, key: &[u8]) -> Result<Hold, Error> {
         let (keys, token) = self.begin(key)?;
         let servers = self.core.servers.clone();
-        let waiting = Waiting::new(&keys.lock, &self.settings.label);
+        let waiting = WaitMetrics::new(&keys.lock, &self.settings.label);
         // Pinned here: the future is large, and would be stored again wherever it is passed on.
         let acquired = pin!(acquire(servers, &self.settings, keys.clone(), token));
         let acquired = waiting.until(self.core.env(), acquired, || self.last_grant(&keys)).await;
@@ -68,13 +68,13 @@ impl MutexInner {
         Ok(Hold::new(held, self.core.clone()))
     }
 
-    /// Checks the arguments of an acquisition. Returns its keys and its owner token.
+    /// Validates an acquisition. Returns its keys and its owner token.
     fn begin(&self, key: &[u8]) -> Result<(Arc<LockKeys>, Arc<str>), Error> {
         self.settings.check_values().map_err(Error::config)?;
         self.core.servers.check_expiry(self.settings.expiry).map_err(Error::config)?;
         let keys = keys_of(key)?;
-        // Before anything is touched that a forked child must not touch.
-        self.core.ready().map_err(Error::of_unusable)?;
+        // The fork check must precede the use of the token buffer.
+        self.core.ready().map_err(Error::of_start_error)?;
         Ok((keys, self.token()?))
     }
 
@@ -100,7 +100,7 @@ impl MutexInner {
         }
     }
 
-    /// Takes over the lock that stands under the owner token `value`, which then is nobody's.
+    /// Takes over the lock that is held under the owner token `value`, and replaces that token.
     pub(crate) async fn adopt(&self, key: &[u8], value: &str) -> Result<Hold, Error> {
         if value.is_empty() {
             return Err(Error::config("the owner token is empty"));
@@ -115,7 +115,7 @@ impl MutexInner {
     }
 
     pub(crate) fn wait_trouble(&self, key: &[u8]) -> Option<Cause> {
-        // A forked child waits for nothing, and must not touch what others may have locked.
+        // A forked child must not take a mutex that another thread held during the fork.
         let is_ours = self.core.env().is_of_this_process();
         let fault = is_ours.then(|| self.core.servers.troubles().of(&Key::new(key)));
         fault.flatten().map(Cause)
@@ -128,14 +128,13 @@ impl MutexInner {
         inspection.map(Inspection::from).map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
     }
 
-    /// The grant by which somebody has the lock.
+    /// The grant record of the current holder.
     async fn last_grant(&self, keys: &Arc<LockKeys>) -> Option<GrantRecord> {
         let reply = self.ask(keys, Command::Inspect { most: 0 }).await.ok()?;
         Inspected::parse(&reply).ok()?.grant
     }
 
-    /// Takes the lock away from its holder; the next waiter gets it. Returns whether anybody held
-    /// it.
+    /// Releases the lock for any holder. Returns whether the lock was held.
     pub(crate) async fn release_by_force(&self, key: &[u8]) -> Result<bool, Error> {
         let mut release = ForcedRelease::new(key)?;
         loop {
@@ -154,9 +153,9 @@ impl MutexInner {
         reply.map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
     }
 
-    /// Asks, and once more if the connection had died since its last use.
+    /// Sends the request, and retries once in case the idle connection had died.
     async fn reply(&self, request: Request) -> Result<Result<Value, Fault>, Error> {
-        self.core.ready().map_err(Error::of_unusable)?;
+        self.core.ready().map_err(Error::of_start_error)?;
         let servers = &self.core.servers;
         let until = || servers.env().now() + REPLY_TIMEOUT;
         let first = servers.ask(Lane::Callers, request.clone(), until()).await.reply;
@@ -169,14 +168,14 @@ impl MutexInner {
     }
 }
 
-/// What `work` gives, or `None` where the lock is lost first.
+/// Runs `work`. `None` if `lost` completes first.
 pub(crate) async fn until_lost<T>(
     lost: impl Future<Output = ()>,
     work: impl Future<Output = T>,
 ) -> Option<T> {
     let (mut lost, mut work) = (std::pin::pin!(lost), std::pin::pin!(work));
     std::future::poll_fn(|cx| {
-        // Looked at first: work that goes on after a loss may do harm.
+        // Polled first, because work that continues after a loss may do harm.
         if lost.as_mut().poll(cx).is_ready() {
             return std::task::Poll::Ready(None);
         }
@@ -186,7 +185,7 @@ pub(crate) async fn until_lost<T>(
 }
 
 pub(crate) fn keys_of(key: &[u8]) -> Result<Arc<LockKeys>, Error> {
-    // A key that is short enough to be shown is.
+    // The error includes the key only if it is short enough to print.
     let shown = || (1..=200).contains(&key.len()).then(|| Key::new(key));
     LockKeys::of(key).map(Arc::new).map_err(|message| Error::Config { key: shown(), message })
 }

@@ -15,7 +15,7 @@ macro_rules! guard_getters {
             self.0.key()
         }
 
-        /// The owner token that stands under the key. Proves ownership: not for logs.
+        /// The owner token stored under the key. Proves ownership: not for logs.
         pub fn value(&self) -> &str {
             self.0.value()
         }
@@ -27,7 +27,7 @@ macro_rules! guard_getters {
 
         /// Time for which the lock is still guaranteed to be ours; zero once the lease has ended.
         ///
-        /// It counts from before the request was sent, less one percent for clocks that differ, so
+        /// It is measured from before the request was sent, less one percent for clock drift, so
         /// the server does not end the lease earlier.
         pub fn remaining(&self) -> Duration {
             self.0.remaining()
@@ -36,7 +36,7 @@ macro_rules! guard_getters {
         /// Whether the lock is guaranteed to be ours now. It only reads the clock, so even the
         /// first call after a pause of the process is right. `false` in a forked child.
         ///
-        /// What you do *after* asking may happen later than you think. Where that would harm, hand
+        /// The process may be paused right after this check. If a late write would do harm, pass
         /// [`fence`](Self::fence) to the store that you write to.
         pub fn is_valid(&self) -> bool {
             self.0.is_valid()
@@ -47,8 +47,8 @@ macro_rules! guard_getters {
             self.0.lease()
         }
 
-        /// A token that is cancelled when the lock is lost, and never where the guard is released
-        /// first. For tasks that stop by a [`CancellationToken`] already.
+        /// A [`CancellationToken`] that is cancelled when the lock is lost, but not when it is
+        /// released.
         ///
         /// [`CancellationToken`]: tokio_util::sync::CancellationToken
         #[cfg(feature = "tokio-util")]
@@ -87,26 +87,26 @@ pub(crate) use guard_getters;
 /// # Ok(())
 /// # }
 /// ```
-#[must_use = "if unused the lock is given back at once"]
+#[must_use = "if unused the lock is released at once"]
 pub struct Guard(pub(crate) Hold);
 
 impl Guard {
     guard_getters!();
 
-    /// Completes when the lock is lost, before the server can grant it to another: at the deadline
-    /// if renewal cannot reach the server, at once if renewal finds the key gone or foreign.
+    /// Completes when the lock is lost, before the server can grant it to another client: at the
+    /// deadline if renewal cannot reach the server, or as soon as a renewal finds the key deleted
+    /// or overwritten.
     ///
-    /// The future owns what it needs: it may outlive the guard, and then never completes.
+    /// The future does not borrow the guard. After a release it never completes.
     ///
     /// # Cancel safety
-    /// It may be dropped and called again at will.
+    /// Cancel safe.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
         self.0.lease().lost()
     }
 
-    /// Makes the lease last for `expiry` from now; this replaces the time that was left. Renewal
-    /// goes on with the new expiry. Where `max_hold` ends before that, the lease ends then:
-    /// [`remaining`](Self::remaining) tells.
+    /// Resets the lease to `expiry` from now. Renewal continues with the new expiry. `max_hold`
+    /// still limits the lease; see [`remaining`](Self::remaining).
     ///
     /// # Errors
     /// [`Error::Lost`] if it was no longer ours; it is not acquired again. [`Error::Config`] for an
@@ -114,21 +114,21 @@ impl Guard {
     /// the lease ends.
     ///
     /// # Cancel safety
-    /// Dropped early, the lease may last for the new or for the old time;
-    /// [`remaining`](Self::remaining) promises no more than the shorter.
+    /// If cancelled, either the new or the old expiry applies, and [`remaining`](Self::remaining)
+    /// reports the shorter.
     pub async fn extend(&mut self, expiry: Duration) -> Result<(), Error> {
         self.0.extend(expiry).await
     }
 
-    /// Notes the exit code of the run that [`once`](crate::RedisMutex::once) began under this lock
-    /// (0 is success), and keeps the lock.
+    /// Records the exit code of the run that [`once`](crate::RedisMutex::once) began under this
+    /// lock (0 is success), and keeps the lock.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the server did not answer until the lease ended: then the run
-    /// counts as one whose host died.
+    /// counts as crashed.
     ///
     /// # Cancel safety
-    /// Dropped early, the end may or may not be noted.
+    /// If cancelled, the exit code may or may not be recorded.
     pub async fn note_end(&self, exit_code: u8) -> Result<(), Error> {
         note_end(&self.0, Some(exit_code)).await
     }
@@ -137,11 +137,11 @@ impl Guard {
     ///
     /// # Errors
     /// [`Error::Lost`] if it was no longer ours. [`Error::Unavailable`] if the server did not
-    /// answer for two seconds, [`Error::Denied`] if it does not let this user release; then the
-    /// background goes on until the lease has ended.
+    /// answer for two seconds, [`Error::Denied`] if it does not let this user release; the release
+    /// is then retried in the background until the lease has ended.
     ///
     /// # Cancel safety
-    /// Dropped early, it goes on in the background.
+    /// If cancelled, the release continues in the background.
     pub async fn release(self) -> Result<(), Error> {
         self.0.release().await
     }

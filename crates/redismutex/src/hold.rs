@@ -1,8 +1,8 @@
-//! A lock that is ours: the inside of both guards.
+//! The implementation that the async and the blocking `Guard` share.
 
-use crate::runtime::core::Core;
-use crate::runtime::os::Os;
-use crate::runtime::telemetry::Holding;
+use crate::runtime::client::Client;
+use crate::runtime::os::OsEnv;
+use crate::runtime::telemetry::HoldMetrics;
 use crate::{Error, Lease};
 use redismutex_core::engine::{ExtendOutcome, HeldLock, Lease as Shared, extend, leak, release};
 use redismutex_core::machine::Outcome;
@@ -11,17 +11,17 @@ use redismutex_core::{Fence, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A lock that is ours. Dropped, it is given back.
+/// A held lock, which is released on drop.
 pub(crate) struct Hold {
-    /// `None` only while it is being dropped or released. What is counted ends after the lock: a
-    /// slow recorder must not delay the release. In a box: guards are moved often.
-    held: Option<Box<(HeldLock<Os>, Holding)>>,
-    pub(crate) core: Arc<Core>,
+    /// `None` only during a drop or release. The metrics are dropped after the lock, so that a slow
+    /// recorder cannot delay the release. Boxed because guards are moved often.
+    held: Option<Box<(HeldLock<OsEnv>, HoldMetrics)>>,
+    pub(crate) core: Arc<Client>,
 }
 
 impl Hold {
-    pub(crate) fn new(held: HeldLock<Os>, core: Arc<Core>) -> Self {
-        let holding = Holding::new(&held.lease().label);
+    pub(crate) fn new(held: HeldLock<OsEnv>, core: Arc<Client>) -> Self {
+        let holding = HoldMetrics::new(&held.lease().label);
         Self { held: Some(Box::new((held, holding))), core }
     }
 
@@ -49,7 +49,6 @@ impl Hold {
         self.shared().fence
     }
 
-    /// Whether the lock is ours now. A forked child holds nothing.
     pub(crate) fn is_valid(&self) -> bool {
         self.lease().is_valid()
     }
@@ -58,8 +57,8 @@ impl Hold {
         self.lease().remaining()
     }
 
-    /// Takes it out; `None` in a forked child, whose parent has it.
-    fn consume(mut self) -> Option<(HeldLock<Os>, Holding)> {
+    /// Extracts the lock. `None` in a forked child, because the parent holds the lock.
+    fn consume(mut self) -> Option<(HeldLock<OsEnv>, HoldMetrics)> {
         let held = self.held.take();
         if self.core.env().is_of_this_process() {
             return held.map(|held| *held);
@@ -68,34 +67,33 @@ impl Hold {
         None
     }
 
-    /// Gives the lock back; `None` in a forked child.
-    async fn give_back(self) -> Option<Outcome> {
+    /// Releases the lock. `None` in a forked child.
+    async fn release_raw(self) -> Option<Outcome> {
         // This may be the last handle, and the watchdog has to retry a release that fails.
         let _core = self.core.clone();
         let (held, _holding) = self.consume()?;
         Some(release(held).await)
     }
 
-    /// Gives the lock back.
     pub(crate) async fn release(self) -> Result<(), Error> {
         let key = self.key().clone();
-        match self.give_back().await {
+        match self.release_raw().await {
             Some(outcome) => Error::of_release(&key, outcome),
             None => Err(Error::lost(&key, None)),
         }
     }
 
-    /// Gives the lock back after work under it: the work counts unless it outlived the lock.
+    /// Releases the lock. A failed release is no error if the work ended within the lease.
     pub(crate) async fn release_after_work(self) -> Result<(), Error> {
         let (key, was_valid) = (self.key().clone(), self.is_valid());
-        match self.give_back().await {
+        match self.release_raw().await {
             Some(outcome) if was_valid && outcome.work_is_valid() => Ok(()),
             Some(outcome) => Error::of_release(&key, outcome),
             None => Err(Error::lost(&key, None)),
         }
     }
 
-    /// The end of work that could fail. Its own error comes before whatever the release has to say.
+    /// Releases the lock after fallible work, whose error takes precedence.
     pub(crate) async fn finish_work<T, E: From<Error>>(self, work: Result<T, E>) -> Result<T, E> {
         let released = self.release_after_work().await;
         work.and_then(|value| released.map(|()| value).map_err(E::from))
@@ -115,7 +113,7 @@ impl Hold {
         }
     }
 
-    /// Forgets the lock: the lease runs out by itself.
+    /// Stops renewal without releasing, so that the lease expires.
     pub(crate) fn leak(self) {
         self.consume().into_iter().for_each(|(held, _holding)| leak(held));
     }
@@ -127,7 +125,7 @@ impl Hold {
         value
     }
 
-    /// Gives the lock back from the background, without any I/O here.
+    /// Leaves the release to the background, without any I/O here.
     pub(crate) fn release_later(self) {
         // This may be the last handle, and the watchdog must not end before it has the release.
         let _core = self.core.clone();

@@ -1,12 +1,12 @@
-//! Looking at a lock from outside.
+//! Snapshots of a lock's holder and waiters.
 
 use crate::{Fence, LastRun};
 use redismutex_core::protocol::Inspection as Reply;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-/// Who holds a lock; see [`Inspection`] for an example. Already out of date when you read it: for
-/// people and logs, not for decisions.
+/// The holder of a lock; see [`Inspection`] for an example. A snapshot for diagnostics, which may
+/// already be out of date.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Holder {
@@ -26,17 +26,17 @@ pub struct Holder {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Waiter {
-    /// Its owner token.
+    /// The waiter's owner token.
     pub value: String,
-    /// Its label.
+    /// The waiter's label.
     pub label: Option<String>,
-    /// When it first asked, by the server's clock.
+    /// When the waiter joined the queue, by the server's clock.
     pub since: SystemTime,
     /// Whether it polls every `delay`, because the server cannot send it messages.
     pub polls: bool,
 }
 
-/// A lock as it stood when the server answered.
+/// A snapshot of a lock.
 ///
 /// ```no_run
 /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
@@ -53,13 +53,13 @@ pub struct Waiter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Inspection {
-    /// Who holds it.
+    /// The holder, or `None` if the lock is free.
     pub holder: Option<Holder>,
-    /// How many wait.
+    /// The number of waiters.
     pub waiting: u64,
-    /// The first of them, in order.
+    /// The first waiters, in queue order.
     pub waiters: Vec<Waiter>,
-    /// The last run in a period, where the key is one of [`once`](crate::RedisMutex::once).
+    /// The last run, if the key is used with [`once`](crate::RedisMutex::once).
     pub last_run: Option<LastRun>,
     /// For how long the server grants no free lock, because it may have forgotten grants, for
     /// example after a failover. Also `None` until a client has noticed that.
@@ -68,7 +68,7 @@ pub struct Inspection {
     pub server_time: SystemTime,
 }
 
-// Without the owner tokens: a reader of the log could release the lock.
+// `Debug` omits the owner tokens, with which a reader of the log could release the lock.
 
 impl fmt::Debug for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,8 +1,8 @@
-//! A look at a lease, for threads and tasks that do not have its guard.
+//! A read-only view of a lease, for threads and tasks that do not own the guard.
 
 use crate::error::Cause;
 use crate::sys::clock;
-use crate::sys::process::Origin;
+use crate::sys::process::OwnerProcess;
 use crate::{Error, Loss};
 use redismutex_core::engine::{Lease as Shared, Lost};
 use std::fmt;
@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The lease of a guard, as another thread or task may watch it. Cheap to clone; neither renews nor
-/// releases anything.
+/// A read-only handle on a guard's lease, for other threads and tasks. Cheap to clone; it neither
+/// renews nor releases the lock.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -32,30 +32,28 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct Lease {
     lease: Arc<Shared>,
-    origin: Origin,
+    origin: OwnerProcess,
 }
 
 impl Lease {
-    pub(crate) fn new(lease: Arc<Shared>, origin: Origin) -> Self {
+    pub(crate) fn new(lease: Arc<Shared>, origin: OwnerProcess) -> Self {
         Self { lease, origin }
     }
 
-    /// Whether the lock is guaranteed to be ours now, as
-    /// [`Guard::is_valid`](crate::Guard::is_valid) tells.
+    /// Whether the lock is guaranteed to be held now; see
+    /// [`Guard::is_valid`](crate::Guard::is_valid).
     pub fn is_valid(&self) -> bool {
         self.origin.is_here() && self.lease.is_valid(clock::now())
     }
 
-    /// Time for which the lock is guaranteed to be ours, as
-    /// [`Guard::remaining`](crate::Guard::remaining) tells.
+    /// How long the lock is still guaranteed; see [`Guard::remaining`](crate::Guard::remaining).
     pub fn remaining(&self) -> Duration {
         if self.origin.is_here() { self.lease.remaining(clock::now()) } else { Duration::ZERO }
     }
 
-    /// Why the lock was lost; `None` while it is ours, and where it was released or leaked in time.
+    /// Why the lock was lost; `None` while it is ours, and after it was released or leaked in time.
     pub fn loss(&self) -> Option<Loss> {
-        // A forked child must not touch what other threads may have locked in the moment of the
-        // fork.
+        // A forked child must not take a mutex that another thread held during the fork.
         if !self.origin.is_here() {
             return Some(Loss::TakenAway);
         }
@@ -68,11 +66,11 @@ impl Lease {
         if self.origin.is_here() { self.lease.renewal_fault().map(Cause) } else { None }
     }
 
-    /// Completes when the lock is lost, at once in a forked child, and never where the guard is
-    /// released first.
+    /// Completes when the lock is lost, or at once in a forked child. Never completes after a
+    /// release.
     ///
     /// # Cancel safety
-    /// It may be dropped and called again at will.
+    /// Cancel safe.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         let (mut lost, origin) = (Lost::of(&self.lease), self.origin);
         poll_fn(move |cx| match origin.is_here() {
@@ -81,9 +79,9 @@ impl Lease {
         })
     }
 
-    /// A token that is cancelled when the lock is lost, at once in a forked child, and never where
-    /// the guard is released first. Needs no task and no runtime. To cancel it oneself concerns
-    /// nobody else.
+    /// A token that is cancelled when the lock is lost, or at once in a forked child, but not by a
+    /// release. Needs no task or runtime. Cancelling the token affects neither the lock nor other
+    /// tokens.
     #[cfg(feature = "tokio-util")]
     pub fn cancellation_token(&self) -> tokio_util::sync::CancellationToken {
         use tokio_util::sync::CancellationToken;
@@ -98,7 +96,7 @@ impl Lease {
             token.cancel();
             return token;
         }
-        // One waits for the loss, however many are asked for.
+        // Only one parent token is registered with the lease. Each caller gets a child token.
         let first = self.lease.attached(|| {
             self.lease.wake_at_loss(Arc::new(Cancel(token.clone())).into());
             token.clone()
@@ -106,10 +104,10 @@ impl Lease {
         first.map_or(token, |first| first.child_token())
     }
 
-    /// Blocks this thread for up to `patience`, and returns whether the lock was lost.
+    /// Blocks this thread for up to `timeout`, and returns whether the lock was lost.
     #[cfg(feature = "blocking")]
-    pub fn lost_within(&self, patience: Duration) -> bool {
-        crate::runtime::block_on::park_until(clock::now() + patience, self.lost()).is_some()
+    pub fn lost_within(&self, timeout: Duration) -> bool {
+        crate::runtime::block_on::park_until(clock::now() + timeout, self.lost()).is_some()
     }
 
     /// The error of an operation on a lock that is no longer ours.
@@ -137,7 +135,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     /// The lease of a guard that was acquired in `origin`.
-    fn lease(origin: Origin, expiry: Duration) -> Lease {
+    fn lease(origin: OwnerProcess, expiry: Duration) -> Lease {
         let keys = LockKeys::of(b"key").unwrap().into();
         let state = LeaseState::new(clock::now() + expiry, expiry, None);
         Lease::new(Arc::new(Shared::new(keys, "token".into(), "".into(), None, state)), origin)
@@ -145,13 +143,13 @@ mod tests {
 
     #[test]
     fn lease_that_expired_before_its_timer_ran_was_not_taken_away() {
-        let error = lease(Origin::here(), Duration::ZERO).error();
+        let error = lease(OwnerProcess::here(), Duration::ZERO).error();
         assert!(matches!(error, Error::Lost { loss: Loss::Expired { .. }, .. }), "{error:?}");
     }
 
     #[test]
     fn forked_child_learns_at_once_that_the_lock_is_not_its_own() {
-        for (origin, is_lost) in [(Origin::here(), false), (Origin::parent(), true)] {
+        for (origin, is_lost) in [(OwnerProcess::here(), false), (OwnerProcess::parent(), true)] {
             let lease = lease(origin, Duration::from_secs(60));
             let lost = pin!(lease.lost()).poll(&mut Context::from_waker(Waker::noop()));
             assert_eq!((lost.is_ready(), lease.is_valid()), (is_lost, !is_lost));

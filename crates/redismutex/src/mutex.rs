@@ -2,7 +2,7 @@
 
 pub(crate) mod builder;
 
-use self::builder::{Builder, Plan};
+use self::builder::{Builder, BuilderConfig};
 use crate::face::{MutexInner, until_lost};
 use crate::inspect_all::inspect_all;
 use crate::once::once;
@@ -42,7 +42,7 @@ macro_rules! mutex_settings {
             Self(self.0.changed(|settings| settings.renew = renew))
         }
 
-        /// This mutex with another longest time to hold, or with none. No I/O.
+        /// This mutex with another `max_hold`, or with no limit. No I/O.
         #[must_use]
         pub fn with_max_hold(self, max_hold: impl Into<Option<Duration>>) -> Self {
             Self(self.0.changed(|settings| settings.max_hold = max_hold.into()))
@@ -65,7 +65,7 @@ macro_rules! mutex_settings {
             Self(self.0.with_value(value.into().into()))
         }
 
-        /// Where the locks are, without passwords: for people and logs.
+        /// The servers' URLs without passwords, for messages and logs.
         pub fn address(&self) -> &str {
             self.0.core.address()
         }
@@ -112,19 +112,19 @@ impl RedisMutex {
         Self::builder(url).connect().await
     }
 
-    /// Begins with the default settings.
+    /// Returns a builder with the default settings.
     pub fn builder(url: impl Into<String>) -> Builder {
-        Builder(Plan::new(url.into()))
+        Builder(BuilderConfig::new(url.into()))
     }
 
-    /// Acquires the lock of `key`, waiting in line for up to `block_time`.
+    /// Acquires the lock of `key`, queueing for up to `block_time`.
     ///
-    /// Waiters get the lock in the order in which they came.
+    /// Waiters get the lock in order of arrival.
     ///
     /// # Errors
-    /// [`Error::BlockTimeExceeded`] if someone else had it all the time; [`Error::Unavailable`] if
-    /// the server did not answer; [`Error::Denied`] if it refuses this user; [`Error::Config`] if
-    /// the settings or the key are invalid.
+    /// [`Error::BlockTimeExceeded`] if the lock stayed busy; [`Error::Unavailable`] if the server
+    /// did not answer; [`Error::Denied`] if it refuses this user; [`Error::Config`] if the settings
+    /// or the key are invalid.
     ///
     /// # Cancel safety
     /// Dropping the future leaves no key and no place in the queue behind.
@@ -134,8 +134,7 @@ impl RedisMutex {
 
     /// Acquires the lock of `key` if it is free: `None` if it is busy. Does not overtake waiters.
     ///
-    /// Keep what it returns: `mutex.try_acquire("key").await?;` gives the lock back at the
-    /// semicolon.
+    /// Keep the guard: `mutex.try_acquire("key").await?;` releases the lock at the semicolon.
     ///
     /// # Errors
     /// As for [`acquire`](Self::acquire), except [`Error::BlockTimeExceeded`].
@@ -149,8 +148,8 @@ impl RedisMutex {
     /// Takes over the lock that another process holds and handed over by [`Guard::into_value`].
     /// Does not acquire a free lock.
     ///
-    /// The lock gets another owner token, so a value can be adopted once: if a queue delivers a job
-    /// twice, the second worker is told [`Error::Lost`], and so is a giver that goes on.
+    /// The lock gets a new owner token, so a value can be adopted only once. If a queue delivers a
+    /// job twice, the second worker gets [`Error::Lost`], as does the previous holder.
     ///
     /// ```no_run
     /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
@@ -164,11 +163,11 @@ impl RedisMutex {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Lost`] where the lock is not held by this owner token. Otherwise as for
+    /// [`Error::Lost`] if the lock is not held by this owner token. Otherwise as for
     /// [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
-    /// Dropped early, the lock may have been given back.
+    /// If cancelled, the lock may have been released.
     pub async fn adopt(
         &self,
         key: impl AsRef<[u8]>,
@@ -182,11 +181,11 @@ impl RedisMutex {
     /// # Errors
     /// As for [`acquire`](Self::acquire). [`Error::Lost`] if the lock was lost: then `work` was
     /// dropped at its next await, or had ended already and its value is dropped. If the server does
-    /// not answer the release, the value is returned all the same: `work` was done under the lock,
-    /// and the release is retried in the background.
+    /// not answer the release, the value is returned anyway: `work` was done under the lock, and
+    /// the release is retried in the background.
     ///
     /// # Cancel safety
-    /// Dropped early, it drops `work` and gives the lock back.
+    /// If cancelled, `work` is dropped and the lock is released.
     pub async fn with<T, W>(&self, key: impl AsRef<[u8]>, work: W) -> Result<T, Error>
     where
         W: AsyncFnOnce() -> T,
@@ -230,9 +229,9 @@ impl RedisMutex {
     /// Lets one caller run in each period, on however many hosts this is called. The server's clock
     /// decides.
     ///
-    /// The run is an ordinary lock on `key`, renewed while it lasts, so runs never overlap. Its
-    /// start is noted in the step that lets it run: a host that dies has had its turn, unless
-    /// [`Schedule::retries`] gives it to others.
+    /// The run holds an ordinary lock on `key`, so runs never overlap. The start is recorded
+    /// atomically with the decision to run: if the host dies, the run is not repeated, unless
+    /// [`Schedule::retries`] allows it.
     ///
     /// ```no_run
     /// # async fn run(mutex: redismutex::RedisMutex, report: impl AsyncFn() -> bool) -> Result<(), redismutex::Error> {
@@ -257,8 +256,8 @@ impl RedisMutex {
     /// and if several servers vote.
     ///
     /// # Cancel safety
-    /// As for [`acquire`](Self::acquire). Dropped in the moment in which the run begins, it has had
-    /// its turn.
+    /// As for [`acquire`](Self::acquire). If cancelled just as the run begins, the period's turn is
+    /// used up.
     pub async fn once(
         &self,
         key: impl AsRef<[u8]>,
@@ -267,9 +266,9 @@ impl RedisMutex {
         once(&self.0, key.as_ref(), &schedule.into()).await.map(Once::of)
     }
 
-    /// Why a wait for the lock of `key` gets no answer at present; `None` while the server answers.
+    /// The error that currently delays an acquisition of `key`, or `None` while the server answers.
     ///
-    /// It tells of the waits of this mutex and its clones, without asking the server:
+    /// Covers this mutex and its clones, and sends no request:
     ///
     /// ```no_run
     /// # async fn run(mutex: redismutex::RedisMutex) {
@@ -288,19 +287,19 @@ impl RedisMutex {
         self.0.wait_trouble(key.as_ref())
     }
 
-    /// Who holds the lock of `key`, for people and logs.
+    /// The current holder of `key`, for diagnostics.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the server did not answer; [`Error::Denied`] if it does not let us
-    /// look.
+    /// [`Error::Unavailable`] if the server did not answer; [`Error::Denied`] if it refuses this
+    /// user.
     ///
     /// # Cancel safety
-    /// It changes nothing, and may be dropped at any time.
+    /// Cancel safe: it only reads.
     pub async fn holder(&self, key: impl AsRef<[u8]>) -> Result<Option<Holder>, Error> {
         Ok(self.inspect(key).await?.holder)
     }
 
-    /// Who holds the lock of `key` and who waits for it, for people and logs.
+    /// The current holder and waiters of `key`, for diagnostics.
     ///
     /// # Errors
     /// As for [`holder`](Self::holder).
@@ -312,11 +311,11 @@ impl RedisMutex {
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.
-    /// The answers have the order of `keys`; ask for some hundreds at a time.
+    /// The results are in the order of `keys`. Pass up to a few hundred keys at a time.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if no server can be reached. The error of a single lock, as on a
-    /// shard that is down, is in its place.
+    /// shard that is down, is returned as its element of the list.
     ///
     /// # Cancel safety
     /// As for [`holder`](Self::holder).
@@ -327,17 +326,17 @@ impl RedisMutex {
         inspect_all(&self.0, keys).await
     }
 
-    /// Releases the lock of `key` for any holder; the next waiter gets it. Returns whether anybody
-    /// held it.
+    /// Releases the lock of `key` for any holder; the next waiter gets it. Returns whether the lock
+    /// was held.
     ///
-    /// The holder learns of it at its next renewal, or when a store refuses its fence. For
-    /// emergencies.
+    /// For emergencies. The holder notices only at its next renewal, or when a store refuses its
+    /// fence.
     ///
     /// # Errors
     /// As for [`holder`](Self::holder).
     ///
     /// # Cancel safety
-    /// Dropped early, the lock may or may not have been released.
+    /// If cancelled, the lock may or may not have been released.
     pub async fn release_by_force(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         self.0.release_by_force(key.as_ref()).await
     }

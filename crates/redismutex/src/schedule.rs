@@ -113,7 +113,7 @@ impl Schedule {
         Self { retries, ..self }
     }
 
-    /// How often a run may begin.
+    /// The maximum number of attempts in one period.
     pub(crate) fn tries(&self) -> u32 {
         self.retries.saturating_add(1)
     }
@@ -135,12 +135,11 @@ impl Schedule {
         }
     }
 
-    /// The run that is due when the server's clock shows `now_ms`, milliseconds since 1970: since
-    /// when, and when the next one is. For drivers with a client of their own
-    /// (`redismutex_core::external::Once`).
+    /// The current period at server time `now_ms`, in milliseconds since 1970. For drivers that use
+    /// their own client (`redismutex_core::external::Once`).
     ///
     /// # Errors
-    /// [`Error::Config`] for a calendar that has had no time yet.
+    /// [`Error::Config`] for a calendar without any past occurrence.
     pub fn due_at(&self, now_ms: u64) -> Result<Due, Error> {
         match &self.times {
             Times::Every(period) => Ok(Due::every(*period, now_ms)),

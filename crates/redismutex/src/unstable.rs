@@ -1,5 +1,5 @@
-//! What the command line and the Python package share with this crate, so that URLs and files are
-//! parsed in one place. Not part of the API: it may change with every release.
+//! Internals that the command line and the Python package share with this crate. Not part of the
+//! API: they may change with every release.
 
 use crate::net::config::Topology;
 use redismutex_core::Deployment;
@@ -12,7 +12,7 @@ pub use crate::runtime::token::new_token;
 #[cfg(feature = "unstable-local")]
 pub mod local;
 
-/// What a URL says, without its secrets.
+/// A parsed URL without its secrets.
 #[derive(Clone, Debug)]
 pub struct UrlSummary {
     /// The URL without logins and parameters.
@@ -21,7 +21,7 @@ pub struct UrlSummary {
     pub has_password: bool,
     /// Whether any connection uses TLS.
     pub is_encrypted: bool,
-    /// Its parameters about restarts and failovers.
+    /// The parameters about restarts and failovers.
     pub deployment: Deployment,
 }
 

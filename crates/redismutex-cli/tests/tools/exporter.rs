@@ -184,7 +184,7 @@ fn alerts_and_dashboard_ask_for_what_the_exporter_tells() {
 #[test]
 fn guide_names_the_numbers_that_the_library_counts() {
     let guide = read("docs/monitoring.md");
-    let source = ["telemetry.rs", "telemetry/under_way.rs"];
+    let source = ["telemetry.rs", "telemetry/in_flight.rs"];
     let source = source.map(|file| read(&format!("crates/redismutex/src/runtime/{file}"))).concat();
     let (_, promised) = guide.split_once(OF_THE_LIBRARY).unwrap();
     let counted = source.lines().filter(|line| line.contains("\"redismutex_"));

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 /// A lock that is yours until you release it, drop this, or lose it.
 ///
-/// See [`crate::Guard`] for what each method promises: these do the same, and block.
+/// See [`crate::Guard`] for the guarantees of each method; these are the blocking versions.
 ///
 /// ```no_run
 /// # fn run(mutex: redismutex::blocking::RedisMutex) -> Result<(), redismutex::Error> {
@@ -24,25 +24,24 @@ use std::time::{Duration, SystemTime};
 /// guard.release()
 /// # }
 /// ```
-#[must_use = "if unused the lock is given back at once"]
+#[must_use = "if unused the lock is released at once"]
 pub struct Guard(pub(super) Hold);
 
 impl Guard {
     guard_getters!();
 
-    /// Blocks until the lock is lost. For a thread that has nothing else to do;
-    /// [`is_valid`](Self::is_valid) tells without blocking, [`lost_within`](Self::lost_within)
-    /// gives up.
+    /// Blocks until the lock is lost. [`is_valid`](Self::is_valid) checks without blocking, and
+    /// [`lost_within`](Self::lost_within) has a timeout.
     pub fn lost(&self) {
         while !self.lost_within(Duration::from_secs(3600)) {}
     }
 
-    /// Waits for up to `patience` and returns whether the lock was lost.
-    pub fn lost_within(&self, patience: Duration) -> bool {
-        self.lease().lost_within(patience)
+    /// Waits for up to `timeout` and returns whether the lock was lost.
+    pub fn lost_within(&self, timeout: Duration) -> bool {
+        self.lease().lost_within(timeout)
     }
 
-    /// Makes the lease last for `expiry` from now; this replaces the time that was left.
+    /// Resets the lease to `expiry` from now.
     ///
     /// # Errors
     /// As [`crate::Guard::extend`].
@@ -51,8 +50,8 @@ impl Guard {
         wait(&core, self.0.extend(expiry))
     }
 
-    /// Notes the exit code of the run that [`once`](super::RedisMutex::once) began under this lock
-    /// (0 is success), and keeps the lock.
+    /// Records the exit code of the run that [`once`](super::RedisMutex::once) began under this
+    /// lock (0 is success), and keeps the lock.
     ///
     /// # Errors
     /// As [`crate::Guard::note_end`].
@@ -91,9 +90,9 @@ impl fmt::Debug for Guard {
     }
 }
 
-/// A run that is ours, under the lock of its key.
+/// The right to run in the current period, with the lock of its key.
 ///
-/// See [`crate::Turn`] for what each method promises: these do the same, and block.
+/// See [`crate::Turn`] for the guarantees of each method; these are the blocking versions.
 ///
 /// ```no_run
 /// # use redismutex::Once;
@@ -118,23 +117,22 @@ impl Turn {
         Self { guard: Guard(hold), due }
     }
 
-    /// The lock under which it runs.
+    /// The lock that protects the run.
     pub fn guard(&self) -> &Guard {
         &self.guard
     }
 
-    /// Since when the run is due, by the server's clock. Names the run: it is the same on all
-    /// hosts.
+    /// When the run became due, by the server's clock. Identifies the run on all hosts.
     pub fn due(&self) -> SystemTime {
         self.due
     }
 
-    /// The lock alone; [`Guard::note_end`] notes the exit code of the run.
+    /// Returns the guard. Call [`Guard::note_end`] to record the exit code.
     pub fn into_guard(self) -> Guard {
         self.guard
     }
 
-    /// Notes the exit code of the run (0 is success) and releases the lock.
+    /// Records the exit code of the run (0 is success) and releases the lock.
     ///
     /// # Errors
     /// As [`crate::Turn::finish`].
@@ -143,8 +141,7 @@ impl Turn {
         wait(&core, finish(self.guard.0, Some(exit_code)))
     }
 
-    /// Gives the lock and the turn back, for work that has not begun: another host may do it in the
-    /// same period.
+    /// Releases the lock without using the turn, so that another host may run in the same period.
     ///
     /// # Errors
     /// As [`crate::Turn::decline`].

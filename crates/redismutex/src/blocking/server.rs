@@ -2,13 +2,13 @@
 
 use super::RedisMutex;
 use crate::Error;
-use crate::runtime::os::Os;
+use crate::runtime::os::OsEnv;
 use redismutex_core::engine::{Connection as _, Env as _, Lane, Node, within};
 use redismutex_core::machine::REPLY_TIMEOUT;
 use redismutex_core::protocol::{Fault, Value};
 use std::sync::Arc;
 
-/// One of the servers that have the locks. From [`RedisMutex::servers`].
+/// One of the servers that store locks. From [`RedisMutex::servers`].
 ///
 /// ```no_run
 /// # fn run(mutex: redismutex::blocking::RedisMutex) -> Result<(), redismutex::Error> {
@@ -21,13 +21,13 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Server {
     mutex: RedisMutex,
-    node: Arc<Node<Os>>,
+    node: Arc<Node<OsEnv>>,
 }
 
 impl Server {
     pub(super) fn all_of(mutex: &RedisMutex) -> Result<Vec<Self>, Error> {
         let core = &mutex.0.core;
-        core.ready().map_err(Error::of_unusable)?;
+        core.ready().map_err(Error::of_start_error)?;
         in_time(mutex, async {
             core.servers.connect().await?;
             let server = |node| Self { mutex: mutex.clone(), node };
@@ -45,11 +45,11 @@ impl Server {
         reply.unwrap_or(Ok(Value::Nil))
     }
 
-    /// Sends plain commands in one piece and returns their replies in order.
+    /// Sends plain commands as one pipeline, and returns their replies in order.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the server cannot be reached or does not answer all of them within
-    /// seconds. The error of a single command is in its place.
+    /// seconds. The error of a single command is returned as its element of the list.
     pub fn commands<W: AsRef<[u8]>>(
         &self,
         batch: &[impl AsRef<[W]>],
@@ -62,7 +62,7 @@ impl Server {
             let mut answers = Vec::with_capacity(replies.len());
             for reply in replies {
                 let (answer, _) = reply.await;
-                // Without a connection there are no answers at all.
+                // A connection failure fails the whole pipeline.
                 if let Err(fault) = &answer
                     && fault.code.is_empty()
                 {

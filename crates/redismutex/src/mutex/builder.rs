@@ -1,11 +1,11 @@
-//! The builders.
+//! The async builder, and the settings that it shares with the blocking builder.
 
 use super::RedisMutex;
 use crate::Error;
 use crate::face::MutexInner;
 use crate::net::config::pem::Pem;
-use crate::net::config::{Credentials, Identity, Topology};
-use crate::runtime::core::Core;
+use crate::net::config::{ClientCertificate, Credentials, Topology};
+use crate::runtime::client::Client;
 use crate::runtime::os::Reader;
 use redismutex_core::protocol::Fault;
 use redismutex_core::{DEFAULT_EXPIRY, Deployment, Settings};
@@ -13,28 +13,27 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The settings of a builder.
 #[derive(Clone)]
-pub(crate) struct Plan {
+pub(crate) struct BuilderConfig {
     pub(crate) urls: Vec<String>,
-    /// But for `expiry`.
+    /// `settings.expiry` is unused: see `expiry`.
     pub(crate) settings: Settings,
     /// `None`: the default, or `longest_lease` if that is shorter.
     pub(crate) expiry: Option<Duration>,
     pub(crate) roots: Option<Pem>,
-    pub(crate) client: Option<Identity>,
+    pub(crate) client: Option<ClientCertificate>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) deployment: Deployment,
 }
 
-/// Shows no URL: there may be a password in it.
-impl fmt::Debug for Plan {
+/// Omits the URLs, which may contain passwords.
+impl fmt::Debug for BuilderConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Plan").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 
-impl Plan {
+impl BuilderConfig {
     pub(crate) fn new(url: String) -> Self {
         let settings = Settings::default();
         Self {
@@ -88,7 +87,7 @@ impl Plan {
             );
             return Err(Error::config(why));
         }
-        let core = Core::new(voters, reader)
+        let core = Client::new(voters, reader)
             .map_err(|error| Error::of_fault(None, Fault::not_sent(error.to_string())))?;
         Ok(MutexInner::new(Arc::new(core), settings, default_expiry))
     }
@@ -103,8 +102,8 @@ macro_rules! builder_settings {
             self
         }
 
-        /// How often a waiter asks if the server cannot send it messages; 0.5 s unless set, or
-        /// `block_time` if that is shorter. May not be set to more than `block_time`.
+        /// The poll interval of a waiter if the server cannot push messages; 0.5 s unless set, or
+        /// `block_time` if that is shorter. Must not exceed `block_time`.
         pub fn delay(mut self, delay: Duration) -> Self {
             self.0.settings.delay = Some(delay);
             self
@@ -118,20 +117,20 @@ macro_rules! builder_settings {
             self
         }
 
-        /// The longest lease that anybody takes here; 60 s unless set. Matters with Sentinel, in a
-        /// cluster and where several servers vote: after a failover or a restart a server may have
-        /// forgotten the last grants, so it grants no free lock for that long. Choose the same
-        /// everywhere, and no less than any `expiry`.
+        /// The longest `expiry` that any client uses on these servers; 60 s unless set. Matters
+        /// with Sentinel, in a cluster and where several servers vote: after a failover or a
+        /// restart a server may have forgotten the last grants, so it grants no free lock for that
+        /// long. Choose the same everywhere, and no less than any `expiry`.
         pub fn longest_lease(mut self, longest: Duration) -> Self {
             self.0.deployment.longest_lease = Some(longest);
             self
         }
 
-        /// What happens after a restart of a server that no other one replaces: it may have
-        /// forgotten who holds which lock. Unless set, the holders keep their locks, and free ones
-        /// are granted once `longest_lease` is over; where that is not set, after `expiry`, but
-        /// after a minute at most. A new client that comes before all those from before the restart
-        /// does not know of it, and is granted free locks at once.
+        /// The behaviour after a restart of a server without failover, which may have lost its
+        /// locks. By default, holders keep their locks, and free locks are granted after
+        /// `longest_lease`; if that is not set, after `expiry`, but after a minute at most. A new
+        /// client that connects before any earlier client has reconnected cannot detect the
+        /// restart, and is granted free locks at once.
         pub fn after_restart(mut self, after: $crate::AfterRestart) -> Self {
             self.0.deployment.after_restart = Some(after);
             self
@@ -160,41 +159,43 @@ macro_rules! builder_settings {
             self
         }
 
-        /// Who this is, for people who look at the lock: host, process, purpose. Empty unless set.
+        /// Describes the holder in diagnostics, for example by host, process and purpose. Empty
+        /// unless set.
         pub fn label(mut self, label: impl Into<String>) -> Self {
             self.0.settings.label = label.into().into();
             self
         }
 
-        /// Another independent server that votes. With several of them a lock is held by the
-        /// majority, and survives the death of the others (Redlock,
-        /// <https://redis.io/topics/distlock>). Waiters poll there, and have no order.
+        /// Adds an independent server to the quorum. A lock is then held on a majority of the
+        /// servers, and survives the failure of the rest (Redlock,
+        /// <https://redis.io/topics/distlock>). In a quorum, waiters poll and are not served in
+        /// order.
         pub fn node(mut self, url: impl Into<String>) -> Self {
             self.0.urls.push(url.into());
             self
         }
 
-        /// PEM of the authorities whose certificates are trusted, instead of those that the system
-        /// trusts. A file that may be renewed is named in the URL: `?ssl_ca_certs=/path/to/ca.pem`.
+        /// The certificate authorities to trust instead of the system's, as PEM. For a file that
+        /// gets renewed, use the URL instead: `?ssl_ca_certs=/path/to/ca.pem`.
         #[cfg(feature = "tls-rustls")]
         pub fn tls_roots(mut self, pem: impl Into<Vec<u8>>) -> Self {
             self.0.roots = Some($crate::net::config::pem::Pem::text("tls_roots", pem));
             self
         }
 
-        /// PEM of our own certificate chain and of its key, for servers that ask for one. Files
-        /// that may be renewed are named in the URL: `?ssl_certfile=` and `?ssl_keyfile=` are read
-        /// again at every connection.
+        /// The client's certificate chain and private key, as PEM. For files that get renewed, use
+        /// the URL instead: `?ssl_certfile=` and `?ssl_keyfile=` are read again for every
+        /// connection.
         #[cfg(feature = "tls-rustls")]
         pub fn tls_client(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
-            self.0.client = Some($crate::net::config::Identity {
+            self.0.client = Some($crate::net::config::ClientCertificate {
                 chain: $crate::net::config::pem::Pem::text("the chain of tls_client", chain),
                 key: $crate::net::config::pem::Pem::text("the key of tls_client", key),
             });
             self
         }
 
-        /// The authorities, and our certificate with its key, as the command line names them.
+        /// Sets the certificates from the command line's options.
         #[doc(hidden)]
         pub fn tls_pem(
             mut self,
@@ -202,16 +203,16 @@ macro_rules! builder_settings {
             client: Option<($crate::unstable::Pem, $crate::unstable::Pem)>,
         ) -> Self {
             self.0.roots = roots;
-            self.0.client = client.map(|(chain, key)| $crate::net::config::Identity { chain, key });
+            self.0.client = client.map(|(chain, key)| $crate::net::config::ClientCertificate { chain, key });
             self
         }
 
-        /// User and password, asked for anew at every connection, instead of those in the URL;
-        /// where no user is given, the URL's user stays. A login that ends, as by a token, is made
-        /// anew over another connection. An error is a sentence that says why there are none.
+        /// A callback that supplies user and password for each new connection, instead of the URL.
+        /// If it returns no user, the URL's user applies. When a login expires, as with a token,
+        /// the mutex reconnects and calls it again. Its error is a message for the user.
         ///
-        /// `ask` has five seconds. It runs on a thread of its own, which lasts until it returns: so
-        /// give what it waits for a time limit.
+        /// `ask` runs on its own thread and must return within five seconds. The thread lives until
+        /// `ask` returns, so give any I/O in `ask` a timeout.
         pub fn credentials(
             mut self,
             ask: impl Fn() -> Result<(Option<String>, Option<String>), String> + Send + Sync + 'static,
@@ -242,7 +243,7 @@ pub(crate) use builder_settings;
 /// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until it connects"]
-pub struct Builder(pub(crate) Plan);
+pub struct Builder(pub(crate) BuilderConfig);
 
 impl Builder {
     builder_settings!();
@@ -255,7 +256,7 @@ impl Builder {
     /// reached.
     ///
     /// # Cancel safety
-    /// Dropped early, it leaves no connection behind.
+    /// If cancelled, no connection is left open.
     pub async fn connect(self) -> Result<RedisMutex, Error> {
         Ok(RedisMutex(self.build()?.0.connected().await?))
     }

@@ -1,33 +1,32 @@
-//! A value that one thread gives and a future takes.
+//! A one-shot channel from a thread to a future.
 
 use redismutex_core::engine::lock;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-/// What a value is put into by one thread and taken out of by a future.
-pub(super) struct Cell<T>(Mutex<Contents<T>>);
+pub(super) struct Oneshot<T>(Mutex<State<T>>);
 
-enum Contents<T> {
-    Missing(Option<Waker>),
-    There(T),
-    /// Nobody will take it out.
-    Abandoned,
+enum State<T> {
+    Empty(Option<Waker>),
+    Ready(T),
+    /// The receiver is gone.
+    Closed,
 }
 
-impl<T> Cell<T> {
+impl<T> Oneshot<T> {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Contents::Missing(None))))
+        Arc::new(Self(Mutex::new(State::Empty(None))))
     }
 
-    /// Gives the value back where nobody will take it out.
+    /// Sends `value`, or returns it if the receiver is gone.
     pub(super) fn put(&self, value: T) -> Option<T> {
         let mut cell = lock(&self.0);
-        if let Contents::Abandoned = *cell {
+        if let State::Closed = *cell {
             return Some(value);
         }
-        let before = std::mem::replace(&mut *cell, Contents::There(value));
+        let before = std::mem::replace(&mut *cell, State::Ready(value));
         drop(cell);
-        if let Contents::Missing(Some(waker)) = before {
+        if let State::Empty(Some(waker)) = before {
             waker.wake();
         }
         None
@@ -35,16 +34,16 @@ impl<T> Cell<T> {
 
     pub(super) fn poll(&self, cx: &mut Context<'_>) -> Poll<T> {
         let mut cell = lock(&self.0);
-        match std::mem::replace(&mut *cell, Contents::Missing(Some(cx.waker().clone()))) {
-            Contents::There(value) => Poll::Ready(value),
+        match std::mem::replace(&mut *cell, State::Empty(Some(cx.waker().clone()))) {
+            State::Ready(value) => Poll::Ready(value),
             _ => Poll::Pending,
         }
     }
 
-    /// Nobody will take the value out. Gives it where it is there already.
+    /// Closes the receiving side, and returns the value if one was already sent.
     pub(super) fn abandon(&self) -> Option<T> {
-        match std::mem::replace(&mut *lock(&self.0), Contents::Abandoned) {
-            Contents::There(value) => Some(value),
+        match std::mem::replace(&mut *lock(&self.0), State::Closed) {
+            State::Ready(value) => Some(value),
             _ => None,
         }
     }

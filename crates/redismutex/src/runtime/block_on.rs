@@ -1,10 +1,10 @@
 //! Running a future on the calling thread, which reads the connection itself while it waits.
 //!
-//! That spares the two thread hops of a runtime: nobody stands between the caller and the socket.
+//! This saves the two thread switches that a runtime would add to each request.
 
-use super::core::{Core, read_by_waiters};
+use super::client::{Client, read_by_waiters};
 use crate::sys::clock;
-use crate::sys::sleep::poll_and_ask;
+use crate::sys::sleep::poll_with_deadline;
 use crate::sys::thread_waker::ThreadWaker;
 use redismutex_core::Instant;
 use std::cell::RefCell;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// How often a wait looks whether it is to be given up.
+/// How often a blocked call checks for an interrupt.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(50);
 
 thread_local! {
@@ -24,7 +24,7 @@ thread_local! {
     };
 }
 
-/// Asked now and then during a wait; `true` ends it.
+/// Polled during a wait. Returning `true` ends the wait.
 type Interrupt = Box<dyn FnMut() -> bool>;
 
 thread_local! {
@@ -44,15 +44,15 @@ pub(crate) fn interruptible<T>(interrupt: Interrupt, work: impl FnOnce() -> T) -
 }
 
 fn is_interrupted() -> bool {
-    // Taken out meanwhile: what it does itself is not interrupted by it.
+    // Removed during the call, so that blocking calls inside the callback do not recurse.
     let Some(mut interrupt) = INTERRUPT.take() else { return false };
     let is_interrupted = interrupt();
     INTERRUPT.set(Some(interrupt));
     is_interrupted
 }
 
-/// What the future gives, or `None` where it was interrupted.
-pub(crate) fn block_on<T>(core: &Core, future: impl Future<Output = T>) -> Option<T> {
+/// Runs the future to completion. `None` if the wait was interrupted.
+pub(crate) fn block_on<T>(core: &Client, future: impl Future<Output = T>) -> Option<T> {
     let can_end = INTERRUPT.with_borrow(Option::is_some);
     let sleep = |me: &Arc<ThreadWaker>, until: Instant| {
         let until = if can_end { until.min(clock::now() + INTERRUPT_INTERVAL) } else { until };
@@ -65,7 +65,7 @@ pub(crate) fn block_on<T>(core: &Core, future: impl Future<Output = T>) -> Optio
     poll_between(sleep, future)
 }
 
-/// What a future that waits for no connection gives, or `None` where it has not ended at `until`.
+/// Runs a future that needs no connection. `None` if `until` passes first.
 pub(crate) fn park_until<T>(until: Instant, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     let limited = std::future::poll_fn(|cx| match future.as_mut().poll(cx) {
@@ -80,8 +80,7 @@ pub(crate) fn park_until<T>(until: Instant, future: impl Future<Output = T>) -> 
     poll_between(sleep, limited).flatten()
 }
 
-/// Polls the future, and sleeps until it is woken or wants to be polled again. `sleep` tells
-/// whether to give up.
+/// Polls the future, and calls `sleep` between polls. `sleep` returns whether to give up.
 fn poll_between<T>(
     sleep: impl Fn(&Arc<ThreadWaker>, Instant) -> bool,
     future: impl Future<Output = T>,
@@ -91,7 +90,7 @@ fn poll_between<T>(
     loop {
         me.reset();
         let poll = || future.as_mut().poll(&mut Context::from_waker(&waker));
-        let (polled, until) = poll_and_ask(poll);
+        let (polled, until) = poll_with_deadline(poll);
         if let Poll::Ready(value) = polled {
             return Some(value);
         }

@@ -1,7 +1,7 @@
-//! The engine's environment on an operating system: clock, timer, connections.
+//! Runs the engine on the operating system's clock, threads and sockets.
 
 pub(crate) mod block_on;
-pub(crate) mod core;
+pub(crate) mod client;
 pub(crate) mod os;
 pub(crate) mod telemetry;
 pub(crate) mod token;

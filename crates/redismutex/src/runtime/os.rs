@@ -1,14 +1,14 @@
 //! `Env` for the operating system.
 
 use super::telemetry;
-use crate::net::config::{Address, HostPort, Place};
+use crate::net::config::{Address, Endpoint, HostPort};
 use crate::net::connection::{Connection, ReadBy};
 use crate::net::connector::Connector;
 use crate::net::connector::warnings::Warnings;
 use crate::net::dial::Target;
 use crate::net::dial::attempt::{Attach, Dial};
 use crate::sys::clock;
-use crate::sys::process::Origin;
+use crate::sys::process::OwnerProcess;
 use crate::sys::sleep::Sleep;
 use crate::sys::threads::Threads;
 use crate::sys::timer::{Alarm, Entry, Timer};
@@ -18,42 +18,41 @@ use redismutex_core::{ConnectionId, Instant};
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 
-/// Gives what hands a connection to the event loop that reads it.
+/// Creates the callback that registers a new connection with an external event loop.
 pub(crate) type Driver = Arc<dyn Fn() -> Attach + Send + Sync>;
 
-/// Who reads the connections of callers.
+/// The reader of the connections that carry callers' requests.
 #[derive(Clone)]
 pub(crate) enum Reader {
-    /// The threads that wait.
+    /// The blocked callers.
     Waiters,
     /// The reactor's thread.
     Reactor,
-    /// The tokio runtime in which a connection is wanted; the reactor's thread for other executors.
+    /// The caller's tokio runtime, or the reactor's thread for other executors.
     Executor,
-    /// An event loop outside.
+    /// An external event loop, such as asyncio's.
     External(Driver),
 }
 
 impl Reader {
-    /// A waiting thread cannot read several connections: the reactor does it.
-    pub(crate) fn of_several(self) -> Self {
+    /// The reader for a quorum: a blocked caller cannot read several connections.
+    pub(crate) fn for_quorum(self) -> Self {
         if matches!(self, Self::Waiters) { Self::Reactor } else { self }
     }
 }
 
 thread_local! {
-    /// The connection that the future waits for which this thread polls.
+    /// The connection that this thread's current future awaits.
     static WAITED_FOR: Cell<Option<ConnectionId>> = const { Cell::new(None) };
 }
 
-/// The id of the connection that the future waits for which this thread polled last.
 pub(crate) fn waited_for() -> Option<ConnectionId> {
     WAITED_FOR.get()
 }
 
-/// The way to one server, and the clock.
+/// The engine's [`Env`] for one server: real connections, clock and timer.
 #[derive(Clone)]
-pub(crate) struct Os(Arc<Inner>);
+pub(crate) struct OsEnv(Arc<Inner>);
 
 struct Inner {
     threads: Arc<Threads>,
@@ -63,7 +62,7 @@ struct Inner {
     warnings: Arc<Warnings>,
 }
 
-impl Os {
+impl OsEnv {
     pub(crate) fn new(threads: Arc<Threads>, target: Target, reader: Reader) -> Self {
         let warnings = Arc::new(Warnings::new(|fault| {
             let (key, label) = (Key::new(b""), "".into());
@@ -80,23 +79,22 @@ impl Os {
         &self.0.threads
     }
 
-    /// Who reads the connections of callers.
+    /// The reader of the connections that carry callers' requests.
     pub(crate) fn reader(&self) -> &Reader {
         &self.0.reader
     }
 
-    /// The process that made it.
-    pub(crate) fn origin(&self) -> Origin {
+    pub(crate) fn origin(&self) -> OwnerProcess {
         self.0.threads.origin
     }
 
-    /// Whether this is the process that made it: a forked child must leave it alone.
+    /// `false` in a forked child, which must not touch the parent's state.
     pub(crate) fn is_of_this_process(&self) -> bool {
         self.origin().is_here()
     }
 }
 
-impl Env for Os {
+impl Env for OsEnv {
     type Connection = Connection;
     type Dial = Dial;
     type Sleep = Sleep;
@@ -115,12 +113,12 @@ impl Env for Os {
             (Lane::Callers, Reader::External(driver)) => Some(driver()),
             #[cfg(feature = "tokio")]
             (Lane::Callers, Reader::Executor) => {
-                super::tokio_reader::attach_here(&self.0.threads.reactor)
+                super::tokio_reader::attach_to_current(&self.0.threads.reactor)
             }
             _ => None,
         };
         let read_by = match (opening.lane, &self.0.reader) {
-            _ if attach.is_some() => ReadBy::Others,
+            _ if attach.is_some() => ReadBy::External,
             (Lane::Callers, Reader::Waiters) => ReadBy::Waiters,
             _ => ReadBy::Reactor,
         };
@@ -140,20 +138,20 @@ impl Env for Os {
         if let (Reader::Executor, Ok(runtime)) =
             (self.reader(), tokio::runtime::Handle::try_current())
         {
-            super::tokio_reader::read_too(&runtime, connection, &self.0.threads.reactor);
+            super::tokio_reader::add_runtime(&runtime, connection, &self.0.threads.reactor);
         }
     }
 
     fn watch(&self, lease: &Arc<Lease>) -> Watch {
-        let alarm = Arc::new(Deadline { lease: lease.clone(), place: Mutex::default() });
+        let alarm = Arc::new(LeaseAlarm { lease: lease.clone(), state: Mutex::default() });
         let timer = self.0.threads.timer.clone();
         let entry = timer.ring_at(lease.deadline(), alarm.clone());
-        let mut place = lock(&alarm.place);
-        // Unless the timer has moved it already.
-        if let InTimer::Unknown = *place {
-            *place = InTimer::At(entry);
+        let mut state = lock(&alarm.state);
+        // The timer may already have rescheduled the alarm.
+        if let AlarmState::Unknown = *state {
+            *state = AlarmState::At(entry);
         }
-        drop(place);
+        drop(state);
         Watch { alarm, timer }
     }
 
@@ -171,41 +169,39 @@ impl Env for Os {
         else {
             return self.clone();
         };
-        let Place::Tcp(here) = &near.place else { return self.clone() };
-        // A server that does not know its own name leaves it out. `?` may be any host, so it stays,
-        // and connecting to it fails.
+        let Endpoint::Tcp(here) = &near.endpoint else { return self.clone() };
+        // A node that does not know its own host name sends an empty one. `?` means an unknown
+        // host: it is kept, and connecting fails.
         let host = if host.is_empty() { here.host.clone() } else { host.to_owned() };
-        let place = Place::Tcp(HostPort { host, port: port.parse().unwrap_or(here.port) });
-        let there = Address { place, access: near.access.clone() };
+        let endpoint = Endpoint::Tcp(HostPort { host, port: port.parse().unwrap_or(here.port) });
+        let there = Address { endpoint, access: near.access.clone() };
         let target = Target::Node(Arc::new(there), members.clone());
         let (threads, reader, warnings) = (threads.clone(), reader.clone(), warnings.clone());
         Self(Arc::new(Inner { threads, target, reader, warnings }))
     }
 }
 
-/// Tells of a lost lock at its deadline, whatever else goes on.
+/// Signals the loss of a lock at the lease's deadline, from the timer's thread.
 pub(crate) struct Watch {
-    alarm: Arc<Deadline>,
+    alarm: Arc<LeaseAlarm>,
     timer: Timer,
 }
 
-struct Deadline {
+struct LeaseAlarm {
     lease: Arc<Lease>,
-    place: Mutex<InTimer>,
+    state: Mutex<AlarmState>,
 }
 
-/// Where an alarm stands with the timer, which moves it along when it finds that the lease was
-/// renewed.
+/// The alarm's entry in the timer, which reschedules the alarm after a renewal.
 #[derive(Default)]
-enum InTimer {
+enum AlarmState {
     #[default]
     Unknown,
     At(Entry),
-    /// Nobody wants it any longer.
-    Gone,
+    Cancelled,
 }
 
-impl Alarm for Deadline {
+impl Alarm for LeaseAlarm {
     fn ring(&self, now: Instant) -> Option<Instant> {
         let Self { lease, .. } = self;
         match lease.expire(now) {
@@ -221,10 +217,10 @@ impl Alarm for Deadline {
     }
 
     fn moved(&self, to: Entry) -> bool {
-        let mut place = lock(&self.place);
-        let is_wanted = !matches!(*place, InTimer::Gone);
+        let mut state = lock(&self.state);
+        let is_wanted = !matches!(*state, AlarmState::Cancelled);
         if is_wanted {
-            *place = InTimer::At(to);
+            *state = AlarmState::At(to);
         }
         is_wanted
     }
@@ -232,9 +228,10 @@ impl Alarm for Deadline {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // A statement of its own: the timer moves alarms under its lock, which `remove` takes.
-        let place = std::mem::replace(&mut *lock(&self.alarm.place), InTimer::Gone);
-        if let InTimer::At(entry) = place {
+        // A separate statement, to avoid a deadlock: the timer calls `moved` under the lock that
+        // `remove` takes.
+        let state = std::mem::replace(&mut *lock(&self.alarm.state), AlarmState::Cancelled);
+        if let AlarmState::At(entry) = state {
             self.timer.remove(entry);
         }
     }

@@ -1,105 +1,105 @@
 //! Reports events through `tracing` and metrics through `metrics`, each behind its feature.
 //!
 //! A subscriber is user code: it may be slow or panic. Events of a call are reported on the
-//! caller's thread. Events of the timer and the watchdog are reported by a thread of their own,
-//! which ends when none is left.
+//! caller's thread. Events of the timer and the watchdog are reported by a separate thread, which
+//! exits when its queue is empty.
 
-mod under_way;
+mod in_flight;
 
+pub(crate) use in_flight::{HoldMetrics, WaitMetrics};
 use redismutex_core::engine::Event;
-pub(crate) use under_way::{Holding, Waiting};
 
-/// Tells of something that happened in a call, or in the background.
+/// Reports an event, from a caller's thread or from the background.
 pub(crate) fn report(event: Event) {
     #[cfg(any(feature = "tracing", feature = "metrics"))]
-    if is_timekeeper() {
-        outside::post(event);
+    if is_library_thread() {
+        sinks::enqueue(event);
     } else {
-        outside::tell(&event);
+        sinks::emit(&event);
     }
     #[cfg(not(any(feature = "tracing", feature = "metrics")))]
     drop(event);
 }
 
-/// Tells of something that the timer found out.
+/// Reports an event without ever running the subscriber on this thread.
 pub(crate) fn report_from_timer(event: Event) {
     #[cfg(any(feature = "tracing", feature = "metrics"))]
-    outside::post(event);
+    sinks::enqueue(event);
     #[cfg(not(any(feature = "tracing", feature = "metrics")))]
     drop(event);
 }
 
 /// Whether this thread serves all mutexes of the process.
 #[cfg(any(feature = "tracing", feature = "metrics"))]
-fn is_timekeeper() -> bool {
+fn is_library_thread() -> bool {
     matches!(std::thread::current().name(), Some("redismutex-io" | "redismutex-timer"))
 }
 
 #[cfg(any(feature = "tracing", feature = "metrics"))]
-mod outside {
-    use crate::sys::process::Origin;
+mod sinks {
+    use crate::sys::process::OwnerProcess;
     use redismutex_core::engine::{Event, EventKind, lock};
     use std::collections::VecDeque;
     use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::sync::Mutex;
 
-    /// A subscriber that is slower than this many events loses the oldest.
+    /// The oldest events are dropped when a slow subscriber lets the queue reach this length.
     const MAX_QUEUED_EVENTS: usize = 10_000;
 
-    struct Posted {
+    struct EventQueue {
         events: VecDeque<Event>,
-        /// The process in which a thread tells them.
-        told_in: Option<Origin>,
+        /// The process in which the reporting thread runs, if one runs.
+        reporter: Option<OwnerProcess>,
     }
 
-    static POSTED: Mutex<Posted> = Mutex::new(Posted { events: VecDeque::new(), told_in: None });
+    static QUEUE: Mutex<EventQueue> =
+        Mutex::new(EventQueue { events: VecDeque::new(), reporter: None });
 
-    /// Tells it soon, in another thread.
-    pub(super) fn post(event: Event) {
-        let mut posted = lock(&POSTED);
-        if posted.told_in.is_some_and(|process| !process.is_here()) {
-            // A forked child has neither its parent's thread nor its news.
-            *posted = Posted { events: VecDeque::new(), told_in: None };
+    /// Queues the event for the reporting thread.
+    pub(super) fn enqueue(event: Event) {
+        let mut queue = lock(&QUEUE);
+        if queue.reporter.is_some_and(|process| !process.is_here()) {
+            // A forked child has no reporting thread, and must not repeat its parent's events.
+            *queue = EventQueue { events: VecDeque::new(), reporter: None };
         }
-        if posted.events.len() == MAX_QUEUED_EVENTS {
-            posted.events.pop_front();
+        if queue.events.len() == MAX_QUEUED_EVENTS {
+            queue.events.pop_front();
         }
-        posted.events.push_back(event);
-        if posted.told_in.is_none() {
+        queue.events.push_back(event);
+        if queue.reporter.is_none() {
             let thread = std::thread::Builder::new().name("redismutex-events".into());
-            posted.told_in = thread.spawn(tell_all).ok().map(|_| Origin::here());
+            queue.reporter = thread.spawn(drain_queue).ok().map(|_| OwnerProcess::here());
         }
     }
 
-    fn tell_all() {
+    fn drain_queue() {
         loop {
-            let mut posted = lock(&POSTED);
-            let Some(event) = posted.events.pop_front() else {
-                posted.told_in = None;
+            let mut queue = lock(&QUEUE);
+            let Some(event) = queue.events.pop_front() else {
+                queue.reporter = None;
                 return;
             };
-            drop(posted);
-            tell(&event);
+            drop(queue);
+            emit(&event);
         }
     }
 
     /// Calls user code; `None` if it panics.
-    pub(super) fn unharmed<T>(call: impl FnOnce() -> T) -> Option<T> {
+    pub(super) fn ignore_panic<T>(call: impl FnOnce() -> T) -> Option<T> {
         catch_unwind(AssertUnwindSafe(call)).ok()
     }
 
-    /// Tells it now.
-    pub(super) fn tell(event: &Event) {
+    pub(super) fn emit(event: &Event) {
         #[cfg(feature = "tracing")]
-        unharmed(|| trace(event));
+        ignore_panic(|| trace(event));
         #[cfg(feature = "metrics")]
-        unharmed(|| count(event));
+        ignore_panic(|| count(event));
     }
 
     #[cfg(feature = "tracing")]
     fn trace(event: &Event) {
         const TARGET: &str = "redismutex";
-        macro_rules! tell {
+        macro_rules! log {
             ($level:ident, $text:literal $(, $name:ident = $value:expr)*) => {
                 tracing::$level!(target: TARGET, key = ?event.key, label = ?event.label $(, $name = $value)*, $text)
             };
@@ -107,37 +107,37 @@ mod outside {
         match &event.what {
             EventKind::Acquired { waited, requests, fence } => {
                 let (waited_ms, fence) = (waited.as_millis() as u64, fence.map(u64::from));
-                tell!(debug, "acquired", waited_ms = waited_ms, requests = requests, fence = fence);
+                log!(debug, "acquired", waited_ms = waited_ms, requests = requests, fence = fence);
             }
             EventKind::Busy { waited } => {
-                tell!(debug, "busy", waited_ms = waited.as_millis() as u64);
+                log!(debug, "busy", waited_ms = waited.as_millis() as u64);
             }
             EventKind::Settling { left } => {
                 let why = redismutex_core::protocol::settling::fault(*left).message;
-                tell!(warn, "waiting for the server", why = why.as_str());
+                log!(warn, "waiting for the server", why = why.as_str());
             }
             EventKind::WaitTroubled(fault) => {
-                tell!(warn, "waiting without an answer", fault = fault.message.as_str());
+                log!(warn, "waiting without an answer", fault = fault.message.as_str());
             }
             EventKind::Unavailable(fault) => {
-                tell!(warn, "not acquired", fault = fault.message.as_str())
+                log!(warn, "not acquired", fault = fault.message.as_str())
             }
-            EventKind::Released => tell!(debug, "released"),
+            EventKind::Released => log!(debug, "released"),
             EventKind::NotReleased(fault) => {
-                tell!(
+                log!(
                     warn,
                     "release failed: the background retries",
                     fault = fault.message.as_str()
                 );
             }
-            EventKind::ReleasedLate => tell!(debug, "released by the background"),
-            EventKind::Renewed => tell!(trace, "renewed"),
+            EventKind::ReleasedLate => log!(debug, "released by the background"),
+            EventKind::Renewed => log!(trace, "renewed"),
             EventKind::RenewalFailed { fault, left } => {
                 let left_ms = left.as_millis() as u64;
-                tell!(warn, "a renewal failed", fault = fault.message.as_str(), left_ms = left_ms);
+                log!(warn, "a renewal failed", fault = fault.message.as_str(), left_ms = left_ms);
             }
             EventKind::Lost { reason, fence } => {
-                tell!(
+                log!(
                     error,
                     "lost while it was held",
                     reason = format!("{reason:?}").as_str(),
@@ -145,7 +145,7 @@ mod outside {
                 );
             }
             EventKind::Degraded(fault) => {
-                tell!(warn, "the server refuses some commands", fault = fault.message.as_str());
+                log!(warn, "the server refuses some commands", fault = fault.message.as_str());
             }
             _ => {}
         }
@@ -170,8 +170,8 @@ mod outside {
         metrics::counter!(name, "label" => series_label(label)).increment(1);
     }
 
-    /// `label` if it is among the first of the process, else `others`: a recorder keeps every
-    /// series for good.
+    /// `label` if it is among the first labels of the process, else `others`. A recorder never
+    /// frees a series.
     #[cfg(feature = "metrics")]
     pub(super) fn series_label(label: &std::sync::Arc<str>) -> std::sync::Arc<str> {
         use std::sync::{Arc, OnceLock};

@@ -13,20 +13,20 @@ use tokio::io::Interest;
 use tokio::net::UnixStream;
 use tokio::runtime::{Handle, Id};
 
-/// Has a new connection read in a task of the caller's runtime, if there is one.
-pub(crate) fn attach_here(reactor: &Reactor) -> Option<Attach> {
+/// A callback that makes the caller's tokio runtime read a new connection. `None` outside tokio.
+pub(crate) fn attach_to_current(reactor: &Reactor) -> Option<Attach> {
     let (runtime, reactor) = (Handle::try_current().ok()?, reactor.clone());
     Some(Box::new(move |connection| read_in(&runtime, connection, &reactor)))
 }
 
-/// Reads in this runtime, too: the one in which the connection was opened may stand still. The
-/// reactor takes over where the runtime has no I/O.
-pub(crate) fn read_too(runtime: &Handle, connection: &Arc<Connection>, reactor: &Reactor) {
-    let was_left = connection.was_left.swap(false, Ordering::Relaxed);
-    if connection.read_by() != ReadBy::Others && !was_left {
+/// Adds `runtime` as a reader, because the runtime that opened the connection may be idle. Falls
+/// back to the reactor if `runtime` has no I/O driver.
+pub(crate) fn add_runtime(runtime: &Handle, connection: &Arc<Connection>, reactor: &Reactor) {
+    let is_detached = connection.is_detached.swap(false, Ordering::Relaxed);
+    if connection.read_by() != ReadBy::External && !is_detached {
         return;
     }
-    connection.set_read_by(ReadBy::Others);
+    connection.set_read_by(ReadBy::External);
     if !can_attach(connection, |connection| read_in(runtime, connection, reactor)) {
         connection.set_read_by(ReadBy::Reactor);
         reactor.watch(connection.clone());
@@ -40,25 +40,25 @@ fn read_in(runtime: &Handle, connection: &Arc<Connection>, reactor: &Reactor) ->
         return Ok(());
     }
     let _entered = runtime.enter();
-    let reading = Reading::new(connection.clone(), runtime.id(), reactor.clone())?;
+    let reading = TokioReader::new(connection.clone(), runtime.id(), reactor.clone())?;
     runtimes.push(runtime.id());
     drop(runtimes);
     drop(runtime.spawn(reading.drive()));
     Ok(())
 }
 
-/// A connection as tokio sees it: through a second handle on its socket. When the last of them
-/// goes, the reactor reads it, until another runtime comes: the end of a program drops guards after
-/// this.
-struct Reading {
+/// Reads a connection in one runtime, through a duplicate of the socket. When the last
+/// `TokioReader` is dropped, the reactor takes over, because a program may drop guards after its
+/// runtime.
+struct TokioReader {
     connection: Arc<Connection>,
-    /// Of whatever family: only its readiness is used.
+    /// May really be a TCP socket: only readiness is used.
     socket: UnixStream,
     runtime: Id,
     reactor: Reactor,
 }
 
-impl Reading {
+impl TokioReader {
     /// Has to be called in a runtime.
     fn new(connection: Arc<Connection>, runtime: Id, reactor: Reactor) -> io::Result<Self> {
         let socket =
@@ -76,7 +76,7 @@ impl Reading {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         let Self { connection, socket, .. } = self;
         while socket.poll_read_ready(cx).is_ready() {
-            // An error clears the readiness; one that is more than "not now" has closed the
+            // Any error clears the readiness. Errors other than `WouldBlock` have closed the
             // connection.
             let _ = socket.try_io(Interest::READABLE, || match connection.read_ready()? {
                 true => Err(ErrorKind::WouldBlock.into()),
@@ -96,14 +96,15 @@ impl Reading {
     }
 }
 
-impl Drop for Reading {
+impl Drop for TokioReader {
     fn drop(&mut self) {
         let mut runtimes = lock(&self.connection.runtimes);
         runtimes.retain(|runtime| *runtime != self.runtime);
         let is_last = runtimes.is_empty();
         drop(runtimes);
-        if is_last && self.connection.read_by() == ReadBy::Others && !self.connection.is_closed() {
-            self.connection.was_left.store(true, Ordering::Relaxed);
+        if is_last && self.connection.read_by() == ReadBy::External && !self.connection.is_closed()
+        {
+            self.connection.is_detached.store(true, Ordering::Relaxed);
             self.connection.set_read_by(ReadBy::Reactor);
             self.reactor.watch(self.connection.clone());
         }

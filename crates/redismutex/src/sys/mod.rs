@@ -1,8 +1,7 @@
-//! What the operating system gives: a clock, threads, and readiness of sockets.
+//! Operating system primitives: a clock, threads, and socket readiness.
 //!
-//! Two threads serve the whole process, however many mutexes there are in it ([`threads`]): the
-//! timer's, which never does anything slow, and the reactor's, which runs our own futures and reads
-//! our own connections.
+//! Two threads serve all mutexes of the process ([`threads`]). The timer never does anything slow.
+//! The reactor runs the library's futures and reads its connections.
 
 pub mod clock;
 pub(crate) mod pacing;

@@ -1,7 +1,7 @@
-//! How often this process connects to a server in trouble, however many mutexes it has.
+//! A process-wide limit on reconnection attempts to a failing server.
 //!
-//! Each mutex has a back-off of its own; this is the limit for all of them together. It ends as
-//! soon as the server is well, or many mutexes would stand in line while their leases end.
+//! Each mutex also has its own back-off. The shared limit is lifted as soon as the server is
+//! healthy, or leases would expire while their mutexes queue to reconnect.
 
 use super::clock;
 use super::sleep::Sleep;
@@ -12,30 +12,30 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The least time between two repeated attempts.
+/// The minimum time between two retries.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
-/// A connection that is used and has stood for this long proves that the server is well.
+/// A connection of this age that has received replies proves that the server is healthy.
 const PROVED_AFTER: Duration = Duration::from_secs(1);
-/// How soon an attempt that waits for its turn notices that the server is well.
+/// How often a delayed attempt checks whether the server is healthy.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// When a connection last read a reply; `None`: it has ended.
+/// Returns the time of a connection's last reply, or `None` once the connection is closed.
 pub(crate) type LastReply = Box<dyn Fn() -> Option<Instant> + Send>;
 
-/// The attempts to connect of all mutexes, by server.
+/// The connection attempts of all mutexes, by server.
 #[derive(Default)]
-pub(crate) struct Pacing(Mutex<HashMap<String, Pace>>);
+pub(crate) struct Pacing(Mutex<HashMap<String, ServerAttempts>>);
 
 #[derive(Default)]
-struct Pace {
+struct ServerAttempts {
     /// When the last repeated attempt began.
     last: Instant,
     /// The connections that were opened since an attempt last failed.
     opened: Vec<(Instant, LastReply)>,
 }
 
-impl Pace {
-    fn is_well(&self, now: Instant) -> bool {
+impl ServerAttempts {
+    fn is_healthy(&self, now: Instant) -> bool {
         self.opened.iter().any(|(since, last_reply)| {
             *since + PROVED_AFTER <= now && last_reply().is_some_and(|read| read > *since)
         })
@@ -43,17 +43,16 @@ impl Pace {
 }
 
 impl Pacing {
-    /// Waits until another attempt to connect to `server` may begin, after one that came to
-    /// nothing.
+    /// Waits until a failed connection attempt to `server` may be retried.
     pub(crate) async fn turn(&self, server: &str, timer: &Timer) {
         // Turns are not reserved: callers that give up would leave gaps.
         let turn = || {
-            self.at(server, |pace, now| {
-                let next = pace.last + ATTEMPT_INTERVAL;
-                if now < next && !pace.is_well(now) {
+            self.at(server, |attempts, now| {
+                let next = attempts.last + ATTEMPT_INTERVAL;
+                if now < next && !attempts.is_healthy(now) {
                     return Some(next.min(now + RECHECK_INTERVAL));
                 }
-                pace.last = now;
+                attempts.last = now;
                 None
             })
         };
@@ -62,21 +61,20 @@ impl Pacing {
         }
     }
 
-    /// A connection was opened.
     pub(crate) fn opened(&self, server: &str, last_reply: LastReply) {
-        self.at(server, |pace, now| {
-            pace.opened.retain(|(_, last_reply)| last_reply().is_some());
-            pace.opened.push((now, last_reply));
+        self.at(server, |attempts, now| {
+            attempts.opened.retain(|(_, last_reply)| last_reply().is_some());
+            attempts.opened.push((now, last_reply));
         });
     }
 
-    /// An attempt has failed: what stands already proves nothing.
+    /// After a failed attempt, older connections no longer prove that the server is healthy.
     pub(crate) fn failed(&self, server: &str) {
-        self.at(server, |pace, _| pace.opened.clear());
+        self.at(server, |attempts, _| attempts.opened.clear());
     }
 
-    fn at<T>(&self, server: &str, look: impl FnOnce(&mut Pace, Instant) -> T) -> T {
-        let mut paces = lock(&self.0);
-        look(paces.entry(server.to_owned()).or_default(), clock::now())
+    fn at<T>(&self, server: &str, look: impl FnOnce(&mut ServerAttempts, Instant) -> T) -> T {
+        let mut servers = lock(&self.0);
+        look(servers.entry(server.to_owned()).or_default(), clock::now())
     }
 }

@@ -1,22 +1,21 @@
-//! The process in which something was made: a forked child has copies of its parent's things that
-//! it must leave alone.
+//! Fork detection: a child must not touch the state that it inherited from its parent.
 
-/// The process in which this was made.
+/// The id of the process that created a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Origin(u32);
+pub(crate) struct OwnerProcess(u32);
 
-impl Origin {
+impl OwnerProcess {
     pub(crate) fn here() -> Self {
         Self(std::process::id())
     }
 
-    /// Where things were made that a forked child finds.
+    /// The creator of a value that a forked child has inherited.
     #[cfg(test)]
     pub(crate) fn parent() -> Self {
         Self(std::os::unix::process::parent_id())
     }
 
-    /// Whether this is that process. Asks the system.
+    /// Whether the current process is the creator. Calls `getpid`.
     pub(crate) fn is_here(self) -> bool {
         self == Self::here()
     }

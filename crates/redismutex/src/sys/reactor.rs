@@ -1,10 +1,9 @@
 //! One thread that runs the library's own futures and polls its sockets.
 //!
-//! Knows tasks and readiness. Nothing that may block is allowed to run here, nor any code of the
-//! user.
+//! Blocking calls and user code must never run on this thread.
 
 use super::clock;
-use super::sleep::poll_and_ask;
+use super::sleep::poll_with_deadline;
 use redismutex_core::Instant;
 use redismutex_core::engine::lock;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -23,13 +22,13 @@ use std::time::Duration;
 /// The clock of `poll` stops while the machine sleeps, so the thread wakes at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 
-/// A socket that the reactor looks after.
+/// A socket that the reactor polls.
 pub(crate) trait Source: Send + Sync {
     fn socket(&self) -> BorrowedFd<'_>;
-    /// What it waits for; `None`: it is no longer looked after. Called before each sleep: the place
-    /// to write what has come together.
+    /// The events to poll for, or `None` to deregister. Called before each sleep, so it may also
+    /// flush buffered output.
     fn interest(&self) -> Option<PollFlags>;
-    /// Some of that has happened by now. Another thread may have dealt with it already.
+    /// Called when events occur. Another thread may already have handled them.
     fn ready(&self, events: PollFlags);
 }
 
@@ -47,7 +46,7 @@ struct Queue {
 }
 
 impl Queue {
-    fn has_news(&self) -> bool {
+    fn has_work(&self) -> bool {
         let Self { spawned, woken, cancelled, sources, .. } = self;
         !(spawned.is_empty() && woken.is_empty() && cancelled.is_empty() && sources.is_empty())
     }
@@ -57,77 +56,75 @@ struct Shared {
     queue: Mutex<Queue>,
     is_asleep: AtomicBool,
     /// A byte written to the first wakes the thread, which polls the second.
-    bell: (UnixStream, UnixStream),
+    wake_pipe: (UnixStream, UnixStream),
 }
 
-/// A handle on the reactor.
 #[derive(Clone)]
 pub(crate) struct Reactor(Arc<Shared>);
 
 impl Reactor {
     pub(crate) fn new() -> io::Result<Self> {
-        let bell = UnixStream::pair()?;
-        bell.0.set_nonblocking(true)?;
-        bell.1.set_nonblocking(true)?;
+        let wake_pipe = UnixStream::pair()?;
+        wake_pipe.0.set_nonblocking(true)?;
+        wake_pipe.1.set_nonblocking(true)?;
         let (queue, is_asleep) = (Mutex::default(), AtomicBool::new(false));
-        Ok(Self(Arc::new(Shared { queue, is_asleep, bell })))
+        Ok(Self(Arc::new(Shared { queue, is_asleep, wake_pipe })))
     }
 
-    /// Starts the thread where it does not run.
+    /// Starts the thread unless it is running.
     pub(crate) fn start(&self) -> io::Result<()> {
         let mut queue = lock(&self.0.queue);
         if !queue.is_running {
             let shared = self.0.clone();
             let thread = std::thread::Builder::new().name("redismutex-io".into());
-            thread.spawn(move || Loop::new(shared).run())?;
+            thread.spawn(move || EventLoop::new(shared).run())?;
             queue.is_running = true;
         }
         Ok(())
     }
 
-    /// Runs a task to its end.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> TaskId {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> TaskHandle {
         let mut queue = lock(&self.0.queue);
         queue.last_id += 1;
         let id = queue.last_id;
         queue.spawned.push((id, Box::pin(task)));
         drop(queue);
-        self.0.ring();
-        TaskId { id, shared: self.0.clone() }
+        self.0.wake_thread();
+        TaskHandle { id, shared: self.0.clone() }
     }
 
-    /// Looks after a socket.
+    /// Polls `source` until its `interest` is `None`.
     pub(crate) fn watch(&self, source: Arc<dyn Source>) {
         lock(&self.0.queue).sources.push(source);
-        self.0.ring();
+        self.0.wake_thread();
     }
 
     /// Ends the thread once all tasks have ended.
     pub(crate) fn stop(&self) {
         lock(&self.0.queue).is_stopped = true;
-        self.0.ring();
+        self.0.wake_thread();
     }
 }
 
-/// A task of the reactor.
-pub(crate) struct TaskId {
+/// A handle for cancelling a spawned task.
+pub(crate) struct TaskHandle {
     id: u64,
     shared: Arc<Shared>,
 }
 
-impl TaskId {
-    /// Drops the task, wherever it stands.
+impl TaskHandle {
+    /// Drops the task at its current await point.
     pub(crate) fn cancel(&self) {
         lock(&self.shared.queue).cancelled.push(self.id);
-        self.shared.ring();
+        self.shared.wake_thread();
     }
 }
 
 impl Shared {
-    fn ring(&self) {
+    fn wake_thread(&self) {
         if self.is_asleep.swap(false, Ordering::AcqRel) {
-            // A full pipe wakes it as well.
-            let _ = (&self.bell.0).write(b"!");
+            // If the socket is full, a wake-up is already pending.
+            let _ = (&self.wake_pipe.0).write(b"!");
         }
     }
 }
@@ -140,31 +137,31 @@ struct TaskWaker {
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         lock(&self.shared.queue).woken.push(self.id);
-        self.shared.ring();
+        self.shared.wake_thread();
     }
 }
 
-struct Running {
+struct TaskState {
     task: Task,
     waker: Waker,
-    /// When it wants to be polled though nobody wakes it.
+    /// The task's earliest sleep deadline.
     next_poll: Instant,
 }
 
-struct Loop {
+struct EventLoop {
     shared: Arc<Shared>,
-    tasks: HashMap<u64, Running>,
+    tasks: HashMap<u64, TaskState>,
     sources: Vec<Arc<dyn Source>>,
 }
 
-impl Loop {
+impl EventLoop {
     fn new(shared: Arc<Shared>) -> Self {
         Self { shared, tasks: HashMap::new(), sources: Vec::new() }
     }
 
     fn run(mut self) {
         loop {
-            let is_stopped = self.take_news();
+            let is_stopped = self.drain_queue();
             let now = clock::now();
             let due = self.tasks.iter().filter(|(_, it)| it.next_poll <= now).map(|(id, _)| *id);
             for id in due.collect::<Vec<_>>() {
@@ -177,8 +174,8 @@ impl Loop {
         }
     }
 
-    /// Returns whether the thread is to end with the last task.
-    fn take_news(&mut self) -> bool {
+    /// Applies the queued requests. Returns whether the reactor was stopped.
+    fn drain_queue(&mut self) -> bool {
         let mut queue = lock(&self.shared.queue);
         let spawned = std::mem::take(&mut queue.spawned);
         let mut woken = std::mem::take(&mut queue.woken);
@@ -188,7 +185,7 @@ impl Loop {
         drop(queue);
         for (id, task) in spawned {
             let waker = Waker::from(Arc::new(TaskWaker { id, shared: self.shared.clone() }));
-            self.tasks.insert(id, Running { task, waker, next_poll: Instant(0) });
+            self.tasks.insert(id, TaskState { task, waker, next_poll: Instant(0) });
         }
         for id in cancelled {
             let task = self.tasks.remove(&id);
@@ -203,11 +200,12 @@ impl Loop {
     fn poll_task(&mut self, id: u64) {
         let Some(it) = self.tasks.get_mut(&id) else { return };
         let mut context = Context::from_waker(&it.waker);
-        let polled =
-            catch_unwind(AssertUnwindSafe(|| poll_and_ask(|| it.task.as_mut().poll(&mut context))));
+        let polled = catch_unwind(AssertUnwindSafe(|| {
+            poll_with_deadline(|| it.task.as_mut().poll(&mut context))
+        }));
         match polled {
             Ok((Poll::Pending, next_poll)) => it.next_poll = next_poll,
-            // Done, or broken: then it is over all the same.
+            // The task has finished or panicked.
             _ => {
                 let task = self.tasks.remove(&id);
                 let _ = catch_unwind(AssertUnwindSafe(|| drop(task)));
@@ -220,7 +218,8 @@ impl Loop {
         let mut kept = interests.iter().map(Option::is_some);
         self.sources.retain(|_| kept.next().unwrap_or(false));
         let interests = interests.into_iter().flatten();
-        let mut sockets = vec![PollFd::from_borrowed_fd(self.shared.bell.1.as_fd(), PollFlags::IN)];
+        let mut sockets =
+            vec![PollFd::from_borrowed_fd(self.shared.wake_pipe.1.as_fd(), PollFlags::IN)];
         sockets.extend(
             self.sources
                 .iter()
@@ -229,18 +228,18 @@ impl Loop {
         );
         self.shared.is_asleep.store(true, Ordering::Release);
         let next = self.tasks.values().map(|it| it.next_poll).min().unwrap_or(Instant::NEVER);
-        // The last task may just have dropped all that needs this thread.
-        let has_news = {
+        // The last task may just have dropped the last `Threads` handle.
+        let has_work = {
             let queue = lock(&self.shared.queue);
-            queue.has_news() || queue.is_stopped && self.tasks.is_empty()
+            queue.has_work() || queue.is_stopped && self.tasks.is_empty()
         };
-        let pause = if has_news { Duration::ZERO } else { clock::now().until(next).min(MAX_SLEEP) };
+        let pause = if has_work { Duration::ZERO } else { clock::now().until(next).min(MAX_SLEEP) };
         let pause = Timespec { tv_sec: pause.as_secs() as _, tv_nsec: pause.subsec_nanos().into() };
         let _ = poll(&mut sockets, Some(&pause));
         self.shared.is_asleep.store(false, Ordering::Release);
         let events: Vec<_> = sockets.iter().map(PollFd::revents).collect();
         if !events[0].is_empty() {
-            let _ = (&self.shared.bell.1).read(&mut [0; 64]);
+            let _ = (&self.shared.wake_pipe.1).read(&mut [0; 64]);
         }
         let ready = self.sources.iter().zip(&events[1..]).filter(|(_, events)| !events.is_empty());
         for (source, events) in ready {

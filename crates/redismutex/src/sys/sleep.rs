@@ -1,7 +1,7 @@
-//! Sleeping in a future, on whatever thread it is polled.
+//! A sleep future that works on any executor.
 //!
-//! A thread that runs our own polling loop knows by itself when its future wants to be polled
-//! again; any other is woken by the timer's thread.
+//! The library's own polling loops read the deadline from a thread-local. The timer's thread wakes
+//! all other executors.
 
 use super::clock;
 use super::timer::{Entry, Timer};
@@ -12,14 +12,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 thread_local! {
-    /// When the future that this thread polls wants to be polled again; `None`: the thread does not
-    /// ask.
+    /// The earliest sleep deadline of the future being polled. `None` on other executors.
     static NEXT_POLL: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Polls on a thread that asks afterwards when to poll again. Gives that instant, too.
-pub(crate) fn poll_and_ask<T>(poll: impl FnOnce() -> T) -> (T, Instant) {
-    /// Loops may be nested: a future may run another one to its end.
+/// Calls `poll`, and also returns the earliest deadline of any [`Sleep`] that was polled.
+pub(crate) fn poll_with_deadline<T>(poll: impl FnOnce() -> T) -> (T, Instant) {
+    /// Restores the outer loop's deadline, because polling loops may be nested.
     struct Outer(Option<Instant>);
     impl Drop for Outer {
         fn drop(&mut self) {
@@ -31,7 +30,6 @@ pub(crate) fn poll_and_ask<T>(poll: impl FnOnce() -> T) -> (T, Instant) {
     (value, NEXT_POLL.get().unwrap_or(Instant::NEVER))
 }
 
-/// Ends at its instant.
 pub(crate) struct Sleep {
     until: Instant,
     timer: Timer,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 use std::thread::Thread;
 
-/// Notes that a thread has something to do, and wakes it.
+/// A waker that sets a flag and unparks a thread.
 pub(crate) struct ThreadWaker {
     is_woken: AtomicBool,
     thread: Thread,
@@ -21,12 +21,12 @@ impl ThreadWaker {
         self.is_woken.load(Ordering::Acquire)
     }
 
-    /// Forgets the note, and returns whether there was one.
+    /// Clears the flag, and returns whether it was set.
     pub(crate) fn reset(&self) -> bool {
         self.is_woken.swap(false, Ordering::AcqRel)
     }
 
-    /// Wakes the thread without a note: it is to look for itself.
+    /// Unparks the thread without setting the flag, so that the thread can take over reading.
     pub(crate) fn unpark(&self) {
         self.thread.unpark();
     }
@@ -39,7 +39,7 @@ impl Wake for ThreadWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, Ordering::Release);
-        // A thread that wakes itself, because it was reading, is not asleep.
+        // A thread that reads its own reply is not parked.
         if self.thread.id() != std::thread::current().id() {
             self.thread.unpark();
         }

@@ -1,24 +1,24 @@
 //! The threads of this process: one set for all mutexes in it.
 
 use super::pacing::Pacing;
-use super::process::Origin;
+use super::process::OwnerProcess;
 use super::reactor::Reactor;
 use super::timer::Timer;
 use redismutex_core::engine::lock;
 use std::io;
 use std::sync::{Arc, Mutex, Weak};
 
-/// The threads of this process, and what they share. They end with the last handle, once the
-/// reactor has finished its tasks.
+/// The timer and the reactor. Both exit after the last handle is dropped, the reactor once its
+/// tasks have finished.
 pub(crate) struct Threads {
     pub(crate) timer: Timer,
     pub(crate) reactor: Reactor,
     pub(crate) pacing: Arc<Pacing>,
-    pub(crate) origin: Origin,
+    pub(crate) origin: OwnerProcess,
 }
 
 impl Threads {
-    /// The threads of this process, which are shared with everybody who holds them.
+    /// Returns the process-wide instance, and creates it if needed.
     pub(crate) fn shared() -> io::Result<Arc<Self>> {
         static SHARED: Mutex<Weak<Threads>> = Mutex::new(Weak::new());
         let mut shared = lock(&SHARED);
@@ -26,17 +26,17 @@ impl Threads {
             if threads.origin.is_here() {
                 return Ok(threads);
             }
-            // The parent's: its threads are not in this process, and must not be stopped by it.
+            // Inherited through a fork: the threads do not exist here, so `Drop` must not run.
             std::mem::forget(threads);
         }
         let (timer, reactor) = (Timer::default(), Reactor::new()?);
         let threads =
-            Arc::new(Self { timer, reactor, pacing: Arc::default(), origin: Origin::here() });
+            Arc::new(Self { timer, reactor, pacing: Arc::default(), origin: OwnerProcess::here() });
         *shared = Arc::downgrade(&threads);
         Ok(threads)
     }
 
-    /// Starts the threads where they do not run.
+    /// Starts the threads unless they are running.
     pub(crate) fn start(&self) -> io::Result<()> {
         self.timer.start()?;
         self.reactor.start()

@@ -1,8 +1,7 @@
-//! Things that have to happen at an instant, whatever else goes on: the end of a wait, the end of a
-//! lease.
+//! The timer thread, which ends waits and leases at their deadlines.
 //!
-//! One thread that never does anything slow, so a blocked executor or a silent server cannot delay
-//! the news of a lost lock.
+//! The thread never does anything slow, so a blocked executor or a silent server cannot delay the
+//! signal that a lock is lost.
 
 use super::clock;
 use redismutex_core::Instant;
@@ -18,26 +17,26 @@ use std::time::Duration;
 /// this often.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 
-/// When, and a number to tell entries of the same instant apart.
+/// A deadline, and a sequence number that makes the key unique.
 pub(crate) type Entry = (Instant, u64);
 
-/// Called at its instant; gives the next one, where there is one.
+/// A timer callback. `ring` returns the next deadline, if any.
 pub(crate) trait Alarm: Send + Sync {
     fn ring(&self, now: Instant) -> Option<Instant>;
-    /// The alarm is about to be moved to another entry. `false`: it is not wanted any longer.
+    /// Called before the alarm is rescheduled as `to`. Returning `false` cancels the alarm.
     fn moved(&self, to: Entry) -> bool;
 }
 
-enum Kind {
+enum Action {
     Wake(Waker),
     Alarm(Arc<dyn Alarm>),
 }
 
 #[derive(Default)]
 struct State {
-    entries: BTreeMap<Entry, Kind>,
+    entries: BTreeMap<Entry, Action>,
     last_number: u64,
-    /// When the thread looks by itself; `None` while it is awake or not started.
+    /// When the thread wakes next. `None` while it is awake or not started.
     sleeps_until: Option<Instant>,
     is_running: bool,
     is_stopped: bool,
@@ -46,15 +45,14 @@ struct State {
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    bell: Condvar,
+    changed: Condvar,
 }
 
-/// A handle on the timer.
 #[derive(Clone, Default)]
 pub(crate) struct Timer(Arc<Shared>);
 
 impl Timer {
-    /// Starts the thread where it does not run.
+    /// Starts the thread unless it is running.
     pub(crate) fn start(&self) -> io::Result<()> {
         let mut state = lock(&self.0.state);
         if !state.is_running {
@@ -67,33 +65,33 @@ impl Timer {
     }
 
     pub(crate) fn wake_at(&self, when: Instant, waker: Waker) -> Entry {
-        self.insert(when, Kind::Wake(waker))
+        self.insert(when, Action::Wake(waker))
     }
 
     pub(crate) fn ring_at(&self, when: Instant, alarm: Arc<dyn Alarm>) -> Entry {
-        self.insert(when, Kind::Alarm(alarm))
+        self.insert(when, Action::Alarm(alarm))
     }
 
-    fn insert(&self, when: Instant, kind: Kind) -> Entry {
+    fn insert(&self, when: Instant, action: Action) -> Entry {
         let mut state = lock(&self.0.state);
         state.last_number += 1;
         let entry = (when, state.last_number);
-        state.entries.insert(entry, kind);
+        state.entries.insert(entry, action);
         if state.sleeps_until.is_some_and(|until| when < until) {
             state.sleeps_until = None;
-            self.0.bell.notify_one();
+            self.0.changed.notify_one();
         }
         entry
     }
 
     pub(crate) fn remove(&self, entry: Entry) {
-        let kind = lock(&self.0.state).entries.remove(&entry);
-        drop(kind);
+        let action = lock(&self.0.state).entries.remove(&entry);
+        drop(action);
     }
 
     pub(crate) fn stop(&self) {
         lock(&self.0.state).is_stopped = true;
-        self.0.bell.notify_all();
+        self.0.changed.notify_all();
     }
 }
 
@@ -107,26 +105,26 @@ impl Shared {
             if next > now {
                 state.sleeps_until = Some(next);
                 let pause = now.until(next).min(MAX_SLEEP);
-                let woken = self.bell.wait_timeout(state, pause);
+                let woken = self.changed.wait_timeout(state, pause);
                 state = woken.map_or_else(|poisoned| poisoned.into_inner().0, |woken| woken.0);
                 state.sleeps_until = None;
                 continue;
             }
-            let Some(((_, number), kind)) = state.entries.pop_first() else { continue };
+            let Some(((_, number), action)) = state.entries.pop_first() else { continue };
             drop(state);
-            // A waker is code of somebody's executor: its panic ends no other wait.
-            let again = catch_unwind(AssertUnwindSafe(|| match &kind {
-                Kind::Wake(waker) => {
+            // A panic in an executor's waker must not kill the timer.
+            let again = catch_unwind(AssertUnwindSafe(|| match &action {
+                Action::Wake(waker) => {
                     waker.wake_by_ref();
                     None
                 }
-                Kind::Alarm(alarm) => alarm.ring(now),
+                Action::Alarm(alarm) => alarm.ring(now),
             }));
             state = lock(&self.state);
-            if let (Ok(Some(when)), Kind::Alarm(alarm)) = (again, kind)
+            if let (Ok(Some(when)), Action::Alarm(alarm)) = (again, action)
                 && alarm.moved((when, number))
             {
-                state.entries.insert((when, number), Kind::Alarm(alarm));
+                state.entries.insert((when, number), Action::Alarm(alarm));
             }
         }
     }

@@ -87,7 +87,7 @@ fn slow_step_of_connecting_is_named() {
     let silent = Proxy::start(server.address());
     silent.accept_and_hang();
     let (greeted, _) = mutex(silent.url(), |_| Ok(()));
-    for (mutex, step) in [(slow, "credentials"), (greeted, "greeting")] {
+    for (mutex, step) in [(slow, "credentials"), (greeted, "handshake")] {
         let error = runtime().block_on(mutex.with_block_time(ms(200)).acquire("k")).unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
         assert!(error.to_string().contains(step), "{error}");

@@ -1,6 +1,4 @@
 //! Addresses, logins and encryption settings of servers.
-//!
-//! Knows no syntax of URLs (`url.rs`) and opens no connection.
 
 #[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
 pub(crate) mod pem;
@@ -16,31 +14,31 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) enum Topology {
     Standalone(Address),
-    /// The Sentinels at `hosts` know the primary of `service`. `login` is for them.
+    /// The Sentinels at `hosts` monitor `service`. `login` is the Sentinels' login.
     Sentinel {
         hosts: Vec<HostPort>,
         service: String,
         login: Login,
-        access: Access,
+        access: AccessConfig,
     },
-    /// Any of `hosts` knows the others.
+    /// `hosts` are the seed nodes.
     Cluster {
         hosts: Vec<HostPort>,
-        access: Access,
+        access: AccessConfig,
     },
 }
 
 impl Topology {
-    /// Whether both lead to the same server, by whatever login and in whatever database.
+    /// Whether both topologies name the same server, ignoring login and database.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Standalone(one), Self::Standalone(two)) => one.place == two.place,
+            (Self::Standalone(one), Self::Standalone(two)) => one.endpoint == two.endpoint,
             _ => self.to_string() == other.to_string(),
         }
     }
 
-    /// What all servers that hold locks have in common, for the builder to add to.
-    pub(crate) fn access_mut(&mut self) -> &mut Access {
+    /// The connection settings that all lock servers share.
+    pub(crate) fn access_mut(&mut self) -> &mut AccessConfig {
         match self {
             Self::Standalone(Address { access, .. })
             | Self::Sentinel { access, .. }
@@ -49,15 +47,15 @@ impl Topology {
     }
 }
 
-/// One server.
+/// The endpoint of one server, and the settings for connecting to it.
 #[derive(Clone)]
 pub(crate) struct Address {
-    pub(crate) place: Place,
-    pub(crate) access: Access,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) access: AccessConfig,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Endpoint {
     Tcp(HostPort),
     Unix(PathBuf),
 }
@@ -71,17 +69,17 @@ pub(crate) struct HostPort {
 
 /// Login, database and encryption.
 #[derive(Clone, Default)]
-pub(crate) struct Access {
-    /// Set where the connection is encrypted.
+pub(crate) struct AccessConfig {
+    /// `None` for plain text.
     pub(crate) tls: Option<TlsSettings>,
-    /// The same for the connections to Sentinels, which may differ from those to the primary.
+    /// The TLS settings for Sentinels, which may differ from the primary's.
     pub(crate) sentinel_tls: Option<TlsSettings>,
-    /// As the URL says.
+    /// The login from the URL. `credentials` overrides it.
     pub(crate) login: Login,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) database: u32,
     pub(crate) deployment: Deployment,
-    /// It is a cluster's node. There a replica will do: it redirects requests to the primary.
+    /// Whether the server is a cluster node. A replica is accepted there, because it redirects.
     pub(crate) is_in_cluster: bool,
 }
 
@@ -89,33 +87,33 @@ pub(crate) struct Access {
 pub(crate) type Credentials =
     Arc<dyn Fn() -> Result<(Option<String>, Option<String>), String> + Send + Sync>;
 
-impl Access {
-    /// Who to log in as at the next connection; asks the credentials callback, which may block.
+impl AccessConfig {
+    /// The login for the next connection. Calls the credentials callback, which may block.
     ///
-    /// The callback's password replaces the URL's. Where it names no user, the URL's user remains.
+    /// The callback's password replaces the URL's. The URL's user is the default.
     pub(crate) fn login(&self) -> Result<Login, String> {
         let Some(ask) = &self.credentials else { return Ok(self.login.clone()) };
         let (user, password) = ask()?;
         Ok(Login { user: user.or_else(|| self.login.user.clone()), password })
     }
 
-    /// How to connect to the Sentinels that monitor servers with this access.
+    /// The settings for connecting to the Sentinels that monitor these servers.
     pub(crate) fn for_sentinels(&self, login: Login) -> Self {
         let tls = self.sentinel_tls.clone();
         Self { tls, login, database: 0, credentials: None, ..self.clone() }
     }
 
-    /// The TLS settings for servers and for Sentinels, as far as there are any.
+    /// The TLS settings for servers and for Sentinels, if any.
     pub(crate) fn tls_settings(&mut self) -> impl Iterator<Item = &mut TlsSettings> {
         self.tls.iter_mut().chain(&mut self.sentinel_tls)
     }
 
-    /// Adds what the builder was told about encryption: it replaces what the URL says.
+    /// Overrides the URL's certificates with the builder's.
     #[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
     pub(crate) fn set_tls(
         &mut self,
         roots: Option<Pem>,
-        client: Option<Identity>,
+        client: Option<ClientCertificate>,
     ) -> Result<(), String> {
         if roots.is_none() && client.is_none() {
             return Ok(());
@@ -135,7 +133,7 @@ impl Access {
     }
 }
 
-/// Shows no password: there is no `Debug`.
+/// Has no `Debug`, to keep the password out of logs.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Login {
     pub(crate) user: Option<String>,
@@ -143,10 +141,10 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// User and password for AUTH; `None` where there is nothing to log in with.
+    /// The arguments of `AUTH`, or `None` without a login.
     ///
-    /// A user without a password logs in all the same, with an empty one: otherwise we would be
-    /// somebody else than the user who was named.
+    /// A user without a password logs in with an empty one. Skipping `AUTH` would silently select
+    /// the default user.
     pub(crate) fn auth(&self) -> Option<(Option<&str>, &str)> {
         let user = self.user.as_deref().filter(|user| !user.is_empty());
         let password = self.password.as_deref().unwrap_or_default();
@@ -154,33 +152,32 @@ impl Login {
     }
 }
 
-/// How to encrypt.
 #[derive(Clone, Default)]
 #[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
 pub(crate) struct TlsSettings {
-    /// The authorities to trust, instead of those that the system trusts.
+    /// The certificate authorities that replace the system's.
     pub(crate) roots: Option<Pem>,
-    pub(crate) client: Option<Identity>,
-    pub(crate) checks: Checks,
+    pub(crate) client: Option<ClientCertificate>,
+    pub(crate) checks: Verification,
     /// The hosts of the URL and its `ssl_server_name`. A certificate for one of them is accepted
     /// at any address: clusters and Sentinels announce IP addresses, which few certificates have.
     pub(crate) names: Arc<[String]>,
 }
 
-/// What is checked of the server's certificate.
+/// How strictly the server's certificate is verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Checks {
+pub(crate) enum Verification {
     #[default]
     All,
-    /// A trusted authority signed it, for any name.
+    /// Verifies the chain, but not the host name.
     AuthorityOnly,
     Nothing,
 }
 
-/// Our certificate chain and its key.
+/// The client's certificate chain and private key.
 #[derive(Clone)]
 #[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
-pub(crate) struct Identity {
+pub(crate) struct ClientCertificate {
     pub(crate) chain: Pem,
     pub(crate) key: Pem,
 }
@@ -196,9 +193,9 @@ impl fmt::Display for HostPort {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let database = self.access.database;
-        match &self.place {
-            Place::Tcp(host) => write!(f, "{}://{host}/{database}", self.access.scheme()),
-            Place::Unix(path) => write!(f, "redis+unix://{}?db={database}", path.display()),
+        match &self.endpoint {
+            Endpoint::Tcp(host) => write!(f, "{}://{host}/{database}", self.access.scheme()),
+            Endpoint::Unix(path) => write!(f, "redis+unix://{}?db={database}", path.display()),
         }
     }
 }
@@ -222,7 +219,7 @@ impl fmt::Display for Topology {
     }
 }
 
-impl Access {
+impl AccessConfig {
     fn scheme(&self) -> &'static str {
         if self.tls.is_some() { "rediss" } else { "redis" }
     }

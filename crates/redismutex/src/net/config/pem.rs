@@ -8,7 +8,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The size limit of a PEM file. A system's bundle of authorities takes some 250 KiB.
+/// The size limit of a PEM file. A system's CA bundle takes about 250 KiB.
 pub(crate) const MAX_PEM_BYTES: usize = 4 * 1024 * 1024;
 
 /// PEM text or a PEM file, and the setting that it came from.
@@ -75,7 +75,7 @@ mod decode {
                              remove that with `openssl pkey -in KEY -out NEW_KEY`";
 
     impl Pem {
-        /// One certificate or more.
+        /// Returns at least one certificate.
         pub(in crate::net) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
             self.sections("CERTIFICATE")
         }

@@ -7,7 +7,7 @@ use std::path::Path;
 /// writes, is converted; bytes in other encodings are returned as they are.
 ///
 /// # Errors
-/// Those of `reader`, and [`ErrorKind::FileTooLarge`].
+/// Any error of `reader`, and [`ErrorKind::FileTooLarge`].
 pub fn read_text(reader: impl Read, limit: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     reader.take(limit as u64 + 1).read_to_end(&mut bytes)?;

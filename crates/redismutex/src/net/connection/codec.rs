@@ -1,10 +1,10 @@
-//! Between the protocol's words and RESP.
+//! Converts between the lock protocol's types and RESP.
 
 use crate::net::resp::Value as Resp;
 use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::{Batch, Fault, FaultKind, Push, Request, Script, Value};
 
-/// One command, packed for the wire.
+/// Encodes one command.
 pub(super) fn pack<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
     let size = words.iter().map(|word| word.as_ref().len() + 16).sum();
     let mut out = Vec::with_capacity(size);
@@ -14,24 +14,24 @@ pub(super) fn pack<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
 }
 
 /// Sent before a release that may wake another process. The server writes first to the client whose
-/// reply it began last; with a PING before the script, that is the next holder, not we. Costs one
+/// reply it began last; with a PING before the script, that client is the next holder. Costs one
 /// command, so only processes that have waited for a lock do it (decision 5).
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
 
-/// Appends a script call. Returns whether another command goes before it.
+/// Appends a script call. Returns whether `ASKING` or `PING` precedes it.
 pub(super) fn call(
     out: &mut Vec<u8>,
     script: Script,
     request: &Request,
-    how: CallMode,
+    mode: CallMode,
     may_hand_off: bool,
 ) -> bool {
-    let (verb, name): (&[u8], _) = match how {
+    let (verb, name): (&[u8], _) = match mode {
         CallMode::ByDigest | CallMode::MayBatch => (b"EVALSHA", script.digest()),
         CallMode::InFull | CallMode::Asking => (b"EVAL", script.source()),
     };
-    let ahead: &[u8] = match how {
+    let ahead: &[u8] = match mode {
         CallMode::Asking => ASKING,
         CallMode::ByDigest if may_hand_off => PING,
         _ => b"",
@@ -52,7 +52,7 @@ pub(super) fn batch(out: &mut Vec<u8>, batch: &Batch, in_full: bool) {
     args.iter().for_each(|arg| bulk(out, &[arg]));
 }
 
-/// A script call up to its arguments.
+/// Appends `EVAL` or `EVALSHA` with its keys. The caller appends the arguments.
 fn eval<'a>(
     out: &mut Vec<u8>,
     verb: &[u8],
@@ -67,7 +67,7 @@ fn eval<'a>(
     keys.for_each(|key| bulk(out, &[key]));
 }
 
-/// A word in pieces.
+/// Appends one bulk string, concatenated from `pieces`.
 fn bulk(out: &mut Vec<u8>, pieces: &[&[u8]]) {
     head(out, b'$', pieces.iter().map(|piece| piece.len()).sum());
     pieces.iter().for_each(|piece| out.extend_from_slice(piece));
@@ -80,15 +80,13 @@ fn head(out: &mut Vec<u8>, kind: u8, number: usize) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// What a reply says.
 pub(super) fn reply(value: Resp<'_>) -> Result<Value, Fault> {
     Ok(match value {
         Resp::Nil => Value::Nil,
         Resp::Int(number) => Value::Int(number),
         Resp::Text(text) => Value::Bytes(text.to_vec()),
         Resp::List(values) => {
-            // An error inside a list is one value among others, as where one of several slots is
-            // refused.
+            // An error inside a list affects only that element, such as one refused slot.
             let value = |value| reply(value).unwrap_or(Value::Nil);
             Value::List(values.into_iter().map(value).collect())
         }
@@ -99,16 +97,15 @@ pub(super) fn reply(value: Resp<'_>) -> Result<Value, Fault> {
     })
 }
 
-/// A push: what the server sends without a request.
+/// A RESP3 push.
 pub(super) enum PushMessage {
-    /// Messages on this channel come in from now on.
+    /// The server confirmed a subscription.
     Subscribed(Vec<u8>),
-    /// The server ended a subscription: it no longer has the slot of that channel.
+    /// The server ended a subscription, because the channel's slot has moved.
     Unsubscribed(Vec<u8>),
     Message(Push),
     /// A message that is not about a lock.
     Notice(String),
-    /// Nothing for us.
     Other,
 }
 

@@ -2,7 +2,7 @@
 
 use super::Connection;
 use super::codec::{self, PushMessage};
-use super::outgoing::Expected;
+use super::outgoing::ExpectedReply;
 use crate::net::resp::{Buffer, Value as Resp};
 use crate::sys::clock;
 use crate::sys::thread_waker::ThreadWaker;
@@ -15,35 +15,34 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// No read blocks for longer.
-const LONGEST_READ: Duration = Duration::from_secs(1);
-const SHORTEST_READ: Duration = Duration::from_micros(500);
-/// A wait is cut into no more reads than this before the socket is told another time limit.
+const MAX_READ_TIMEOUT: Duration = Duration::from_secs(1);
+const MIN_READ_TIMEOUT: Duration = Duration::from_micros(500);
+/// The socket's read timeout is raised if a wait would take more reads than this.
 const MAX_READS_PER_WAIT: u32 = 16;
 
 #[derive(Default)]
 pub(super) struct Incoming {
     buffer: Buffer,
-    /// How long a read may block at present.
+    /// The socket's current `SO_RCVTIMEO`.
     read_timeout: Duration,
     has_replied: bool,
-    /// A value fitted no request. No reader may take another one before the connection is closed.
+    /// Set when a reply matched no request. Later replies would reach the wrong callers.
     is_out_of_step: bool,
 }
 
-/// What was read, and for which request.
+/// A parsed value, paired with its receiver.
 enum Received {
-    Reply(Expected, Result<Value, Fault>),
+    Reply(ExpectedReply, Result<Value, Fault>),
     Message(Push),
     Notice(String),
-    /// This channel of ours brings nothing any longer.
+    /// The server ended the subscription to this channel.
     Unsubscribed(Vec<u8>),
     Nothing,
 }
 
 impl Connection {
-    /// Reads what is there and hands it out, without blocking; returns whether that was all. A
-    /// connection in which something went wrong is closed.
+    /// Reads and dispatches available input without blocking. Returns whether the socket is
+    /// drained. An error closes the connection.
     pub(crate) fn read_ready(&self) -> io::Result<bool> {
         self.read(false)
     }
@@ -56,20 +55,20 @@ impl Connection {
     fn read(&self, may_block: bool) -> io::Result<bool> {
         let outcome = self.receive(may_block);
         if let Err(error) = &outcome
-            && !is_passing(error)
+            && !is_transient(error)
         {
             self.close(&error.to_string());
         }
         outcome
     }
 
-    /// Waits until `me` is woken, `until` has passed or the connection has ended; reads for
-    /// everybody meanwhile, or lets another thread do it.
+    /// Blocks until `me` is woken, `until` passes or the connection closes. Meanwhile this thread
+    /// reads the connection, unless another thread does.
     pub(crate) fn wait(&self, me: &Arc<ThreadWaker>, until: Instant) {
         while !me.is_woken() && !self.is_closed() {
             if self.turn.take(me) {
                 let is_over = self.read_until(me, until);
-                self.turn.give_back();
+                self.turn.release();
                 if is_over {
                     break;
                 }
@@ -97,7 +96,7 @@ impl Connection {
                 continue;
             }
             self.limit_read(left);
-            // What goes wrong closes the connection, which ends the loop.
+            // An error closes the connection, which ends the loop.
             let _ = self.read(true);
         }
         false
@@ -105,20 +104,20 @@ impl Connection {
 
     fn wait_to_write(&self, left: Duration) {
         let mut sockets = [PollFd::from_borrowed_fd(self.socket(), PollFlags::IN | PollFlags::OUT)];
-        let left = left.min(LONGEST_READ);
+        let left = left.min(MAX_READ_TIMEOUT);
         let left = Timespec { tv_sec: left.as_secs() as _, tv_nsec: left.subsec_nanos().into() };
         let _ = poll(&mut sockets, Some(&left));
     }
 
-    /// Long waits are cut into reads; the socket is told another time limit only if the present one
-    /// is too far off.
+    /// Sets the socket's read timeout, but saves the system call if the current one is close
+    /// enough.
     fn limit_read(&self, left: Duration) {
         let mut incoming = lock(&self.incoming);
         let present = incoming.read_timeout;
-        if present <= left + SHORTEST_READ && left <= present * MAX_READS_PER_WAIT {
+        if present <= left + MIN_READ_TIMEOUT && left <= present * MAX_READS_PER_WAIT {
             return;
         }
-        let timeout = left.clamp(SHORTEST_READ, LONGEST_READ);
+        let timeout = left.clamp(MIN_READ_TIMEOUT, MAX_READ_TIMEOUT);
         if timeout != present && self.stream.set_read_timeout(timeout).is_ok() {
             incoming.read_timeout = timeout;
         }
@@ -131,22 +130,21 @@ impl Connection {
             return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server closed it"));
         }
         while let Some((received, now)) = self.next()? {
-            self.hand_out(received, now);
+            self.dispatch(received, now);
         }
-        // Of a decrypted piece nobody knows whether more lies behind it.
+        // With TLS, a short read does not prove that the socket is drained.
         Ok(has_room && !self.stream.is_encrypted())
     }
 
-    /// The next value, with its instant and what it is for. Several threads may read at once, one
-    /// for each runtime that uses the connection: all that depends on the order of the values
-    /// happens here, under one lock.
+    /// Parses the next value and pairs it with its request. Several runtimes may read at once, so
+    /// every step that depends on the order of values happens here, under one lock.
     fn next(&self) -> io::Result<Option<(Received, Instant)>> {
         let mut incoming = lock(&self.incoming);
         if incoming.is_out_of_step {
             return Err(out_of_step());
         }
         let Some(value) = incoming.buffer.next()? else { return Ok(None) };
-        // Each has an instant of its own: which was read first decides what a message is worth.
+        // Each value gets its own timestamp: the engine orders messages and replies by it.
         let now = clock::now();
         let received = match value {
             Resp::Push(values) => self.match_push(codec::parse_push(&values)),
@@ -167,7 +165,7 @@ impl Connection {
 
     /// Whether the channel is subscribed to, or about to be.
     fn listens(&self, channel: &[u8]) -> bool {
-        let is_pending = |it: &Expected| it.is_subscription_to(channel);
+        let is_pending = |it: &ExpectedReply| it.is_subscription_to(channel);
         let is_subscribed = lock(&self.channels).contains(&*String::from_utf8_lossy(channel));
         is_subscribed || lock(&self.expected).iter().any(is_pending)
     }
@@ -200,11 +198,11 @@ impl Connection {
         })
     }
 
-    /// Holds no lock: this wakes, and calls, code of others.
-    fn hand_out(&self, received: Received, now: Instant) {
+    /// Must be called without locks held, because it runs wakers and callbacks.
+    fn dispatch(&self, received: Received, now: Instant) {
         match received {
             Received::Reply(expected, reply) => {
-                if let (Expected::Batch(_), Err(fault)) = (&expected, &reply) {
+                if let (ExpectedReply::Batch(_), Err(fault)) = (&expected, &reply) {
                     lock(&self.outgoing).batch_failed(fault);
                 }
                 expected.fill(reply, now);
@@ -221,7 +219,7 @@ impl Connection {
     }
 }
 
-pub(super) fn is_passing(error: &io::Error) -> bool {
+pub(super) fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }
 

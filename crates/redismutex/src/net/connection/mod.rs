@@ -1,8 +1,6 @@
-//! One connection: requests go out, replies come back in order, messages come in between.
+//! One pipelined connection: replies arrive in request order, with pub/sub messages in between.
 //!
-//! It has no thread. The threads that wait take turns at reading it ([`ReadTurn`]), or the reactor
-//! reads it, or something outside that calls [`Connection::read_ready`] whenever there is something
-//! to read: an executor's reactor, an event loop.
+//! A connection has no thread of its own. [`ReadBy`] selects the reader.
 
 mod codec;
 mod incoming;
@@ -10,8 +8,8 @@ mod outgoing;
 mod read_turn;
 pub(super) mod stream;
 
-use self::incoming::{Incoming, is_passing};
-use self::outgoing::{Expected, Outgoing};
+use self::incoming::{Incoming, is_transient};
+use self::outgoing::{ExpectedReply, Outgoing};
 use self::read_turn::ReadTurn;
 use self::stream::Stream;
 use crate::sys::clock;
@@ -28,19 +26,19 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Waker};
 
-/// Who reads a connection.
+/// The current reader of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadBy {
     /// The reactor's thread.
     Reactor,
-    /// The threads that wait.
+    /// The blocked callers, in turns ([`ReadTurn`]).
     Waiters,
-    /// Something outside.
-    Others,
+    /// A tokio runtime or an event loop, which calls [`Connection::read_ready`].
+    External,
 }
 
-/// More than this is written at once, also where more is about to come.
-const WRITTEN_AT_ONCE_BYTES: usize = 4 * 1024;
+/// Pending output of this size is written without waiting for further requests.
+const FLUSH_THRESHOLD_BYTES: usize = 4 * 1024;
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOSED_BY_PEER: PollFlags = PollFlags::RDHUP;
@@ -54,30 +52,30 @@ pub(crate) struct Connection {
     id: ConnectionId,
     stream: Stream,
     outgoing: Mutex<Outgoing>,
-    expected: Mutex<VecDeque<Expected>>,
+    expected: Mutex<VecDeque<ExpectedReply>>,
     incoming: Mutex<Incoming>,
     turn: ReadTurn,
     read_by: AtomicU8,
-    /// Its greeting has succeeded: somebody may rely on it.
+    /// Whether the handshake has succeeded. From then on, the inbox is notified of a close.
     is_open: AtomicBool,
     is_closed: AtomicBool,
     pub(super) inbox: Arc<Inbox>,
     pub(super) last_reply: AtomicU64,
-    /// Channels on which messages come in.
+    /// The subscribed channels.
     pub(super) channels: Mutex<BTreeSet<Arc<str>>>,
-    /// Whether messages can come in at all.
+    /// Whether the connection uses RESP3, and so can receive pub/sub messages.
     pub(super) takes_messages: AtomicBool,
     pub(super) server: OnceLock<String>,
-    /// So it said when it was greeted.
+    /// Whether the handshake found that the server may have lost grants.
     pub(super) settles: AtomicBool,
     pub(super) facts: OnceLock<engine::ServerFacts>,
     pub(super) on_notice: OnceLock<OnNotice>,
-    /// The runtimes in which it is read.
+    /// The tokio runtimes that read this connection.
     #[cfg(feature = "tokio")]
     pub(crate) runtimes: Mutex<Vec<tokio::runtime::Id>>,
-    /// The last of them has ended, and the reactor reads it until another one comes.
+    /// Set when the last runtime has shut down. The reactor reads until another runtime appears.
     #[cfg(feature = "tokio")]
-    pub(crate) was_left: AtomicBool,
+    pub(crate) is_detached: AtomicBool,
 }
 
 impl Connection {
@@ -104,30 +102,29 @@ impl Connection {
             #[cfg(feature = "tokio")]
             runtimes: Mutex::default(),
             #[cfg(feature = "tokio")]
-            was_left: AtomicBool::new(false),
+            is_detached: AtomicBool::new(false),
         })
     }
 
     pub(crate) fn read_by(&self) -> ReadBy {
         match self.read_by.load(Ordering::Acquire) {
             it if it == ReadBy::Waiters as u8 => ReadBy::Waiters,
-            it if it == ReadBy::Others as u8 => ReadBy::Others,
+            it if it == ReadBy::External as u8 => ReadBy::External,
             _ => ReadBy::Reactor,
         }
     }
 
-    /// From now on it is read by `reader`. The reactor has to be told to look after a connection
-    /// that it had let go.
+    /// After a change back to the reactor, the caller must call `Reactor::watch` again.
     pub(crate) fn set_read_by(&self, reader: ReadBy) {
         self.read_by.store(reader as u8, Ordering::Release);
     }
 
-    /// The server has greeted it.
+    /// Marks the handshake as complete.
     pub(super) fn opened(&self) {
         self.is_open.store(true, Ordering::Release);
     }
 
-    /// What to do with messages that are not about locks. Settable once.
+    /// Sets the handler for messages that are not about locks. Only the first call has an effect.
     pub(super) fn on_notice(&self, call: impl Fn(&str) + Send + Sync + 'static) {
         let _ = self.on_notice.set(Box::new(call));
     }
@@ -136,40 +133,38 @@ impl Connection {
         lock(&self.outgoing).takes_batches = takes_batches;
     }
 
-    /// The socket, for a reactor to watch.
     pub(crate) fn socket(&self) -> BorrowedFd<'_> {
         self.stream.socket()
     }
 
-    /// Sends one command whose reply nobody wants.
+    /// Sends one command and discards the reply.
     pub(super) fn send_unread<W: AsRef<[u8]>>(&self, words: &[W]) {
-        self.write(&codec::pack(words), [Expected::Ignored]);
+        self.write(&codec::pack(words), [ExpectedReply::Ignored]);
     }
 
-    /// Sends one command.
     pub(crate) fn command<W: AsRef<[u8]>>(&self, words: &[W]) -> Reply {
         let (slot, reply) = Reply::new();
-        self.write(&codec::pack(words), [Expected::One(slot)]);
+        self.write(&codec::pack(words), [ExpectedReply::One(slot)]);
         reply
     }
 
-    fn write(&self, bytes: &[u8], expected: impl IntoIterator<Item = Expected>) {
+    fn write(&self, bytes: &[u8], expected: impl IntoIterator<Item = ExpectedReply>) {
         let mut outgoing = lock(&self.outgoing);
         if self.is_closed.load(Ordering::Acquire) {
             drop(outgoing);
             return expected.into_iter().for_each(|it| it.fill(Err(closed()), clock::now()));
         }
-        let mut line = lock(&self.expected);
-        let is_first = line.is_empty();
-        outgoing.close_batch(&mut line);
-        line.extend(expected);
-        drop(line);
+        let mut in_flight = lock(&self.expected);
+        let is_first = in_flight.is_empty();
+        outgoing.close_batch(&mut in_flight);
+        in_flight.extend(expected);
+        drop(in_flight);
         outgoing.pending.extend_from_slice(bytes);
         self.send_pending(outgoing, self.is_urgent(is_first));
     }
 
-    /// Whether a request is written at once, rather than with the next ones. `is_first`: no other
-    /// one waits for its reply.
+    /// Whether to write a request at once instead of coalescing it with later ones. `is_first`: no
+    /// other request is in flight.
     fn is_urgent(&self, is_first: bool) -> bool {
         is_first || self.read_by() == ReadBy::Waiters
     }
@@ -178,8 +173,8 @@ impl Connection {
         if outgoing.is_corked {
             return;
         }
-        if !is_urgent && outgoing.pending.len() < WRITTEN_AT_ONCE_BYTES {
-            // Whatever writes sends what has come together by then in one go.
+        if !is_urgent && outgoing.pending.len() < FLUSH_THRESHOLD_BYTES {
+            // The flusher sends all accumulated requests in one write.
             let flusher = outgoing.flusher.take();
             drop(outgoing);
             return flusher.into_iter().for_each(Waker::wake);
@@ -192,13 +187,13 @@ impl Connection {
         self.check(written);
     }
 
-    /// What `send` writes leaves in one piece.
+    /// Sends all requests that `send` makes in a single write.
     pub(crate) fn together<T>(&self, send: impl FnOnce() -> T) -> T {
         lock(&self.outgoing).is_corked = true;
         let value = send();
         lock(&self.outgoing).is_corked = false;
         if self.flush_now() {
-            // The rest is for whatever reads this connection.
+            // The reader of this connection writes the remainder.
             let flusher = lock(&self.outgoing).flusher.take();
             flusher.into_iter().for_each(Waker::wake);
         }
@@ -207,13 +202,13 @@ impl Connection {
 
     fn check(&self, written: io::Result<()>) {
         if let Err(error) = written
-            && !is_passing(&error)
+            && !is_transient(&error)
         {
             engine::Connection::close(self, &error.to_string());
         }
     }
 
-    /// Writes what could not be written before. Returns whether something is left.
+    /// Writes pending output. Returns whether any is left.
     pub(super) fn flush_now(&self) -> bool {
         let mut outgoing = lock(&self.outgoing);
         if outgoing.has_open_batch() {
@@ -235,7 +230,7 @@ impl Connection {
         self.flush_now()
     }
 
-    /// Whether a reply is missing.
+    /// Whether a request is in flight.
     pub(super) fn has_unread(&self) -> bool {
         !lock(&self.expected).is_empty()
     }
@@ -258,28 +253,28 @@ impl engine::Connection for Connection {
         self.facts.get().copied().unwrap_or_default()
     }
 
-    fn call(&self, script: Script, request: &Request, how: CallMode) -> Reply {
-        // A process that is subscribed has waited for a lock: its locks are contended.
+    fn call(&self, script: Script, request: &Request, mode: CallMode) -> Reply {
+        // A subscription shows that this process has waited, so its locks are contended.
         let may_hand_off = request.may_wake_another() && !lock(&self.channels).is_empty();
         let mut outgoing = lock(&self.outgoing);
         if self.is_closed() {
             return Reply::known(Err(closed()), clock::now());
         }
         let (slot, reply) = Reply::new();
-        let mut line = lock(&self.expected);
-        let is_urgent = self.is_urgent(line.is_empty());
-        let alone = match how == CallMode::MayBatch && outgoing.takes_batches && !is_urgent {
-            true => outgoing.add_to_batch((script, request), slot, &mut line),
+        let mut in_flight = lock(&self.expected);
+        let is_urgent = self.is_urgent(in_flight.is_empty());
+        let alone = match mode == CallMode::MayBatch && outgoing.takes_batches && !is_urgent {
+            true => outgoing.add_to_batch((script, request), slot, &mut in_flight),
             false => Some(slot),
         };
         if let Some(slot) = alone {
-            outgoing.close_batch(&mut line);
-            if codec::call(&mut outgoing.pending, script, request, how, may_hand_off) {
-                line.push_back(Expected::Ignored);
+            outgoing.close_batch(&mut in_flight);
+            if codec::call(&mut outgoing.pending, script, request, mode, may_hand_off) {
+                in_flight.push_back(ExpectedReply::Ignored);
             }
-            line.push_back(Expected::Script(slot, script));
+            in_flight.push_back(ExpectedReply::Script(slot, script));
         }
-        drop(line);
+        drop(in_flight);
         self.send_pending(outgoing, is_urgent);
         reply
     }
@@ -287,7 +282,7 @@ impl engine::Connection for Connection {
     fn send(&self, commands: &[RawCommand]) -> Vec<Reply> {
         let bytes: Vec<u8> = commands.iter().flat_map(|words| codec::pack(words)).collect();
         let (slots, replies): (Vec<_>, Vec<_>) = commands.iter().map(|_| Reply::new()).unzip();
-        self.write(&bytes, slots.into_iter().map(Expected::One));
+        self.write(&bytes, slots.into_iter().map(ExpectedReply::One));
         replies
     }
 
@@ -295,7 +290,7 @@ impl engine::Connection for Connection {
         let (slot, reply) = Reply::new();
         let verb: &[u8] = if channel.contains('{') { b"SSUBSCRIBE" } else { b"SUBSCRIBE" };
         let bytes = codec::pack(&[verb, channel.as_bytes()]);
-        self.write(&bytes, [Expected::Subscription(slot, channel.into())]);
+        self.write(&bytes, [ExpectedReply::Subscription(slot, channel.into())]);
         reply
     }
 
@@ -321,7 +316,7 @@ impl engine::Connection for Connection {
             outgoing.close_batch(&mut expected);
             std::mem::take(&mut *expected)
         };
-        // What can still be written goes out: a release may be the last thing that was asked.
+        // Pending output may end with a release, so try to send it.
         let _ = self.stream.write(&mut outgoing.pending);
         let flusher = outgoing.flusher.take();
         drop(outgoing);
@@ -349,8 +344,8 @@ impl engine::Connection for Connection {
         let takes_turns = match self.read_by() {
             ReadBy::Reactor => return,
             ReadBy::Waiters => true,
-            // Its runtime may be busy with something else.
-            ReadBy::Others => false,
+            // The runtime may be too busy to read.
+            ReadBy::External => false,
         };
         if !self.has_unread() || takes_turns && !self.turn.take_if_idle() {
             return;
@@ -358,7 +353,7 @@ impl engine::Connection for Connection {
         self.flush_now();
         while self.read_ready().is_ok_and(|is_drained| !is_drained) {}
         if takes_turns {
-            self.turn.give_back();
+            self.turn.release();
             self.turn.wake_next();
         }
     }
@@ -376,13 +371,13 @@ impl Source for Connection {
         match self.read_by() {
             ReadBy::Reactor if self.flush_now() => Some(PollFlags::IN | PollFlags::OUT),
             ReadBy::Reactor => Some(PollFlags::IN),
-            // Nobody waits for what the background has asked over it.
+            // No blocked caller would read the replies to background requests.
             ReadBy::Waiters if self.has_unread() && self.turn.is_idle() => {
                 Some(PollFlags::IN | CLOSED_BY_PEER)
             }
-            // Perhaps nobody waits, and nobody would notice that the server closed it.
+            // Without a blocked caller, a close by the server would go unnoticed.
             ReadBy::Waiters => Some(CLOSED_BY_PEER),
-            ReadBy::Others => None,
+            ReadBy::External => None,
         }
     }
 
@@ -390,10 +385,10 @@ impl Source for Connection {
         match self.read_by() {
             ReadBy::Reactor => while self.read_ready().is_ok_and(|is_drained| !is_drained) {},
             ReadBy::Waiters if self.has_unread() => engine::Connection::read_if_idle(self),
-            // There may have been a reply, which the thread that waited for it has read meanwhile.
+            // A blocked caller has already read the reply that caused this event.
             ReadBy::Waiters if events == PollFlags::IN => {}
             ReadBy::Waiters => engine::Connection::close(self, "the server closed it"),
-            ReadBy::Others => {}
+            ReadBy::External => {}
         }
     }
 }

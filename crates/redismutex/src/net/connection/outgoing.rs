@@ -1,4 +1,4 @@
-//! The requests of a connection that are not written yet, and the replies that it expects.
+//! The write buffer of a connection, and the replies that its requests expect.
 
 use super::codec;
 use redismutex_core::Instant;
@@ -11,18 +11,17 @@ use std::task::Waker;
 /// Fewer acquires are sent one by one: a batch would save little.
 const MIN_LOCKS_IN_BATCH: usize = 4;
 
-/// What a reply is for.
-pub(super) enum Expected {
-    /// It is discarded.
+/// The receiver of the reply to one request in flight.
+pub(super) enum ExpectedReply {
     Ignored,
     One(ReplySlot),
     Script(ReplySlot, Script),
-    /// To this channel. Answered by a message instead of a reply, unless it is refused.
+    /// The server confirms a subscription with a push, and refuses it with an error reply.
     Subscription(ReplySlot, Arc<str>),
     Batch(Vec<ReplySlot>),
 }
 
-impl Expected {
+impl ExpectedReply {
     /// Whether `reply` can be the reply to this request. RESP has no request ids, so its shape is
     /// the only evidence that replies and requests are still in step.
     pub(super) fn fits(&self, reply: &Value) -> bool {
@@ -45,7 +44,7 @@ impl Expected {
         matches!(self, Self::Subscription(_, own) if own.as_bytes() == channel)
     }
 
-    /// Hands the reply to the callers that wait for it, and wakes them.
+    /// Delivers the reply and wakes its receivers.
     pub(super) fn fill(self, reply: Result<Value, Fault>, read: Instant) {
         match self {
             Self::Ignored => {}
@@ -64,13 +63,13 @@ impl Expected {
 #[derive(Default)]
 pub(super) struct Outgoing {
     pub(super) pending: Vec<u8>,
-    /// Wakes the task that writes when the socket takes more.
+    /// Wakes the task that flushes `pending`.
     pub(super) flusher: Option<Waker>,
-    /// More is about to come: nothing is written yet.
+    /// Holds back writes while a caller queues several requests.
     pub(super) is_corked: bool,
     pub(super) takes_batches: bool,
     has_sent_batch_script: bool,
-    /// The acquires that follow `pending`, and the places for their replies.
+    /// The acquires that follow `pending`, and the slots for their replies.
     batch: Batch,
     slots: Vec<ReplySlot>,
 }
@@ -81,7 +80,7 @@ impl Outgoing {
         &mut self,
         (script, request): (Script, &Request),
         slot: ReplySlot,
-        expected: &mut VecDeque<Expected>,
+        expected: &mut VecDeque<ExpectedReply>,
     ) -> Option<ReplySlot> {
         if !self.batch.add(script, request) {
             self.close_batch(expected);
@@ -99,7 +98,7 @@ impl Outgoing {
 
     /// Encodes the open batch. Must precede any other request: a release that overtook its acquire
     /// would leave the lock taken.
-    pub(super) fn close_batch(&mut self, expected: &mut VecDeque<Expected>) {
+    pub(super) fn close_batch(&mut self, expected: &mut VecDeque<ExpectedReply>) {
         if !self.has_open_batch() {
             return;
         }
@@ -107,16 +106,16 @@ impl Outgoing {
         if slots.len() < MIN_LOCKS_IN_BATCH {
             for ((script, request), slot) in batch.requests().iter().zip(slots) {
                 codec::call(&mut self.pending, *script, request, CallMode::ByDigest, false);
-                expected.push_back(Expected::Script(slot, *script));
+                expected.push_back(ExpectedReply::Script(slot, *script));
             }
             return;
         }
         let in_full = !std::mem::replace(&mut self.has_sent_batch_script, true);
         codec::batch(&mut self.pending, &batch, in_full);
-        expected.push_back(Expected::Batch(slots));
+        expected.push_back(ExpectedReply::Batch(slots));
     }
 
-    /// The server has refused a batch.
+    /// Resends the script with the next batch, or disables batching after a permanent error.
     pub(super) fn batch_failed(&mut self, fault: &Fault) {
         self.has_sent_batch_script = false;
         self.takes_batches &= fault.may_pass() || fault.kind == FaultKind::NoScript;

@@ -1,9 +1,8 @@
 //! Decides which of the waiting threads reads a shared connection.
 //!
-//! Threads that wait on one connection share it: one reads for all, the others are parked and woken
-//! when their reply or message is there. A thread that stops waiting while nobody reads wakes the
-//! next one, so there is a reader while anybody waits. With one thread there is no hand-over, and
-//! no second thread between the caller and the socket.
+//! One thread reads for all, and the others are parked until their reply or message arrives. A
+//! departing reader wakes a successor, so there is a reader as long as any thread waits. A single
+//! thread reads the socket directly.
 
 use crate::sys::thread_waker::ThreadWaker;
 use redismutex_core::engine::lock;
@@ -15,12 +14,12 @@ struct State {
     parked: Vec<Arc<ThreadWaker>>,
 }
 
-/// The turn to read one connection.
+/// The exclusive right to read one connection.
 #[derive(Default)]
 pub(super) struct ReadTurn(Mutex<State>);
 
 impl ReadTurn {
-    /// Takes the turn, or lines up for it.
+    /// Returns whether this thread got the turn. If not, the thread is queued.
     pub(super) fn take(&self, me: &Arc<ThreadWaker>) -> bool {
         let mut state = lock(&self.0);
         if !state.is_taken {
@@ -33,13 +32,12 @@ impl ReadTurn {
         false
     }
 
-    /// Whether nobody has the turn, and nobody wants it.
+    /// Whether no thread holds or awaits the turn.
     pub(super) fn is_idle(&self) -> bool {
         let state = lock(&self.0);
         !state.is_taken && state.parked.is_empty()
     }
 
-    /// Takes the turn if nobody wants it.
     pub(super) fn take_if_idle(&self) -> bool {
         let mut state = lock(&self.0);
         let is_idle = !state.is_taken && state.parked.is_empty();
@@ -47,18 +45,17 @@ impl ReadTurn {
         is_idle
     }
 
-    /// Gives the turn back. A thread that lined up meanwhile takes it.
-    pub(super) fn give_back(&self) {
+    pub(super) fn release(&self) {
         lock(&self.0).is_taken = false;
     }
 
-    /// Stops waiting. Where nobody reads now, the next in line is woken to do it.
+    /// Removes this thread from the queue, and wakes a successor if the turn is free.
     pub(super) fn leave(&self, me: &Arc<ThreadWaker>) {
         lock(&self.0).parked.retain(|waker| !Arc::ptr_eq(waker, me));
         self.wake_next();
     }
 
-    /// Wakes the next in line where nobody reads.
+    /// Wakes one queued thread if the turn is free.
     pub(super) fn wake_next(&self) {
         let mut state = lock(&self.0);
         if !state.is_taken
@@ -69,7 +66,7 @@ impl ReadTurn {
         }
     }
 
-    /// Wakes everybody: the connection has ended.
+    /// Called when the connection closes.
     pub(super) fn wake_all(&self) {
         let parked = std::mem::take(&mut lock(&self.0).parked);
         parked.iter().for_each(|waker| waker.unpark());

@@ -1,4 +1,4 @@
-//! A socket, of whatever family, with or without encryption.
+//! A TCP or unix socket, with or without TLS.
 
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown};
@@ -6,14 +6,13 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-/// A server that has gone away is an error, and no signal that ends the program.
+/// A closed peer must cause an error, not `SIGPIPE`.
 #[cfg(not(target_vendor = "apple"))]
 const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
-/// There the socket itself is told.
+/// Apple's systems use the socket option `SO_NOSIGPIPE` instead.
 #[cfg(target_vendor = "apple")]
 const NO_SIGNAL: SendFlags = SendFlags::empty();
 
-/// A connected socket.
 pub(crate) struct Socket(OwnedFd);
 
 impl Socket {
@@ -30,7 +29,7 @@ impl AsFd for Socket {
     }
 }
 
-/// Reads from a socket: whether it may block for as long as the socket's time limit says.
+/// Reads with the given flags, which decide whether a read may block.
 struct Reader<'a>(&'a Socket, RecvFlags);
 
 impl Read for Reader<'_> {
@@ -39,7 +38,7 @@ impl Read for Reader<'_> {
     }
 }
 
-/// Never blocks: what does not go now is kept by the caller.
+/// Never blocks. The caller keeps any unwritten bytes.
 impl Write for &Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Ok(send(&self.0, bytes, SendFlags::DONTWAIT | NO_SIGNAL)?)
@@ -50,8 +49,7 @@ impl Write for &Socket {
     }
 }
 
-/// A socket and the encryption on it. Reading and writing may go on at the same time in two
-/// threads.
+/// A socket with optional TLS. One thread may read while another writes.
 pub(crate) struct Stream {
     socket: Socket,
     #[cfg(feature = "tls-rustls")]
@@ -76,12 +74,11 @@ impl Stream {
         self.socket.as_fd()
     }
 
-    /// How long a read that may block does.
     pub(crate) fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         Ok(set_socket_timeout(&self.socket.0, Timeout::Recv, Some(timeout))?)
     }
 
-    /// An error means that it is closed already.
+    /// Ignores errors, which mean that the socket is already closed.
     pub(crate) fn shut_down(&self) {
         let _ = shutdown(&self.socket.0, Shutdown::Both);
     }
@@ -97,7 +94,7 @@ impl Stream {
         reader.read(buffer)
     }
 
-    /// Writes as much as goes now, from the front of `pending`.
+    /// Writes and removes as much of `pending` as the socket accepts without blocking.
     pub(crate) fn write(&self, pending: &mut Vec<u8>) -> io::Result<()> {
         #[cfg(feature = "tls-rustls")]
         if let Some(tls) = &self.tls {
@@ -113,7 +110,7 @@ impl Stream {
         false
     }
 
-    /// Whether something is waiting to be written that the caller does not see.
+    /// Whether the TLS session has buffered output.
     pub(crate) fn has_backlog(&self) -> bool {
         #[cfg(feature = "tls-rustls")]
         if let Some(tls) = &self.tls {

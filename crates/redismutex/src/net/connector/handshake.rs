@@ -1,6 +1,6 @@
 //! The handshake: log in, and find out which server this is and what it supports.
 
-use crate::net::config::{Address, Login, Place};
+use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
 use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
 use redismutex_core::protocol::settling::{self, ERA, info_field};
@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How much the handshake asks. Some proxies close the connection at a command that they do not
-/// know; the next variant is for them.
+/// Which commands the handshake sends. Some proxies close the connection at an unknown command, and
+/// need a lower level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HandshakeLevel {
-    /// Everything, over the newest protocol.
+    /// All commands, over RESP3.
     Full,
     /// Without HELLO, for old servers.
     Plain,
@@ -22,16 +22,16 @@ pub(crate) enum HandshakeLevel {
     Bare,
 }
 
-/// Greets a server.
-pub(crate) async fn greet(
+/// Runs the handshake, and records the results in `connection`.
+pub(crate) async fn run(
     connection: &Arc<Connection>,
     address: &Address,
     login: &Login,
-    opening: &ConnectOptions,
+    options: &ConnectOptions,
     level: HandshakeLevel,
 ) -> Result<(), Fault> {
     let is_plain = level != HandshakeLevel::Full;
-    let Introduced { role, is_standalone } = introduce(connection, login, is_plain).await?;
+    let HelloInfo { role, is_standalone } = authenticate(connection, login, is_plain).await?;
     let database = address.access.database.to_string();
     let select = (address.access.database != 0).then(|| connection.command(&["SELECT", &database]));
     if level == HandshakeLevel::Bare {
@@ -49,18 +49,17 @@ pub(crate) async fn greet(
     });
     let asks_role = role.is_none() && !may_be_replica;
     let asked_role = asks_role.then(|| connection.command(&["ROLE"]));
-    let may_batch = is_standalone && opening.lane == Lane::Callers;
+    let may_batch = is_standalone && options.lane == Lane::Callers;
     let client = may_batch.then(|| connection.command(&["CLIENT", "INFO"]));
-    if opening.lane == Lane::Callers {
-        // Loaded beforehand, a script costs no second request at its first use. Not being allowed
-        // to is fine.
+    if options.lane == Lane::Callers {
+        // Preloading saves a `NOSCRIPT` round trip at first use. A refusal is harmless.
         for script in [Script::Acquire, Script::Renew, Script::Release] {
             connection.send_unread(&["SCRIPT", "LOAD", script.source()]);
         }
     }
     let mut subscriptions = Vec::new();
     if connection.takes_messages() {
-        subscriptions.extend(opening.channels.iter().map(|channel| connection.subscribe(channel)));
+        subscriptions.extend(options.channels.iter().map(|channel| connection.subscribe(channel)));
     }
     if let Some(select) = select {
         sent(select).await?;
@@ -80,12 +79,12 @@ pub(crate) async fn greet(
         Some(_) => return Err(Fault::of_server("READONLY it says that it is a replica")),
     }
     if let Some(client) = client {
-        // Batches only save time, so any error will do as a refusal.
+        // Batching is only an optimisation, so any error just disables it.
         let client = sent(client).await.ok().and_then(|it| text(&it)).unwrap_or_default();
-        connection.set_takes_batches(is_direct(connection, &address.place, &client));
+        connection.set_takes_batches(is_direct(connection, &address.endpoint, &client));
     }
     for subscription in subscriptions {
-        // If it is refused, the next waiter subscribes again.
+        // After a refusal, the next waiter subscribes again.
         drop(sent(subscription).await);
     }
     match connection.is_closed() {
@@ -94,8 +93,8 @@ pub(crate) async fn greet(
     }
 }
 
-/// Reads which run of the server this is, and whether it may have forgotten grants. `history`: the
-/// replies to INFO replication, to GET of the era record and to CONFIG GET.
+/// Records the server's run id, and whether the server may have lost grants. `history` has the
+/// replies to `INFO replication`, `GET` of the era record and `CONFIG GET`.
 async fn identify(
     connection: &Connection,
     server: Reply,
@@ -118,11 +117,11 @@ async fn identify(
             (Some(Value::Bytes(era)), Some((now_us, uptime))) => {
                 settling::may_have_forgotten(&era, now_us, uptime, history)
             }
-            // Without the server's clock only a script can tell whether the pause is over.
+            // Without the server's clock, only a script can decide whether settling is over.
             (era, _) => matches!(era, Some(Value::Bytes(_))),
         };
         connection.settles.store(settles, Ordering::Release);
-        // Managed servers refuse CONFIG in many words, and their replicas are read-only.
+        // Managed servers refuse `CONFIG` with various errors, and their replicas are read-only.
         let read_only = match sent(read_only).await {
             Err(fault) if &*fault.code == "BUSY" => return Err(fault),
             reply => reply.ok().and_then(|reply| text(field(&reply, "slave-read-only")?)),
@@ -136,37 +135,37 @@ async fn identify(
 /// Whether the server's reply to CLIENT INFO describes our own socket, so that no proxy is in
 /// between. A proxy that shards sends a script to the server of its first key: the other locks of a
 /// batch would be taken on the wrong one.
-fn is_direct(connection: &Connection, place: &Place, client: &str) -> bool {
+fn is_direct(connection: &Connection, endpoint: &Endpoint, client: &str) -> bool {
     let seen = client.split(' ').find_map(|field| field.strip_prefix("addr=")?.rsplit_once(':'));
-    seen.is_some_and(|(host, port)| match place {
+    seen.is_some_and(|(host, port)| match endpoint {
         // Valkey 9 writes `[/path:0]:0`.
-        Place::Unix(path) => {
+        Endpoint::Unix(path) => {
             path.as_os_str() == host.trim_start_matches('[').trim_end_matches(":0]")
         }
         // Not the host: address translation changes it, and usually keeps the port.
-        Place::Tcp(_) => rustix::net::getsockname(connection.socket())
+        Endpoint::Tcp(_) => rustix::net::getsockname(connection.socket())
             .and_then(SocketAddr::try_from)
             .is_ok_and(|own| port.parse() == Ok(own.port())),
     })
 }
 
-/// What an introduction brought to light.
+/// The facts from the reply to `HELLO`.
 #[derive(Default)]
-pub(crate) struct Introduced {
-    /// What the server is, where it says so.
+pub(crate) struct HelloInfo {
     pub(crate) role: Option<String>,
-    /// It says that it is Redis or Valkey, and not part of a cluster.
+    /// Whether the server is Redis or Valkey, and not part of a cluster.
     is_standalone: bool,
 }
 
 /// Logs in. The error holds no password, though a proxy may quote the command that it rejects.
-pub(crate) async fn introduce(
+pub(crate) async fn authenticate(
     connection: &Connection,
     login: &Login,
-    plainly: bool,
-) -> Result<Introduced, Fault> {
-    negotiate(connection, login, plainly).await.map_err(|mut fault| {
-        // A prefix, because a long token is quoted in part. A few letters occur in any text.
+    skip_hello: bool,
+) -> Result<HelloInfo, Fault> {
+    negotiate(connection, login, skip_hello).await.map_err(|mut fault| {
+        // Matches a prefix, because long tokens are quoted in part. Very short passwords would
+        // match unrelated text.
         let password =
             login.password.as_deref().filter(|it| it.len() > 3 && !fault.is_of_the_login());
         let quoted = password.and_then(|it| fault.message.find(it.get(..8).unwrap_or(it)));
@@ -182,10 +181,10 @@ pub(crate) async fn introduce(
 async fn negotiate(
     connection: &Connection,
     login: &Login,
-    plainly: bool,
-) -> Result<Introduced, Fault> {
+    skip_hello: bool,
+) -> Result<HelloInfo, Fault> {
     let auth = login.auth();
-    if !plainly {
+    if !skip_hello {
         let mut hello = vec!["HELLO", "3"];
         if let Some((user, password)) = auth {
             hello.extend(["AUTH", user.unwrap_or("default"), password]);
@@ -198,7 +197,7 @@ async fn negotiate(
                     ["role", "server", "mode"].map(|name| field(&reply, name).and_then(text));
                 let is_standalone = matches!(server.as_deref(), Some("redis" | "valkey"))
                     && mode.as_deref() == Some("standalone");
-                return Ok(Introduced { role, is_standalone });
+                return Ok(HelloInfo { role, is_standalone });
             }
             // A proxy may know AUTH, and not the login inside HELLO.
             Err(fault) if &*fault.code == "NOAUTH" => {}
@@ -213,7 +212,7 @@ async fn negotiate(
     match log_in(connection, &words).await {
         // PING may be refused: it was only sent to get a reply.
         Err(fault) if auth.is_some() || matches!(&*fault.code, "" | "NOAUTH") => Err(fault),
-        _ => Ok(Introduced::default()),
+        _ => Ok(HelloInfo::default()),
     }
 }
 
@@ -234,14 +233,14 @@ async fn log_in(connection: &Connection, words: &[&str]) -> Result<Value, Fault>
 
 /// Adds the remedy for a TLS port, which answers plain text with silence, an alert or a reset.
 pub(crate) fn suggest_tls(fault: Fault, peer: &Connection, to: &Address, scheme: &str) -> Fault {
-    if peer.has_replied() || to.access.tls.is_some() || matches!(to.place, Place::Unix(_)) {
+    if peer.has_replied() || to.access.tls.is_some() || matches!(to.endpoint, Endpoint::Unix(_)) {
         return fault;
     }
     let message = format!("{fault}; if this port expects TLS, write {scheme}:// in the URL");
     Fault { message, ..fault }
 }
 
-/// The reply to HELLO is a map.
+/// Looks up `name` in a map reply, such as the reply to `HELLO`.
 fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
     let mut pairs = reply.list()?.chunks_exact(2);
     pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
@@ -251,7 +250,7 @@ pub(crate) fn text(value: &Value) -> Option<String> {
     Some(String::from_utf8_lossy(value.bytes()?).into_owned())
 }
 
-/// Nothing that is said in the greeting has to be undone, so silence means that nothing was sent.
+/// Awaits a reply. Handshake commands never need undoing, so an unknown outcome counts as not sent.
 pub(crate) async fn sent(reply: Reply) -> Result<Value, Fault> {
     reply.await.0.map_err(|fault| match fault.kind {
         FaultKind::Unknown => Fault::not_sent(fault.message),
@@ -259,10 +258,10 @@ pub(crate) async fn sent(reply: Reply) -> Result<Value, Fault> {
     })
 }
 
-/// The reply to a command that a server may lack; `None` if it does.
+/// Awaits the reply to an optional command. `None` if the server refuses the command.
 ///
 /// # Errors
-/// A failure that may pass. It says nothing about the command, so the greeting has to be repeated.
+/// A transient failure, after which the handshake has to be repeated.
 pub(crate) async fn optional(reply: Reply) -> Result<Option<Value>, Fault> {
     unless_refused(sent(reply).await)
 }

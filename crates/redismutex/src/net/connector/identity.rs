@@ -1,11 +1,11 @@
 //! Checks that a learned address leads to the server that it was announced for.
 //!
-//! Addresses change hands, as those of pods do, and mean different hosts on the two sides of a NAT.
+//! Addresses are reused, for example by pods, and mean different hosts on the two sides of a NAT.
 //! The hosts of the URL define which deployment is meant.
 
 use super::handshake::optional_text;
 use super::warnings::Warnings;
-use crate::net::config::{Address, HostPort, Place};
+use crate::net::config::{Address, Endpoint, HostPort};
 use crate::net::connection::Connection;
 use redismutex_core::engine::{Connection as _, lock};
 use redismutex_core::protocol::Fault;
@@ -15,17 +15,17 @@ use std::sync::Mutex;
 const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another cluster at an \
                            announced address is not noticed and may grant a lock twice";
 
-/// What the server at an address has to be.
-pub(crate) enum Identity<'a> {
+/// The server that is expected at an address.
+pub(crate) enum ExpectedServer<'a> {
     /// Any server: the URL names the address.
     Any,
     /// The primary that the Sentinels name.
     Primary(PrimaryIds),
     /// A node of this cluster.
-    Node(&'a Members),
+    Node(&'a ClusterMembers),
 }
 
-impl Identity<'_> {
+impl ExpectedServer<'_> {
     pub(crate) async fn verify(
         &self,
         connection: &Connection,
@@ -49,7 +49,8 @@ impl Identity<'_> {
         }
     }
 
-    /// Who announced the address, and the settings that change it; `None` if the URL names it.
+    /// A hint about the source of an announced address, for error messages. `None` if the URL names
+    /// the address.
     pub(crate) fn origin(&self, address: &Address) -> Option<&'static str> {
         match self {
             Self::Primary(_) => Some(
@@ -65,9 +66,10 @@ impl Identity<'_> {
     }
 }
 
-/// What identifies a primary that Sentinels monitor.
+/// The ids that identify a primary that Sentinels monitor.
 pub(crate) struct PrimaryIds {
-    /// Its run id according to each Sentinel. Empty from a failover until their next INFO.
+    /// The primary's run id according to each Sentinel. Empty from a failover until the next
+    /// `INFO`.
     pub(crate) run_ids: Vec<String>,
     pub(crate) sentinel_ids: Vec<String>,
 }
@@ -94,26 +96,28 @@ impl PrimaryIds {
 }
 
 /// The nodes of a cluster.
-pub(crate) struct Members {
+pub(crate) struct ClusterMembers {
     seeds: Vec<HostPort>,
-    known: Mutex<Known>,
+    known: Mutex<KnownNodes>,
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownNodes {
     /// The node ids in the last reply to CLUSTER NODES from a member.
     ids: BTreeSet<String>,
-    /// The seeds that were members when they were last connected to.
+    /// The seeds that were members at their last connection.
     seeds: Vec<HostPort>,
 }
 
-impl Members {
+impl ClusterMembers {
     pub(crate) fn new(seeds: Vec<HostPort>) -> Self {
         Self { seeds, known: Mutex::default() }
     }
 
     fn seed_at(&self, address: &Address) -> Option<&HostPort> {
-        self.seeds.iter().find(|seed| matches!(&address.place, Place::Tcp(host) if host == *seed))
+        self.seeds
+            .iter()
+            .find(|seed| matches!(&address.endpoint, Endpoint::Tcp(host) if host == *seed))
     }
 
     async fn verify(
@@ -138,20 +142,20 @@ impl Members {
 
     /// Whether the server that answered CLUSTER NODES with `nodes` is a member.
     ///
-    /// It has to list another known node. Its own id would not do: a new node has one that is not
-    /// known yet, and a node keeps its id when it is reset and joins another cluster.
-    /// Another cluster takes over only when no seed is left in the known one.
+    /// A member must list another known node. The node's own id is no evidence: a new node has an
+    /// unknown id, and a reset node keeps its id in another cluster. Another cluster replaces the
+    /// known one only when no seed is left in the known one.
     fn admit(&self, nodes: &str, seed: Option<&HostPort>) -> bool {
         // <id> <address> <flags> <primary> <ping> <pong> <epoch> <link> <slots>...
         let nodes: Vec<Vec<_>> = nodes.lines().map(|line| line.split(' ').collect()).collect();
         let has_slots = nodes.iter().any(|node| node.len() > 8);
-        let Known { ids, seeds } = &mut *lock(&self.known);
+        let KnownNodes { ids, seeds } = &mut *lock(&self.known);
         let is_known = |node: &Vec<&str>| {
             let is_itself = node.get(2).is_some_and(|flags| flags.contains("myself"));
             ids.contains(node[0]) && (!is_itself || ids.len() == 1)
         };
         seeds.retain(|other| Some(other) != seed);
-        // A seed that was reset knows no slots: it grants nothing, and replaces no cluster.
+        // A reset seed has no slots, so it grants nothing and must not replace the known cluster.
         let is_reset = !nodes.is_empty() && !has_slots;
         let is_member = ids.is_empty()
             || nodes.iter().any(is_known)
@@ -176,7 +180,7 @@ mod tests {
 
     #[test]
     fn node_is_a_member_if_it_lists_another_member() {
-        let members = Members::new(Vec::new());
+        let members = ClusterMembers::new(Vec::new());
         let seeds = [1, 2].map(|port| HostPort { host: "h".into(), port });
         let [one, two] = seeds.each_ref().map(Some);
         assert!(members.admit(&nodes(&["a"]), one));

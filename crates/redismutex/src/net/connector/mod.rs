@@ -9,10 +9,10 @@ mod socket;
 pub(crate) mod warnings;
 
 use self::warnings::Warnings;
-use super::config::{Address, HostPort, Login, Place};
+use super::config::{Address, Endpoint, HostPort, Login};
 use super::connection::Connection;
 use super::connection::stream::Stream;
-use super::oneshot::Cell;
+use super::oneshot::Oneshot;
 use crate::sys::clock;
 use crate::sys::pacing::Pacing;
 use crate::sys::reactor::Reactor;
@@ -31,19 +31,17 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
-/// How long looking up a name may take.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the credentials callback may take.
 const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connects to servers.
+/// The threads and shared state that a connection attempt needs.
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(crate) reactor: Reactor,
     pub(crate) timer: Timer,
     pub(super) pacing: Arc<Pacing>,
     pub(super) warnings: Arc<Warnings>,
-    /// What the attempt to connect is waiting for.
+    /// The current step of the attempt, for error messages.
     pub(crate) step: Arc<Mutex<String>>,
 }
 
@@ -54,23 +52,22 @@ impl Connector {
         Self { reactor, timer, pacing, warnings, step: Arc::default() }
     }
 
-    pub(super) fn begins(&self, step: &str) {
+    pub(super) fn set_step(&self, step: &str) {
         step.clone_into(&mut lock(&self.step));
     }
 
-    /// A connection that was not greeted yet, read by the reactor. It ends with the second value,
-    /// unless that is emptied.
+    /// Opens a connection without a handshake, read by the reactor.
     pub(super) async fn connect(
         &self,
-        place: &SockAddr,
+        socket_addr: &SockAddr,
         address: &Address,
         inbox: &Arc<Inbox>,
-    ) -> Result<(Arc<Connection>, Unfinished), Fault> {
-        let socket = self.socket(place, address).await?;
+    ) -> Result<(Arc<Connection>, CloseOnDrop), Fault> {
+        let socket = self.socket(socket_addr, address).await?;
         let stream = self.encrypt(socket, address).await?;
         let connection = Connection::new(stream, inbox.clone());
         self.reactor.watch(connection.clone());
-        Ok((connection.clone(), Unfinished(Some(connection))))
+        Ok((connection.clone(), CloseOnDrop(Some(connection))))
     }
 
     pub(super) async fn within<T>(
@@ -89,16 +86,16 @@ impl Connector {
         .await
     }
 
-    /// Runs code that may block on a thread of its own, and waits no longer than `limit` for it.
-    async fn elsewhere<T: Send + 'static>(
+    /// Runs blocking code on a new thread, and waits at most `limit` for the result.
+    async fn run_blocking<T: Send + 'static>(
         &self,
         address: &Address,
         what: &str,
         limit: Duration,
         run: impl FnOnce() -> Result<T, String> + Send + 'static,
     ) -> Result<T, Fault> {
-        self.begins(what);
-        let cell = Cell::new();
+        self.set_step(what);
+        let cell = Oneshot::new();
         let put = cell.clone();
         let thread = std::thread::Builder::new().name("redismutex-helper".into());
         let spawned = thread.spawn(move || {
@@ -117,39 +114,42 @@ impl Connector {
             return Ok(address.access.login.clone());
         }
         let access = address.access.clone();
-        self.elsewhere(address, "the credentials", CREDENTIALS_TIMEOUT, move || access.login())
+        self.run_blocking(address, "the credentials", CREDENTIALS_TIMEOUT, move || access.login())
             .await
     }
 
-    pub(super) async fn places(&self, address: &Address) -> Result<Vec<SockAddr>, Fault> {
-        let HostPort { host, port } = match &address.place {
-            Place::Unix(path) => {
-                let place = SockAddr::unix(path).map_err(|error| unreachable(address, error))?;
-                return Ok(vec![place]);
+    pub(super) async fn resolve(&self, address: &Address) -> Result<Vec<SockAddr>, Fault> {
+        let HostPort { host, port } = match &address.endpoint {
+            Endpoint::Unix(path) => {
+                let socket_addr =
+                    SockAddr::unix(path).map_err(|error| unreachable(address, error))?;
+                return Ok(vec![socket_addr]);
             }
-            Place::Tcp(host) => host.clone(),
+            Endpoint::Tcp(host) => host.clone(),
         };
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, port).into()]);
         }
         let name = format!("looking up the name {host}");
         let look_up = move || match (&*host, port).to_socket_addrs() {
-            Ok(places) => Ok(places.map(SockAddr::from).collect()),
+            Ok(socket_addrs) => Ok(socket_addrs.map(SockAddr::from).collect()),
             Err(error) => Err(error.to_string()),
         };
-        self.elsewhere(address, &name, LOOKUP_TIMEOUT, look_up).await
+        self.run_blocking(address, &name, LOOKUP_TIMEOUT, look_up).await
     }
 
     #[cfg(feature = "tls-rustls")]
     async fn encrypt(&self, socket: OwnedFd, address: &Address) -> Result<Stream, Fault> {
-        let (Place::Tcp(HostPort { host, .. }), Some(tls)) = (&address.place, &address.access.tls)
+        let (Endpoint::Tcp(HostPort { host, .. }), Some(tls)) =
+            (&address.endpoint, &address.access.tls)
         else {
             return Ok(Stream::plain(socket));
         };
         // Certificates are read from files, which may be slow.
         let (host, tls) = (host.clone(), tls.clone());
         let session = move || crate::net::tls::Session::new(&host, &tls);
-        let session = self.elsewhere(address, "the certificates", LOOKUP_TIMEOUT, session).await?;
+        let session =
+            self.run_blocking(address, "the certificates", LOOKUP_TIMEOUT, session).await?;
         Ok(Stream::encrypted(socket, session))
     }
 
@@ -163,13 +163,13 @@ pub(super) fn unreachable(address: &Address, why: impl std::fmt::Display) -> Fau
     Fault::not_sent(format!("no connection to {address}: {why}"))
 }
 
-/// A connection in the middle of its greeting. Dropped, it ends.
-pub(super) struct Unfinished(pub(super) Option<Arc<Connection>>);
+/// Closes the connection on drop, unless set to `None` after a successful handshake.
+pub(super) struct CloseOnDrop(pub(super) Option<Arc<Connection>>);
 
-impl Drop for Unfinished {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         if let Some(connection) = &self.0 {
-            connection.close("its greeting did not succeed");
+            connection.close("its handshake failed");
         }
     }
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// How long one address may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause before a server whose backlog is full is tried again.
+/// The pause before retrying a server whose listen backlog is full.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Data that a peer has not acknowledged for this long ends the connection.
@@ -26,43 +26,46 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 const UNACKNOWLEDGED_TIMEOUT_MS: u32 = 5_000;
 
 impl Connector {
-    /// A socket that is connected to `place`.
     pub(super) async fn socket(
         &self,
-        place: &SockAddr,
+        socket_addr: &SockAddr,
         address: &Address,
     ) -> Result<OwnedFd, Fault> {
         let fail = |error: io::Error| unreachable(address, error);
-        let socket = Socket::new(place.domain(), Type::STREAM, None).map_err(fail)?;
+        let socket = Socket::new(socket_addr.domain(), Type::STREAM, None).map_err(fail)?;
         socket.set_nonblocking(true).map_err(fail)?;
-        let dialling = Arc::new(Dialling { socket, waker: Mutex::default() });
-        let connected = self.within(CONNECT_TIMEOUT, self.connected(&dialling, place)).await;
+        let pending = Arc::new(PendingSocket { socket, waker: Mutex::default() });
+        let connected = self.within(CONNECT_TIMEOUT, self.connected(&pending, socket_addr)).await;
         let slow = || unreachable(address, format!("no answer within {CONNECT_TIMEOUT:?}"));
         connected.ok_or_else(slow)?.map_err(fail)?;
-        let socket = dialling.socket.try_clone().map_err(fail)?;
-        prepare(&socket, place.domain());
+        let socket = pending.socket.try_clone().map_err(fail)?;
+        prepare(&socket, socket_addr.domain());
         Ok(socket.into())
     }
 
-    async fn connected(&self, dialling: &Arc<Dialling>, place: &SockAddr) -> io::Result<()> {
-        while let Err(error) = dialling.socket.connect(place) {
+    async fn connected(
+        &self,
+        pending: &Arc<PendingSocket>,
+        socket_addr: &SockAddr,
+    ) -> io::Result<()> {
+        while let Err(error) = pending.socket.connect(socket_addr) {
             if error.raw_os_error() == Some(rustix::io::Errno::INPROGRESS.raw_os_error()) {
-                self.reactor.watch(dialling.clone());
-                return poll_fn(|cx| dialling.poll(cx)).await;
+                self.reactor.watch(pending.clone());
+                return poll_fn(|cx| pending.poll(cx)).await;
             }
             if error.kind() != ErrorKind::WouldBlock {
                 return Err(error);
             }
-            // A local server that has not accepted others yet: the attempt has not even begun.
+            // The backlog of a unix socket is full, so the attempt has not begun.
             Sleep::new(clock::now() + BACKLOG_PAUSE, self.timer.clone()).await;
         }
         Ok(())
     }
 }
 
-/// Small requests leave at once, and a peer that has vanished is noticed.
+/// Disables Nagle's algorithm, and enables the detection of dead peers.
 fn prepare(socket: &Socket, domain: Domain) {
-    // Readers that may not block say so at each read.
+    // Non-blocking readers pass `MSG_DONTWAIT` to each read.
     let _ = socket.set_nonblocking(false);
     if domain != Domain::UNIX {
         let _ = socket.set_tcp_nodelay(true);
@@ -72,14 +75,14 @@ fn prepare(socket: &Socket, domain: Domain) {
     }
 }
 
-/// A socket that is about to be connected.
-struct Dialling {
+/// A socket whose non-blocking `connect` is in progress.
+struct PendingSocket {
     socket: Socket,
     /// `None`: the socket is ready.
     waker: Mutex<Option<Waker>>,
 }
 
-impl Dialling {
+impl PendingSocket {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.socket.peer_addr().is_ok() {
             return Poll::Ready(Ok(()));
@@ -92,7 +95,7 @@ impl Dialling {
     }
 }
 
-impl Source for Dialling {
+impl Source for PendingSocket {
     fn socket(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }

@@ -1,12 +1,11 @@
-//! An attempt to connect that goes on in the reactor while its caller waits, and what becomes of
-//! the connection.
+//! A connection attempt that runs on the reactor while its caller waits.
 
 use super::{Outcome, Target};
 use crate::net::connection::{Connection, ReadBy};
 use crate::net::connector::Connector;
-use crate::net::oneshot::Cell;
+use crate::net::oneshot::Oneshot;
 use crate::sys::pacing::LastReply;
-use crate::sys::reactor::TaskId;
+use crate::sys::reactor::TaskHandle;
 use redismutex_core::engine::{ConnectOptions, Connection as _, lock};
 use std::future::Future;
 use std::io;
@@ -15,35 +14,35 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
-/// The way in which a connection is given to its readers, once it has been greeted.
+/// Registers a connection with an external event loop after the handshake.
 pub(crate) type Attach = Box<dyn FnOnce(&Arc<Connection>) -> io::Result<()> + Send>;
 
-/// An attempt to connect, on the reactor's thread. Dropped, it leaves nothing behind.
+/// A connection attempt on the reactor's thread. Dropping it cancels the attempt.
 pub(crate) struct Dial {
-    outcome: Arc<Cell<Outcome>>,
-    task: Option<TaskId>,
+    outcome: Arc<Oneshot<Outcome>>,
+    task: Option<TaskHandle>,
     step: Arc<Mutex<String>>,
 }
 
 impl Dial {
-    /// Begins. `attach` gives the connection to its readers; `None`: the reactor keeps it, or the
-    /// waiting threads read it.
+    /// Starts the attempt. Without `attach`, the reactor or the waiting threads read the
+    /// connection.
     pub(crate) fn new(
         connector: Connector,
         target: Target,
-        opening: ConnectOptions,
+        options: ConnectOptions,
         read_by: ReadBy,
         attach: Option<Attach>,
     ) -> Self {
-        let (outcome, step) = (Cell::new(), connector.step.clone());
+        let (outcome, step) = (Oneshot::new(), connector.step.clone());
         let (reactor, put) = (connector.reactor.clone(), outcome.clone());
         let task = reactor.spawn(async move {
             let server = target.to_string();
-            if opening.is_repeated {
-                connector.begins("the pause after attempts that failed");
+            if options.is_repeated {
+                connector.set_step("the pause after attempts that failed");
                 connector.pacing.turn(&server, &connector.timer).await;
             }
-            let opened = super::open(&connector, &target, &opening).await;
+            let opened = super::open(&connector, &target, &options).await;
             match &opened {
                 Ok(connection) => connector.pacing.opened(&server, last_reply(connection)),
                 Err(_) => connector.pacing.failed(&server),
@@ -53,13 +52,13 @@ impl Dial {
         Self { outcome, task: Some(task), step }
     }
 
-    /// What it waits for.
+    /// The current step, for error messages.
     pub(crate) fn step(&self) -> String {
         lock(&self.step).clone()
     }
 }
 
-/// When a connection last read a reply, for as long as it stands.
+/// A probe for the time of the connection's last reply, which does not keep the connection alive.
 fn last_reply(connection: &Arc<Connection>) -> LastReply {
     let connection = Arc::downgrade(connection);
     Box::new(move || {
@@ -68,7 +67,7 @@ fn last_reply(connection: &Arc<Connection>) -> LastReply {
     })
 }
 
-/// Gives a connection to its readers; the reactor goes on reading where they cannot.
+/// Passes the connection to its reader. The reactor remains the reader if `attach` fails.
 fn hand_over(connection: Arc<Connection>, by: ReadBy, attach: Option<Attach>) -> Arc<Connection> {
     connection.set_read_by(by);
     if attach.is_some_and(|attach| !can_attach(&connection, attach)) {
@@ -77,8 +76,7 @@ fn hand_over(connection: Arc<Connection>, by: ReadBy, attach: Option<Attach>) ->
     connection
 }
 
-/// Gives a connection to an executor, unless that has no I/O of its own, which it may say by a
-/// panic.
+/// Returns whether `attach` succeeded. A tokio runtime without an I/O driver panics here.
 pub(crate) fn can_attach(
     connection: &Arc<Connection>,
     attach: impl FnOnce(&Arc<Connection>) -> io::Result<()>,
@@ -108,6 +106,6 @@ impl Drop for Dial {
 
 fn close(unwanted: Option<Outcome>) {
     if let Some(Ok(connection)) = unwanted {
-        connection.close("nobody wants it any longer");
+        connection.close("the attempt was cancelled");
     }
 }

@@ -2,10 +2,10 @@
 
 pub(crate) mod attempt;
 
-use super::config::{Address, HostPort, Login, Place};
+use super::config::{Address, Endpoint, HostPort, Login};
 use super::connection::Connection;
 use super::connector::handshake::{self, HandshakeLevel};
-use super::connector::identity::{Identity, Members};
+use super::connector::identity::{ClusterMembers, ExpectedServer};
 use super::connector::{Connector, unreachable};
 use super::sentinel::Sentinels;
 use redismutex_core::engine::{ConnectOptions, Connection as _};
@@ -15,21 +15,20 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the handshake with one server may take.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const NO_RESP3: &str = "the server does not speak RESP3: waiters poll";
 const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node: set \
                                 cluster-announce-hostname on it, or \
                                 cluster-preferred-endpoint-type ip";
 
-/// How the server is found.
+/// The server to connect to, or the source of its address.
 #[derive(Clone)]
 pub(crate) enum Target {
     Server(Arc<Address>),
     /// A node of a cluster.
-    Node(Arc<Address>, Arc<Members>),
-    /// The server that the Sentinels name.
+    Node(Arc<Address>, Arc<ClusterMembers>),
+    /// The primary that the Sentinels name.
     Sentinel(Arc<Sentinels>),
 }
 
@@ -42,32 +41,31 @@ impl fmt::Display for Target {
     }
 }
 
-/// The connection, or why there is none.
 pub(super) type Outcome = Result<Arc<Connection>, Fault>;
 
-/// The server that an attempt to connect is for.
+/// The server that a connection attempt expects.
 struct Peer<'a> {
     address: &'a Address,
     login: &'a Login,
-    identity: Identity<'a>,
+    identity: ExpectedServer<'a>,
 }
 
-async fn open(connector: &Connector, target: &Target, opening: &ConnectOptions) -> Outcome {
+async fn open(connector: &Connector, target: &Target, options: &ConnectOptions) -> Outcome {
     let (address, identity) = match target {
-        Target::Server(address) => (address.clone(), Identity::Any),
-        Target::Node(address, members) => (address.clone(), Identity::Node(members)),
+        Target::Server(address) => (address.clone(), ExpectedServer::Any),
+        Target::Node(address, members) => (address.clone(), ExpectedServer::Node(members)),
         Target::Sentinel(sentinels) => {
-            let (address, ids) = sentinels.primary(connector, opening.lane).await?;
-            (Arc::new(address), Identity::Primary(ids))
+            let (address, ids) = sentinels.primary(connector, options.lane).await?;
+            (Arc::new(address), ExpectedServer::Primary(ids))
         }
     };
-    if matches!(&address.place, Place::Tcp(HostPort { host, .. }) if host == "?") {
+    if matches!(&address.endpoint, Endpoint::Tcp(HostPort { host, .. }) if host == "?") {
         return Err(unreachable(&address, UNKNOWN_ENDPOINT));
     }
     let login = connector.login(&address).await?;
     let peer = Peer { address: &address, login: &login, identity };
     let opened =
-        async { open_any(connector, &connector.places(&address).await?, &peer, opening).await };
+        async { open_any(connector, &connector.resolve(&address).await?, &peer, options).await };
     opened.await.map_err(|fault| match peer.identity.origin(&address) {
         Some(origin) if fault.kind == FaultKind::NotSent => {
             Fault { message: format!("{fault} ({origin})"), ..fault }
@@ -76,18 +74,18 @@ async fn open(connector: &Connector, target: &Target, opening: &ConnectOptions) 
     })
 }
 
-/// The first of `places` that grants locks.
+/// Connects to the first of `socket_addrs` that grants locks.
 async fn open_any(
     connector: &Connector,
-    places: &[SockAddr],
+    socket_addrs: &[SockAddr],
     peer: &Peer<'_>,
-    opening: &ConnectOptions,
+    options: &ConnectOptions,
 ) -> Outcome {
     let mut refused: Option<Fault> = None;
-    for place in places {
-        match open_at(connector, place, peer, opening).await {
+    for socket_addr in socket_addrs {
+        match open_at(connector, socket_addr, peer, options).await {
             Ok(connection) => return Ok(connection),
-            // A replica, or a server that refuses, says more than one that cannot be reached.
+            // An error reply is more informative than an unreachable address.
             Err(fault) if refused.as_ref().is_none_or(|it| it.code.is_empty()) => {
                 refused = Some(fault);
             }
@@ -97,34 +95,34 @@ async fn open_any(
     Err(refused.unwrap_or_else(|| unreachable(peer.address, "its name has no address")))
 }
 
-/// Opens a connection with the fullest handshake that the server takes.
+/// Opens a connection with the fullest handshake that the server accepts.
 ///
 /// Some proxies close the connection at a command that they do not know, but so does a server
 /// that restarts. A handshake counts as refused only if it ends a connection on which the bare
 /// handshake has just succeeded.
 async fn open_at(
     connector: &Connector,
-    place: &SockAddr,
+    socket_addr: &SockAddr,
     peer: &Peer<'_>,
-    opening: &ConnectOptions,
+    options: &ConnectOptions,
 ) -> Outcome {
     use HandshakeLevel::{Bare, Full, Plain};
     let Peer { address, identity, .. } = peer;
     let mut attempts = [&[Full][..], &[Bare, Full], &[Bare, Plain], &[Bare]].into_iter();
     let mut levels = attempts.next().unwrap_or_default();
     loop {
-        connector.begins(&match identity.origin(address) {
+        connector.set_step(&match identity.origin(address) {
             Some(origin) => format!("connecting ({origin})"),
             None => "connecting".to_owned(),
         });
-        let (connection, mut unfinished) =
-            connector.connect(place, address, &opening.inbox).await?;
-        connector.begins("the greeting");
+        let (connection, mut close_on_drop) =
+            connector.connect(socket_addr, address, &options.inbox).await?;
+        connector.set_step("the handshake");
         let mut level = Full;
         let handshake = async {
             for next in levels {
                 level = *next;
-                handshake::greet(&connection, address, peer.login, opening, level).await?;
+                handshake::run(&connection, address, peer.login, options, level).await?;
             }
             identity.verify(&connection, address, &connector.warnings).await
         };
@@ -132,21 +130,21 @@ async fn open_at(
             address.access.tls.as_ref().map(|_| " (if this port has no TLS, write redis://)");
         let silent = || {
             Fault::not_sent(format!(
-                "no greeting within {GREETING_TIMEOUT:?}{}",
+                "no handshake within {HANDSHAKE_TIMEOUT:?}{}",
                 hint.unwrap_or_default()
             ))
         };
-        let outcome = connector.within(GREETING_TIMEOUT, handshake).await;
+        let outcome = connector.within(HANDSHAKE_TIMEOUT, handshake).await;
         let Err(fault) = outcome.unwrap_or_else(|| Err(silent())) else {
             if !connection.takes_messages() {
                 connector.warnings.once(NO_RESP3, address);
             }
-            unfinished.0 = None;
+            close_on_drop.0 = None;
             connection.opened();
             return Ok(connection);
         };
-        // A server that took the full handshake before is in trouble now.
-        if opening.takes_messages {
+        // This server has accepted the full handshake before, so a reduced one would not help.
+        if options.takes_messages {
             return Err(fault.at(address));
         }
         let was_closed = connection.is_closed() && fault.kind == FaultKind::NotSent;

@@ -7,7 +7,7 @@ use redismutex_core::engine::Lane;
 use redismutex_testkit::Server;
 use std::net::TcpListener;
 
-fn opening() -> ConnectOptions {
+fn options() -> ConnectOptions {
     let (channels, inbox) = (Vec::new(), Arc::default());
     ConnectOptions {
         lane: Lane::Callers,
@@ -27,11 +27,12 @@ fn each_weaker_guarantee_is_reported_once() {
         let (report, reported) = std::sync::mpsc::channel();
         let warnings = Warnings::new(move |fault| report.send(fault.message).unwrap());
         let connector = Connector::new(&threads, Arc::new(warnings));
-        let address = Address { place: Place::Unix(server.socket()), access: Default::default() };
-        let (target, opening) = (Target::Server(Arc::new(address)), opening());
+        let address =
+            Address { endpoint: Endpoint::Unix(server.socket()), access: Default::default() };
+        let (target, options) = (Target::Server(Arc::new(address)), options());
         for _ in 0..2 {
             let until = clock::now() + Duration::from_secs(30);
-            let opened = park_until(until, open(&connector, &target, &opening)).expect("it ends");
+            let opened = park_until(until, open(&connector, &target, &options)).expect("it ends");
             opened.unwrap().close("the test is over");
         }
         let reported: Vec<_> = reported.try_iter().collect();
@@ -48,20 +49,20 @@ fn every_address_is_tried_until_one_is_a_primary() {
     // Takes connections, and never says a word.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let gone = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let places = [gone, replica.address(), silent.local_addr().unwrap(), primary.address()];
-    let places = places.map(SockAddr::from);
+    let socket_addrs = [gone, replica.address(), silent.local_addr().unwrap(), primary.address()];
+    let socket_addrs = socket_addrs.map(SockAddr::from);
     let threads = Threads::shared().unwrap();
     threads.start().unwrap();
     let connector = Connector::new(&threads, Arc::new(Warnings::new(drop)));
-    let address = Address { place: Place::Unix("unused".into()), access: Default::default() };
-    let (opening, login) = (opening(), Login::default());
-    let peer = Peer { address: &address, login: &login, identity: Identity::Any };
-    let open = |places| {
-        let opening = open_any(&connector, places, &peer, &opening);
-        park_until(clock::now() + Duration::from_secs(30), opening).expect("it ends")
+    let address = Address { endpoint: Endpoint::Unix("unused".into()), access: Default::default() };
+    let (options, login) = (options(), Login::default());
+    let peer = Peer { address: &address, login: &login, identity: ExpectedServer::Any };
+    let open = |socket_addrs| {
+        let options = open_any(&connector, socket_addrs, &peer, &options);
+        park_until(clock::now() + Duration::from_secs(30), options).expect("it ends")
     };
-    let refused = open(&places[..3]).err().expect("none of them grants locks");
+    let refused = open(&socket_addrs[..3]).err().expect("none of them grants locks");
     assert!(refused.is_of_a_replica(), "it says more than silence: {refused}");
-    let connection = open(&places).unwrap_or_else(|fault| panic!("{fault}"));
+    let connection = open(&socket_addrs).unwrap_or_else(|fault| panic!("{fault}"));
     connection.close("the test is over");
 }

@@ -103,7 +103,7 @@ proptest! {
 
 #[test]
 fn limits_do_not_depend_on_the_split() {
-    let long_line = [b"+", &*b"x".repeat(LONGEST_LINE), b"\r\n"].concat();
+    let long_line = [b"+", &*b"x".repeat(MAX_LINE_BYTES), b"\r\n"].concat();
     let many_values = [&b"*2\r\n*20000000\r\n"[..], &b"_\r\n".repeat(100)].concat();
     for bytes in [long_line, many_values] {
         for cut in [1, 1000, usize::MAX] {

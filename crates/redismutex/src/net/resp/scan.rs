@@ -1,17 +1,17 @@
-//! How far an incomplete value has arrived.
+//! Finds the end of a RESP value that arrives in pieces.
 //!
-//! Knows lengths only. Nonsense is left to the parser, which names it.
+//! Only follows lengths. The parser reports malformed input.
 
-use super::{LONGEST_LINE, MOST_VALUES, length, within_limit};
+use super::{MAX_LINE_BYTES, MAX_VALUES, length, within_limit};
 
-/// The place in a value at which scanning stopped, counted from the value's first byte.
+/// The progress of a scan. Offsets count from the value's first byte.
 pub(super) struct Scan {
-    /// Begins the line, or the end of a text, that comes next; may lie beyond what has arrived.
+    /// The offset of the next line, or of a bulk string's CRLF. May exceed the input so far.
     at: usize,
-    /// How many bytes from `at` on were searched and hold no end of a line.
+    /// How many bytes after `at` are known to contain no newline.
     searched: usize,
-    /// Whether `at` is behind the last byte of a text.
-    behind_text: bool,
+    /// Whether `at` points to the CRLF of a bulk string.
+    after_bulk: bool,
     /// Values still to come.
     missing: usize,
     /// The sum of the lengths of all lists so far.
@@ -20,19 +20,19 @@ pub(super) struct Scan {
 
 impl Default for Scan {
     fn default() -> Self {
-        Self { at: 0, searched: 0, behind_text: false, missing: 1, announced: 0 }
+        Self { at: 0, searched: 0, after_bulk: false, missing: 1, announced: 0 }
     }
 }
 
 impl Scan {
-    /// Goes on through `bytes`, which begin with the value. Returns whether to parse it: because
-    /// all of it is there, or because it cannot be right.
+    /// Continues the scan of `bytes`, which begin with the value. Returns whether the value is
+    /// complete or malformed, and so worth parsing.
     pub(super) fn resume(&mut self, bytes: &[u8]) -> bool {
-        while self.missing > 0 || self.behind_text {
+        while self.missing > 0 || self.after_bulk {
             let Some(rest) = bytes.get(self.at..) else { return false };
-            if self.behind_text {
+            if self.after_bulk {
                 match rest {
-                    [b'\r', b'\n', ..] => (self.at, self.behind_text) = (self.at + 2, false),
+                    [b'\r', b'\n', ..] => (self.at, self.after_bulk) = (self.at + 2, false),
                     [] | [b'\r'] => return false,
                     _ => return true,
                 }
@@ -40,11 +40,11 @@ impl Scan {
             }
             let Some(end) = rest[self.searched..].iter().position(|byte| *byte == b'\n') else {
                 self.searched = rest.len();
-                return self.searched > LONGEST_LINE;
+                return self.searched > MAX_LINE_BYTES;
             };
             let end = self.searched + end;
             (self.at, self.searched) = (self.at + end + 1, 0);
-            let line = rest[..end].strip_suffix(b"\r").filter(|_| end <= LONGEST_LINE);
+            let line = rest[..end].strip_suffix(b"\r").filter(|_| end <= MAX_LINE_BYTES);
             if !line.is_some_and(|line| self.pass(line)) {
                 return true;
             }
@@ -52,7 +52,7 @@ impl Scan {
         true
     }
 
-    /// Takes one line for read; returns whether it is understood.
+    /// Accounts for one line. Returns whether the line is valid.
     fn pass(&mut self, line: &[u8]) -> bool {
         let Some((&kind, line)) = line.split_first() else { return false };
         self.missing -= 1;
@@ -63,7 +63,7 @@ impl Scan {
             b'%' | b'|' => 2,
             _ => return false,
         };
-        // An attribute stands in front of the value that it is about.
+        // An attribute is followed by the value that it describes.
         self.missing += usize::from(kind == b'|');
         match length(line) {
             Ok(None) => {}
@@ -72,11 +72,11 @@ impl Scan {
                     return false;
                 }
                 self.at += bytes;
-                self.behind_text = true;
+                self.after_bulk = true;
             }
             Ok(Some(count)) => {
                 self.announced = self.announced.saturating_add(count.saturating_mul(each));
-                if self.announced > MOST_VALUES {
+                if self.announced > MAX_VALUES {
                     return false;
                 }
                 self.missing += count * each;

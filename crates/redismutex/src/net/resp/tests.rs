@@ -225,7 +225,7 @@ fn reply_beyond_the_limit_is_refused() {
     feed(&mut buffer, b"*99999\r\n");
     let (piece, mut fed) = ([b"$1048576\r\n", &*vec![b'x'; 1 << 20], b"\r\n"].concat(), 0);
     let error = loop {
-        assert!(fed <= LARGEST_REPLY_BYTES + piece.len(), "more is kept than the limit");
+        assert!(fed <= MAX_REPLY_BYTES + piece.len(), "more is kept than the limit");
         feed(&mut buffer, &piece);
         fed += piece.len();
         if let Err(error) = buffer.next() {

@@ -1,14 +1,14 @@
-//! Sentinels: they know which server is the primary of a service, and tell when that changes.
+//! Asks Sentinels for the primary of a service, and listens for failovers.
 
 mod view;
 
-use self::view::{Answer, Peer, Primary, View};
-use crate::net::config::{Access, Address, HostPort, Login, Place};
+use self::view::{Primary, Report, SentinelPeer, ServiceView};
+use crate::net::config::{AccessConfig, Address, Endpoint, HostPort, Login};
 use crate::net::connection::Connection;
 use crate::net::connector::handshake::{self, optional, optional_text, sent, text};
 use crate::net::connector::identity::PrimaryIds;
-use crate::net::connector::{Connector, Unfinished};
-use crate::net::oneshot::Cell;
+use crate::net::connector::{CloseOnDrop, Connector};
+use crate::net::oneshot::Oneshot;
 use crate::sys::clock;
 use crate::sys::sleep::Sleep;
 use redismutex_core::engine::{Connection as _, Inbox, Lane, lock};
@@ -23,11 +23,12 @@ use std::time::Duration;
 
 /// How long one Sentinel may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// After the first answer, the others are waited for this long: the newest news may be theirs.
+/// How long to wait for the other Sentinels after the first answer. They may have a newer epoch.
 const LAST_SENTINELS_TIMEOUT: Duration = Duration::from_millis(100);
-/// The same for the first attempt, when no listener would notice a disagreement before a grant.
+/// A longer wait for the first attempt, when no listener would notice a disagreement before a
+/// grant.
 const FIRST_SENTINELS_TIMEOUT: Duration = Duration::from_millis(400);
-/// The pause before a Sentinel that went away is asked again for news.
+/// The pause before reconnecting to a Sentinel.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
 const NO_NOTICES: &str = "a Sentinel refuses RESP3 or SUBSCRIBE: it is polled, and a failover is \
@@ -35,23 +36,28 @@ const NO_NOTICES: &str = "a Sentinel refuses RESP3 or SUBSCRIBE: it is polled, a
 
 type Listening = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Called when a service has another primary; with the lane whose attempt to connect found that
-/// out, if one did.
+/// Called when the primary changes. The argument is the lane whose connection attempt noticed the
+/// change, if any.
 pub(crate) type OnSwitch = Arc<dyn Fn(Option<Lane>) + Send + Sync>;
 
 /// The Sentinels of one service.
 pub(crate) struct Sentinels {
-    view: Mutex<View>,
+    view: Mutex<ServiceView>,
     service: String,
     login: Login,
-    /// How the servers of the service are talked to.
-    access: Access,
+    /// The connection settings for the primary.
+    access: AccessConfig,
     on_switch: OnceLock<OnSwitch>,
 }
 
 impl Sentinels {
-    pub(crate) fn new(seeds: Vec<HostPort>, service: String, login: Login, access: Access) -> Self {
-        let view = Mutex::new(View::new(seeds));
+    pub(crate) fn new(
+        seeds: Vec<HostPort>,
+        service: String,
+        login: Login,
+        access: AccessConfig,
+    ) -> Self {
+        let view = Mutex::new(ServiceView::new(seeds));
         Self { view, service, login, access, on_switch: OnceLock::new() }
     }
 
@@ -67,25 +73,25 @@ impl Sentinels {
             None => self.ask_all(connector, lane).await?,
         };
         let ids = PrimaryIds { run_ids, sentinel_ids: lock(&self.view).sentinel_ids() };
-        Ok((Address { place: Place::Tcp(host), access: self.access.clone() }, ids))
+        Ok((Address { endpoint: Endpoint::Tcp(host), access: self.access.clone() }, ids))
     }
 
     async fn ask_all(&self, connector: &Connector, lane: Lane) -> Result<Primary, Fault> {
         let hosts = lock(&self.view).hosts();
-        let patience = match &*lock(&self.view) {
+        let grace = match &*lock(&self.view) {
             // The Sentinel that disagrees may be the slowest.
             view if view.is_disputed() => ANSWER_TIMEOUT,
             view if view.is_new() => FIRST_SENTINELS_TIMEOUT,
             _ => LAST_SENTINELS_TIMEOUT,
         };
-        connector.begins("asking the Sentinels");
+        connector.set_step("asking the Sentinels");
         let ask = |host: HostPort| async move {
             let (sentinel, _open) = self.open(connector, &host).await?;
             self.ask(connector, &sentinel, &host).await
         };
         let asked: Vec<_> = hosts.into_iter().map(ask).map(Box::pin).collect();
         let (mut answers, mut faults) = (Vec::new(), Vec::new());
-        for answer in all_soon(connector, asked, patience).await {
+        for answer in join_with_grace(connector, asked, grace).await {
             match answer {
                 Ok(answer) => answers.push(answer),
                 Err(fault) => faults.push(fault),
@@ -94,17 +100,17 @@ impl Sentinels {
         if let Some(outcome) = self.update(Some(lane), |view| view.decide(answers, clock::now())) {
             return outcome;
         }
-        let says = faults.iter().map(|fault| &*fault.message).collect::<Vec<_>>().join("; ");
+        let causes = faults.iter().map(|fault| &*fault.message).collect::<Vec<_>>().join("; ");
         let kind = match faults.first() {
             Some(first) if faults.iter().all(|fault| !fault.may_pass()) => first.kind,
             _ => FaultKind::NotSent,
         };
-        Err(Fault::new(kind, format!("no Sentinel names a primary: {says}")))
+        Err(Fault::new(kind, format!("no Sentinel names a primary: {causes}")))
     }
 
-    /// Changes the view, and calls `on_switch` if the primary has to be left. `finder`: the lane of
-    /// the attempt to connect; `None` for a listener.
-    fn update<T>(&self, finder: Option<Lane>, change: impl FnOnce(&mut View) -> T) -> T {
+    /// Changes the view, and calls `on_switch` if connections to the primary must close. `finder`
+    /// is the lane of the connection attempt, or `None` for a listener.
+    fn update<T>(&self, finder: Option<Lane>, change: impl FnOnce(&mut ServiceView) -> T) -> T {
         let mut view = lock(&self.view);
         let (value, must_reconnect) = (change(&mut view), view.take_must_reconnect());
         drop(view);
@@ -120,9 +126,10 @@ impl Sentinels {
         connector: &Connector,
         sentinel: &Connection,
         host: &HostPort,
-    ) -> Result<Answer, Fault> {
+    ) -> Result<Report, Fault> {
         let answer = connector.within(ANSWER_TIMEOUT, self.query(sentinel, host)).await;
-        let answer = answer.ok_or_else(|| silent(host))?.map_err(|fault| met_at(host, fault))?;
+        let answer =
+            answer.ok_or_else(|| timed_out(host))?.map_err(|fault| at_sentinel(host, fault))?;
         let service = &self.service;
         let why = match answer {
             Some(answer) if lock(&self.view).trusts(&answer) => return Ok(answer),
@@ -133,9 +140,9 @@ impl Sentinels {
     }
 
     /// `None` if the Sentinel does not know the service.
-    async fn query(&self, sentinel: &Connection, host: &HostPort) -> Result<Option<Answer>, Fault> {
-        // In one write, so that no failover comes between the epoch and the address. And in this
-        // order: an epoch that is newer than the address would keep a former primary in office.
+    async fn query(&self, sentinel: &Connection, host: &HostPort) -> Result<Option<Report>, Fault> {
+        // One write, so that no failover comes between the epoch and the address. The epoch comes
+        // first: an epoch newer than the address would make a former primary look current.
         let (id, [state, address, peers]) = sentinel.together(|| {
             let about_service = |what| sentinel.command(&["SENTINEL", what, &self.service]);
             let id = sentinel.command(&["SENTINEL", "MYID"]);
@@ -149,8 +156,8 @@ impl Sentinels {
         // During a failover, SENTINEL MASTER still describes the former primary.
         let run_id = peer_in(&state).filter(|it| it.host == address).and_then(|it| it.id);
         let peers = optional(peers).await?.unwrap_or(Value::Nil);
-        Ok(Some(Answer {
-            from: Peer { host: host.clone(), id: optional_text(id).await? },
+        Ok(Some(Report {
+            from: SentinelPeer { host: host.clone(), id: optional_text(id).await? },
             primary: Primary {
                 epoch: epoch.unwrap_or(0),
                 host: address,
@@ -162,21 +169,21 @@ impl Sentinels {
 
     fn address_of(&self, sentinel: &HostPort) -> Address {
         let access = self.access.for_sentinels(self.login.clone());
-        Address { place: Place::Tcp(sentinel.clone()), access }
+        Address { endpoint: Endpoint::Tcp(sentinel.clone()), access }
     }
 
     async fn open(
         &self,
         connector: &Connector,
         host: &HostPort,
-    ) -> Result<(Arc<Connection>, Unfinished), Fault> {
+    ) -> Result<(Arc<Connection>, CloseOnDrop), Fault> {
         let address = self.address_of(host);
-        let opening = async {
+        let options = async {
             let mut why =
                 Fault::not_sent(format!("the name of the Sentinel at {host} has no address"));
-            for place in connector.places(&address).await? {
+            for socket_addr in connector.resolve(&address).await? {
                 let connected =
-                    connector.connect(&place, &address, &Arc::new(Inbox::default())).await;
+                    connector.connect(&socket_addr, &address, &Arc::new(Inbox::default())).await;
                 let (sentinel, open) = match connected {
                     Ok(connected) => connected,
                     Err(fault) => {
@@ -184,28 +191,28 @@ impl Sentinels {
                         continue;
                     }
                 };
-                match handshake::introduce(&sentinel, &address.access.login, false).await {
+                match handshake::authenticate(&sentinel, &address.access.login, false).await {
                     Ok(_) => return Ok((sentinel, open)),
                     Err(fault) => {
                         let scheme = "rediss+sentinel";
                         let fault = handshake::suggest_tls(fault, &sentinel, &address, scheme);
-                        why = met_at(host, fault);
+                        why = at_sentinel(host, fault);
                     }
                 }
             }
             Err(why)
         };
-        connector.within(ANSWER_TIMEOUT, opening).await.unwrap_or_else(|| Err(silent(host)))
+        connector.within(ANSWER_TIMEOUT, options).await.unwrap_or_else(|| Err(timed_out(host)))
     }
 
-    /// Listens to every Sentinel, and calls `on_switch` when one names another primary. The old one
-    /// may go on for seconds to answer as if it still had the locks.
+    /// Listens to every Sentinel, and calls `on_switch` when one names another primary. The former
+    /// primary may keep granting locks for seconds.
     pub(crate) async fn follow(self: Arc<Self>, connector: Connector, on_switch: OnSwitch) {
         let _ = self.on_switch.set(on_switch);
         let mut listening: Vec<(HostPort, Listening)> = Vec::new();
         let mut sleep = Sleep::new(clock::now(), connector.timer.clone());
         poll_fn::<(), _>(|cx| {
-            // Further Sentinels become known when somebody connects.
+            // Connection attempts discover further Sentinels.
             while Pin::new(&mut sleep).poll(cx).is_ready() {
                 let hosts = lock(&self.view).hosts();
                 listening.retain(|(host, _)| hosts.contains(host));
@@ -226,12 +233,12 @@ impl Sentinels {
     /// Listens to one Sentinel until its connection ends.
     async fn listen(self: Arc<Self>, connector: Connector, host: HostPort) {
         let Ok((sentinel, _open)) = self.open(&connector, &host).await else { return };
-        let (news, service) = (Cell::new(), self.service.clone());
-        let told = news.clone();
+        let (switches, service) = (Oneshot::new(), self.service.clone());
+        let sender = switches.clone();
         sentinel.on_notice(move |notice| {
             // `<service> <old host> <old port> <new host> <new port>`
             if notice.split(' ').next() == Some(&service) {
-                told.put(());
+                sender.put(());
             }
         });
         let subscribe = async {
@@ -246,25 +253,25 @@ impl Sentinels {
         if subscribed.is_none() {
             connector.warnings.once(NO_NOTICES, &self.address_of(&host));
         }
-        // Also at first: it may have happened while nobody listened.
-        let mut is_told = true;
+        // Starts as `true`: a failover may have happened before the subscription.
+        let mut has_news = true;
         while !sentinel.is_closed() {
-            if is_told || subscribed.is_none() {
+            if has_news || subscribed.is_none() {
                 let Ok(answer) = self.ask(&connector, &sentinel, &host).await else { return };
                 self.update(None, |view| view.notice(answer, clock::now()));
             }
-            is_told =
-                connector.within(RECONNECT_PAUSE, poll_fn(|cx| news.poll(cx))).await.is_some();
+            has_news =
+                connector.within(RECONNECT_PAUSE, poll_fn(|cx| switches.poll(cx))).await.is_some();
         }
     }
 }
 
-fn silent(host: &HostPort) -> Fault {
+fn timed_out(host: &HostPort) -> Fault {
     Fault::not_sent(format!("the Sentinel at {host} does not answer"))
 }
 
-/// A fault that a Sentinel answered with. It does not take the password of the servers.
-fn met_at(host: &HostPort, fault: Fault) -> Fault {
+/// Adds the Sentinel's address to a fault, and a hint that Sentinels have their own login.
+fn at_sentinel(host: &HostPort, fault: Fault) -> Fault {
     let mut fault = fault.at(format!("the Sentinel at {host}"));
     if matches!(&*fault.code, "NOAUTH" | "WRONGPASS") {
         fault.message += ": for Sentinels, ?sentinel_user=…&sentinel_password=…";
@@ -272,7 +279,7 @@ fn met_at(host: &HostPort, fault: Fault) -> Fault {
     fault
 }
 
-/// Names and values, which stand in turn in a Sentinel's reply.
+/// Converts a flat list of alternating names and values.
 fn fields_of(reply: &Value) -> HashMap<&[u8], &Value> {
     let pairs = reply.list().unwrap_or_default().chunks_exact(2);
     pairs.filter_map(|pair| Some((pair[0].bytes()?, &pair[1]))).collect()
@@ -283,19 +290,18 @@ fn host_port(host: &Value, port: &Value) -> Option<HostPort> {
 }
 
 /// The address and the id in a reply to SENTINEL MASTER, or in an entry of SENTINEL SENTINELS.
-fn peer_in(entry: &Value) -> Option<Peer> {
+fn peer_in(entry: &Value) -> Option<SentinelPeer> {
     let fields = fields_of(entry);
     let field = |name: &str| fields.get(name.as_bytes()).copied();
     let id = field("runid").and_then(text).filter(|id| !id.is_empty());
-    Some(Peer { host: host_port(field("ip")?, field("port")?)?, id })
+    Some(SentinelPeer { host: host_port(field("ip")?, field("port")?)?, id })
 }
 
-/// What the futures give, side by side: all of it, or what is there `patience` after the first that
-/// succeeded.
-async fn all_soon<T, E>(
+/// Polls the futures concurrently until all are done, or until `grace` after the first success.
+async fn join_with_grace<T, E>(
     connector: &Connector,
     mut futures: Vec<Pin<Box<impl Future<Output = Result<T, E>>>>>,
-    patience: Duration,
+    grace: Duration,
 ) -> Vec<Result<T, E>> {
     let mut done = Vec::new();
     let mut sleep: Option<Sleep> = None;
@@ -313,7 +319,7 @@ async fn all_soon<T, E>(
         if !done.iter().any(Result::is_ok) {
             return Poll::Pending;
         }
-        let until = clock::now() + patience;
+        let until = clock::now() + grace;
         let sleep = sleep.get_or_insert_with(|| Sleep::new(until, connector.timer.clone()));
         Pin::new(sleep).poll(cx)
     })
@@ -321,7 +327,6 @@ async fn all_soon<T, E>(
     done
 }
 
-/// The URL without logins.
 impl fmt::Display for Sentinels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the primary of {:?}", self.service)

@@ -6,25 +6,25 @@ fn host(port: u16) -> HostPort {
     HostPort { host: "a".into(), port }
 }
 
-fn peer(port: u16) -> Peer {
-    Peer { host: host(port), id: Some(port.to_string()) }
+fn peer(port: u16) -> SentinelPeer {
+    SentinelPeer { host: host(port), id: Some(port.to_string()) }
 }
 
 /// The answer of one of the Sentinels 1, 2 and 3.
-fn answer(from: u16, epoch: u64, primary: u16) -> Answer {
+fn answer(from: u16, epoch: u64, primary: u16) -> Report {
     let peers = (1..=3).filter(|port| *port != from).map(peer).collect();
     let primary = Primary { epoch, host: host(primary), run_ids: Vec::new() };
-    Answer { from: peer(from), primary, peers }
+    Report { from: peer(from), primary, peers }
 }
 
 /// The port of the primary; `None` if the Sentinels disagree.
-fn decide(view: &mut View, answers: &[Answer], now: Instant) -> Option<u16> {
+fn decide(view: &mut ServiceView, answers: &[Report], now: Instant) -> Option<u16> {
     view.decide(answers.to_vec(), now).expect("a trusted answer").ok().map(|it| it.host.port)
 }
 
 /// A view in which the primary is 10, in epoch 1.
-fn view_of(seeds: &[u16]) -> View {
-    let mut view = View::new(seeds.iter().copied().map(host).collect());
+fn view_of(seeds: &[u16]) -> ServiceView {
+    let mut view = ServiceView::new(seeds.iter().copied().map(host).collect());
     assert_eq!(decide(&mut view, &[answer(1, 1, 10)], START), Some(10));
     view
 }
@@ -60,14 +60,14 @@ fn sentinel_that_knows_less_does_not_bring_back_the_old() {
 
 #[test]
 fn seed_that_lost_its_configuration_gets_time_to_catch_up() {
-    let answers = [Answer { peers: Vec::new(), ..answer(1, 0, 5) }, answer(2, 1, 10)];
+    let answers = [Report { peers: Vec::new(), ..answer(1, 0, 5) }, answer(2, 1, 10)];
     assert_eq!(decide(&mut view_of(&[1]), &answers, START + OLD_EPOCH_IGNORED_FOR), Some(10));
 }
 
 #[test]
 fn sentinel_that_the_seeds_no_longer_list_is_forgotten() {
     let mut view = view_of(&[1]);
-    let answers = [Answer { peers: vec![peer(2), peer(4)], ..answer(1, 1, 10) }, answer(3, 9, 90)];
+    let answers = [Report { peers: vec![peer(2), peer(4)], ..answer(1, 1, 10) }, answer(3, 9, 90)];
     assert_eq!(decide(&mut view, &answers, START), Some(10));
     assert_eq!(view.hosts(), [1, 2, 4].map(host));
 }
@@ -76,8 +76,13 @@ fn sentinel_that_the_seeds_no_longer_list_is_forgotten() {
 fn learned_sentinel_needs_its_id_and_a_known_peer() {
     let view = view_of(&[1]);
     assert!(view.trusts(&answer(2, 9, 90)));
-    assert!(!view.trusts(&Answer { from: Peer { host: host(2), ..peer(7) }, ..answer(2, 9, 90) }));
-    assert!(!view.trusts(&Answer { peers: vec![peer(7)], ..answer(2, 9, 90) }));
+    assert!(
+        !view.trusts(&Report {
+            from: SentinelPeer { host: host(2), ..peer(7) },
+            ..answer(2, 9, 90)
+        })
+    );
+    assert!(!view.trusts(&Report { peers: vec![peer(7)], ..answer(2, 9, 90) }));
 }
 
 #[test]

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 /// A primary that a Sentinel announced this recently is used without asking again.
 const PRIMARY_FRESH_FOR: Duration = Duration::from_secs(1);
-/// For this long, answers with an older epoch are ignored, and after it unless most Sentinels
-/// agree: epochs begin anew where all Sentinels are set up anew. Longer than the ten seconds for
-/// which a former primary may still answer as if it had the locks.
+/// Answers with an older epoch are ignored for this long. Afterwards a majority may overrule,
+/// because epochs restart when all Sentinels are reinstalled. Longer than the ten seconds for which
+/// a former primary may still grant locks.
 const OLD_EPOCH_IGNORED_FOR: Duration = Duration::from_secs(30);
 
 /// The primary according to one or several Sentinels.
@@ -30,41 +30,41 @@ impl Primary {
 
 /// A Sentinel. The id is `None` if it refuses SENTINEL MYID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Peer {
+pub(super) struct SentinelPeer {
     pub(super) host: HostPort,
     pub(super) id: Option<String>,
 }
 
-/// What one Sentinel says about the service.
+/// One Sentinel's report about the service.
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
-    pub(super) from: Peer,
+pub(super) struct Report {
+    pub(super) from: SentinelPeer,
     pub(super) primary: Primary,
-    /// The other Sentinels that it knows.
-    pub(super) peers: Vec<Peer>,
+    /// The result of `SENTINEL SENTINELS`.
+    pub(super) peers: Vec<SentinelPeer>,
 }
 
-struct Current {
+struct CurrentPrimary {
     primary: Primary,
     confirmed_at: Instant,
-    /// It comes from the announcement of a failover.
+    /// Whether a `+switch-master` message led to this primary.
     is_announced: bool,
 }
 
-/// What is known about a service.
-pub(super) struct View {
+/// The trusted Sentinels and the current primary of one service.
+pub(super) struct ServiceView {
     /// The hosts of the URL.
     seeds: Vec<HostPort>,
-    /// The Sentinels that answered last, and those that they listed.
-    peers: Vec<Peer>,
-    current: Option<Current>,
+    /// The Sentinels that answered last, and the peers that they listed.
+    peers: Vec<SentinelPeer>,
+    current: Option<CurrentPrimary>,
     /// Since when Sentinels have named different primaries in one epoch.
     disputed_since: Option<Instant>,
-    /// Connections to the primary have to be closed: it was replaced, or is disputed.
+    /// Set when the primary was replaced or is disputed, so that its connections must close.
     must_reconnect: bool,
 }
 
-impl View {
+impl ServiceView {
     pub(super) fn new(seeds: Vec<HostPort>) -> Self {
         let peers = Vec::new();
         Self { seeds, peers, current: None, disputed_since: None, must_reconnect: false }
@@ -105,22 +105,23 @@ impl View {
         is_fresh.then(|| current.primary.clone())
     }
 
-    fn is_from_seed(&self, answer: &Answer) -> bool {
+    fn is_from_seed(&self, answer: &Report) -> bool {
         self.seeds.contains(&answer.from.host)
     }
 
-    /// A learned Sentinel must have the id that it was listed with. It must also list a Sentinel
-    /// that we know, because it keeps its id when it is moved to another installation.
-    pub(super) fn trusts(&self, answer: &Answer) -> bool {
-        let Peer { host, id } = &answer.from;
-        let is_listed = |peer: &Peer| peer.host == *host && (id.is_none() || peer.id == *id);
-        let is_known = |other: &Peer| self.peers.iter().any(|peer| peer.id == other.id);
+    /// A discovered Sentinel must have its listed id. It must also list a known Sentinel, because
+    /// an id survives a move to another installation.
+    pub(super) fn trusts(&self, answer: &Report) -> bool {
+        let SentinelPeer { host, id } = &answer.from;
+        let is_listed =
+            |peer: &SentinelPeer| peer.host == *host && (id.is_none() || peer.id == *id);
+        let is_known = |other: &SentinelPeer| self.peers.iter().any(|peer| peer.id == other.id);
         self.is_from_seed(answer)
             || (self.peers.iter().any(is_listed) && answer.peers.iter().any(is_known))
     }
 
-    /// Takes in what one Sentinel says on the connection that listens to it.
-    pub(super) fn notice(&mut self, answer: Answer, now: Instant) {
+    /// Applies the report that a listener fetched from one Sentinel.
+    pub(super) fn notice(&mut self, answer: Report, now: Instant) {
         match &self.current {
             _ if !self.trusts(&answer) => {}
             Some(known) if answer.primary.epoch < known.primary.epoch => {}
@@ -136,26 +137,27 @@ impl View {
     /// The primary that follows from asking all Sentinels; `None` without a trusted answer.
     pub(super) fn decide(
         &mut self,
-        mut answers: Vec<Answer>,
+        mut answers: Vec<Report>,
         now: Instant,
     ) -> Option<Result<Primary, Fault>> {
         self.update_peers(&mut answers, now);
         let is_majority = answers.len() > self.hosts().len() / 2;
-        // The newest epoch counts, and within it the hosts of the URL.
-        let rank = |answer: &Answer| (answer.primary.epoch, self.is_from_seed(answer));
+        // The newest epoch wins. Within an epoch, the hosts of the URL take precedence.
+        let rank = |answer: &Report| (answer.primary.epoch, self.is_from_seed(answer));
         let best = answers.iter().map(rank).max()?;
         answers.retain(|answer| rank(answer) == best);
         let votes =
-            |it: &&Answer| answers.iter().filter(|a| a.primary.host == it.primary.host).count();
+            |it: &&Report| answers.iter().filter(|a| a.primary.host == it.primary.host).count();
         let chosen = answers.iter().max_by_key(votes)?;
         let mut primary = chosen.primary.clone();
         primary.run_ids = answers.iter().flat_map(|it| it.primary.run_ids.clone()).collect();
 
-        let names = |it: &Answer| format!("{} names {}", it.from.host, it.primary.host);
+        let names = |it: &Report| format!("{} names {}", it.from.host, it.primary.host);
         let dissenter = answers.iter().find(|it| !it.primary.is_same_server(&chosen.primary));
         let mut dissent = dissenter.map(names);
-        if let Some(Current { primary: known, confirmed_at, .. }) = &self.current {
-            // A Sentinel that was cut off from the others may name a former primary for long.
+        if let Some(CurrentPrimary { primary: known, confirmed_at, .. }) = &self.current {
+            // A Sentinel that was cut off from the others may name a former primary for a long
+            // time.
             let may_go_back = is_majority && *confirmed_at + OLD_EPOCH_IGNORED_FOR <= now;
             if primary.epoch < known.epoch && !may_go_back {
                 return Some(Ok(known.clone()));
@@ -182,9 +184,9 @@ impl View {
         ))))
     }
 
-    /// Replaces the peers by those that the seeds list, or that the others list if no seed
-    /// answered. Removes the answers of Sentinels that are no longer among them.
-    fn update_peers(&mut self, answers: &mut Vec<Answer>, now: Instant) {
+    /// Replaces the peers with the seeds' lists, or with the other lists if no seed answered.
+    /// Removes the answers of Sentinels that are no longer peers.
+    fn update_peers(&mut self, answers: &mut Vec<Report>, now: Instant) {
         answers.retain(|answer| self.trusts(answer));
         if answers.is_empty() {
             return;
@@ -204,7 +206,7 @@ impl View {
     fn accept(&mut self, primary: Primary, now: Instant, is_notice: bool) {
         let is_new = self.current.as_ref().is_some_and(|it| !it.primary.is_same_server(&primary));
         let is_announced = is_notice && is_new;
-        self.current = Some(Current { primary, confirmed_at: now, is_announced });
+        self.current = Some(CurrentPrimary { primary, confirmed_at: now, is_announced });
         self.disputed_since = None;
         self.must_reconnect |= is_new;
     }

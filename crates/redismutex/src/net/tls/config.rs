@@ -3,7 +3,7 @@
 use super::verify::Verifier;
 use crate::net::config::pem::{MAX_PEM_BYTES, Pem};
 use crate::net::config::text_file::{describe_file, read_text};
-use crate::net::config::{Checks, Identity, TlsSettings};
+use crate::net::config::{ClientCertificate, TlsSettings, Verification};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -13,8 +13,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Returns whether a connection could be opened with these settings, without opening one: for the
-/// builder, so that a wrong file is named at once and not after the block time.
+/// Validates the settings without connecting, so that the builder reports a wrong file at once.
 pub(crate) fn check(settings: &TlsSettings) -> Result<(), String> {
     config(settings).map(drop)
 }
@@ -31,8 +30,11 @@ pub(super) fn config(settings: &TlsSettings) -> Result<ClientConfig, String> {
     Ok(builder.with_client_cert_resolver(Arc::new(certified)))
 }
 
-fn certified_key(identity: &Identity, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
-    let Identity { chain, key } = identity;
+fn certified_key(
+    identity: &ClientCertificate,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, String> {
+    let ClientCertificate { chain, key } = identity;
     let certificates = chain.certificates()?;
     let signer = provider.key_provider.load_private_key(key.private_key()?).map_err(|_| {
         key.error("the key is damaged, or not RSA (2048 to 4096 bits), P-256, P-384 or Ed25519")
@@ -49,13 +51,13 @@ fn certified_key(identity: &Identity, provider: &CryptoProvider) -> Result<Certi
 
 fn verifier(settings: &TlsSettings, provider: &CryptoProvider) -> Result<Verifier, String> {
     let mut roots = RootCertStore::empty();
-    // Read even where nothing is checked: a wrong file is a mistake there, too.
+    // Read even if verification is off, so that a wrong file is reported.
     let trusted = settings.roots.as_ref().map(Pem::certificates).transpose()?.unwrap_or_default();
     if let Some(pem) = &settings.roots {
         for certificate in &trusted {
             roots.add(certificate.clone()).map_err(|_| pem.error("a certificate is damaged"))?;
         }
-    } else if settings.checks != Checks::Nothing {
+    } else if settings.checks != Verification::Nothing {
         roots = system_roots()?;
     }
     let names = settings.names.iter().filter_map(|name| ServerName::try_from(name.clone()).ok());
@@ -63,8 +65,8 @@ fn verifier(settings: &TlsSettings, provider: &CryptoProvider) -> Result<Verifie
     Ok(Verifier { checks: settings.checks, roots, trusted, names: names.collect(), algorithms })
 }
 
-/// What SSL_CERT_FILE and SSL_CERT_DIR name, else the system's authorities; a system that has none,
-/// as in a bare container, trusts the public ones.
+/// The authorities in `SSL_CERT_FILE` and `SSL_CERT_DIR`, else the system's, else (in a bare
+/// container) the bundled public ones.
 fn system_roots() -> Result<RootCertStore, String> {
     let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
     // rustls-native-certs reads without a limit.

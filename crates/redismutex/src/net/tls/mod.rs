@@ -1,4 +1,4 @@
-//! Encryption by rustls.
+//! TLS with rustls.
 
 pub(crate) mod config;
 mod verify;
@@ -12,18 +12,17 @@ use rustls::{ClientConnection, Error};
 use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex};
 
-/// One encrypted connection. Locked only for as long as the arithmetic takes, never while a socket
-/// blocks in reading.
+/// The TLS state of one connection. The mutex is never held during a blocking read.
 pub(super) struct Session(Mutex<ClientConnection>);
 
 impl Session {
     pub(super) fn new(host: &str, settings: &TlsSettings) -> Result<Self, String> {
-        // Certificates name no interface.
+        // Certificates contain no IPv6 zone id.
         let address = host.split('%').next().unwrap_or(host).to_owned();
         let name = ServerName::try_from(address).map_err(|error| format!("{host}: {error}"))?;
         let mut connection = ClientConnection::new(Arc::new(config(settings)?), name)
             .map_err(|error| format!("TLS to {host}: {error}"))?;
-        // What does not fit the socket is kept here; the default limit would cut a large pipeline.
+        // The session buffers unsent output, and the default limit would cut a large pipeline.
         connection.set_buffer_limit(None);
         Ok(Self(Mutex::new(connection)))
     }
@@ -34,8 +33,7 @@ impl Session {
         mut socket: impl Write,
         buffer: &mut [u8],
     ) -> io::Result<usize> {
-        // rustls keeps 16 KiB of decrypted bytes and then takes no more: a piece this small cannot
-        // fail half way.
+        // rustls buffers at most 16 KiB of plaintext, so it always accepts a chunk this small.
         let mut sealed = [0; 4 * 1024];
         loop {
             match lock(&self.0).reader().read(buffer) {
@@ -53,7 +51,7 @@ impl Session {
                 }
             }
             if session.wants_write() {
-                // A handshake answers what it reads.
+                // The TLS handshake has a response to send.
                 let _ = write_sealed(&mut session, &mut socket);
             }
         }

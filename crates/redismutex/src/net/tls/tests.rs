@@ -30,7 +30,7 @@ impl Authority {
     }
 
     /// Shakes hands with a client of these settings that looks for `localhost`.
-    fn greet(&self, settings: &TlsSettings) -> Result<(), rustls::Error> {
+    fn run(&self, settings: &TlsSettings) -> Result<(), rustls::Error> {
         let name = ServerName::try_from("localhost").unwrap();
         let mut client = ClientConnection::new(Arc::new(config(settings).unwrap()), name)?;
         let mut server = ServerConnection::new(Arc::new(self.server.clone()))?;
@@ -82,30 +82,30 @@ impl Drop for File {
 #[test]
 fn certificate_is_checked_as_far_as_was_asked() {
     let (ours, strangers) = (Authority::of("localhost"), Authority::of("localhost"));
-    let elsewhere = Authority::of("elsewhere.example");
-    let greet = |server: &Authority, root: &str, checks| {
-        server.greet(&TlsSettings { roots: text(root), checks, ..Default::default() }).is_ok()
+    let run_blocking = Authority::of("elsewhere.example");
+    let run = |server: &Authority, root: &str, checks| {
+        server.run(&TlsSettings { roots: text(root), checks, ..Default::default() }).is_ok()
     };
     for (checks, wrong_name, wrong_authority) in [
-        (Checks::All, false, false),
-        (Checks::AuthorityOnly, true, false),
-        (Checks::Nothing, true, true),
+        (Verification::All, false, false),
+        (Verification::AuthorityOnly, true, false),
+        (Verification::Nothing, true, true),
     ] {
-        assert!(greet(&ours, &ours.root, checks), "{checks:?}");
-        assert_eq!(greet(&elsewhere, &elsewhere.root, checks), wrong_name, "{checks:?}");
-        assert_eq!(greet(&ours, &strangers.root, checks), wrong_authority, "{checks:?}");
+        assert!(run(&ours, &ours.root, checks), "{checks:?}");
+        assert_eq!(run(&run_blocking, &run_blocking.root, checks), wrong_name, "{checks:?}");
+        assert_eq!(run(&ours, &strangers.root, checks), wrong_authority, "{checks:?}");
     }
 }
 
 #[test]
 fn announced_host_is_verified_against_the_names_of_the_url() {
     let node = Authority::of("cluster.example");
-    let greet = |url: &str| {
+    let run = |url: &str| {
         let settings = Topology::parse(url).unwrap().access_mut().tls.take().unwrap();
-        node.greet(&TlsSettings { roots: text(&node.root), ..settings })
+        node.run(&TlsSettings { roots: text(&node.root), ..settings })
     };
-    assert!(greet("rediss+cluster://other.example,cluster.example").is_ok());
-    assert!(greet("rediss+cluster://other.example").is_err());
+    assert!(run("rediss+cluster://other.example,cluster.example").is_ok());
+    assert!(run("rediss+cluster://other.example").is_err());
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn authority_that_is_commented_out_is_not_trusted() {
     let (old, new) = (Authority::of("localhost"), Authority::of("localhost"));
     let roots = text(&format!("# {}\n{}", old.root.replace('\n', "\n# "), new.root));
     let settings = TlsSettings { roots, ..Default::default() };
-    assert!(old.greet(&settings).is_err() && new.greet(&settings).is_ok());
+    assert!(old.run(&settings).is_err() && new.run(&settings).is_ok());
 }
 
 #[test]
@@ -124,9 +124,9 @@ fn certificate_files_are_read_anew_at_each_connection() {
         roots: Some(Pem::file("ssl_ca_certs", file.0.clone())),
         ..Default::default()
     };
-    assert!(old.greet(&settings).is_ok() && new.greet(&settings).is_err());
+    assert!(old.run(&settings).is_ok() && new.run(&settings).is_err());
     file.write(&new.root);
-    assert!(old.greet(&settings).is_err() && new.greet(&settings).is_ok());
+    assert!(old.run(&settings).is_err() && new.run(&settings).is_ok());
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn garbage_in_place_of_certificates_is_refused() {
     let good = Authority::of("localhost").root;
     let (file, missing) = (File::new("garbage", "x"), PathBuf::from("/missing/ca.pem"));
     let broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    for checks in [Checks::All, Checks::Nothing] {
+    for checks in [Verification::All, Verification::Nothing] {
         for roots in
             [text("x"), text(""), text(broken), Some(Pem::file("ssl_ca_certs", missing.clone()))]
         {
@@ -145,7 +145,7 @@ fn garbage_in_place_of_certificates_is_refused() {
     let why =
         check(&TlsSettings { roots: Some(garbage.clone()), ..Default::default() }).unwrap_err();
     assert!(why.contains(&*file.0.to_string_lossy()), "{why}");
-    let client = Some(Identity { chain: text(&good).expect("some"), key: garbage });
+    let client = Some(ClientCertificate { chain: text(&good).expect("some"), key: garbage });
     assert!(check(&TlsSettings { client, ..Default::default() }).unwrap_err().contains("key"));
 }
 

@@ -1,6 +1,6 @@
 //! Verification of a server's certificate, and explanations of why it failed.
 
-use crate::net::config::Checks;
+use crate::net::config::Verification;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -8,10 +8,10 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-/// webpki's checks, as far as `checks` asks for them.
+/// Runs the webpki checks that `checks` selects.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    pub(super) checks: Checks,
+    pub(super) checks: Verification,
     pub(super) roots: RootCertStore,
     /// The certificates that the user gave as authorities. A server may present one as its own.
     pub(super) trusted: Vec<CertificateDer<'static>>,
@@ -29,7 +29,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.checks == Checks::Nothing {
+        if self.checks == Verification::Nothing {
             return Ok(ServerCertVerified::assertion());
         }
         let parsed = ParsedCertificate::try_from(certificate)?;
@@ -43,7 +43,7 @@ impl ServerCertVerifier for Verifier {
             verified => verified?,
         }
         let is_named = |name| verify_server_name(&parsed, name).is_ok();
-        if self.checks == Checks::All && !self.names.iter().any(is_named) {
+        if self.checks == Verification::All && !self.names.iter().any(is_named) {
             verify_server_name(&parsed, host)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -80,8 +80,8 @@ impl Verifier {
         verify: impl FnOnce() -> Result<HandshakeSignatureValid, Error>,
     ) -> Result<HandshakeSignatureValid, Error> {
         match self.checks {
-            Checks::Nothing => Ok(HandshakeSignatureValid::assertion()),
-            Checks::All | Checks::AuthorityOnly => verify(),
+            Verification::Nothing => Ok(HandshakeSignatureValid::assertion()),
+            Verification::All | Verification::AuthorityOnly => verify(),
         }
     }
 }

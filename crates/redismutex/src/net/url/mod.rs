@@ -1,12 +1,14 @@
-//! Reads the URL of a server, or of several.
+//! Parses server URLs.
 //!
-//! A login is exactly the one that the URL tells, or the URL is refused: another user may see other
-//! keys. No error repeats the URL: in text that does not parse, any part may be a password.
+//! An ambiguous login is refused, because another user may see other keys. No error repeats the
+//! URL: any part of an invalid URL may be a password.
 
 mod query;
 
-use self::query::{Query, agree, decoded};
-use crate::net::config::{Access, Address, Checks, HostPort, Login, Place, Topology};
+use self::query::{Query, decoded, merge};
+use crate::net::config::{
+    AccessConfig, Address, Endpoint, HostPort, Login, Topology, Verification,
+};
 use std::net::Ipv6Addr;
 
 const PORT: u16 = 6379;
@@ -16,8 +18,7 @@ const MAX_URL_BYTES: usize = 1024 * 1024;
 /// Quotes that `docker --env-file`, `cmd.exe` or a word processor leave around a value.
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
 
-/// What a URL looks like.
-const SHAPES: &str = "write redis://host:6379/0, rediss://host:6379/0 (encrypted), redis+unix:///path/to/socket, \
+const EXPECTED_FORMS: &str = "write redis://host:6379/0, rediss://host:6379/0 (encrypted), redis+unix:///path/to/socket, \
                       redis+sentinel://host1,host2/service/0 or redis+cluster://host1,host2";
 const STRAY_AT: &str = "there is an @ behind the host; in a user or a password, write % as %25, / as %2F, ? as %3F, \
                         # as %23, & as %26 and @ as %40";
@@ -26,7 +27,7 @@ const NO_MASTER_NAME: &str = "Celery's sentinel:// lacks the service, which is m
                               options: append ?master_name=NAME, or write redis+sentinel://host1,host2/NAME/0";
 
 #[derive(Clone, Copy, PartialEq)]
-enum Kind {
+enum TopologyKind {
     Standalone,
     Unix,
     Sentinel,
@@ -34,7 +35,7 @@ enum Kind {
 }
 
 impl Topology {
-    /// Reads a URL; the error is a sentence that repeats nothing of it.
+    /// Parses a URL. The error message repeats no part of the URL.
     pub(crate) fn parse(url: &str) -> Result<Self, String> {
         let url = unquote_url(url);
         read(url)
@@ -44,14 +45,14 @@ impl Topology {
 
 /// `text` without the white space, byte order mark and quotes around it.
 pub fn unquote_url(text: &str) -> &str {
-    let is_blank = |sign: char| sign <= ' ' || sign == '\u{feff}';
+    let is_blank = |character: char| character <= ' ' || character == '\u{feff}';
     let text = text.trim_matches(is_blank);
     let unquoted = |(open, close)| text.strip_prefix(open)?.strip_suffix(close);
     QUOTES.into_iter().find_map(unquoted).unwrap_or(text).trim_matches(is_blank)
 }
 
-/// The URLs in a variable, which has spaces between those of several independent servers. The path
-/// of a socket may have spaces too, and so may Celery's list of Sentinels.
+/// Splits a space-separated list of the URLs of independent servers. Spaces in a socket path or in
+/// Celery's list of Sentinels do not split.
 pub fn split_urls(text: &str) -> Vec<String> {
     let is_quoted_by_word = text.split_whitespace().all(|word| unquote_url(word) != word);
     let list = if is_quoted_by_word { text } else { unquote_url(text) };
@@ -78,34 +79,34 @@ fn foreign_form(url: &str) -> Option<&'static str> {
     )
 }
 
-/// What follows the scheme, not yet decoded.
+/// The components of a URL after the scheme, still percent-encoded.
 #[derive(Default)]
-struct Parts<'a> {
-    who: &'a str,
+struct UrlParts<'a> {
+    user_info: &'a str,
     hosts: &'a str,
     path: &'a str,
-    words: &'a str,
+    query: &'a str,
     fragment: &'a str,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> UrlParts<'a> {
     /// `rest` begins with the authority, which is empty in most URLs of sockets.
-    fn split(rest: &'a str, kind: Kind) -> Result<Self, String> {
+    fn split(rest: &'a str, kind: TopologyKind) -> Result<Self, String> {
         let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
-        let (rest, words) = rest.split_once('?').unwrap_or((rest, ""));
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        // An @ there means that the login was cut short by a sign that it should not hold as it is.
-        let socket_alone = kind == Kind::Unix && authority.is_empty();
-        if !socket_alone && [path, words, fragment].iter().any(|part| part.contains('@')) {
+        // An @ after the authority means that an unescaped character cut the login short.
+        let socket_alone = kind == TopologyKind::Unix && authority.is_empty();
+        if !socket_alone && [path, query, fragment].iter().any(|part| part.contains('@')) {
             return Err(STRAY_AT.into());
         }
-        // Messages show the path as that of a socket or the name of a service.
+        // Messages show the path, as a socket or a service name, so it must not hold a password.
         let lowercase = path.to_ascii_lowercase();
         if lowercase.contains("password=") || lowercase.contains("pass=") {
             return Err("parameters begin with a question mark: ?password=PASSWORD".into());
         }
-        let (who, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
-        Ok(Self { who, hosts, path, words, fragment })
+        let (user_info, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        Ok(Self { user_info, hosts, path, query, fragment })
     }
 }
 
@@ -118,19 +119,19 @@ fn read(url: &str) -> Result<Topology, String> {
             "there is a control character in it, perhaps a line break: write it as %0A".into()
         );
     }
-    let (scheme, rest) = url.split_once(':').ok_or(SHAPES)?;
+    let (scheme, rest) = url.split_once(':').ok_or(EXPECTED_FORMS)?;
     if scheme == "sentinel" {
         return celery(url);
     }
-    let (kind, encrypted) = kind(&scheme.to_ascii_lowercase()).ok_or(SHAPES)?;
+    let (kind, encrypted) = kind(&scheme.to_ascii_lowercase()).ok_or(EXPECTED_FORMS)?;
     let rest = match rest.strip_prefix("//") {
         Some(rest) => rest,
-        None if kind == Kind::Unix && rest.starts_with('/') => rest,
-        None => return Err(SHAPES.into()),
+        None if kind == TopologyKind::Unix && rest.starts_with('/') => rest,
+        None => return Err(EXPECTED_FORMS.into()),
     };
-    let parts @ Parts { hosts, path, .. } = Parts::split(rest, kind)?;
+    let parts @ UrlParts { hosts, path, .. } = UrlParts::split(rest, kind)?;
     let mut query = settings(&parts)?;
-    if kind != Kind::Sentinel
+    if kind != TopologyKind::Sentinel
         && (query.sentinel != Login::default() || query.sentinel_ssl.is_some())
     {
         return Err("parameters for Sentinels belong to redis+sentinel://host/service".into());
@@ -140,37 +141,37 @@ fn read(url: &str) -> Result<Topology, String> {
     }
     encryption(&mut query, encrypted, parts.fragment)?;
     match kind {
-        Kind::Standalone => standalone(hosts, path, query),
-        Kind::Unix => unix(hosts, path, query),
-        Kind::Sentinel => {
+        TopologyKind::Standalone => standalone(hosts, path, query),
+        TopologyKind::Unix => unix(hosts, path, query),
+        TopologyKind::Sentinel => {
             let path = path.trim_matches('/');
             let (service, database) = path.split_once('/').unwrap_or((path, ""));
             sentinel(hosts, decoded("the service", service)?, database, query)
         }
-        Kind::Cluster => {
+        TopologyKind::Cluster => {
             let hosts = hosts_of(hosts, PORT)?;
-            let access = Access { is_in_cluster: true, ..access(&hosts, path, query)? };
+            let access = AccessConfig { is_in_cluster: true, ..access(&hosts, path, query)? };
             Ok(Topology::Cluster { hosts, access })
         }
     }
 }
 
-/// Celery's `sentinel://:password@a/0;sentinel://:password@b/0`. As there, the login and the
-/// database are those of the primary.
+/// Parses Celery's `sentinel://:password@a/0;sentinel://:password@b/0`. As in Celery, the login and
+/// the database belong to the primary.
 fn celery(url: &str) -> Result<Topology, String> {
-    let list = url.strip_prefix("sentinel://").ok_or(SHAPES)?;
-    let (mut all, mut hosts) = (Parts::default(), Vec::new());
+    let list = url.strip_prefix("sentinel://").ok_or(EXPECTED_FORMS)?;
+    let (mut all, mut hosts) = (UrlParts::default(), Vec::new());
     for one in list.split("sentinel://") {
-        let one = Parts::split(one.trim_end_matches([';', ' ']), Kind::Sentinel)?;
+        let one = UrlParts::split(one.trim_end_matches([';', ' ']), TopologyKind::Sentinel)?;
         hosts.push(one.hosts);
         for (what, known, part) in [
-            ("logins", &mut all.who, one.who),
+            ("logins", &mut all.user_info, one.user_info),
             ("databases", &mut all.path, one.path.trim_matches('/')),
-            ("sets of parameters", &mut all.words, one.words),
+            ("sets of parameters", &mut all.query, one.query),
             ("fragments", &mut all.fragment, one.fragment),
         ] {
             let [before, part] = [*known, part].map(|it| Some(it).filter(|it| !it.is_empty()));
-            *known = agree(what, before, part)?.unwrap_or_default();
+            *known = merge(what, before, part)?.unwrap_or_default();
         }
     }
     let mut query = settings(&all)?;
@@ -180,37 +181,37 @@ fn celery(url: &str) -> Result<Topology, String> {
     sentinel(&hosts.join(","), service, all.path, query)
 }
 
-/// The parameters, with the login from before the hosts.
-fn settings(parts: &Parts<'_>) -> Result<Query, String> {
-    let mut query = query::parse(parts.words)?;
-    let login = login(parts.who)?;
+/// Parses the query, and merges the user info into it.
+fn settings(parts: &UrlParts<'_>) -> Result<Query, String> {
+    let mut query = query::parse(parts.query)?;
+    let login = login(parts.user_info)?;
     query.login = Login {
-        user: agree("users", login.user, query.login.user)?,
-        password: agree("passwords", login.password, query.login.password)?,
+        user: merge("users", login.user, query.login.user)?,
+        password: merge("passwords", login.password, query.login.password)?,
     };
     Ok(query)
 }
 
-/// Also returns whether it is encrypted.
-fn kind(scheme: &str) -> Option<(Kind, bool)> {
+/// The topology that a scheme selects, and whether the scheme uses TLS.
+fn kind(scheme: &str) -> Option<(TopologyKind, bool)> {
     let (server, kind) = scheme.split_once('+').unwrap_or((scheme, ""));
     let encrypted = match server {
         "redis" | "valkey" => false,
         "rediss" | "valkeys" => true,
-        "unix" if kind.is_empty() => return Some((Kind::Unix, false)),
+        "unix" if kind.is_empty() => return Some((TopologyKind::Unix, false)),
         _ => return None,
     };
     match kind {
-        "" if !scheme.ends_with('+') => Some((Kind::Standalone, encrypted)),
-        "unix" if !encrypted => Some((Kind::Unix, false)),
-        "sentinel" => Some((Kind::Sentinel, encrypted)),
-        "cluster" => Some((Kind::Cluster, encrypted)),
+        "" if !scheme.ends_with('+') => Some((TopologyKind::Standalone, encrypted)),
+        "unix" if !encrypted => Some((TopologyKind::Unix, false)),
+        "sentinel" => Some((TopologyKind::Sentinel, encrypted)),
+        "cluster" => Some((TopologyKind::Cluster, encrypted)),
         _ => None,
     }
 }
 
-fn login(who: &str) -> Result<Login, String> {
-    let (user, password) = who.split_once(':').unwrap_or((who, ""));
+fn login(user_info: &str) -> Result<Login, String> {
+    let (user, password) = user_info.split_once(':').unwrap_or((user_info, ""));
     let text = |what, text: &str| match text {
         "" => Ok(None),
         text => decoded(what, text).map(Some),
@@ -218,7 +219,7 @@ fn login(who: &str) -> Result<Login, String> {
     Ok(Login { user: text("the user", user)?, password: text("the password", password)? })
 }
 
-/// Refuses settings for encryption where there is none. `encrypted`: what the scheme says.
+/// Refuses TLS parameters in a URL without TLS. `encrypted`: whether the scheme uses TLS.
 fn encryption(query: &mut Query, encrypted: bool, fragment: &str) -> Result<(), String> {
     let uses_tls = encrypted || query.sentinel_ssl == Some(true);
     if uses_tls && !cfg!(feature = "tls-rustls") {
@@ -226,16 +227,16 @@ fn encryption(query: &mut Query, encrypted: bool, fragment: &str) -> Result<(), 
     }
     match fragment {
         "" => {}
-        "insecure" if uses_tls => query.tls.checks = Checks::Nothing,
+        "insecure" if uses_tls => query.tls.checks = Verification::Nothing,
         "insecure" => return Err("#insecure belongs to rediss://".into()),
-        _ => return Err("only #insecure may stand behind a #: write it as %23 elsewhere".into()),
+        _ => return Err("only #insecure may follow a #: write it as %23 elsewhere".into()),
     }
     let needless = match query.ssl {
         Some(false) if encrypted => {
             return Err("rediss:// asks for encryption, its parameters for none".into());
         }
         Some(true) if !encrypted => Some("ssl"),
-        _ => query.tls_word.filter(|_| !uses_tls),
+        _ => query.tls_parameter.filter(|_| !uses_tls),
     };
     if let Some(name) = needless {
         return Err(format!("{name} is about encryption, which begins with rediss://: write that"));
@@ -250,15 +251,15 @@ fn standalone(hosts: &str, path: &str, query: Query) -> Result<Topology, String>
         return Err("it names several hosts: write redis+cluster:// or redis+sentinel://".into());
     };
     let access = access(std::slice::from_ref(&host), path, query)?;
-    Ok(Topology::Standalone(Address { place: Place::Tcp(host), access }))
+    Ok(Topology::Standalone(Address { endpoint: Endpoint::Tcp(host), access }))
 }
 
 fn unix(host: &str, path: &str, query: Query) -> Result<Topology, String> {
     if !matches!(host, "" | "localhost") || !path.starts_with('/') || path.len() == 1 {
         return Err("the path of a socket begins with a slash: redis+unix:///path/to/socket".into());
     }
-    let place = Place::Unix(decoded("the path", path)?.into());
-    Ok(Topology::Standalone(Address { place, access: access(&[], "", query)? }))
+    let endpoint = Endpoint::Unix(decoded("the path", path)?.into());
+    Ok(Topology::Standalone(Address { endpoint, access: access(&[], "", query)? }))
 }
 
 fn sentinel(
@@ -276,18 +277,18 @@ fn sentinel(
     Ok(Topology::Sentinel { hosts, service, login, access })
 }
 
-fn access(hosts: &[HostPort], path: &str, mut query: Query) -> Result<Access, String> {
+fn access(hosts: &[HostPort], path: &str, mut query: Query) -> Result<AccessConfig, String> {
     let database = match path.trim_matches('/') {
         "" => None,
         number => Some(query::database(number)?),
     };
     query.tls.names = hosts.iter().map(|it| it.host.clone()).chain(query.server_name).collect();
-    Ok(Access {
+    Ok(AccessConfig {
         sentinel_tls: query.sentinel_ssl.unwrap_or(query.encrypted).then(|| query.tls.clone()),
         tls: query.encrypted.then_some(query.tls),
         login: query.login,
         credentials: None,
-        database: agree("databases", database, query.database)?.unwrap_or(0),
+        database: merge("databases", database, query.database)?.unwrap_or(0),
         deployment: query.deployment,
         is_in_cluster: false,
     })
@@ -309,7 +310,7 @@ fn host_port(text: &str, default: u16) -> Result<HostPort, String> {
             if host.is_empty() {
                 return Err("the host is missing: redis://host:6379/0".into());
             }
-            if !host.chars().all(is_of_a_name) {
+            if !host.chars().all(is_host_char) {
                 return Err("its host is neither a name nor an address: redis://host:6379/0".into());
             }
             (host.to_owned(), port)
@@ -318,7 +319,7 @@ fn host_port(text: &str, default: u16) -> Result<HostPort, String> {
     let port = match port.strip_prefix(':') {
         None if port.is_empty() => default,
         Some("") => default,
-        Some(port) if port.bytes().all(|sign| sign.is_ascii_digit()) => {
+        Some(port) if port.bytes().all(|character| character.is_ascii_digit()) => {
             port.parse().ok().filter(|port| *port != 0).ok_or(BAD_PORT)?
         }
         _ => return Err(BAD_PORT.into()),
@@ -326,20 +327,20 @@ fn host_port(text: &str, default: u16) -> Result<HostPort, String> {
     Ok(HostPort { host, port })
 }
 
-fn is_of_a_name(sign: char) -> bool {
-    sign.is_alphanumeric() || "-._".contains(sign)
+fn is_host_char(character: char) -> bool {
+    character.is_alphanumeric() || "-._".contains(character)
 }
 
-const BAD_PORT: &str = "its port is not a number from 1 to 65535 (an IPv6 address stands in [ ])";
+const BAD_PORT: &str = "its port is not a number from 1 to 65535 (an IPv6 address goes in [ ])";
 
-/// In its short form; with the interface, where one is named.
+/// Normalises an IPv6 address, and keeps its zone id.
 fn ipv6(text: &str) -> Result<String, String> {
     let (address, interface) = text.split_once('%').map_or((text, None), |(address, interface)| {
         (address, Some(interface.strip_prefix("25").unwrap_or(interface)))
     });
     let address = address.parse::<Ipv6Addr>().ok();
     let address = address
-        .filter(|_| interface.unwrap_or_default().chars().all(is_of_a_name))
+        .filter(|_| interface.unwrap_or_default().chars().all(is_host_char))
         .ok_or("the text between [ and ] is not an IPv6 address")?;
     Ok(match interface {
         Some(interface) => format!("{address}%{interface}"),

@@ -1,15 +1,15 @@
-//! The parameters behind the question mark of a server's URL.
+//! The query parameters of a server URL.
 //!
-//! What could change where, as whom or how safely we connect is understood or refused: a database
-//! that is overlooked would be a lock in another one.
+//! A parameter that could change the server, the login or the security is supported or refused,
+//! never ignored: an overlooked `db` would put the lock in another database.
 
 use crate::net::config::pem::Pem;
-use crate::net::config::{Checks, Identity, Login, TlsSettings};
+use crate::net::config::{ClientCertificate, Login, TlsSettings, Verification};
 use percent_encoding::percent_decode_str;
 use redismutex_core::{AfterRestart, Deployment};
 use std::time::Duration;
 
-/// Parameters of other clients that mean nothing to this one: we have limits and names of our own.
+/// Parameters of other clients that do not affect locking.
 const IGNORED: &[&str] = &[
     // redis-py
     "client_name",
@@ -59,29 +59,28 @@ const IGNORED: &[&str] = &[
     "write_timeout",
 ];
 
-/// What the parameters say.
 #[derive(Default)]
 pub(super) struct Query {
     pub(super) database: Option<u32>,
     pub(super) login: Login,
-    /// For the Sentinels.
+    /// The Sentinels' login.
     pub(super) sentinel: Login,
     /// Whether connections to Sentinels use TLS, where that differs from the scheme.
     pub(super) sentinel_ssl: Option<bool>,
-    /// The service, in a URL of Celery's.
+    /// The service name in a Celery URL.
     pub(super) master_name: Option<String>,
     pub(super) tls: TlsSettings,
     pub(super) server_name: Option<String>,
     pub(super) deployment: Deployment,
     /// The first parameter that makes sense only with encryption.
-    pub(super) tls_word: Option<&'static str>,
+    pub(super) tls_parameter: Option<&'static str>,
     /// The parameter `ssl`.
     pub(super) ssl: Option<bool>,
-    /// Whether the URL asks for encryption; set by the reader of the URL.
+    /// Whether the scheme uses TLS. Set by the URL parser.
     pub(super) encrypted: bool,
 }
 
-/// The error is a sentence that repeats no value, and no name that may be a piece of a password.
+/// The error message repeats no value, and no name that may be part of a password.
 pub(super) fn parse(words: &str) -> Result<Query, String> {
     let mut query = Query::default();
     let (mut chain, mut key, mut check_name) = (None, None, None);
@@ -90,10 +89,10 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
         let text = || decoded(name, &value.replace('+', " "));
         let file = || text().map(|path| Some(Pem::file(name, path)));
         let mut tls = |name| {
-            query.tls_word.get_or_insert(name);
+            query.tls_parameter.get_or_insert(name);
         };
         match name {
-            "db" => query.database = agree("databases", query.database, Some(database(&text()?)?))?,
+            "db" => query.database = merge("databases", query.database, Some(database(&text()?)?))?,
             "user" | "username" => add(&mut query.login.user, "users", text()?)?,
             "pass" | "password" => add(&mut query.login.password, "passwords", text()?)?,
             "sentinel_user" | "sentinel_username" => {
@@ -103,11 +102,11 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
                 add(&mut query.sentinel.password, "Sentinel passwords", text()?)?;
             }
             "ssl" | "tls" => {
-                query.ssl = agree("values of ssl", query.ssl, Some(flag(name, &text()?)?))?;
+                query.ssl = merge("values of ssl", query.ssl, Some(flag(name, &text()?)?))?;
             }
             "sentinel_ssl" => {
                 let ssl = Some(flag(name, &text()?)?);
-                query.sentinel_ssl = agree("values of sentinel_ssl", query.sentinel_ssl, ssl)?;
+                query.sentinel_ssl = merge("values of sentinel_ssl", query.sentinel_ssl, ssl)?;
             }
             "master_name" => add(&mut query.master_name, "services", text()?)?,
             "ssl_server_name" => {
@@ -124,7 +123,7 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
             "ssl_cert_reqs" => {
                 tls("ssl_cert_reqs");
                 match &*text()?.to_ascii_lowercase() {
-                    "none" | "cert_none" => query.tls.checks = Checks::Nothing,
+                    "none" | "cert_none" => query.tls.checks = Verification::Nothing,
                     "optional" | "required" | "cert_optional" | "cert_required" => {}
                     _ => return Err("ssl_cert_reqs has to be required or none".into()),
                 }
@@ -135,35 +134,35 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
             }
             "ssl_ca_certs" => {
                 tls("ssl_ca_certs");
-                query.tls.roots = agree("authorities", query.tls.roots, file()?)?;
+                query.tls.roots = merge("authorities", query.tls.roots, file()?)?;
             }
             "ssl_ca_data" => {
                 tls("ssl_ca_data");
                 let pem = Pem::text(name, text()?);
-                query.tls.roots = agree("authorities", query.tls.roots, Some(pem))?;
+                query.tls.roots = merge("authorities", query.tls.roots, Some(pem))?;
             }
             "ssl_certfile" => {
                 tls("ssl_certfile");
-                chain = agree("client certificates", chain, file()?)?;
+                chain = merge("client certificates", chain, file()?)?;
             }
             "ssl_keyfile" => {
                 tls("ssl_keyfile");
-                key = agree("client keys", key, file()?)?;
+                key = merge("client keys", key, file()?)?;
             }
             "longest_lease" => {
                 let longest = Some(seconds(name, &text()?)?);
                 let before = &mut query.deployment.longest_lease;
-                *before = agree("longest leases", *before, longest)?;
+                *before = merge("longest leases", *before, longest)?;
             }
             "acknowledged_by" => {
                 let replicas = text()?.parse().map_err(|_| format!("{name} has to be a number"))?;
                 let before = &mut query.deployment.acknowledged_by;
-                *before = agree("numbers of replicas", *before, Some(replicas))?;
+                *before = merge("numbers of replicas", *before, Some(replicas))?;
             }
             "after_restart" => {
                 let after = Some(after_restart(&text()?)?);
                 let before = &mut query.deployment.after_restart;
-                *before = agree("values of after_restart", *before, after)?;
+                *before = merge("values of after_restart", *before, after)?;
             }
             "encoding" if matches!(&*text()?.to_ascii_lowercase(), "utf-8" | "utf8") => {}
             "encoding" => return Err("encoding has to be utf-8: keys are written in that".into()),
@@ -174,12 +173,12 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
             _ => return Err(unknown(position)),
         }
     }
-    if check_name == Some(false) && query.tls.checks == Checks::All {
-        query.tls.checks = Checks::AuthorityOnly;
+    if check_name == Some(false) && query.tls.checks == Verification::All {
+        query.tls.checks = Verification::AuthorityOnly;
     }
     query.tls.client = match (chain, key) {
         (None, None) => None,
-        (Some(chain), key) => Some(Identity { key: key.unwrap_or(chain.clone()), chain }),
+        (Some(chain), key) => Some(ClientCertificate { key: key.unwrap_or(chain.clone()), chain }),
         (None, Some(_)) => return Err("ssl_keyfile needs ssl_certfile beside it".into()),
     };
     Ok(query)
@@ -197,13 +196,13 @@ fn unknown(position: usize) -> String {
 
 fn add(slot: &mut Option<String>, what: &str, text: String) -> Result<(), String> {
     if !text.is_empty() {
-        *slot = agree(what, slot.take(), Some(text))?;
+        *slot = merge(what, slot.take(), Some(text))?;
     }
     Ok(())
 }
 
-/// What two places of a URL say about one thing.
-pub(super) fn agree<T: PartialEq>(
+/// Merges two values of one setting, and fails if they differ.
+pub(super) fn merge<T: PartialEq>(
     what: &str,
     one: Option<T>,
     other: Option<T>,
@@ -240,7 +239,7 @@ fn after_restart(text: &str) -> Result<AfterRestart, String> {
     }
 }
 
-/// `text` without its percent signs.
+/// Percent-decodes `text`. `what` names it in the error.
 pub(super) fn decoded(what: &str, text: &str) -> Result<String, String> {
     let text = percent_decode_str(text).decode_utf8();
     text.map(String::from).map_err(|_| format!("{what} is not UTF-8"))

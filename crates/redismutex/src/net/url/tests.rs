@@ -30,7 +30,7 @@ fn who(login: &Login) -> String {
 
 #[test]
 fn url_of_one_server_is_read_in_every_shape() {
-    for (url, place, login) in [
+    for (url, endpoint, login) in [
         ("redis://localhost", "redis://localhost:6379/0", "nobody"),
         ("VALKEY://h:7000/3\n", "redis://h:7000/3", "nobody"),
         ("redis://[::1]", "redis://[::1]:6379/0", "nobody"),
@@ -51,7 +51,7 @@ fn url_of_one_server_is_read_in_every_shape() {
         ("redis+unix:/run/s", "redis+unix:///run/s?db=0", "nobody"),
     ] {
         let read = address(url);
-        assert_eq!((&*read.to_string(), &*who(&read.access.login)), (place, login), "{url}");
+        assert_eq!((&*read.to_string(), &*who(&read.access.login)), (endpoint, login), "{url}");
     }
 }
 
@@ -168,13 +168,13 @@ fn parameters_of_other_clients_are_taken() {
 #[test]
 fn parameters_for_encryption_are_understood() {
     let tls = |words: &str| address(&format!("rediss://h{words}")).access.tls.expect("encrypted");
-    assert_eq!(tls("").checks, Checks::All);
+    assert_eq!(tls("").checks, Verification::All);
     assert_eq!(
         tls("?ssl_cert_reqs=required&ssl_check_hostname=false").checks,
-        Checks::AuthorityOnly
+        Verification::AuthorityOnly
     );
     for words in ["#insecure", "?ssl_cert_reqs=none", "?ssl_cert_reqs=CERT_NONE"] {
-        assert_eq!(tls(words).checks, Checks::Nothing, "{words}");
+        assert_eq!(tls(words).checks, Verification::Nothing, "{words}");
     }
     let read = tls("?ssl_ca_certs=/ca.pem&ssl_certfile=/c.pem&ssl_keyfile=/k.pem");
     assert!(read.roots == Some(Pem::file("ssl_ca_certs", "/ca.pem")));
@@ -385,10 +385,10 @@ proptest! {
         let (Ok(theirs), Ok(Topology::Standalone(ours))) = (theirs, Topology::parse(&url)) else {
             return Ok(());
         };
-        let (redis::ConnectionAddr::Tcp(host, port), Place::Tcp(place)) = (theirs.addr(), &ours.place) else {
+        let (redis::ConnectionAddr::Tcp(host, port), Endpoint::Tcp(endpoint)) = (theirs.addr(), &ours.endpoint) else {
             panic!("{url} is no socket");
         };
-        prop_assert_eq!((host, port), (&place.host, &place.port), "{}", url);
+        prop_assert_eq!((host, port), (&endpoint.host, &endpoint.port), "{}", url);
         prop_assert_eq!(settings_of(&theirs), told(&ours), "{}", url);
     }
 
@@ -405,10 +405,10 @@ proptest! {
         let (Ok(theirs), Ok(Topology::Standalone(ours))) = (theirs, Topology::parse(&url)) else {
             return Ok(());
         };
-        let (redis::ConnectionAddr::Unix(path), Place::Unix(place)) = (theirs.addr(), &ours.place) else {
+        let (redis::ConnectionAddr::Unix(path), Endpoint::Unix(endpoint)) = (theirs.addr(), &ours.endpoint) else {
             panic!("{url} is a socket");
         };
-        prop_assert_eq!(path, place, "{}", url);
+        prop_assert_eq!(path, endpoint, "{}", url);
         prop_assert_eq!(settings_of(&theirs), told(&ours), "{}", url);
     }
 }

@@ -1,13 +1,13 @@
-//! What all clones of one mutex share: its servers and their background. No lock's state.
+//! The servers and background tasks that all clones of one mutex share.
 
-use super::os::{Os, Reader, waited_for};
+use super::os::{OsEnv, Reader, waited_for};
 use super::token::Tokens;
-use crate::net::config::{Address, Place, Topology};
+use crate::net::config::{Address, Endpoint, Topology};
 use crate::net::connection::Connection;
-use crate::net::connector::identity::Members;
+use crate::net::connector::identity::ClusterMembers;
 use crate::net::dial::Target;
 use crate::net::sentinel::Sentinels;
-use crate::sys::reactor::TaskId;
+use crate::sys::reactor::TaskHandle;
 use crate::sys::threads::Threads;
 use redismutex_core::AfterRestart;
 use redismutex_core::engine::{Env as _, Inbox, Lane, Node, Route, Servers, Watchdog, lock};
@@ -19,40 +19,40 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// How long the end of a process is held up for locks that could not be released yet.
+/// How long dropping the last handle waits for pending releases.
 const LAST_RELEASES_TIMEOUT: Duration = Duration::from_secs(1);
 const LAST_RELEASES_POLL_INTERVAL: Duration = Duration::from_micros(200);
 
-/// What all clones of one mutex share.
-pub(crate) struct Core {
-    pub(crate) servers: Arc<Servers<Os>>,
+/// The connections and background tasks of a mutex. Holds no state of any lock.
+pub(crate) struct Client {
+    pub(crate) servers: Arc<Servers<OsEnv>>,
     pub(crate) tokens: Tokens,
-    /// The Sentinels that name the primary of a node.
-    sentinels: Vec<(Arc<Sentinels>, Arc<Node<Os>>)>,
+    /// Each node that is found through Sentinels, with those Sentinels.
+    sentinels: Vec<(Arc<Sentinels>, Arc<Node<OsEnv>>)>,
     /// The URLs without logins.
-    shown: String,
-    /// The tasks that follow Sentinels; `None`: nothing was started.
-    background: Mutex<Option<Vec<TaskId>>>,
-    /// Whether it was used in a tokio runtime.
+    address: String,
+    /// The tasks that listen to Sentinels. `None` until the background has started.
+    background: Mutex<Option<Vec<TaskHandle>>>,
+    /// Whether the mutex was ever used in a tokio runtime.
     was_in_runtime: AtomicBool,
 }
 
 /// Why a mutex cannot be used here.
-pub(crate) enum Unusable {
-    /// It was made before a fork, and this is the child.
+pub(crate) enum StartError {
+    /// The mutex was created before a fork, and this is the child.
     Forked,
-    /// The system gives no thread.
+    /// A thread could not be spawned.
     NoThread(io::Error),
 }
 
-impl Core {
-    /// `voters`: the way to the locks, or several that vote.
+impl Client {
+    /// `voters` has one topology, or one for each member of a quorum.
     pub(crate) fn new(voters: Vec<Topology>, reader: Reader) -> io::Result<Self> {
         let (threads, tokens) = (Threads::shared()?, Tokens::default());
         let (inbox, process) = (Arc::new(Inbox::default()), tokens.short_id()?.into());
         // A waiting thread can read one connection at a time, not those of several voters.
-        let reader = if voters.len() == 1 { reader } else { reader.of_several() };
-        let os = |target| Os::new(threads.clone(), target, reader.clone());
+        let reader = if voters.len() == 1 { reader } else { reader.for_quorum() };
+        let os = |target| OsEnv::new(threads.clone(), target, reader.clone());
         let (mut sentinels, is_alone) = (Vec::new(), voters.len() == 1);
         let route = |mut topology: Topology| {
             let deployment = topology.access_mut().deployment;
@@ -61,7 +61,7 @@ impl Core {
                 Topology::Standalone(address) => {
                     let (env, inbox) = (os(Target::Server(Arc::new(address))), inbox.clone());
                     match (deployment.acknowledged_by, may_settle) {
-                        // It has replicas, and somebody promotes them by hand.
+                        // A primary with replicas and manual failover.
                         (Some(1..), _) => Route::replicated(env, inbox, deployment),
                         (_, true) if is_alone => Route::restarted(env, inbox, deployment),
                         (_, true) => Route::voting(env, inbox, deployment),
@@ -77,37 +77,37 @@ impl Core {
                     route
                 }
                 Topology::Cluster { hosts, access } => {
-                    let members = Arc::new(Members::new(hosts.clone()));
+                    let members = Arc::new(ClusterMembers::new(hosts.clone()));
                     let seed = |host| {
-                        let (place, access) = (Place::Tcp(host), access.clone());
-                        os(Target::Node(Arc::new(Address { place, access }), members.clone()))
+                        let (endpoint, access) = (Endpoint::Tcp(host), access.clone());
+                        os(Target::Node(Arc::new(Address { endpoint, access }), members.clone()))
                     };
                     let seeds = hosts.into_iter().map(seed).collect();
                     Route::cluster(seeds, inbox.clone(), deployment)
                 }
             }
         };
-        let shown = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
+        let address = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
         let voters: Vec<_> = voters.into_iter().map(route).collect();
         let env = voters[0].env().clone();
         let servers = Arc::new(Servers::new(env, inbox, process, voters));
         let (background, was_in_runtime) = (Mutex::default(), AtomicBool::new(false));
-        Ok(Self { servers, tokens, sentinels, shown, background, was_in_runtime })
+        Ok(Self { servers, tokens, sentinels, address, background, was_in_runtime })
     }
 
-    pub(crate) fn env(&self) -> &Os {
+    pub(crate) fn env(&self) -> &OsEnv {
         self.servers.env()
     }
 
-    /// Where the locks are, without a password.
+    /// The servers' URLs without logins.
     pub(crate) fn address(&self) -> &str {
-        &self.shown
+        &self.address
     }
 
-    /// Starts what an acquisition needs.
-    pub(crate) fn ready(&self) -> Result<(), Unusable> {
+    /// Starts the threads and background tasks on first use.
+    pub(crate) fn ready(&self) -> Result<(), StartError> {
         if !self.env().is_of_this_process() {
-            return Err(Unusable::Forked);
+            return Err(StartError::Forked);
         }
         #[cfg(feature = "tokio")]
         if tokio::runtime::Handle::try_current().is_ok() {
@@ -116,9 +116,9 @@ impl Core {
         let mut background = lock(&self.background);
         if background.is_none() {
             let threads = self.env().threads();
-            threads.start().map_err(Unusable::NoThread)?;
+            threads.start().map_err(StartError::NoThread)?;
             threads.reactor.spawn(RestartAfterPanic(Watchdog::new(self.servers.clone())));
-            let follow = |(sentinels, node): &(Arc<Sentinels>, Arc<Node<Os>>)| {
+            let follow = |(sentinels, node): &(Arc<Sentinels>, Arc<Node<OsEnv>>)| {
                 let (connector, node) = (self.env().connector(), Arc::downgrade(node));
                 let leave = move |finder| {
                     if let Some(node) = node.upgrade() {
@@ -132,21 +132,21 @@ impl Core {
         Ok(())
     }
 
-    /// Whether the last handle may wait in its drop. It must not in async code, and only tokio can
-    /// be asked whether this is some.
+    /// Whether dropping the last handle may block. Async code must not, and only tokio's context
+    /// can be detected.
     fn may_wait(&self) -> bool {
         #[cfg(feature = "tokio")]
         if tokio::runtime::Handle::try_current().is_ok() {
             return false;
         }
         match self.env().reader() {
-            // Its runtime has ended: what is owed is the background's now.
+            // The runtime has shut down, so the background sends the pending releases.
             Reader::Executor => self.was_in_runtime.load(Ordering::Relaxed),
             Reader::Waiters | Reader::Reactor | Reader::External(_) => true,
         }
     }
 
-    /// Waits until what is owed has been given back: the process may be about to end.
+    /// Waits for pending releases, because the process may be about to exit.
     fn finish(&self) {
         let background = &self.servers.inbox().background;
         let until = self.env().now() + LAST_RELEASES_TIMEOUT;
@@ -157,7 +157,7 @@ impl Core {
     }
 }
 
-impl Drop for Core {
+impl Drop for Client {
     fn drop(&mut self) {
         if !self.env().is_of_this_process() {
             // In a forked child there are no threads to stop, and connections are the parent's.
@@ -169,13 +169,13 @@ impl Drop for Core {
             self.finish();
         }
         background.into_iter().flatten().for_each(|task| task.cancel());
-        // The watchdog goes on until nothing is owed, and drops the servers with their connections.
+        // The watchdog finishes the pending releases, and then drops the servers and connections.
         self.servers.inbox().background.close();
     }
 }
 
-/// A watchdog that goes on after a panic: without it, every later lease would end unrenewed.
-struct RestartAfterPanic(Watchdog<Os>);
+/// Keeps polling the watchdog after a panic. Otherwise no later lease would be renewed.
+struct RestartAfterPanic(Watchdog<OsEnv>);
 
 impl Future for RestartAfterPanic {
     type Output = ();
@@ -189,9 +189,9 @@ impl Future for RestartAfterPanic {
     }
 }
 
-/// The connection that a waiting thread has to read. A cluster has several: then the one that its
-/// future waits for.
-pub(crate) fn read_by_waiters(core: &Core) -> Option<Arc<Connection>> {
+/// The connection that a blocked caller must read. In a cluster, the connection that the caller's
+/// future awaits.
+pub(crate) fn read_by_waiters(core: &Client) -> Option<Arc<Connection>> {
     if !matches!(core.env().reader(), Reader::Waiters) {
         return None;
     }

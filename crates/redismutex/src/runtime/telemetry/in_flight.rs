@@ -1,7 +1,7 @@
-//! What callers have under way: acquisitions that wait, and locks that are held.
+//! Gauges, histograms and spans for acquisitions in progress and for held locks.
 //!
-//! Everything here runs on the caller's thread. A recorder or a subscriber that is slow delays that
-//! caller and nobody else; one that panics is ignored.
+//! Everything here runs on the caller's thread, so a slow recorder or subscriber delays only that
+//! caller. Panics are ignored.
 
 use redismutex_core::engine::Env;
 use redismutex_core::protocol::{GrantRecord, Key};
@@ -9,16 +9,15 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// An acquisition: until it is dropped, a gauge counts it and a span lasts. Then its time is
-/// recorded, also if it failed or was cancelled.
-pub(crate) struct Waiting {
+/// Measures one acquisition until dropped, also if the acquisition fails or is cancelled.
+pub(crate) struct WaitMetrics {
     #[cfg(feature = "metrics")]
     _timed: numbers::Timed,
     #[cfg(feature = "tracing")]
     span: span::Span,
 }
 
-impl Waiting {
+impl WaitMetrics {
     #[cfg_attr(not(feature = "tracing"), allow(unused_variables))]
     pub(crate) fn new(key: &Key, label: &Arc<str>) -> Self {
         Self {
@@ -29,8 +28,7 @@ impl Waiting {
         }
     }
 
-    /// What `acquired` gives. If that takes long and the span is recorded, the span tells who has
-    /// the lock.
+    /// Awaits `acquired`. After a long wait, records the current holder in the span.
     #[cfg_attr(not(feature = "tracing"), allow(unused_variables))]
     pub(crate) async fn until<T, A: Future<Output = Option<GrantRecord>>>(
         &self,
@@ -46,13 +44,13 @@ impl Waiting {
     }
 }
 
-/// A lock that is held: until it is dropped, a gauge counts it, and then its time is recorded.
-pub(crate) struct Holding {
+/// Measures one held lock until dropped.
+pub(crate) struct HoldMetrics {
     #[cfg(feature = "metrics")]
     _timed: numbers::Timed,
 }
 
-impl Holding {
+impl HoldMetrics {
     #[cfg_attr(not(feature = "metrics"), allow(unused_variables))]
     pub(crate) fn new(label: &Arc<str>) -> Self {
         Self {
@@ -64,7 +62,7 @@ impl Holding {
 
 #[cfg(feature = "metrics")]
 mod numbers {
-    use super::super::outside::{series_label, unharmed};
+    use super::super::sinks::{ignore_panic, series_label};
     use crate::sys::clock;
     use redismutex_core::Instant;
     use std::sync::Arc;
@@ -80,7 +78,7 @@ mod numbers {
     impl Timed {
         pub(super) fn new(gauge: &'static str, histogram: &'static str, label: &Arc<str>) -> Self {
             let (since, label) = (clock::now(), series_label(label));
-            let gauge = unharmed(|| {
+            let gauge = ignore_panic(|| {
                 let gauge = metrics::gauge!(gauge, "label" => label.clone());
                 gauge.increment(1);
                 gauge
@@ -92,15 +90,15 @@ mod numbers {
     impl Drop for Timed {
         fn drop(&mut self) {
             let (name, time) = (self.histogram, self.since.until(clock::now()));
-            unharmed(|| metrics::histogram!(name, "label" => self.label.clone()).record(time));
-            unharmed(|| self.gauge.decrement(1));
+            ignore_panic(|| metrics::histogram!(name, "label" => self.label.clone()).record(time));
+            ignore_panic(|| self.gauge.decrement(1));
         }
     }
 }
 
 #[cfg(feature = "tracing")]
 mod span {
-    use super::super::outside::unharmed;
+    use super::super::sinks::ignore_panic;
     use redismutex_core::engine::Env;
     use redismutex_core::protocol::{GrantRecord, Key};
     use std::future::{Future, poll_fn};
@@ -108,7 +106,7 @@ mod span {
     use std::time::Duration;
     use tracing::field::Empty;
 
-    /// A wait of this length is worth a request that asks who has the lock.
+    /// After this wait, one extra request fetches the holder for the span.
     const LONG_WAIT: Duration = Duration::from_millis(100);
 
     /// A span that is never entered, so that the subscriber is called three times at most.
@@ -121,7 +119,7 @@ mod span {
                     target: "redismutex", "acquire lock", ?key, ?label, holder = Empty, holder_fence = Empty
                 )
             };
-            Self(unharmed(new).unwrap_or_else(tracing::Span::none))
+            Self(ignore_panic(new).unwrap_or_else(tracing::Span::none))
         }
 
         pub(super) fn is_recorded(&self) -> bool {
@@ -137,13 +135,13 @@ mod span {
             let name_holder = async {
                 env.sleep_until(env.now() + LONG_WAIT).await;
                 if let Some(holder) = ask_for_holder().await {
-                    unharmed(|| {
+                    ignore_panic(|| {
                         self.0.record("holder", tracing::field::debug(&holder.label));
                         self.0.record("holder_fence", u64::from(holder.fence));
                     });
                 }
             };
-            // In a box: acquisitions without a span have no room for it.
+            // Boxed, to keep the futures of acquisitions without a span small.
             let mut name_holder = Box::pin(name_holder);
             let mut is_named = false;
             poll_fn(|cx| {
@@ -159,7 +157,7 @@ mod span {
 
     impl Drop for Span {
         fn drop(&mut self) {
-            unharmed(|| drop(std::mem::replace(&mut self.0, tracing::Span::none())));
+            ignore_panic(|| drop(std::mem::replace(&mut self.0, tracing::Span::none())));
         }
     }
 }
