@@ -43,6 +43,12 @@ mod _core {
     #[pymodule_export]
     use super::settings::{unquote_url, url_address};
 
+    /// A new owner token: a version 4 UUID.
+    #[pyfunction]
+    fn new_token() -> PyResult<String> {
+        Ok(redismutex::unstable::new_token()?)
+    }
+
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         let seconds = [

@@ -45,6 +45,7 @@ __all__ = [
     "__version__",
     "inspect",
     "inspected",
+    "new_token",
     "now",
     "settle",
     "unquote_url",
@@ -439,22 +440,26 @@ def inspected(key: Name, reply: Any) -> HolderParts | None: ...
 
 @final
 class PrivateServer:
-    """The paths and options of a user's private server, shared with the command line."""
+    """The operations on the user's private server."""
 
-    VARIABLE: ClassVar[str]
-    LOCK: ClassVar[str]
-    SOCKET: ClassVar[str]
-    LOG: ClassVar[str]
-    PROGRAMS: ClassVar[list[str]]
     OPTIONS: ClassVar[list[str]]
-    SCOPE: ClassVar[list[str]]
-    LINGERING: ClassVar[str]
 
     @staticmethod
-    def directory(own: str | None, user: int) -> str: ...
+    def socket() -> str: ...
     @staticmethod
-    def former_directories(runtime_dir: str | None, temp_dir: str | None, user: int) -> list[str]: ...
+    def legacy_warnings() -> list[str]: ...
+    @staticmethod
+    def ensure_running() -> None: ...
+    @staticmethod
+    def stop(force: bool) -> bool: ...
+    @staticmethod
+    def wait_until_ready(directory: str, timeout: float | None = None) -> str: ...
+    @staticmethod
+    def program(fallback: str | None) -> str: ...
+    @staticmethod
+    def pids(directory: str) -> list[int]: ...
 
+def new_token() -> str: ...
 def url_address(url: str) -> str:
     """The URL without credentials and parameters. A `ValueError` never quotes the URL."""
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import logging
-import uuid
 from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, cast
 
-from .. import _log
+from .. import _core, _log
 from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_name, prefixed
 from .._redis_py import detection, patches
 from .._runtime.lease_monitor import monitor
@@ -179,7 +178,7 @@ class BaseMutex(Settings):
 
     def generate_unique_id(self) -> str:
         """Returns a new owner token. An override must never return the same token twice."""
-        return str(uuid.uuid4())
+        return _core.new_token()
 
     def _token(self) -> Optional[str]:
         """The token from an overridden `generate_unique_id`; `None` lets the transport make one."""

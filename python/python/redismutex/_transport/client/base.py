@@ -7,7 +7,6 @@ asyncio client.
 from __future__ import annotations
 
 import os
-import uuid
 from collections.abc import Generator
 from typing import Any, Callable, Optional, Protocol
 
@@ -39,7 +38,7 @@ class BaseClientTransport:
         return self._acquire(key, None, self._without_waiting(), token)
 
     def once(self, key: Name, when: Schedule, retries: int) -> Any:
-        value = str(uuid.uuid4())
+        value = _core.new_token()
         return self._run(key, value, _core.Once(key, value, self._settings, when, retries), self._settings)
 
     def holder(self, key: Name) -> Any:
@@ -55,7 +54,7 @@ class BaseClientTransport:
         self, key: Name, token: Optional[str], settings: NativeSettings, adopted_token: Optional[str] = None
     ) -> Any:
         """`adopted_token`: the owner token of a lock to adopt, instead of acquiring a free lock."""
-        value = token or str(uuid.uuid4())
+        value = token or _core.new_token()
         acquisition = _core.Acquisition(key, value, settings, self._dialect.has_queue, adopted_token)
         return self._run(key, value, acquisition, settings)
 
