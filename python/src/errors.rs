@@ -5,7 +5,7 @@ use pyo3::types::{PyBytes, PyString};
 use redismutex::{Error, Key};
 
 /// Builds the exception class `name` of `redismutex.errors`.
-fn exception(py: Python<'_>, name: &str, message: String, key: Option<&Key>) -> PyErr {
+pub(crate) fn exception(py: Python<'_>, name: &str, message: String, key: Option<&Key>) -> PyErr {
     instantiate(py, name, message, key).map_or_else(|error| error, PyErr::from_value)
 }
 

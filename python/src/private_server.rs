@@ -1,6 +1,6 @@
 //! The Python frontend of the private server. `redismutex/local.py` supplies the callbacks.
 
-use crate::errors::named;
+use crate::errors::exception;
 use pyo3::prelude::*;
 use redismutex::unstable::local::{self, Error, Frontend, Launch, LocalServer, StopOutcome};
 use std::ffi::OsString;
@@ -63,12 +63,12 @@ impl PrivateServer {
 
     #[staticmethod]
     fn ensure_running(py: Python<'_>) -> PyResult<()> {
-        open(py)?.ensure_running().map_err(|error| exception(py, error))
+        open(py)?.ensure_running().map_err(|error| to_exception(py, error))
     }
 
     #[staticmethod]
     fn stop(py: Python<'_>, force: bool) -> PyResult<bool> {
-        match open(py)?.stop(force).map_err(|error| exception(py, error))? {
+        match open(py)?.stop(force).map_err(|error| to_exception(py, error))? {
             StopOutcome::Stopped => Ok(true),
             StopOutcome::NotRunning => Ok(false),
             StopOutcome::InUse(held) => {
@@ -77,7 +77,7 @@ impl PrivateServer {
                     "the private server is in use, locks held: {count} ({example:?} is one). To \
                      stop it anyway: {stop}"
                 );
-                Err(named(py, "MutexError", message, None))
+                Err(exception(py, "MutexError", message, None))
             }
         }
     }
@@ -91,14 +91,14 @@ impl PrivateServer {
     ) -> PyResult<OsString> {
         let server = LocalServer::in_directory(Interpreter(py), directory);
         let timeout = timeout.map_or(local::START_STOP_TIMEOUT, Duration::from_secs_f64);
-        server.wait_until_ready(timeout).map_err(|error| exception(py, error))?;
+        server.wait_until_ready(timeout).map_err(|error| to_exception(py, error))?;
         Ok(server.socket().into())
     }
 
     #[staticmethod]
     fn program(py: Python<'_>, fallback: Option<PathBuf>) -> PyResult<OsString> {
         let program = local::program_on_path().or(fallback);
-        program.map(Into::into).ok_or_else(|| exception(py, Error::NoProgram))
+        program.map(Into::into).ok_or_else(|| to_exception(py, Error::NoProgram))
     }
 
     #[staticmethod]
@@ -108,15 +108,15 @@ impl PrivateServer {
 }
 
 fn open(py: Python<'_>) -> PyResult<LocalServer<Interpreter<'_>>> {
-    LocalServer::open(Interpreter(py)).map_err(|error| exception(py, error))
+    LocalServer::open(Interpreter(py)).map_err(|error| to_exception(py, error))
 }
 
-fn exception(py: Python<'_>, error: Error) -> PyErr {
+fn to_exception(py: Python<'_>, error: Error) -> PyErr {
     let class = match error {
         // Also restores an exception that a callback raised.
         Error::Io(error) => return error.into(),
         Error::Directory(_) | Error::NoProgram => "MutexConfigError",
         Error::Unavailable(_) => "MutexUnavailableError",
     };
-    named(py, class, error.to_string(), None)
+    exception(py, class, error.to_string(), None)
 }
