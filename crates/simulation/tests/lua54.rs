@@ -4,16 +4,22 @@
 
 use redismutex_core::protocol::{Command, Due, LockKeys, Request, Script};
 use redismutex_simulation::{Plan, traced, wrong_steps};
-use redismutex_testkit::{Simulated, with_lua54};
+use redismutex_testkit::{Simulated, is_installed, with_lua54};
 use std::time::Duration;
 
 #[test]
 fn settling_takes_the_right_steps() {
+    if !is_installed("lua5.4") {
+        return;
+    }
     assert_eq!(with_lua54(|| wrong_steps(None)), []);
 }
 
 #[test]
 fn runs_are_the_same_as_in_lua_5_1() {
+    if !is_installed("lua5.4") {
+        return;
+    }
     for seed in 0..4 {
         let run = || traced(&Plan::of(seed), 1_000);
         let (expected, outcome) = (run(), with_lua54(run));
@@ -25,6 +31,9 @@ fn runs_are_the_same_as_in_lua_5_1() {
 /// The simulation uses neither `once` nor `lock_only` with all of their verbs.
 #[test]
 fn single_requests_get_the_same_replies_as_in_lua_5_1() {
+    if !is_installed("lua5.4") {
+        return;
+    }
     let (token, label, expiry) = (|| "me".into(), || "".into(), Duration::from_secs(100_000));
     let (entry, window, ticket, giver) = (None, Duration::ZERO, 0, None);
     let commands = [

@@ -1,4 +1,4 @@
-//! Parts of a test in processes of their own, to be killed and stopped like any other.
+//! Runs parts of a test in child processes, which the test can kill and stop.
 //!
 //! A test program starts itself again and runs one of its own tests, the *worker*, which is
 //! marked `#[ignore]` and does nothing unless it was given a role:
@@ -24,8 +24,6 @@
 //! }
 //! # }
 //! ```
-//!
-//! Knows processes and their output. What they do is the test's business.
 
 use std::env;
 use std::fmt;
@@ -41,7 +39,7 @@ use crate::server::{bound_command, spawn as spawn_bound};
 use crate::signals;
 
 const ROLE: &str = "REDISMUTEX_TEST_ROLE";
-/// What a worker says stands on lines of their own, apart from what the test harness prints.
+/// The prefix that separates a worker's messages from the output of the test harness.
 const MARK: &str = "@say ";
 
 /// In a child: the role that the parent gave it. In the parent, `None`.
@@ -50,9 +48,9 @@ pub fn role() -> Option<String> {
     env::var(ROLE).ok()
 }
 
-/// In a child: tells the parent something, in one line.
+/// In a child: sends one line to the parent.
 pub fn say(what: &str) {
-    // The harness may have begun a line and not ended it.
+    // The harness may have left a line unfinished.
     println!("\n{MARK}{what}");
 }
 
@@ -70,10 +68,10 @@ pub fn spawn(test: &str, role: &str, env: &[(&str, &str)]) -> Process {
     let output = child.stdout.take().expect("it is piped");
     let errors = child.stderr.take().expect("it is piped");
     let pid = child.id();
-    let heard = Arc::new(Heard::default());
+    let heard = Arc::new(Messages::default());
     let hearing = Arc::clone(&heard);
     thread::spawn(move || hearing.listen(BufReader::new(output)));
-    // Through this process's own output, which the harness shows only if the test fails.
+    // Forwarded to this test's output, which the harness shows only on failure.
     thread::spawn(move || {
         let lines = BufReader::new(errors).lines().map_while(Result::ok);
         lines.for_each(|line| println!("{line}"));
@@ -81,65 +79,65 @@ pub fn spawn(test: &str, role: &str, env: &[(&str, &str)]) -> Process {
     Process { child: Mutex::new(Some(child)), pid, role: role.to_string(), heard }
 }
 
-/// A running part of a test.
+/// A running worker.
 pub struct Process {
-    /// `None` when it has ended and was waited for.
+    /// `None` once the process has been reaped.
     child: Mutex<Option<process::Child>>,
     pid: u32,
     role: String,
-    heard: Arc<Heard>,
+    heard: Arc<Messages>,
 }
 
 impl Process {
-    /// Its process id, also after its end.
+    /// The process id, even after the process has exited.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.pid
     }
 
-    /// Waits until it has said this; whether it came to that in time.
+    /// Waits until the worker has sent this message with [`say`]. Returns `false` on timeout.
     #[must_use]
-    pub fn heard(&self, what: &str, patience: Duration) -> bool {
-        self.heard.wait(patience, |lines| lines.iter().any(|line| line == what))
+    pub fn heard(&self, what: &str, timeout: Duration) -> bool {
+        self.heard.wait(timeout, |lines| lines.iter().any(|line| line == what))
     }
 
-    /// Everything that it has said so far.
+    /// All messages so far.
     #[must_use]
     pub fn said(&self) -> Vec<String> {
         self.heard.lines().0.clone()
     }
 
-    /// Kills it as a crash would. Nothing happens if it has ended.
+    /// Sends SIGKILL, unless the process has exited.
     pub fn kill9(&self) {
         if let Some(child) = self.child().take() {
             signals::kill9(child);
         }
     }
 
-    /// Stops it in its tracks (SIGSTOP) until the returned value is dropped.
+    /// Stops the process with SIGSTOP until the returned value is dropped.
     #[must_use = "the process goes on as soon as this is dropped"]
     pub fn pause(&self) -> PausedProcess<'_> {
         self.signal(Signal::SIGSTOP);
         PausedProcess(self)
     }
 
-    /// Lets it go on.
+    /// Sends SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::SIGCONT);
     }
 
-    /// Sends it any signal. Nothing happens if it has ended and was waited for.
+    /// Sends a signal, unless the process has been reaped.
     pub fn signal(&self, signal: Signal) {
         if let Some(child) = self.child().as_ref() {
             signals::send(child, signal);
         }
     }
 
-    /// Waits for its end; `None` if it still runs after `patience`, or was killed from here.
+    /// Waits for the exit status. `None` on timeout, or after [`kill9`](Self::kill9).
     #[must_use]
-    pub fn wait(&self, patience: Duration) -> Option<ExitStatus> {
-        // It ends its output when it ends, and not before.
-        if !self.heard.wait_for_end(patience) {
+    pub fn wait(&self, timeout: Duration) -> Option<ExitStatus> {
+        // A worker's stdout closes only when the worker exits.
+        if !self.heard.wait_for_end(timeout) {
             return None;
         }
         self.child().take().and_then(|mut child| child.wait().ok())
@@ -162,12 +160,12 @@ impl Drop for Process {
     }
 }
 
-/// A process that stands still until this is dropped.
+/// Resumes a stopped process on drop.
 #[derive(Debug)]
 pub struct PausedProcess<'a>(&'a Process);
 
 impl PausedProcess<'_> {
-    /// Lets the process go on.
+    /// Resumes the process.
     pub fn resume(self) {
         drop(self);
     }
@@ -179,14 +177,14 @@ impl Drop for PausedProcess<'_> {
     }
 }
 
-/// What a process has said, and whether it can say any more.
+/// A worker's messages, and whether its stdout is still open.
 #[derive(Default)]
-struct Heard {
+struct Messages {
     lines: Mutex<(Vec<String>, bool)>,
     changed: Condvar,
 }
 
-impl Heard {
+impl Messages {
     fn lines(&self) -> MutexGuard<'_, (Vec<String>, bool)> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -195,7 +193,7 @@ impl Heard {
         for line in output.lines().map_while(Result::ok) {
             match line.strip_prefix(MARK) {
                 Some(said) => self.lines().0.push(said.to_string()),
-                // What else it prints, a panic's message foremost, helps to understand a failure.
+                // Other output, such as a panic message, helps to debug a failure.
                 None => println!("{line}"),
             }
             self.changed.notify_all();
@@ -205,8 +203,8 @@ impl Heard {
     }
 
     /// Waits until `done` or the end of the output.
-    fn wait(&self, patience: Duration, done: impl Fn(&[String]) -> bool) -> bool {
-        let deadline = Instant::now() + patience;
+    fn wait(&self, timeout: Duration, done: impl Fn(&[String]) -> bool) -> bool {
+        let deadline = Instant::now() + timeout;
         let mut lines = self.lines();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -218,8 +216,8 @@ impl Heard {
         }
     }
 
-    fn wait_for_end(&self, patience: Duration) -> bool {
-        let _ = self.wait(patience, |_| false);
+    fn wait_for_end(&self, timeout: Duration) -> bool {
+        let _ = self.wait(timeout, |_| false);
         self.lines().1
     }
 }

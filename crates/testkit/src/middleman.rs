@@ -1,6 +1,4 @@
 //! Real proxies in front of a server: twemproxy and Envoy.
-//!
-//! Knows their configuration files. What they keep from clients is for the tests to find out.
 
 use std::fs;
 use std::net::TcpStream;
@@ -8,11 +6,12 @@ use std::path::Path;
 use std::process::Child;
 
 use crate::Server;
+use crate::is_installed;
 use crate::server::{Port, bound_command, named_by, on_path, spawn};
 use crate::signals;
 use crate::wait::until;
 
-/// A program that takes requests for a server and passes them on. Killed when dropped.
+/// A running proxy program, killed on drop.
 #[derive(Debug)]
 pub struct Middleman {
     process: Option<Child>,
@@ -20,13 +19,10 @@ pub struct Middleman {
 }
 
 impl Middleman {
-    /// Twemproxy, if it is installed (`nutcracker`). It knows scripts, and no messages.
+    /// Twemproxy, if `nutcracker` is installed. Supports scripts but not Pub/Sub.
     #[must_use]
     pub fn twemproxy(server: &Server) -> Option<Self> {
-        let Some(program) = on_path("nutcracker") else {
-            eprintln!("twemproxy: left out, nutcracker is not installed");
-            return None;
-        };
+        let program = is_installed("nutcracker").then(|| on_path("nutcracker"))??;
         let (port, statistics) = (reserve(), reserve());
         let config = server.dir().join("twemproxy.yml");
         let text = format!(
@@ -42,8 +38,8 @@ impl Middleman {
         Some(Self::start(&program, &args, port))
     }
 
-    /// Envoy, if it is there: `REDISMUTEX_ENVOY`, else `envoy` on the `PATH`. It knows scripts,
-    /// speaks the old protocol only, and has no messages.
+    /// Envoy, from `REDISMUTEX_ENVOY` or the `PATH`, if found. Supports scripts, but neither RESP3
+    /// nor Pub/Sub.
     #[must_use]
     pub fn envoy(server: &Server) -> Option<Self> {
         let Some(program) = named_by("REDISMUTEX_ENVOY").or_else(|| on_path("envoy")) else {
@@ -56,7 +52,7 @@ impl Middleman {
             .replace("SERVER", &server.port().to_string());
         fs::write(&config, text).expect("the server's directory can be written to");
         let log = server.dir().join("envoy.log");
-        // Without a base id of its own, only one could run on a machine.
+        // Several Envoys on one machine need distinct base ids.
         let args = ["-c", shown(&config), "--log-path", shown(&log), "--concurrency", "1"];
         let args = [&args[..], &["--use-dynamic-base-id", "-l", "warning"]].concat();
         Some(Self::start(&program, &args, port))

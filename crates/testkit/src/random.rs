@@ -1,6 +1,4 @@
-//! Keys that no other test uses.
-//!
-//! Knows nothing of servers. Not for secrets: unequal is all that is asked of these names.
+//! Unique keys for tests. Not suitable for secrets.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,8 +13,7 @@ pub fn random_key() -> String {
 #[must_use]
 pub fn random_key_named(prefix: &str) -> String {
     static COUNT: AtomicU64 = AtomicU64::new(0);
-    // The standard library seeds its hasher from the system's randomness once per thread and
-    // then counts on; process and counter make a clash impossible within one host's run.
+    // The hasher has a random seed. The process id and the counter differ for each call on a host.
     let seed = (std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
     format!("{prefix}:{:016x}", RandomState::new().hash_one(seed))
 }

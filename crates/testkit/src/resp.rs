@@ -1,20 +1,16 @@
-//! The wire protocol of Redis, RESP2 and RESP3: replies and requests from bytes.
-//!
-//! Knows framing only: no sockets, no meaning of any command. Everything here may be called with
-//! half a message and then answers `None`: come back with more bytes.
+//! Parses RESP2 and RESP3 requests and replies. A parser returns `None` for an incomplete message.
 
 use std::fmt;
 
 /// A reply of the server.
 ///
-/// RESP3 has more types than are told apart here: a map or set comes as an [`Array`](Self::Array)
-/// of its parts, a boolean as 0 or 1, a double, big number or verbatim string as
-/// [`Bulk`](Self::Bulk).
+/// Some RESP3 types are merged: a map or set becomes an [`Array`](Self::Array), a boolean 0 or 1,
+/// and a double, big number or verbatim string a [`Bulk`](Self::Bulk).
 #[derive(Clone, PartialEq, Eq)]
 pub enum Reply {
     /// No value.
     Nil,
-    /// A whole number.
+    /// An integer.
     Int(i64),
     /// A string of bytes.
     Bulk(Vec<u8>),
@@ -22,7 +18,7 @@ pub enum Reply {
     Simple(String),
     /// An error, code first: `NOSCRIPT No matching script.`
     Error(String),
-    /// Several replies in one.
+    /// An array, map or set.
     Array(Vec<Reply>),
     /// A RESP3 push: a message that answers no request.
     Push(Vec<Reply>),
@@ -57,7 +53,7 @@ impl Reply {
         }
     }
 
-    /// Whether the server refused.
+    /// Whether this is an error reply.
     #[must_use]
     pub fn is_error(&self) -> bool {
         matches!(self, Reply::Error(_))
@@ -81,7 +77,7 @@ impl fmt::Debug for Reply {
     }
 }
 
-/// Bytes that are not the protocol: the byte that was found where a type was due.
+/// A protocol error: the byte that was found in place of a type marker.
 #[derive(Debug)]
 pub(crate) struct NotResp(u8);
 
@@ -93,7 +89,7 @@ impl fmt::Display for NotResp {
 
 type Parsed<T> = Result<Option<(T, usize)>, NotResp>;
 
-/// Writes a request in the form that every server takes: an array of bulk strings.
+/// Encodes a request as an array of bulk strings.
 pub(crate) fn encode<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", args.len()).into_bytes();
     for arg in args {
@@ -121,7 +117,7 @@ pub(crate) fn request(buf: &[u8]) -> Parsed<Vec<Vec<u8>>> {
     Ok(Some((args, taken)))
 }
 
-/// A request as typed by hand: words up to the end of the line.
+/// An inline command: words up to the end of the line.
 fn inline_request(buf: &[u8]) -> Option<(Vec<Vec<u8>>, usize)> {
     let end = buf.iter().position(|&byte| byte == b'\n')?;
     let words = buf[..end].split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
@@ -157,7 +153,7 @@ pub(crate) fn reply(buf: &[u8]) -> Parsed<Reply> {
     }
 }
 
-/// The first line without its end, and where the next begins.
+/// The first line without its terminator, and the offset of the next line.
 fn line(buf: &[u8]) -> Option<(&[u8], usize)> {
     let end = buf.windows(2).position(|pair| pair == b"\r\n")?;
     Some((&buf[..end], end + 2))
@@ -192,7 +188,7 @@ fn parts(buf: &[u8], start: usize, len: i64, wrap: impl Fn(Vec<Reply>) -> Reply)
     Ok(Some((wrap(found), at)))
 }
 
-/// An attribute is a remark in front of a reply; the two make one message.
+/// A RESP3 attribute and the following reply form one message.
 fn attributed(buf: &[u8], start: usize, len: i64) -> Parsed<Reply> {
     let Some((_, at)) = parts(buf, start, len, Reply::Array)? else {
         return Ok(None);

@@ -1,13 +1,11 @@
-//! Chance, from a seed.
-//!
-//! Knows numbers only. The same seed gives the same numbers on every machine of one kind.
+//! Seeded random numbers, reproducible on machines of one architecture.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Numbers that look random and can be had again (Splitmix64).
+/// A SplitMix64 generator.
 #[derive(Clone, Debug)]
 pub struct Rng {
     seed: u64,
@@ -21,19 +19,19 @@ impl Rng {
         Self { seed, state: seed.wrapping_mul(STEP) ^ 0x5bd1_e995 }
     }
 
-    /// Other numbers in each run and process. Print its [`seed`](Self::seed) to have them again.
+    /// A generator with a random seed. Print the [`seed`](Self::seed) to reproduce a run.
     #[must_use]
     pub fn any() -> Self {
         Self::new(RandomState::new().hash_one(std::process::id()))
     }
 
-    /// What [`new`](Self::new) takes to begin again.
+    /// The initial seed.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// Any number.
+    /// A uniform `u64`.
     pub fn number(&mut self) -> u64 {
         self.state = self.state.wrapping_add(STEP);
         let mut mixed = self.state;
@@ -42,20 +40,17 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// From 0 to one less than the limit; 0 if that is 0.
+    /// Uniform in `0..limit`; 0 if `limit` is 0.
     pub fn below(&mut self, limit: usize) -> usize {
         (self.number() % limit.max(1) as u64) as usize
     }
 
-    /// One of them.
-    ///
-    /// # Panics
-    /// Where there is none.
+    /// A random element. Panics if `among` is empty.
     pub fn pick<'a, T>(&mut self, among: &'a [T]) -> &'a T {
         &among[self.below(among.len())]
     }
 
-    /// From 0 to 1, without 1.
+    /// Uniform in `[0, 1)`.
     pub fn part(&mut self) -> f64 {
         (self.number() >> 11) as f64 / (1u64 << 53) as f64
     }
@@ -65,20 +60,20 @@ impl Rng {
         self.part() < of_one
     }
 
-    /// Short ones as often as long ones: evenly spread over the orders of magnitude.
+    /// A log-uniform duration.
     pub fn between(&mut self, shortest: Duration, longest: Duration) -> Duration {
         let (low, high) = (shortest.as_secs_f64().ln(), longest.as_secs_f64().ln());
         Duration::from_secs_f64((low + (high - low) * self.part()).exp())
     }
 
-    /// Around a median, never much less and at times many times as much, as networks do.
+    /// A duration near `median`, with a long upper tail like network latency.
     pub fn around(&mut self, median: Duration) -> Duration {
         let bell: f64 = (0..4).map(|_| self.part()).sum::<f64>() - 2.0;
         let tail = if self.chance(0.01) { 10.0 } else { 1.0 };
         median.mul_f64((bell * 0.9).exp() * tail)
     }
 
-    /// From minus `most` to `most`, often one of the two.
+    /// A number in `-most..=most`, often one of the extremes.
     pub fn rate(&mut self, most: i64) -> i64 {
         match self.below(4) {
             0 => most,
@@ -115,7 +110,7 @@ mod tests {
             seen[rng.below(5)] = true;
             assert!((0.0..1.0).contains(&rng.part()));
             assert!((-9..=9).contains(&rng.rate(9)));
-            // A float may fall a hair short of either end.
+            // Rounding may put a value slightly outside the range.
             assert!((ms * 9 / 10..=second * 11 / 10).contains(&rng.between(ms, second)));
             assert!((ms / 10..=100 * ms).contains(&rng.around(ms)));
             assert!(rng.chance(1.0) && !rng.chance(0.0));

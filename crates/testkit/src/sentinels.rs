@@ -1,7 +1,4 @@
-//! A primary, its replicas, and three sentinels that replace it when it fails.
-//!
-//! Knows how sentinels are configured and what they say. Starting processes is
-//! [`server`](crate::server)'s work; a failover itself is the sentinels'.
+//! A private Sentinel deployment: a primary, its replicas and three sentinels.
 
 use std::time::{Duration, Instant};
 
@@ -11,17 +8,15 @@ use crate::{Flavor, Reply, Server};
 
 const SENTINELS: usize = 3;
 const QUORUM: usize = 2;
-/// Sentinel's own periods in milliseconds, from its source.
+/// Sentinel's default periods in milliseconds, from its source.
 const PERIODS: [&str; 4] = ["PUBLISH-PERIOD", "2000", "INFO-PERIOD", "10000"];
-/// Shorter ones, so that the sentinels find each other quickly when they start.
+/// Shorter periods, so that the sentinels discover each other quickly at the start.
 const QUICK_PERIODS: [&str; 4] = ["PUBLISH-PERIOD", "50", "INFO-PERIOD", "100"];
-/// On a busy machine a sentinel is late, takes that for a broken clock and would do nothing for
-/// 30 s.
+/// On a busy machine a sentinel would enter TILT mode and do nothing for 30 s.
 const NO_TILT: [&str; 2] = ["TILT-TRIGGER", "600000"];
 
-/// A failover that has not come about by then was given up (`failover-timeout`, and some time to
-/// notice).
-const ATTEMPT_LASTS: Duration = Duration::from_secs(10);
+/// After this time a failover has been aborted: `failover-timeout` plus a margin.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How to start [`Sentinels`].
 #[derive(Clone, Debug)]
@@ -52,30 +47,29 @@ impl Builder {
         self
     }
 
-    /// After which silence a sentinel takes a server for dead. One second by default.
+    /// `down-after-milliseconds`. One second by default.
     #[must_use]
     pub fn down_after(mut self, silence: Duration) -> Self {
         self.down_after = silence;
         self
     }
 
-    /// How many replicas turn to a new primary at the same time. One by default.
+    /// `parallel-syncs`. One by default.
     #[must_use]
     pub fn parallel_syncs(mut self, replicas: usize) -> Self {
         self.parallel_syncs = replicas;
         self
     }
 
-    /// Whether the sentinels ask and tell all the time instead of every few seconds, so that a
-    /// former primary becomes a replica in about a second instead of ten. Off by default, as in
-    /// life; from Redis 7.0 on.
+    /// Shortens the sentinels' periods, so that a former primary becomes a replica in about a
+    /// second instead of ten. Off by default. Needs Redis 7.0 or newer.
     #[must_use]
     pub fn quick(mut self, quick: bool) -> Self {
         self.quick = quick;
         self
     }
 
-    /// The only user whom the primary and its replicas let in, `default` for a password alone.
+    /// The only user of the primary and its replicas; `default` for a password alone.
     #[must_use]
     pub fn login(mut self, user: &str, password: &str) -> Self {
         self.servers = self.servers.login(user, password);
@@ -83,7 +77,7 @@ impl Builder {
         self
     }
 
-    /// The only user whom the sentinels let in, `default` for a password alone.
+    /// The only user of the sentinels; `default` for a password alone.
     #[must_use]
     pub fn sentinel_login(mut self, user: &str, password: &str) -> Self {
         self.sentinels = self.sentinels.login(user, password);
@@ -127,7 +121,7 @@ impl Builder {
             ("monitor", format!("{name} 127.0.0.1 {} {QUORUM}", primary.port())),
             ("down-after-milliseconds", format!("{name} {down_after}")),
             ("parallel-syncs", format!("{name} {}", self.parallel_syncs)),
-            // Twice as long passes before the next failover may begin.
+            // The next failover can start only after twice this time.
             ("failover-timeout", format!("{name} 5000")),
         ];
         if let Some(Login { user, password }) = &self.server_login {
@@ -148,7 +142,7 @@ impl Builder {
 /// Running servers that sentinels watch under the name of [`SERVICE`](Self::SERVICE).
 #[derive(Debug)]
 pub struct Sentinels {
-    // Dropped first, so that nobody notices the servers' end.
+    // Dropped first, so that stopping the servers starts no failover.
     sentinels: Vec<Server>,
     quick: bool,
     servers: Vec<Server>,
@@ -164,7 +158,7 @@ impl Sentinels {
         Self::builder().start()
     }
 
-    /// Starts them with other settings.
+    /// Starts a deployment with other settings.
     #[must_use]
     pub fn builder() -> Builder {
         Builder {
@@ -186,7 +180,7 @@ impl Sentinels {
         format!("redis+sentinel://{}/{}/0", hosts.join(","), Self::SERVICE)
     }
 
-    /// The three sentinels, to be paused, killed and asked like any server.
+    /// The three sentinels, which can be paused, killed and queried like any server.
     #[must_use]
     pub fn sentinels(&self) -> &[Server] {
         &self.sentinels
@@ -198,7 +192,7 @@ impl Sentinels {
         &self.servers
     }
 
-    /// The primary: waits until all sentinels that are awake name the same and it has taken over.
+    /// The primary. Waits until all responsive sentinels agree and the server reports that role.
     #[must_use]
     pub fn primary(&self) -> &Server {
         until("all sentinels name one primary", || self.agreed())
@@ -222,7 +216,7 @@ impl Sentinels {
         })
     }
 
-    /// Waits until all other servers follow the primary, whichever that is by then.
+    /// Waits until all other servers replicate from the current primary.
     pub fn wait_until_linked(&self) {
         until("all servers follow the primary", || {
             // A sentinel that has not ended its last failover misses the next one.
@@ -231,14 +225,14 @@ impl Sentinels {
         });
     }
 
-    /// Lets the sentinels replace the primary though nothing ails it (`SENTINEL FAILOVER`), and
-    /// gives the new one as soon as all of them name it.
+    /// Runs `SENTINEL FAILOVER`, and returns the new primary once all sentinels agree.
     ///
-    /// The old one goes on as a primary for up to ten seconds, until a sentinel tells it, unless
-    /// they are [`quick`](Builder::quick). [`Server::wait_until_linked`] waits for that.
+    /// The old primary keeps its role for up to ten seconds, unless the sentinels are
+    /// [`quick`](Builder::quick). [`Server::wait_until_linked`] waits for its demotion.
     pub fn failover(&self) -> &Server {
         let old = self.primary();
-        // Quick sentinels demote the promoted replica before the one that was asked tells of it.
+        // With short periods, the other sentinels would demote the new primary before the leader
+        // announces it.
         self.tune(&PERIODS);
         let mut again = Instant::now();
         let new = until(&format!("the sentinels replace {old:?}"), || {
@@ -247,13 +241,13 @@ impl Sentinels {
             {
                 return Ok(primary);
             }
-            // On a busy machine they may give up, which nobody tells.
+            // On a busy machine the sentinels may silently abort the failover.
             let mut answer = None;
             if Instant::now() >= again {
                 let reply = self.awake()?.ask(&["SENTINEL", "FAILOVER", Self::SERVICE])?;
-                // "NOGOODSLAVE": it has not heard of the replicas for a while.
+                // `NOGOODSLAVE` means that the sentinel's information on the replicas is too old.
                 let begun = !reply.is_error() || format!("{reply:?}").contains("INPROG");
-                again = Instant::now() + if begun { ATTEMPT_LASTS } else { Duration::ZERO };
+                again = Instant::now() + if begun { FAILOVER_TIMEOUT } else { Duration::ZERO };
                 answer = Some(reply);
             }
             Err(format!("{answer:?}"))
@@ -278,7 +272,7 @@ impl Sentinels {
         }
         let server = self.servers.iter().find(|server| server.port() == *first);
         let server = server.ok_or_else(|| format!("port {first} is none of its servers'"))?;
-        // They may go on naming one that is dead.
+        // The sentinels may still name a dead server.
         let took_over = server.is_awake() && server.says_primary()?;
         took_over.then_some(server).ok_or_else(|| format!("{server:?} is no primary"))
     }

@@ -1,19 +1,17 @@
-//! Stopping and continuing processes.
-//!
-//! Knows process ids. The caller sees to it that the id still belongs to who is meant.
+//! Signals for child processes.
 
 use std::process::Child;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Sends a signal to a child that has not been waited for, so that its id is still its own.
+/// Sends a signal. The child must not have been reaped, or its id could have been reused.
 pub(crate) fn send(child: &Child, signal: Signal) {
     let pid = Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
     kill(pid, signal).unwrap_or_else(|error| panic!("{signal} for process {pid}: {error}"));
 }
 
-/// Kills a child as a crash would, and leaves no zombie.
+/// Sends SIGKILL and reaps the child.
 pub(crate) fn kill9(mut child: Child) {
     // Both fail only for a process that has already been waited for.
     let _ = child.kill();

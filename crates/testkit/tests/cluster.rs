@@ -116,10 +116,8 @@ fn slot_moves_key_by_key_and_is_seen_on_its_way() {
 
 #[test]
 fn slot_moves_at_once_where_the_server_can() {
-    for flavor in [Flavor::Valkey91, Flavor::Valkey90] {
-        if flavor.find_or_say("slot_moves_at_once").is_none() {
-            continue;
-        }
+    let newest = Flavor::Valkey91.find_or_say("slot_moves_at_once").map(|_| Flavor::Valkey91);
+    for flavor in newest.into_iter().chain(Flavor::Valkey90.find().map(|_| Flavor::Valkey90)) {
         let cluster = Cluster::builder().flavor(flavor).start();
         let [from, to, _] = cluster.servers() else { panic!("three nodes") };
         let key = cluster.key_at(from);

@@ -51,6 +51,9 @@ fn secretive() -> (Server, String) {
 
 #[test]
 fn a_password_is_seen_neither_by_ps_nor_by_the_command() {
+    if !redismutex_testkit::is_installed("ps") {
+        return;
+    }
     let (_server, url) = secretive();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("env");

@@ -121,6 +121,9 @@ fn command_ends_when_its_guardian_is_killed() {
 
 #[test]
 fn guardian_survives_a_kill_by_the_name_of_the_command() {
+    if !redismutex_testkit::is_installed("pkill") {
+        return;
+    }
     let bench = Bench::new("pkill");
     let (job, pid) = (bench.file("job.sh"), bench.file("pid"));
     std::fs::write(&job, "sleep 600 & echo $! > $0.tmp; mv $0.tmp ${0%/*}/pid; wait").unwrap();

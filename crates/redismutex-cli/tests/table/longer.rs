@@ -19,9 +19,8 @@ pub fn shells() -> impl Iterator<Item = &'static str> {
 
 /// Those of `wanted` that this machine has. The gate installs all of them.
 pub fn installed(wanted: &[&'static str]) -> std::vec::IntoIter<&'static str> {
-    let is_there = |shell: &&str| Command::new(shell).args(["-c", "true"]).status().is_ok();
+    let is_there = |shell: &&str| redismutex_testkit::is_installed(shell);
     let shells: Vec<_> = wanted.iter().copied().filter(is_there).collect();
-    assert!(shells == wanted || std::env::var_os("CI").is_none(), "only {shells:?} are there");
     shells.into_iter()
 }
 

@@ -203,7 +203,10 @@ fn local_server_survives_who_started_it() {
     let words = home.program(&["run", "--local", "key", "sleep", "600"]);
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -S -n 64; exec nice -n 5 setsid \"$@\"", "sh"]);
-    command.arg(words.get_program()).args(words.get_args());
+    command
+        .arg(words.get_program())
+        .args(words.get_args())
+        .env("PATH", crate::support::path_with_server());
     command.env("REDISMUTEX_LOCAL_DIR", home.dir()).env("REDISMUTEX_SECRET", "hush");
     let run = start(command);
     assert!(crate::support::eventually(|| home.runs()));
@@ -240,7 +243,7 @@ fn local_server_has_its_own_cgroup_where_systemd_gives_one() {
     std::fs::write(&run, script).unwrap();
     std::fs::set_permissions(&run, std::fs::Permissions::from_mode(0o755)).unwrap();
     let mut command = home.program(&["run", "--local", "key", "true"]);
-    let path = std::env::var("PATH").unwrap();
+    let path = crate::support::path_with_server();
     command.env("PATH", format!("{}:{path}", home.0.path().display()));
     output(command).code(0);
     assert!(crate::support::read(&run.with_extension("done")).starts_with("--scope "));
@@ -282,7 +285,10 @@ fn the_local_server_holds_no_descriptor_of_whoever_started_it() {
         format!("{{ {bin} run --local --status-fd 3 k true; }} 3>&1 >/dev/null 2>&1 | cat");
     let mut command = Command::new("sh");
     command.args(["-c", &script]).env("REDISMUTEX_LOCAL_DIR", home.dir());
-    command.env_remove("REDISMUTEX_URL").env_remove("REDIS_URL");
+    command
+        .env_remove("REDISMUTEX_URL")
+        .env_remove("REDIS_URL")
+        .env("PATH", crate::support::path_with_server());
     // Ends only when nobody holds the pipe any more.
     output(command).code(0).stdout_has("acquired");
 }

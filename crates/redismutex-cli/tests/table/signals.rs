@@ -169,6 +169,9 @@ fn counts_terms(bench: &Bench) -> String {
 
 #[test]
 fn signal_to_the_whole_group_reaches_the_command_once() {
+    if !redismutex_testkit::is_installed("pgrep") {
+        return;
+    }
     let bench = Bench::new("all");
     // As `kill %1` and `timeout` do, and as systemd does to each process of a service.
     for how in

@@ -80,7 +80,7 @@ pub struct Held {
 /// The program, without the environment's own ideas about servers and terminals.
 pub fn program(args: &[&str]) -> Command {
     let mut command = Command::new(binary());
-    command.args(args).stdin(Stdio::null());
+    command.args(args).stdin(Stdio::null()).env("PATH", path_with_server());
     for name in [
         "REDISMUTEX_URL",
         "REDIS_URL",
@@ -93,6 +93,12 @@ pub fn program(args: &[&str]) -> Command {
         command.env_remove(name);
     }
     command
+}
+
+/// The `PATH` plus the directory of the test server, which may be a download. `--local` needs it.
+pub fn path_with_server() -> String {
+    let server = redismutex_testkit::Flavor::Any.find().expect("there is a server");
+    format!("{}:{}", std::env::var("PATH").unwrap(), server.parent().unwrap().display())
 }
 
 pub fn binary() -> &'static Path {

@@ -71,7 +71,8 @@ fn free_port() -> u16 {
 
 /// The other servers of the tests are built without TLS.
 fn tls_server() -> Option<std::path::PathBuf> {
-    Flavor::Redis70.find_or_say("encrypted connections")
+    let server = Flavor::Redis70.find_or_say("encrypted connections");
+    server.filter(|_| redismutex_testkit::is_installed("openssl"))
 }
 
 #[test]
@@ -98,6 +99,9 @@ fn pem_files_are_read_however_they_were_saved() {
 
 #[test]
 fn bad_key_file_is_named_and_not_echoed() {
+    if !redismutex_testkit::is_installed("openssl") {
+        return;
+    }
     let files = Certificates::new();
     assert!(files.openssl("pkey -in v3.key -aes128 -passout pass:word -out pkcs8.key"));
     assert!(files.openssl("ec -in v3.key -aes128 -passout pass:word -out legacy.key"));

@@ -152,9 +152,10 @@ fn completions_are_what_their_shell_can_read() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("script");
         std::fs::write(&file, script).unwrap();
-        let read = Command::new(shell).arg("-n").arg(&file).stdin(Stdio::null()).output();
-        // Not every machine has every shell.
-        let Ok(read) = read else { continue };
+        if !redismutex_testkit::is_installed(shell) {
+            continue;
+        }
+        let read = Command::new(shell).arg("-n").arg(&file).stdin(Stdio::null()).output().unwrap();
         assert!(read.status.success(), "{shell}: {}", String::from_utf8_lossy(&read.stderr));
     }
 }

@@ -1,7 +1,5 @@
-//! An administrator's connection to a server: ask anything, disturb anything.
-//!
-//! Knows the socket, RESP and a few questions that tests ask often. It must not know what the
-//! tests look for. Waits are bounded, so that a stuck server fails a test instead of hanging it.
+//! An administrative connection to a server. Every wait has a timeout, so a stuck server fails a
+//! test instead of hanging it.
 
 mod questions;
 
@@ -18,29 +16,23 @@ use crate::resp::{self, Reply};
 
 pub(crate) use questions::field;
 
-/// Longer than any pause that a test makes on purpose.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Longer than any deliberate pause in a test.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A blocking connection to one server, RESP2 until `HELLO 3` is sent.
 ///
-/// The methods panic where a test could not go on: when the connection is gone, and the helpers
-/// also when the server refuses. [`try_cmd`](Self::try_cmd) does not.
+/// The methods panic on connection errors, and the helpers also on error replies.
+/// [`try_cmd`](Self::try_cmd) does not.
 pub struct Admin(Mutex<Connection>);
 
 impl Admin {
     /// Connects to a server's unix socket.
-    ///
-    /// # Errors
-    /// What the system says when nothing listens there.
     pub fn connect_unix(path: impl AsRef<Path>) -> io::Result<Self> {
         let socket = UnixStream::connect(path)?;
         Ok(Self::over(Socket::Unix(socket)))
     }
 
-    /// Connects over TCP, to a server or to a proxy before it.
-    ///
-    /// # Errors
-    /// What the system says when nothing listens there.
+    /// Connects over TCP, to a server or a proxy.
     pub fn connect_tcp(address: SocketAddr) -> io::Result<Self> {
         let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
@@ -52,54 +44,43 @@ impl Admin {
     }
 
     fn connection(&self) -> MutexGuard<'_, Connection> {
-        // A panic in another test thread leaves the connection as usable as it was.
+        // A panic in another test thread does not invalidate the connection.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends one command and waits for its reply; an error of the server is a
-    /// [`Reply::Error`]. Pushes that arrive before are kept for [`push`](Self::push).
+    /// Sends one command and waits for its reply, which may be a [`Reply::Error`]. Pushes that
+    /// arrive first are kept for [`push`](Self::push).
     pub fn cmd<A: AsRef<[u8]>>(&self, args: &[A]) -> Reply {
         self.try_cmd(args).unwrap_or_else(|error| panic!("no reply to {}: {error}", shown(args)))
     }
 
-    /// Like [`cmd`](Self::cmd), for where the connection is expected to break.
-    ///
-    /// # Errors
-    /// The connection's error; `TimedOut` after 30 s.
+    /// Like [`cmd`](Self::cmd), but returns connection errors, and `TimedOut` after 30 s.
     pub fn try_cmd<A: AsRef<[u8]>>(&self, args: &[A]) -> io::Result<Reply> {
-        self.try_cmd_within(PATIENCE, args)
+        self.try_cmd_within(TIMEOUT, args)
     }
 
-    /// Like [`try_cmd`](Self::try_cmd) with a patience of its own.
+    /// Like [`try_cmd`](Self::try_cmd), with a custom timeout.
     ///
-    /// # Errors
-    /// The connection's error; `TimedOut` after `patience`. The reply may still arrive then, and
-    /// would be taken for that of the next command: do not go on with this connection.
+    /// Discard the connection after `TimedOut`: a late reply would be matched to the next command.
     pub fn try_cmd_within<A: AsRef<[u8]>>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         args: &[A],
     ) -> io::Result<Reply> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         let mut connection = self.connection();
         connection.socket.send(&resp::encode(args))?;
         connection.answer(deadline)
     }
 
-    /// Sends one command without waiting; its reply is the next that [`read`](Self::read) gives.
-    ///
-    /// # Errors
-    /// The connection's error.
+    /// Sends one command without waiting. [`read`](Self::read) returns the reply.
     pub fn send<A: AsRef<[u8]>>(&self, args: &[A]) -> io::Result<()> {
         self.connection().socket.send(&resp::encode(args))
     }
 
-    /// Waits for the next message, reply or push, whatever it answers.
-    ///
-    /// # Errors
-    /// The connection's error; `TimedOut` after `patience`.
-    pub fn read(&self, patience: Duration) -> io::Result<Reply> {
-        let deadline = Instant::now() + patience;
+    /// Waits up to `timeout` for the next reply or push.
+    pub fn read(&self, timeout: Duration) -> io::Result<Reply> {
+        let deadline = Instant::now() + timeout;
         let mut connection = self.connection();
         match connection.pushes.pop_front() {
             Some(push) => Ok(push),
@@ -107,9 +88,9 @@ impl Admin {
         }
     }
 
-    /// Waits up to `patience` for a push. Say `HELLO 3` first.
-    pub fn push(&self, patience: Duration) -> Option<Reply> {
-        self.read(patience).ok().filter(|message| matches!(message, Reply::Push(_)))
+    /// Waits up to `timeout` for a push. Requires `HELLO 3`.
+    pub fn push(&self, timeout: Duration) -> Option<Reply> {
+        self.read(timeout).ok().filter(|message| matches!(message, Reply::Push(_)))
     }
 }
 
@@ -119,7 +100,7 @@ impl fmt::Debug for Admin {
     }
 }
 
-/// A command as a person reads it.
+/// Formats a command for messages.
 pub(crate) fn shown<A: AsRef<[u8]>>(args: &[A]) -> String {
     let words: Vec<String> =
         args.iter().map(|arg| arg.as_ref().escape_ascii().to_string()).collect();
@@ -133,8 +114,8 @@ struct Connection {
 }
 
 impl Connection {
-    /// The next message that is no push. In RESP3 the answer to a subscription is a push, so that
-    /// is taken for an answer too.
+    /// Reads the next reply. In RESP3 a subscription is confirmed by a push, which counts as a
+    /// reply.
     fn answer(&mut self, deadline: Instant) -> io::Result<Reply> {
         loop {
             match self.message(deadline)? {
@@ -164,7 +145,7 @@ impl Connection {
     }
 }
 
-/// Whether the message says that a subscription began or ended.
+/// Whether the message confirms a subscribe or unsubscribe command.
 pub(crate) fn confirms_subscription(message: &Reply) -> bool {
     let kind = message.parts().first().and_then(Reply::text);
     kind.is_some_and(|kind| kind.ends_with("subscribe"))
@@ -183,27 +164,27 @@ impl Socket {
         }
     }
 
-    fn receive(&mut self, chunk: &mut [u8], patience: Duration) -> io::Result<usize> {
-        if patience.is_zero() {
+    fn receive(&mut self, chunk: &mut [u8], timeout: Duration) -> io::Result<usize> {
+        if timeout.is_zero() {
             return Err(io::ErrorKind::TimedOut.into());
         }
         let read = match self {
             Socket::Unix(socket) => {
-                socket.set_read_timeout(Some(patience))?;
+                socket.set_read_timeout(Some(timeout))?;
                 socket.read(chunk)
             }
             Socket::Tcp(socket) => {
-                socket.set_read_timeout(Some(patience))?;
+                socket.set_read_timeout(Some(timeout))?;
                 socket.read(chunk)
             }
         };
         match read {
-            // Unix calls a read timeout "would block"; say what it is.
+            // Unix reports a read timeout as `WouldBlock`.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 Err(io::ErrorKind::TimedOut.into())
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {
-                self.receive(chunk, patience)
+                self.receive(chunk, timeout)
             }
             other => other,
         }

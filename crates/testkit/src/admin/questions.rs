@@ -1,7 +1,4 @@
-//! The questions and disturbances that tests need often, one line each at the call.
-//!
-//! Knows commands and the shape of their replies. All of them panic when the server refuses:
-//! a test that wants to see the refusal says [`Admin::cmd`].
+//! Helpers for common commands. They panic on an error reply; [`Admin::cmd`] returns it.
 
 use super::{Admin, shown};
 use crate::resp::Reply;
@@ -20,27 +17,27 @@ impl Admin {
         reply.int().unwrap_or_else(|| panic!("{} answered {reply:?}, no number", shown(args)))
     }
 
-    /// The string under `key`, if there is one.
+    /// `GET`.
     pub fn get(&self, key: &str) -> Option<String> {
         self.must(&["GET", key]).text()
     }
 
-    /// Milliseconds until `key` expires; −1: it never does, −2: it does not exist.
+    /// `PTTL`: milliseconds until `key` expires, −1 without an expiry, −2 for a missing key.
     pub fn pttl(&self, key: &str) -> i64 {
         self.number(&["PTTL", key])
     }
 
-    /// Whether `key` holds anything.
+    /// `EXISTS`.
     pub fn exists(&self, key: &str) -> bool {
         self.number(&["EXISTS", key]) == 1
     }
 
-    /// Deletes `key` behind everybody's back; whether there was anything to delete.
+    /// `DEL`. Returns whether the key existed.
     pub fn del(&self, key: &str) -> bool {
         self.number(&["DEL", key]) == 1
     }
 
-    /// All keys that match the glob pattern, in order.
+    /// All keys that match the glob pattern, sorted.
     pub fn keys_matching(&self, pattern: &str) -> Vec<String> {
         let mut cursor = String::from("0");
         let mut keys = Vec::new();
@@ -54,7 +51,7 @@ impl Admin {
             }
         }
         keys.sort();
-        // SCAN may give a key twice.
+        // SCAN may return a key twice.
         keys.dedup();
         keys
     }
@@ -65,7 +62,7 @@ impl Admin {
         list.lines().filter(|line| line.starts_with("id=")).count().saturating_sub(1)
     }
 
-    /// Cuts every connection but this one, subscribers too; how many there were.
+    /// Closes all other connections, including subscribers, and returns their number.
     pub fn kill_clients(&self) -> usize {
         let kinds = ["normal", "pubsub"].iter();
         let killed: i64 =
@@ -73,7 +70,7 @@ impl Admin {
         usize::try_from(killed).unwrap_or(0)
     }
 
-    /// Makes the server forget every script.
+    /// `SCRIPT FLUSH`.
     pub fn script_flush(&self) {
         self.must(&["SCRIPT", "FLUSH"]);
     }
@@ -83,7 +80,7 @@ impl Admin {
         self.must(&["FLUSHALL"]);
     }
 
-    /// Changes a setting of the running server.
+    /// `CONFIG SET`.
     pub fn config_set(&self, name: &str, value: &str) {
         self.must(&["CONFIG", "SET", name, value]);
     }
@@ -93,13 +90,13 @@ impl Admin {
         self.must(&[&["ACL", "SETUSER", user], rules].concat());
     }
 
-    /// How many commands the server has run since it started, those inside scripts not counted.
-    /// Asking counts as one, which shows at the next call.
+    /// The number of commands that the server has run, excluding those inside scripts. This call is
+    /// counted in the next result.
     pub fn commands_processed(&self) -> u64 {
         self.info_number("stats", "total_commands_processed")
     }
 
-    /// The bytes that the server holds allocated.
+    /// `used_memory`, in bytes.
     pub fn used_memory(&self) -> u64 {
         self.info_number("memory", "used_memory")
     }
@@ -116,7 +113,7 @@ impl Admin {
     }
 }
 
-/// One field of a text such as `INFO` answers: lines of `name:value`.
+/// One field of an `INFO` reply, which has `name:value` lines.
 pub(crate) fn field(text: &str, name: &str) -> Option<String> {
     let mut fields = text.lines().filter_map(|line| line.split_once(':'));
     fields.find(|(field, _)| *field == name).map(|(_, value)| value.to_string())

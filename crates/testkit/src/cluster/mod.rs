@@ -1,7 +1,4 @@
-//! A cluster: slots spread over primaries, replicas that take over, slots that move.
-//!
-//! Knows the cluster's commands and what its nodes say. Starting processes is
-//! [`server`](crate::server)'s work.
+//! A private Redis Cluster, with failovers and slot migrations.
 
 mod moving;
 mod nodes;
@@ -17,21 +14,20 @@ pub use start::Builder;
 use crate::wait::until;
 use crate::{Server, random_key};
 
-/// How many slots a cluster has.
 const SLOTS: u16 = 16384;
 
-/// How a replica takes over from its primary.
+/// The mode of `CLUSTER FAILOVER`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failover {
-    /// With the primary's help: nothing is lost.
+    /// Coordinated with the primary, so no write is lost.
     Planned,
-    /// Without the primary, which may be dead, by a vote of the others (`FORCE`).
+    /// `FORCE`: by a vote of the other primaries. The old primary may be dead.
     Force,
-    /// Without asking anybody (`TAKEOVER`).
+    /// `TAKEOVER`: without a vote.
     Takeover,
 }
 
-/// Running nodes that take each other for a cluster.
+/// The running nodes of a cluster.
 #[derive(Debug)]
 pub struct Cluster {
     servers: Vec<Server>,
@@ -57,7 +53,7 @@ impl Cluster {
         format!("redis+cluster://{}", hosts.join(","))
     }
 
-    /// All nodes, the first primaries first, whatever their roles are now.
+    /// All nodes, starting with the initial primaries.
     #[must_use]
     pub fn servers(&self) -> &[Server] {
         &self.servers
@@ -71,7 +67,7 @@ impl Cluster {
         slot.and_then(|slot| u16::try_from(slot).ok()).expect("KEYSLOT answers a slot")
     }
 
-    /// The primary of a slot: waits until all nodes that are awake name the same. It may be dead.
+    /// The primary of a slot, which may be dead. Waits until all responsive nodes agree.
     #[must_use]
     pub fn owner(&self, slot: u16) -> &Server {
         until(&format!("all nodes name one owner of slot {slot}"), || self.agreed_owner(slot))
@@ -83,7 +79,7 @@ impl Cluster {
         self.owner(self.slot(key))
     }
 
-    /// A key that no other test uses and that belongs to this primary.
+    /// A unique key in a slot of this primary.
     #[must_use]
     pub fn key_at(&self, primary: &Server) -> String {
         let slots = self.slots_of(primary);
@@ -92,10 +88,10 @@ impl Cluster {
         keys.find(ours).unwrap_or_else(|| panic!("{primary:?} has too few slots: {slots:?}"))
     }
 
-    /// The node and everybody who follows it or whom it follows, the primary first.
+    /// All nodes of this member's shard, the primary first.
     #[must_use]
     pub fn shard(&self, member: &Server) -> Vec<&Server> {
-        let (nodes, own) = self.seen_of(member);
+        let (nodes, own) = self.nodes_and_entry(member);
         let primary = own.primary.unwrap_or(own.id);
         let of_shard = |node: &&Node| node.id == primary || node.primary.as_ref() == Some(&primary);
         let mut members: Vec<&Node> = nodes.iter().filter(of_shard).collect();
@@ -103,20 +99,19 @@ impl Cluster {
         members.iter().filter_map(|node| self.at_port(node.port)).collect()
     }
 
-    /// Kills all nodes of a shard, so that nobody can take over.
+    /// Kills all nodes of a shard, so that no failover is possible.
     pub fn kill_shard(&self, member: &Server) {
         self.shard(member).into_iter().for_each(Server::kill9);
     }
 
-    /// Lets the replicas of `primary` hear no more of it: a [`failover`](Self::failover) loses what
-    /// is written from now on.
+    /// Stops replication from `primary`, so that a [`failover`](Self::failover) loses later writes.
     pub fn fall_behind(&self, primary: &Server) {
         self.shard(primary).into_iter().skip(1).for_each(|replica| replica.lose_touch(primary));
     }
 
-    /// Lets a replica take over from `primary` and gives it as soon as all nodes name it.
+    /// Promotes a replica of `primary`, and returns the new primary once all nodes agree.
     pub fn failover(&self, primary: &Server, how: Failover) -> &Server {
-        // After an earlier failover, not all nodes know at once who follows whom.
+        // After an earlier failover, some nodes may still have the old roles.
         let replica = until(&format!("{primary:?} has a replica that runs"), || {
             let mut replicas = self.shard(primary).into_iter().skip(1);
             replicas.find(|server| server.is_awake()).ok_or_else(|| "none is known".to_string())
@@ -134,7 +129,7 @@ impl Cluster {
             if replica.says_primary()? && self.agreed_owner(slot)?.port() == replica.port() {
                 return Ok(replica);
             }
-            // On a busy machine the nodes may give up, which nobody tells.
+            // On a busy machine the nodes may silently abort the failover.
             let mut answer = None;
             if !replica.says_primary()? && Instant::now() >= again {
                 answer = Some(replica.ask(&command)?);
@@ -147,14 +142,14 @@ impl Cluster {
     /// Waits until another node has the slot of `key`, whose owner `old` was killed or paused.
     pub fn replacement_of(&self, old: &Server, key: &str) -> &Server {
         let slot = self.slot(key);
-        until(&format!("somebody takes over from {old:?}"), || {
+        until(&format!("a replica replaces {old:?}"), || {
             let owner = self.agreed_owner(slot)?;
             let replaced = owner.port() != old.port() && owner.says_primary()?;
-            replaced.then_some(owner).ok_or_else(|| "nobody has yet".to_string())
+            replaced.then_some(owner).ok_or_else(|| "no failover yet".to_string())
         })
     }
 
-    /// Waits until these servers follow the owner of `key`, whichever of them that is by then.
+    /// Waits until these servers replicate from the current owner of `key`.
     pub fn wait_until_linked(&self, shard: &[&Server], key: &str) {
         let slot = self.slot(key);
         until("all servers of the shard follow its primary", || {
@@ -171,12 +166,13 @@ impl Cluster {
     }
 
     fn slots_of(&self, primary: &Server) -> Vec<RangeInclusive<u16>> {
-        self.seen_of(primary).1.slots
+        self.nodes_and_entry(primary).1.slots
     }
 
-    /// All nodes, and this one among them, as a node sees them that is awake: itself, if it is.
-    fn seen_of(&self, server: &Server) -> (Vec<Node>, Node) {
-        until(&format!("somebody tells of {server:?}"), || {
+    /// The list of nodes and the entry of `server`, from `server` itself or else from another
+    /// responsive node.
+    fn nodes_and_entry(&self, server: &Server) -> (Vec<Node>, Node) {
+        until(&format!("a node lists {server:?}"), || {
             let witness = Some(server).filter(|server| server.is_awake());
             let witness = witness.or_else(|| self.awake().next()).ok_or("no node runs")?;
             let nodes = seen_by(witness)?;
@@ -207,9 +203,9 @@ impl Cluster {
             let sound = info.contains("cluster_state:ok")
                 && info.contains(&format!("cluster_slots_ok:{SLOTS}"))
                 && nodes.len() == self.servers.len()
-                && nodes.iter().all(Node::is_well)
+                && nodes.iter().all(Node::is_healthy)
                 && following == replicas
-                && server.has_its_data()?;
+                && server.is_in_sync()?;
             sound.then_some(()).ok_or_else(|| format!("{server:?} says {info} {nodes:?}"))
         })
     }

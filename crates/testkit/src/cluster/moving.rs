@@ -1,15 +1,13 @@
-//! Slots that move from one primary to another.
-//!
-//! Knows both ways: key by key, as every server can, and at once, as the newest can.
+//! Slot migration: key by key, or atomically on Valkey 9.
 
 use super::{Cluster, SLOTS};
 use crate::wait::until;
 use crate::{Reply, Server};
 
-/// For one key or a hundred, in milliseconds.
+/// The timeout of one `MIGRATE`.
 const MIGRATE_TIMEOUT_MS: &str = "30000";
 
-/// A slot on its way, key by key. Dropped before its [`end`](Self::end), it stays on its way.
+/// A key-by-key slot migration. If dropped before [`end`](Self::end), the slot stays migrating.
 #[derive(Debug)]
 pub struct Moving<'a> {
     cluster: &'a Cluster,
@@ -19,9 +17,8 @@ pub struct Moving<'a> {
 }
 
 impl Cluster {
-    /// Begins to move a slot as redis-cli does: from now on the old owner redirects clients that
-    /// ask for a key that it lacks to `to` (`ASK`), and refuses what concerns present and missing
-    /// keys alike (`TRYAGAIN`). No key has moved yet.
+    /// Starts a migration as redis-cli does, without moving a key yet. The old owner then replies
+    /// `ASK` for missing keys, and `TRYAGAIN` for a mix of present and missing keys.
     #[must_use = "the slot stays on its way until `end`"]
     pub fn begin_move<'a>(&'a self, slot: u16, to: &'a Server) -> Moving<'a> {
         let from = self.owner(slot);
@@ -32,8 +29,8 @@ impl Cluster {
         Moving { cluster: self, slot, from, to }
     }
 
-    /// Moves a slot with all its keys in one step, so that nobody sees it on its way (`CLUSTER
-    /// MIGRATESLOTS`, from Valkey 9.0 on), and waits until all nodes know.
+    /// Moves a slot atomically (`CLUSTER MIGRATESLOTS`, Valkey 9.0 or newer), and waits until all
+    /// nodes agree.
     pub fn move_at_once(&self, slot: u16, to: &Server) {
         assert!(slot < SLOTS, "there is no slot {slot}");
         let (from, number) = (self.owner(slot), slot.to_string());
@@ -77,13 +74,14 @@ impl Moving<'_> {
         reply.text().as_deref() == Some("OK")
     }
 
-    /// Moves the remaining keys, makes the new owner known and waits until all nodes know.
+    /// Moves the remaining keys, assigns the slot to the new owner, and waits until all nodes
+    /// agree.
     pub fn end(self) {
         let (slot, owner) = (self.slot.to_string(), id(self.to));
-        // A key may be written at the old owner until the very moment.
+        // Clients may write keys at the old owner until the slot is reassigned.
         until("the old owner lets go of the slot", || {
             self.move_keys();
-            // The new owner first: it must not be sent away again by the old one.
+            // The new owner first, or the two nodes would redirect clients to each other.
             for server in [self.to, self.from] {
                 let reply = server.ask(&["CLUSTER", "SETSLOT", &slot, "NODE", &owner])?;
                 if reply.is_error() {

@@ -1,16 +1,14 @@
-//! What a cluster's node says about all nodes: the text of `CLUSTER NODES`.
-//!
-//! Knows its format. Must not know which node is which server.
+//! Parses the reply of `CLUSTER NODES`.
 
 use std::ops::RangeInclusive;
 
-/// One line: a node as one of them sees it.
+/// One line of `CLUSTER NODES`.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) id: String,
     pub(super) port: u16,
     flags: Vec<String>,
-    /// Whom it follows.
+    /// The id of this replica's primary.
     pub(super) primary: Option<String>,
     connected: bool,
     pub(super) slots: Vec<RangeInclusive<u16>>,
@@ -29,14 +27,14 @@ impl Node {
         self.slots.iter().any(|slots| slots.contains(&slot))
     }
 
-    /// Whether it is known by its name and can be reached.
-    pub(super) fn is_well(&self) -> bool {
+    /// Whether the node has completed its handshake and is reachable.
+    pub(super) fn is_healthy(&self) -> bool {
         let ill = ["fail", "fail?", "handshake", "noaddr"].iter().any(|flag| self.has(flag));
         self.connected && !ill
     }
 }
 
-/// Reads all lines. The error is the line that cannot be understood.
+/// Parses all lines. The error is the first malformed line.
 pub(super) fn parse(text: &str) -> Result<Vec<Node>, String> {
     text.lines().map(|line| node(line).ok_or_else(|| format!("not a node: {line}"))).collect()
 }
@@ -49,7 +47,7 @@ fn node(line: &str) -> Option<Node> {
     let flags = words.next()?.split(',').map(str::to_string).collect();
     let primary = words.next().filter(|id| *id != "-").map(str::to_string);
     let connected = words.nth(3)? == "connected";
-    // In brackets: slots on the move.
+    // Migrating and importing slots are in brackets.
     let slots = words.filter(|word| !word.starts_with('[')).map(range).collect::<Option<_>>()?;
     Some(Node { id, port, flags, primary, connected, slots })
 }
@@ -70,11 +68,11 @@ mod tests {
                     c3 :0@0 master,noaddr - 0 0 1 disconnected\n";
         let nodes = parse(text).unwrap();
         assert_eq!((nodes[0].port, nodes[0].primary.as_deref()), (30004, Some("b2")));
-        assert!(nodes[0].is_well() && !nodes[0].is_primary());
+        assert!(nodes[0].is_healthy() && !nodes[0].is_primary());
         assert!(nodes[1].is_primary());
         let owned: Vec<bool> = [0, 5460, 5461, 7].map(|slot| nodes[1].owns(slot)).into();
         assert_eq!(owned, [true, true, false, true]);
-        assert!(!nodes[2].is_well());
+        assert!(!nodes[2].is_healthy());
         assert!(parse("ERR this is none").is_err());
     }
 }

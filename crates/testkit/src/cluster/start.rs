@@ -1,7 +1,4 @@
-//! From single servers to a cluster.
-//!
-//! Knows the settings and the commands that make one. What is done with it later is not its
-//! business.
+//! Starts servers and joins them into a cluster.
 
 use std::time::Duration;
 
@@ -45,23 +42,22 @@ impl Builder {
         self
     }
 
-    /// After which silence the others take a node for dead and let a replica take over. Two seconds
-    /// by default.
+    /// `cluster-node-timeout`. Two seconds by default.
     #[must_use]
     pub fn node_timeout(mut self, silence: Duration) -> Self {
         self.node_timeout = silence;
         self
     }
 
-    /// One more line in every configuration file. The kit itself sets
-    /// `cluster-require-full-coverage no`: the other shards work on when one is dead.
+    /// Adds a line to every configuration file. The testkit sets `cluster-require-full-coverage
+    /// no`, so the other shards keep working when one is dead.
     #[must_use]
     pub fn arg(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.servers = self.servers.arg(name, value);
         self
     }
 
-    /// Starts the nodes and waits until each takes the cluster for sound.
+    /// Starts the nodes and waits until each reports `cluster_state:ok`.
     #[must_use]
     pub fn start(self) -> Cluster {
         let timeout = self.node_timeout.as_millis().to_string();
@@ -80,7 +76,7 @@ impl Builder {
     }
 }
 
-/// Gives each primary its even share.
+/// Assigns an equal share of the slots to each primary.
 fn spread_slots(primaries: &[Server]) {
     let first = |at: usize| usize::from(SLOTS) * at / primaries.len();
     for (at, primary) in primaries.iter().enumerate() {
@@ -91,10 +87,10 @@ fn spread_slots(primaries: &[Server]) {
     }
 }
 
-/// Makes all nodes known to each other.
+/// Joins the nodes with `CLUSTER MEET`.
 fn introduce(servers: &[Server]) {
     for (at, server) in servers.iter().enumerate() {
-        // Different from the start, or the nodes would have to settle that first.
+        // Distinct epochs save the nodes from resolving a collision first.
         server.must(&["CLUSTER", "SET-CONFIG-EPOCH", &(at + 1).to_string()]);
     }
     for other in &servers[1..] {

@@ -1,8 +1,8 @@
-//! Judging a history: did two ever believe at once that they hold one lock?
+//! Checks a history for two simultaneous holders of one lock.
 //!
-//! Knows events only. A belief lasts from `acquired` to whatever comes first: its last deadline,
-//! the release's invocation, the news that it is lost, the process's death. The end itself is no
-//! longer part of it, so a lock may pass on in one instant.
+//! A [`Belief`] lasts from `acquired` to the first of: the last deadline, the call of release, the
+//! notice of loss, and the death of the process. The end is exclusive, so a lock may change holders
+//! in one instant.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
@@ -11,24 +11,24 @@ use std::time::Duration;
 use super::event::{Event, Kind};
 use super::report::{Belief, Overlap, Report, StaleFence};
 
-/// Judges a history. The order of the events does not matter.
+/// Checks a history. The order of the events does not matter.
 #[must_use]
 pub fn check(events: &[Event]) -> Report {
     let mut events: Vec<&Event> = events.iter().collect();
-    // Stable: events of one process at one instant stay in the order of their lines.
+    // A stable sort keeps simultaneous events of one process in their recorded order.
     events.sort_by_key(|event| event.t_ns);
-    let mut reading = Reading::default();
+    let mut checker = Checker::default();
     for event in events {
-        reading.take(event);
+        checker.take(event);
     }
-    reading.report()
+    checker.report()
 }
 
 type Attempt<'a> = (u32, &'a str, &'a str);
 
-/// What is known after some of the events.
+/// The state after a prefix of the events.
 #[derive(Default)]
-struct Reading<'a> {
+struct Checker<'a> {
     waiting: HashMap<Attempt<'a>, u64>,
     /// Every attempt that was successful so far.
     successful: HashSet<Attempt<'a>>,
@@ -40,7 +40,7 @@ struct Reading<'a> {
     nonsense: Vec<String>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> Checker<'a> {
     fn take(&mut self, event: &'a Event) {
         let attempt = (event.pid, event.key.as_str(), event.owner.as_str());
         match event.kind {
@@ -51,8 +51,8 @@ impl<'a> Reading<'a> {
             }
             Kind::Killed => self.killed(event),
             Kind::Renewed | Kind::Lost | Kind::Released => {
-                // One thread may release while another learns of the loss: only the first of the
-                // two finds a belief to end.
+                // One thread may release while another learns of the loss. Only the first ends the
+                // belief.
                 if !self.successful.contains(&attempt) {
                     self.nonsense.push(event.to_string());
                 } else if event.kind == Kind::Renewed {
@@ -65,7 +65,7 @@ impl<'a> Reading<'a> {
     }
 
     fn waits(&mut self, attempt: Attempt<'a>, event: &Event) {
-        // A client that waits takes part even if it never gets the lock.
+        // A waiting client counts for fairness even if it never gets the lock.
         self.acquired.entry(event.pid).or_default();
         if self.waiting.insert(attempt, event.t_ns).is_some() {
             self.nonsense.push(event.to_string());
@@ -97,8 +97,8 @@ impl<'a> Reading<'a> {
             return;
         };
         if belief.until_ns <= event.t_ns {
-            // Between its deadline and now nothing was believed. The second stretch is no second
-            // grant, so it has no fence to compare.
+            // The old deadline has passed, so a second interval starts. That is no new grant, so it
+            // has no fence to compare.
             let anew = Belief { from_ns: event.t_ns, fence: None, ..belief.clone() };
             self.closed.push(std::mem::replace(belief, anew));
         }
@@ -144,7 +144,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Of beliefs in order of their beginning.
+/// `beliefs` must be sorted by start time.
 fn find_overlaps(beliefs: &[Belief], found: &mut Vec<Overlap>) {
     let mut longest: Option<&Belief> = None;
     for second in beliefs.iter().filter(|belief| !belief.is_empty()) {
@@ -157,9 +157,9 @@ fn find_overlaps(beliefs: &[Belief], found: &mut Vec<Overlap>) {
     }
 }
 
-/// Of beliefs in order of their beginning. Only a belief that ended before another began was
-/// certainly granted before it. An empty one says when it ended, but not when it was granted, so it
-/// is compared with what comes after it and not with what came before.
+/// `beliefs` must be sorted by start time. Two grants have a known order only if one belief ended
+/// before the other began. An empty belief has no known grant time, so its fence is compared only
+/// with later ones.
 fn find_stale_fences(beliefs: &[Belief], found: &mut Vec<StaleFence>) {
     let mut running = BinaryHeap::new();
     let mut greatest: Option<u64> = None;
@@ -179,7 +179,7 @@ fn find_stale_fences(beliefs: &[Belief], found: &mut Vec<StaleFence>) {
     }
 }
 
-/// (Σx)² / (n·Σx²); 1 where nobody took part.
+/// Jain's fairness index, (Σx)² / (n·Σx²); 1 without participants.
 #[allow(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
 fn jain(counts: impl Iterator<Item = usize>) -> f64 {
     let counts: Vec<f64> = counts.map(|count| count as f64).collect();

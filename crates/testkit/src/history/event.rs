@@ -1,28 +1,27 @@
-//! One event, and the line of text that it is kept as.
+//! An event and its text format.
 //!
-//! Knows nothing of files. A line has seven fields between single spaces:
-//! `t_ns pid kind key owner fence deadline_ns`, with `-` where there is no number.
+//! A line has seven fields between single spaces: `t_ns pid kind key owner fence deadline_ns`, with
+//! `-` for a missing number.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
-/// What happened.
+/// The type of an [`Event`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// Begins to ask for the lock.
+    /// The attempt starts to acquire.
     Wait,
-    /// Believes from now on, until the deadline, that it holds the lock.
+    /// The attempt holds the lock until the deadline.
     Acquired,
-    /// Believes it until another deadline, sooner or later than the last.
+    /// The deadline has moved, in either direction.
     Renewed,
-    /// Has been told that the lock is lost.
+    /// The holder has learned that the lock is lost.
     Lost,
-    /// Is about to give the lock back. Recorded *before* the release is called.
+    /// Recorded just *before* the call of release.
     Released,
-    /// Has given up asking.
+    /// The attempt has given up.
     Failed,
-    /// The process is dead, and with it every belief. Recorded by the process that killed it,
-    /// afterwards.
+    /// The process is dead, which ends all its beliefs. Recorded afterwards by the killing process.
     Killed,
 }
 
@@ -42,23 +41,23 @@ impl Kind {
     }
 }
 
-/// Something that happened to one attempt at one lock, in one process.
+/// An event of one attempt to acquire one lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// When, in nanoseconds of the monotonic clock.
+    /// The time, in nanoseconds of the monotonic clock.
     pub t_ns: u64,
-    /// In which process.
+    /// The process id.
     pub pid: u32,
-    /// What.
+    /// The type of event.
     pub kind: Kind,
-    /// Which lock.
+    /// The lock's key.
     pub key: String,
-    /// Which attempt: a name that no other attempt of the process has, such as a worker's number
-    /// and a count. The lock's owner token would do but for [`Kind::Wait`], when there is none yet.
+    /// The attempt's id, unique in its process, such as a worker number and a counter. The owner
+    /// token cannot serve, because [`Kind::Wait`] has none yet.
     pub owner: String,
     /// The grant's fencing token, if it has one.
     pub fence: Option<u64>,
-    /// When the belief ends by itself, in nanoseconds of the monotonic clock; `None`: never.
+    /// The end of the lease, in nanoseconds of the monotonic clock. `None` for no expiry.
     pub deadline_ns: Option<u64>,
 }
 
@@ -79,7 +78,7 @@ impl fmt::Display for Event {
     }
 }
 
-/// A line that is no event, shown as it is.
+/// A line that cannot be parsed as an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadLine(String);
 
@@ -119,7 +118,7 @@ fn parse(line: &str) -> Option<Event> {
     })
 }
 
-/// The text without spaces, control characters or anything beyond ASCII.
+/// Escapes spaces, control characters and non-ASCII characters.
 fn escaped(text: &str) -> String {
     let mut out = String::new();
     for byte in text.bytes() {

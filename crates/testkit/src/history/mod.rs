@@ -1,10 +1,7 @@
-//! What each process believed, and when: written down as it happens, judged afterwards.
+//! Records when each process believed that it held a lock, and checks the record afterwards.
 //!
-//! Nobody's word is taken for who held a lock. Every process records when it began and ceased to
-//! believe that it holds it, on the one clock that all processes of a host share, and
-//! [`check`] looks for two that believed it at once.
-//!
-//! Knows events and clocks, no servers and no locks.
+//! All processes of a host share the monotonic clock, so [`check`] can find overlapping holders
+//! without trusting the lock or the server.
 
 mod check;
 mod event;

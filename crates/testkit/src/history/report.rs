@@ -1,25 +1,22 @@
-//! What a judged history says, and how it says it to people.
-//!
-//! Knows beliefs, not where they come from.
+//! The result of checking a history.
 
 use std::fmt;
 use std::time::Duration;
 
-/// A stretch of time in which one attempt believed that it held a lock.
+/// An interval in which one attempt believed that it held a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Belief {
-    /// Which lock.
+    /// The lock's key.
     pub key: String,
-    /// In which process.
+    /// The process id.
     pub pid: u32,
-    /// Which attempt.
+    /// The attempt's id.
     pub owner: String,
     /// The grant's fencing token.
     pub fence: Option<u64>,
-    /// From when, in nanoseconds of the monotonic clock.
+    /// The start, in nanoseconds of the monotonic clock.
     pub from_ns: u64,
-    /// Until when. Not after `from_ns` if the lease was over when the process learned of it: then
-    /// nothing was ever believed.
+    /// The exclusive end. The interval is empty if the lease was over when the grant arrived.
     pub until_ns: u64,
 }
 
@@ -40,17 +37,17 @@ impl fmt::Display for Belief {
     }
 }
 
-/// Two that held one lock at one time.
+/// Two simultaneous holders of one lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overlap {
-    /// The one that was there.
+    /// The earlier holder.
     pub first: Belief,
-    /// The one that came while it still believed.
+    /// The holder that started before `first` ended.
     pub second: Belief,
 }
 
 impl Overlap {
-    /// For how long both believed.
+    /// The duration of the overlap.
     #[must_use]
     pub fn length(&self) -> Duration {
         let until = self.first.until_ns.min(self.second.until_ns);
@@ -82,36 +79,34 @@ impl fmt::Display for StaleFence {
     }
 }
 
-/// What a history shows.
+/// The violations and statistics of a history.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Report {
-    /// Every time that two held one lock. Of several that were there when another came, the one
-    /// whose belief lasts longest is named.
+    /// All overlaps. Of several earlier holders, each overlap names the one that ends last.
     pub overlaps: Vec<Overlap>,
     /// Every grant whose fence is not greater than all before.
     pub stale_fences: Vec<StaleFence>,
-    /// Events that make no sense, such as a release of what was never acquired. They are mistakes
-    /// of the test, not of the lock.
+    /// Inconsistent events, such as a release without an acquire. These are bugs of the test.
     pub nonsense: Vec<String>,
     /// How often a lock was acquired.
     pub acquisitions: usize,
     /// The longest time from `wait` to `acquired`.
     pub longest_wait: Duration,
-    /// How many attempts neither acquired nor failed, although their process lived on.
+    /// The attempts that neither acquired nor failed, although their process survived.
     pub unanswered: usize,
-    /// Jain's index of fairness over the processes' acquisitions: 1 if all had the same number,
-    /// 1/n if one of n had all. Those that waited in vain count.
+    /// Jain's fairness index over the acquisitions of each process, including processes that only
+    /// waited: 1 if all are equal, 1/n if one of n had all.
     pub jain: f64,
 }
 
 impl Report {
-    /// Whether nothing is wrong.
+    /// Whether the history has no violation.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.overlaps.is_empty() && self.stale_fences.is_empty() && self.nonsense.is_empty()
     }
 
-    /// Panics with everything that is wrong.
+    /// Panics with a list of the violations, if any.
     pub fn assert_sound(&self) {
         assert!(self.is_sound(), "{self}");
     }

@@ -1,7 +1,5 @@
-//! The pump from server to client: replies and pushes.
-//!
-//! Knows what each action means for a reply and for a push. Which reply is meant was decided when
-//! its request passed.
+//! Forwards replies and pushes from server to client. A reply's action was chosen when its request
+//! was forwarded.
 
 use std::net::TcpStream;
 use std::ops::ControlFlow;
@@ -9,18 +7,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::link::{self, Link};
-use super::pending::{Meaning, Plan};
-use super::rule::{Action, Armed};
+use super::pending::{MessageKind, Plan};
+use super::rule::{Action, ActiveRule};
 use super::shared::{Closed, Direction};
 use crate::resp::{self, Reply};
 
-/// Carries replies until the server ends its side.
+/// Forwards replies until the server closes its side.
 pub(super) fn run(link: &Link) {
     let Some(server) = link.server() else { return };
     let (buf, out, arrived) = (Vec::new(), Vec::new(), Instant::now());
     let mut pump = Pump { link, server, buf, out, arrived, silent: false };
     while let Ok(ControlFlow::Continue(())) = pump.step() {}
-    // The goodbye travels like everything else.
+    // The FIN is subject to delays and blackholes, like data.
     if link.pass(Direction::ToClient, Instant::now()).is_ok() {
         link.close();
     }
@@ -29,24 +27,24 @@ pub(super) fn run(link: &Link) {
 struct Pump<'a> {
     link: &'a Link,
     server: &'a TcpStream,
-    /// Read and not yet understood.
+    /// Bytes that are not parsed yet.
     buf: Vec<u8>,
     /// To write with the next flush.
     out: Vec<u8>,
-    /// When the bytes in hand were read.
+    /// The time of the last read.
     arrived: Instant,
-    /// From here on all is lost on the way, or the client is gone.
+    /// Whether all further data is discarded, by a rule or because the client is gone.
     silent: bool,
 }
 
 impl Pump<'_> {
-    /// Reads once and handles every message that is complete. Breaks at the server's end.
+    /// Reads once and handles every complete message. Breaks at the end of the stream.
     fn step(&mut self) -> Result<ControlFlow<()>, Closed> {
         let mut chunk = [0; 16 * 1024];
         let taken = link::read(self.server, &mut chunk);
         self.arrived = Instant::now();
         if taken == 0 {
-            // Half a reply goes on as it is.
+            // Forward an incomplete reply unchanged.
             self.out.append(&mut self.buf);
             self.flush()?;
             return Ok(ControlFlow::Break(()));
@@ -73,21 +71,21 @@ impl Pump<'_> {
     }
 
     fn message(&mut self, message: &Reply, raw: &[u8]) -> Result<(), Closed> {
-        // Not held while waiting: the other pump needs it for every request.
-        let meaning = self.link.pending().meaning(message);
-        match meaning {
-            Meaning::Answer(Plan::Act(rule)) => self.answer(&rule, raw),
-            Meaning::Answer(Plan::Swallow) => Ok(()),
-            Meaning::Answer(Plan::Pass) | Meaning::Unasked => {
+        // Release the mutex before waiting: the other pump needs it for every request.
+        let classify = self.link.pending().classify(message);
+        match classify {
+            MessageKind::Answer(Plan::Act(rule)) => self.answer(&rule, raw),
+            MessageKind::Answer(Plan::Discard) => Ok(()),
+            MessageKind::Answer(Plan::Pass) | MessageKind::Unsolicited => {
                 self.out.extend_from_slice(raw);
                 Ok(())
             }
-            Meaning::Push => self.push(raw),
+            MessageKind::Push => self.push(raw),
         }
     }
 
-    fn answer(&mut self, rule: &Arc<Armed>, raw: &[u8]) -> Result<(), Closed> {
-        // What came before is not struck.
+    fn answer(&mut self, rule: &Arc<ActiveRule>, raw: &[u8]) -> Result<(), Closed> {
+        // Earlier messages are not affected by the rule.
         self.flush()?;
         if rule.action() == Action::DropReply {
             self.silent = true;
@@ -101,7 +99,7 @@ impl Pump<'_> {
         if self.link.shared.look(|state| state.modes.drop_pushes) {
             return Ok(());
         }
-        let Some(rule) = self.link.shared.verdict(|rule| rule.strikes_push(raw)) else {
+        let Some(rule) = self.link.shared.rule_for(|rule| rule.applies_to_push(raw)) else {
             self.out.extend_from_slice(raw);
             return Ok(());
         };
@@ -118,8 +116,8 @@ impl Pump<'_> {
         Ok(())
     }
 
-    /// What means the same for replies and pushes.
-    fn act(&mut self, rule: &Arc<Armed>, raw: &[u8]) -> Result<(), Closed> {
+    /// Applies the actions that are the same for replies and pushes.
+    fn act(&mut self, rule: &Arc<ActiveRule>, raw: &[u8]) -> Result<(), Closed> {
         match rule.action() {
             Action::DelayRequest(delay) | Action::DelayReply(delay) => {
                 self.link.delay(rule, delay)?;
@@ -142,15 +140,15 @@ impl Pump<'_> {
                 self.link.shared.fired(rule);
                 return Ok(());
             }
-            // Handled where replies and pushes differ.
+            // The callers handle these, which differ between replies and pushes.
             Action::DropRequest | Action::DropReply | Action::DuplicateRequest => {}
         }
         self.out.extend_from_slice(raw);
         Ok(())
     }
 
-    fn end(&self, rule: &Armed, how: fn(&Link)) -> Result<(), Closed> {
-        // First, so that a test that sees the connection end also sees the reason.
+    fn end(&self, rule: &ActiveRule, how: fn(&Link)) -> Result<(), Closed> {
+        // Count first, so that a test that sees the connection close also sees the rule as fired.
         self.link.shared.fired(rule);
         how(self.link);
         Err(Closed)
@@ -159,7 +157,7 @@ impl Pump<'_> {
     fn flush(&mut self) -> Result<(), Closed> {
         if !self.out.is_empty() && !self.silent {
             self.link.pass(Direction::ToClient, self.arrived)?;
-            // The client's end reaches the server through the other pump, in its own time.
+            // The other pump passes the client's close on to the server.
             self.silent = self.link.write(&self.link.client, &self.out).is_err();
         }
         self.out.clear();

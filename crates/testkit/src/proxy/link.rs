@@ -1,7 +1,4 @@
-//! One connection through the proxy: a socket to the client, a socket to the server.
-//!
-//! Knows how to write to and how to end the two sockets. Which bytes go through them is decided
-//! by the pumps.
+//! One connection through the proxy: a socket to the client and a socket to the server.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -14,10 +11,10 @@ use nix::libc;
 use nix::sys::socket::{setsockopt, sockopt};
 
 use super::pending::Pending;
-use super::rule::Armed;
+use super::rule::ActiveRule;
 use super::shared::{Closed, Direction, Shared};
 
-/// Between two dripped bytes: long enough that the receiver sees them apart.
+/// The pause between bytes in drip mode, long enough that the receiver reads them separately.
 const DRIP_PAUSE: Duration = Duration::from_micros(100);
 
 pub(super) struct Link {
@@ -40,7 +37,7 @@ impl Link {
         server.set_nodelay(true)?;
         let _ = self.server.set(server);
         if self.is_closed() {
-            // It was closed too early to reach this socket.
+            // An earlier `close` could not include this socket.
             self.close();
         }
         Ok(())
@@ -64,17 +61,16 @@ impl Link {
         self.end(Shutdown::Both);
     }
 
-    /// Ends the connection for the client with a reset, which goes out when the last thread that
-    /// uses the socket lets go of it.
+    /// Resets the client's connection. The RST is sent when the last thread drops the socket.
     pub(super) fn reset(&self) {
         reset_on_close(&self.client);
-        // Shutting down only this half wakes our reader and sends nothing.
+        // Shutting down the read half wakes the reader and sends no FIN.
         self.end(Shutdown::Read);
     }
 
     fn end(&self, how: Shutdown) {
         self.closed.store(true, Ordering::SeqCst);
-        // Fails only for a socket that the other side has ended already.
+        // Fails only if the peer has already closed the socket.
         let _ = self.client.shutdown(how);
         if let Some(server) = self.server() {
             let _ = server.shutdown(Shutdown::Both);
@@ -82,20 +78,20 @@ impl Link {
         self.shared.update(|_| ());
     }
 
-    /// Keeps back what comes next until everything held is let go.
-    pub(super) fn hold(&self, armed: &Armed) -> Result<(), Closed> {
-        let before = self.shared.look(|state| state.holds_ended);
+    /// Blocks this pump until `Proxy::let_go`.
+    pub(super) fn hold(&self, armed: &ActiveRule) -> Result<(), Closed> {
+        let before = self.shared.look(|state| state.releases);
         self.shared.fired(armed);
-        self.shared.pause(self, None, |state| state.holds_ended > before)
+        self.shared.pause(self, None, |state| state.releases > before)
     }
 
-    /// Keeps back what comes next for a while.
-    pub(super) fn delay(&self, armed: &Armed, delay: Duration) -> Result<(), Closed> {
+    /// Blocks this pump for `delay`.
+    pub(super) fn delay(&self, armed: &ActiveRule, delay: Duration) -> Result<(), Closed> {
         self.shared.fired(armed);
         self.shared.pause(self, Some(Instant::now() + delay), |_| false)
     }
 
-    /// Waits as long as the proxy's modes want it for bytes that arrived at that time.
+    /// Applies the proxy's latency and blackhole modes to bytes that were read at `arrived`.
     pub(super) fn pass(&self, direction: Direction, arrived: Instant) -> Result<(), Closed> {
         let delay = self.shared.look(|state| state.modes.delay);
         if !delay.is_zero() {
@@ -117,7 +113,7 @@ impl Link {
     }
 }
 
-/// Reads what there is; 0 when the other side has ended, in whatever manner.
+/// Reads the available bytes. Returns 0 at the end of the stream and on errors.
 pub(super) fn read(mut socket: &TcpStream, chunk: &mut [u8]) -> usize {
     loop {
         match socket.read(chunk) {
@@ -127,7 +123,7 @@ pub(super) fn read(mut socket: &TcpStream, chunk: &mut [u8]) -> usize {
     }
 }
 
-/// Lets the socket end with a reset instead of an orderly goodbye.
+/// Makes the socket close with RST instead of FIN.
 pub(super) fn reset_on_close(socket: &TcpStream) {
     let at_once = libc::linger { l_onoff: 1, l_linger: 0 };
     if let Err(error) = setsockopt(socket, sockopt::Linger, &at_once) {

@@ -1,9 +1,8 @@
-//! A fault proxy: sits between clients and one server, and breaks what a network can break.
+//! A proxy that injects network faults between clients and one server.
 //!
-//! It reads the wire protocol, so a fault can be aimed at one request, at its reply or at a push,
-//! and it keeps to what TCP allows: bytes of one connection may be late, stuck or cut off, but
-//! are never lost from the middle, for no client could be blamed for what it then believes. It
-//! must not know what the requests are for.
+//! The proxy parses RESP, so a fault can target one request, reply or push. It keeps TCP's
+//! guarantee: the bytes of a connection may be delayed, blocked or cut off, but never go missing
+//! from the middle, which no client could detect.
 
 mod down;
 mod link;
@@ -25,9 +24,9 @@ pub use shared::Direction;
 use link::Link;
 use shared::Shared;
 
-/// A TCP proxy in front of one server, faithful until it is told otherwise.
+/// A TCP proxy in front of one server. Without rules or modes it forwards everything.
 ///
-/// Two threads serve each connection. They end, and every connection is closed, on drop.
+/// Two threads serve each connection. Dropping the proxy closes all connections.
 pub struct Proxy {
     shared: Arc<Shared>,
     address: SocketAddr,
@@ -58,14 +57,14 @@ impl Proxy {
         self.address
     }
 
-    /// From now on new connections go to another server, as after a failover behind one address.
-    /// The present ones stay where they are; [`close_all`](Self::close_all) makes them come anew.
+    /// Sends new connections to another server, as after a failover behind one address. Open
+    /// connections stay until [`close_all`](Self::close_all).
     pub fn turn_to(&self, target: SocketAddr) {
         self.shared.update(|state| state.target = target);
     }
 
-    /// Adds a rule. The oldest rule whose turn it is decides about a message; rules stay until
-    /// they are removed.
+    /// Adds a rule, which stays until removed. If several rules apply to a message, the oldest
+    /// wins.
     pub fn rule(&self, rule: Rule) -> RuleHandle {
         self.shared.add_rule(rule)
     }
@@ -75,25 +74,24 @@ impl Proxy {
         self.shared.clear_rules();
     }
 
-    /// Lets everything pass that [`Action::HoldRequest`] and [`Action::HoldReply`] hold now.
+    /// Forwards the messages that [`Action::HoldRequest`] and [`Action::HoldReply`] are holding.
     pub fn let_go(&self) {
-        self.shared.update(|state| state.holds_ended += 1);
+        self.shared.update(|state| state.releases += 1);
     }
 
-    /// Nothing passes in the given direction from now on, not even the end of a connection, until
-    /// [`heal`](Self::heal); then what was stuck arrives, as TCP would resend it. New connections
-    /// are taken and get no answer.
+    /// Blocks all data in one direction, even a close, until [`heal`](Self::heal). The blocked data
+    /// then arrives, as after a TCP retransmission. New connections are accepted but get no reply.
     pub fn blackhole(&self, direction: Direction) {
         self.shared.update(|state| state.modes.blackhole(direction));
     }
 
-    /// New connections are reset at once; the present ones stay.
+    /// Resets new connections. Open connections stay.
     pub fn refuse(&self) {
         self.shared.update(|state| state.modes.refuse = true);
     }
 
-    /// New connections are taken but reach no server until [`heal`](Self::heal); the present
-    /// ones stay.
+    /// Accepts new connections but does not forward them until [`heal`](Self::heal). Open
+    /// connections stay.
     pub fn accept_and_hang(&self) {
         self.shared.update(|state| state.modes.hang = true);
     }
@@ -104,15 +102,14 @@ impl Proxy {
         self.shared.update(|state| state.modes.heal());
     }
 
-    /// Closes every connection. What is held or stuck on them is lost.
+    /// Closes every connection. Held and blocked data is lost.
     pub fn close_all(&self) {
         for link in self.shared.links() {
             link.close();
         }
     }
 
-    /// From now on everything arrives at least this much later than it was sent, in each
-    /// direction. Zero ends it.
+    /// Adds at least this latency in each direction. Zero removes it.
     pub fn delay_all(&self, delay: Duration) {
         self.shared.update(|state| state.modes.delay = delay);
     }
@@ -127,7 +124,7 @@ impl Proxy {
         self.shared.update(|state| state.modes.drip = on);
     }
 
-    /// How many requests clients have sent, whatever became of them.
+    /// The number of requests from clients, including dropped ones.
     #[must_use]
     pub fn requests(&self) -> u64 {
         self.shared.look(|state| state.requests)
@@ -139,17 +136,17 @@ impl Proxy {
         self.log().iter().filter(|args| matcher.is_request(args)).count()
     }
 
-    /// Waits until the [`log`](Self::log) has `count` requests that match; whether it came to
-    /// that in time.
+    /// Waits until the [`log`](Self::log) has `count` matching requests. Returns `false` on
+    /// timeout.
     #[must_use]
-    pub fn wait_for(&self, matcher: &Matcher, count: usize, patience: Duration) -> bool {
-        let deadline = Instant::now() + patience;
+    pub fn wait_for(&self, matcher: &Matcher, count: usize, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         self.shared.wait(deadline, |state| {
             state.log.iter().filter(|args| matcher.is_request(args)).count() >= count
         })
     }
 
-    /// The requests that went on to the server, in order, the latest 100 000 of them.
+    /// The latest 100 000 requests that were forwarded to the server, in order.
     #[must_use]
     pub fn log(&self) -> Vec<Vec<Vec<u8>>> {
         self.shared.look(|state| state.log.iter().cloned().collect())
@@ -189,7 +186,7 @@ impl Drop for Proxy {
         // Wakes the thread that waits for connections.
         let _ = TcpStream::connect(self.address);
         if let Some(listener) = self.listener.take() {
-            // A panic there has been printed, and must not become a second one here.
+            // The thread's panic is already printed, and a second panic in `drop` could abort.
             let _ = listener.join();
         }
     }
@@ -227,9 +224,9 @@ fn serve(shared: &Arc<Shared>, client: TcpStream) {
         return;
     }
     if let Err(error) = connect(shared, &link) {
-        // As the client would be told if it had tried itself.
+        // A direct connection to the server would get a reset too.
         link.reset();
-        // A server that is down is what tests do all the time; anything else is news.
+        // Tests often stop the server on purpose. Report other errors.
         if error.kind() != io::ErrorKind::ConnectionRefused {
             eprintln!("fault proxy: cannot reach {}: {error}", shared.target());
         }
@@ -238,7 +235,7 @@ fn serve(shared: &Arc<Shared>, client: TcpStream) {
     let for_replies = Arc::clone(&link);
     let replies = thread::spawn(move || down::run(&for_replies));
     up::run(&link);
-    // The socket must not be kept open by this thread while the other one ends it with a reset.
+    // The other thread's reset needs the last reference to the socket.
     drop(link);
     let _ = replies.join();
 }
@@ -248,6 +245,6 @@ fn connect(shared: &Shared, link: &Link) -> io::Result<()> {
     if shared.pause(link, None, |state| may_connect(&state.modes)).is_err() {
         return Ok(());
     }
-    // Bounded, for a stopped server whose backlog is full lets callers wait for minutes.
+    // Without a timeout, connecting to a stopped server with a full backlog takes minutes.
     link.attach(TcpStream::connect_timeout(&shared.target(), Duration::from_secs(5))?)
 }

@@ -1,34 +1,34 @@
-//! Which reply answers which request.
+//! Matches replies to requests.
 //!
-//! A server answers in order, so a queue would do, but for two things: pushes answer nothing, and
-//! a subscription is answered once per channel, in RESP3 by pushes. Knows messages, no sockets.
-//! `CLIENT REPLY OFF` and `SKIP` are not understood.
+//! A server replies in order, with two exceptions: pushes have no request, and a subscription is
+//! confirmed once for each channel, in RESP3 by pushes. `CLIENT REPLY OFF` and `SKIP` are not
+//! supported.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::rule::Armed;
+use super::rule::ActiveRule;
 use crate::admin::confirms_subscription;
 use crate::resp::Reply;
 
-/// What to do with a reply when it comes.
+/// The handling of an expected reply.
 #[derive(Clone, Default)]
 pub(super) enum Plan {
-    /// Hand it on.
+    /// Forward the reply.
     #[default]
     Pass,
-    /// The client did not ask: lose it.
-    Swallow,
+    /// Discard the reply: the client did not send the request.
+    Discard,
     /// Carry out the rule's action.
-    Act(Arc<Armed>),
+    Act(Arc<ActiveRule>),
 }
 
-/// What a message from the server is.
-pub(super) enum Meaning {
+/// The classification of a message from the server.
+pub(super) enum MessageKind {
     Answer(Plan),
     Push,
-    /// Nobody asked, yet it is no push: "max number of clients reached".
-    Unasked,
+    /// Neither a reply nor a push, such as "max number of clients reached".
+    Unsolicited,
 }
 
 struct Expected {
@@ -55,7 +55,7 @@ impl Pending {
         self.queue.push_back(Expected { answers, subscription, plan });
     }
 
-    pub(super) fn meaning(&mut self, message: &Reply) -> Meaning {
+    pub(super) fn classify(&mut self, message: &Reply) -> MessageKind {
         if confirms_subscription(message) {
             return match self.queue.front_mut() {
                 Some(front) if front.subscription => {
@@ -64,20 +64,22 @@ impl Pending {
                     if front.answers == 0 {
                         self.queue.pop_front();
                     }
-                    Meaning::Answer(plan)
+                    MessageKind::Answer(plan)
                 }
-                // The second and further answers to an UNSUBSCRIBE of everything.
-                _ => Meaning::Push,
+                // The further confirmations of an `UNSUBSCRIBE` without arguments.
+                _ => MessageKind::Push,
             };
         }
         if matches!(message, Reply::Push(_)) || (self.has_subscribed && is_message(message)) {
-            return Meaning::Push;
+            return MessageKind::Push;
         }
-        self.queue.pop_front().map_or(Meaning::Unasked, |front| Meaning::Answer(front.plan))
+        self.queue
+            .pop_front()
+            .map_or(MessageKind::Unsolicited, |front| MessageKind::Answer(front.plan))
     }
 }
 
-/// Whether it is what a RESP2 subscription delivers.
+/// Whether this is a RESP2 Pub/Sub message.
 fn is_message(message: &Reply) -> bool {
     let parts = message.parts();
     let kind = parts.first().and_then(Reply::text);

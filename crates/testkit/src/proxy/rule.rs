@@ -1,7 +1,4 @@
-//! Which message a fault is aimed at, when it strikes, and what it does.
-//!
-//! Knows requests as lists of arguments and pushes as bytes; carrying the faults out is the
-//! pumps' work.
+//! Fault rules: a matcher, the occurrences to affect, and an action.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -12,7 +9,7 @@ use super::shared::Shared;
 
 type Test = dyn Fn(&[Vec<u8>]) -> bool + Send + Sync;
 
-/// Says of a request or a push whether it is meant.
+/// A predicate over requests or pushes.
 #[derive(Clone)]
 pub struct Matcher(Kind);
 
@@ -25,13 +22,13 @@ enum Kind {
 }
 
 impl Matcher {
-    /// Every request. Mind that clients send some of their own when they connect.
+    /// Every request, including those of the client's handshake.
     #[must_use]
     pub fn any() -> Self {
         Self(Kind::Any)
     }
 
-    /// Requests of one command, in whatever case: `EVALSHA`.
+    /// Requests of one command, such as `EVALSHA`, ignoring case.
     #[must_use]
     pub fn command(name: &str) -> Self {
         let name = name.as_bytes().to_vec();
@@ -46,7 +43,7 @@ impl Matcher {
         Self::test(move |args| args.iter().any(|arg| contains(arg, &bytes)))
     }
 
-    /// Requests whose arguments, the command's name being the first, pass the test, which must not
+    /// Requests that satisfy `test`, which gets the command name and the arguments and must not
     /// call the proxy.
     #[must_use]
     pub fn test(test: impl Fn(&[Vec<u8>]) -> bool + Send + Sync + 'static) -> Self {
@@ -65,7 +62,7 @@ impl Matcher {
         Self(Kind::Push(bytes.as_ref().to_vec()))
     }
 
-    /// What this one or the other means.
+    /// Messages that match either matcher.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self(Kind::Either(Box::new(self), Box::new(other)))
@@ -99,11 +96,11 @@ fn contains(hay: &[u8], needle: &[u8]) -> bool {
     needle.is_empty() || hay.windows(needle.len()).any(|window| window == needle)
 }
 
-/// What happens to a request, to its reply, or to a push.
+/// The fault to apply to a request, its reply, or a push.
 ///
-/// A push has no request: for one, *drop* loses that push alone, *delay* and *hold* keep it and
-/// what follows it back, *duplicate* sends it twice, *close* and *reset* strike instead of it, and
-/// *refuse* loses it.
+/// For a push, *drop* and *refuse* discard only that push, *delay* and *hold* also block later
+/// messages, *duplicate* sends the push twice, and *close* and *reset* end the connection in its
+/// place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// The request is lost, and so is all that the client sends after it on this connection. The
@@ -146,7 +143,7 @@ enum Turn {
     First(usize),
 }
 
-/// A fault and what it is aimed at: `Rule::when(matcher).nth(2).then(action)`.
+/// A matcher and its fault: `Rule::when(matcher).nth(2).then(action)`.
 #[derive(Clone, Debug)]
 pub struct Rule {
     matcher: Matcher,
@@ -182,22 +179,22 @@ impl When {
         self
     }
 
-    /// What happens to it.
+    /// Completes the rule with its action.
     #[must_use]
     pub fn then(self, action: Action) -> Rule {
         Rule { matcher: self.matcher, turn: self.turn, action }
     }
 }
 
-/// A rule at work, with its counts.
-pub(super) struct Armed {
+/// An installed rule and its counters.
+pub(super) struct ActiveRule {
     rule: Rule,
     matched: AtomicUsize,
     fired: AtomicUsize,
     removed: AtomicBool,
 }
 
-impl Armed {
+impl ActiveRule {
     pub(super) fn new(rule: Rule) -> Self {
         let (matched, fired) = (AtomicUsize::new(0), AtomicUsize::new(0));
         Self { rule, matched, fired, removed: AtomicBool::new(false) }
@@ -207,13 +204,13 @@ impl Armed {
         self.rule.action
     }
 
-    /// Counts the request if it is meant; whether the rule's turn has come.
-    pub(super) fn strikes_request(&self, args: &[Vec<u8>]) -> bool {
+    /// Counts a matching request, and returns whether the rule applies to this occurrence.
+    pub(super) fn applies_to_request(&self, args: &[Vec<u8>]) -> bool {
         self.rule.matcher.is_request(args) && self.turn()
     }
 
-    /// Counts the push if it is meant; whether the rule's turn has come.
-    pub(super) fn strikes_push(&self, frame: &[u8]) -> bool {
+    /// Counts a matching push, and returns whether the rule applies to this occurrence.
+    pub(super) fn applies_to_push(&self, frame: &[u8]) -> bool {
         self.rule.matcher.is_push(frame) && self.turn()
     }
 
@@ -235,10 +232,10 @@ impl Armed {
     }
 }
 
-/// Watches, and ends, one rule of a proxy. Dropping it does not remove the rule.
+/// A handle to observe or remove a rule. Dropping the handle does not remove the rule.
 #[derive(Clone)]
 pub struct RuleHandle {
-    pub(super) armed: Arc<Armed>,
+    pub(super) armed: Arc<ActiveRule>,
     /// Weak, so that a forgotten handle keeps no proxy state.
     pub(super) shared: Weak<Shared>,
 }
@@ -250,24 +247,24 @@ impl RuleHandle {
         self.armed.matched.load(Ordering::SeqCst)
     }
 
-    /// How often the action has taken effect. A reply's delay or hold has when the reply is
-    /// there and is being kept back.
+    /// How often the action has taken effect. A delayed or held reply counts once the proxy has
+    /// received it.
     #[must_use]
     pub fn fired(&self) -> usize {
         self.armed.fired.load(Ordering::SeqCst)
     }
 
-    /// Waits until the action has taken effect at least once; whether it came to that in time.
+    /// Waits until the action has taken effect. Returns `false` on timeout.
     #[must_use]
-    pub fn wait_fired(&self, patience: Duration) -> bool {
-        let deadline = Instant::now() + patience;
+    pub fn wait_fired(&self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         let Some(shared) = self.shared.upgrade() else {
             return self.fired() > 0;
         };
         shared.wait(deadline, |_| self.fired() > 0)
     }
 
-    /// Ends the rule. A message that it already holds stays held.
+    /// Removes the rule. A message that is already held stays held.
     pub fn remove(&self) {
         self.armed.removed.store(true, Ordering::SeqCst);
     }

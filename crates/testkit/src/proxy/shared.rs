@@ -1,6 +1,4 @@
-//! What all connections of a proxy share: modes, rules, counts, and waiting for a change of them.
-//!
-//! Knows no sockets and moves no bytes.
+//! The state that all connections of a proxy share: modes, rules and counters.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -8,22 +6,22 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use super::link::Link;
-use super::rule::{Armed, Rule, RuleHandle};
+use super::rule::{ActiveRule, Rule, RuleHandle};
 
 const LOG_LIMIT: usize = 100_000;
 
-/// Which way bytes go.
+/// A direction of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From clients to the server.
     ToServer,
     /// From the server to clients.
     ToClient,
-    /// Either way.
+    /// Both directions.
     Both,
 }
 
-/// What applies to every connection alike.
+/// The faults that apply to all connections.
 #[derive(Default)]
 pub(super) struct Modes {
     stuck_to_server: bool,
@@ -56,16 +54,16 @@ impl Modes {
 }
 
 pub(super) struct State {
-    /// Where new connections go.
+    /// The server for new connections.
     pub(super) target: SocketAddr,
     pub(super) modes: Modes,
-    /// How often everything held was let go.
-    pub(super) holds_ended: u64,
+    /// The number of calls of `Proxy::let_go`.
+    pub(super) releases: u64,
     pub(super) requests: u64,
     pub(super) connections: u64,
     pub(super) log: VecDeque<Vec<Vec<u8>>>,
     pub(super) ended: bool,
-    rules: Vec<Arc<Armed>>,
+    rules: Vec<Arc<ActiveRule>>,
     links: Vec<Weak<Link>>,
 }
 
@@ -82,7 +80,7 @@ impl Shared {
         let state = State {
             target,
             modes: Modes::default(),
-            holds_ended: 0,
+            releases: 0,
             requests: 0,
             connections: 0,
             log: VecDeque::new(),
@@ -105,14 +103,14 @@ impl Shared {
         look(&self.state())
     }
 
-    /// Changes the state and wakes everybody who waits for a change.
+    /// Changes the state and wakes all waiting threads.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state());
         self.changed.notify_all();
         result
     }
 
-    /// Waits until `done`; whether it came to that before the deadline.
+    /// Waits until `done`. Returns `false` at the deadline.
     pub(super) fn wait(&self, deadline: Instant, done: impl Fn(&State) -> bool) -> bool {
         let mut state = self.state();
         loop {
@@ -127,7 +125,7 @@ impl Shared {
         }
     }
 
-    /// Lets a connection wait until `done` or until the deadline.
+    /// Blocks a connection's thread until `done` or the deadline.
     pub(super) fn pause(
         &self,
         link: &Link,
@@ -152,13 +150,13 @@ impl Shared {
         state: MutexGuard<'a, State>,
         at_most: Option<Duration>,
     ) -> MutexGuard<'a, State> {
-        // Endless waits look up now and then all the same; it costs nothing here.
+        // Without a deadline, recheck once a second.
         let at_most = at_most.unwrap_or(Duration::from_secs(1));
         self.changed.wait_timeout(state, at_most).unwrap_or_else(PoisonError::into_inner).0
     }
 
     pub(super) fn add_rule(self: &Arc<Self>, rule: Rule) -> RuleHandle {
-        let armed = Arc::new(Armed::new(rule));
+        let armed = Arc::new(ActiveRule::new(rule));
         self.state().rules.push(Arc::clone(&armed));
         RuleHandle { armed, shared: Arc::downgrade(self) }
     }
@@ -167,17 +165,20 @@ impl Shared {
         self.state().rules.clear();
     }
 
-    /// The rule that decides about a message. Every rule gets to count it, also after one has
-    /// struck: that a rule's n-th message met another fault makes it no other message.
-    pub(super) fn verdict(&self, strikes: impl Fn(&Armed) -> bool) -> Option<Arc<Armed>> {
-        // Tests are the user's code: they run outside the lock.
+    /// The rule that applies to a message. Every rule counts the message, so that one rule's `nth`
+    /// does not depend on other rules.
+    pub(super) fn rule_for(
+        &self,
+        applies: impl Fn(&ActiveRule) -> bool,
+    ) -> Option<Arc<ActiveRule>> {
+        // Matchers may run a test's closures, so call them outside the mutex.
         let rules = self.look(|state| state.rules.clone());
         let active = rules.into_iter().filter(|rule| !rule.is_removed());
-        let striking: Vec<Arc<Armed>> = active.filter(|rule| strikes(rule)).collect();
-        striking.into_iter().next()
+        let applicable: Vec<Arc<ActiveRule>> = active.filter(|rule| applies(rule)).collect();
+        applicable.into_iter().next()
     }
 
-    pub(super) fn fired(&self, armed: &Armed) {
+    pub(super) fn fired(&self, armed: &ActiveRule) {
         self.update(|_| armed.count_fired());
     }
 
@@ -189,7 +190,7 @@ impl Shared {
         });
     }
 
-    /// Remembers the connection, to close it later; false if the proxy is at its end.
+    /// Stores the connection so that it can be closed later. Returns `false` during shutdown.
     pub(super) fn register(&self, link: &Arc<Link>) -> bool {
         self.update(|state| {
             state.links.retain(|link| link.strong_count() > 0);

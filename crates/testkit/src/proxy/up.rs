@@ -1,6 +1,4 @@
-//! The pump from client to server: requests.
-//!
-//! Knows what each action means for a request; what it means for the reply is left in
+//! Forwards requests from client to server. Actions on replies are queued in
 //! [`Pending`](super::pending::Pending) for the other pump.
 
 use std::net::{Shutdown, TcpStream};
@@ -9,17 +7,17 @@ use std::time::Instant;
 
 use super::link::{self, Link};
 use super::pending::Plan;
-use super::rule::{Action, Armed};
+use super::rule::{Action, ActiveRule};
 use super::shared::{Closed, Direction};
 use crate::resp;
 
-/// Why no further request is sent on.
+/// The reason that forwarding stops.
 enum Stop {
-    /// The client has ended its side.
+    /// The client has closed its side.
     ClientGone,
     /// The connection is closed.
     Closed,
-    /// From here on all is lost on the way.
+    /// All further data is discarded.
     Silent,
     /// The reply to the last request ends the connection.
     LastRequest,
@@ -31,7 +29,7 @@ impl From<Closed> for Stop {
     }
 }
 
-/// Carries requests until one side ends.
+/// Forwards requests until one side closes.
 pub(super) fn run(link: &Link) {
     let Some(server) = link.server() else { return };
     let mut pump = Pump {
@@ -56,7 +54,7 @@ pub(super) fn run(link: &Link) {
         Stop::Silent => discard(&link.client),
         Stop::ClientGone => {}
     }
-    // The goodbye travels like everything else.
+    // The FIN is subject to delays and blackholes, like data.
     if link.pass(Direction::ToServer, Instant::now()).is_ok() {
         let _ = server.shutdown(Shutdown::Write);
     }
@@ -70,12 +68,12 @@ fn discard(client: &TcpStream) {
 struct Pump<'a> {
     link: &'a Link,
     server: &'a TcpStream,
-    /// Read and not yet understood.
+    /// Bytes that are not parsed yet.
     buf: Vec<u8>,
-    /// Bytes to write with the next flush, and the requests that they are.
+    /// The bytes for the next flush, and their parsed requests.
     out: Vec<u8>,
     sending: Vec<Vec<Vec<u8>>>,
-    /// When the bytes in hand were read.
+    /// The time of the last read.
     arrived: Instant,
 }
 
@@ -86,7 +84,7 @@ impl Pump<'_> {
         let taken = link::read(&self.link.client, &mut chunk);
         self.arrived = Instant::now();
         if taken == 0 {
-            // Half a request goes on as it is.
+            // Forward an incomplete request unchanged.
             self.out.append(&mut self.buf);
             self.flush()?;
             return Err(Stop::ClientGone);
@@ -115,10 +113,10 @@ impl Pump<'_> {
     fn request(&mut self, args: Vec<Vec<u8>>, raw: &[u8]) -> Result<(), Stop> {
         let shared = &self.link.shared;
         shared.update(|state| state.requests += 1);
-        match shared.verdict(|rule| rule.strikes_request(&args)) {
+        match shared.rule_for(|rule| rule.applies_to_request(&args)) {
             None => self.forward(args, raw, Plan::Pass),
             Some(rule) => {
-                // What came before is not struck.
+                // Earlier requests are not affected by the rule.
                 self.flush()?;
                 self.act(&rule, args, raw)?;
             }
@@ -126,7 +124,7 @@ impl Pump<'_> {
         Ok(())
     }
 
-    fn act(&mut self, rule: &Arc<Armed>, args: Vec<Vec<u8>>, raw: &[u8]) -> Result<(), Stop> {
+    fn act(&mut self, rule: &Arc<ActiveRule>, args: Vec<Vec<u8>>, raw: &[u8]) -> Result<(), Stop> {
         match rule.action() {
             Action::DropRequest => {
                 self.link.shared.fired(rule);
@@ -147,7 +145,7 @@ impl Pump<'_> {
             }
             Action::DuplicateRequest => {
                 self.forward(args.clone(), raw, Plan::Pass);
-                self.forward(args, raw, Plan::Swallow);
+                self.forward(args, raw, Plan::Discard);
                 self.link.shared.fired(rule);
             }
             Action::CloseAfterForward | Action::ResetAfterForward => {
@@ -155,7 +153,7 @@ impl Pump<'_> {
                 self.flush()?;
                 return Err(Stop::LastRequest);
             }
-            // The server answers in order, so its reply to something harmless takes the place.
+            // Send a harmless command and replace its reply, which keeps the replies in order.
             Action::Refuse(_) | Action::Answer(_) => {
                 let raw = resp::encode(&["PING"]);
                 self.forward(vec![b"PING".to_vec()], &raw, Plan::Act(Arc::clone(rule)));
@@ -179,10 +177,9 @@ impl Pump<'_> {
             return Ok(());
         }
         self.link.pass(Direction::ToServer, self.arrived)?;
-        // Before they are written: a test that has a reply must find its request in the log.
+        // Log before writing: a test that has a reply must find the request in the log.
         self.link.shared.log_all(std::mem::take(&mut self.sending));
-        // A server that is gone will be noticed by the other pump, which may still have its last
-        // words to deliver.
+        // The other pump notices a dead server, and may still have replies to deliver.
         self.link.write(self.server, &self.out).map_err(|_| Stop::Silent)?;
         self.out.clear();
         Ok(())

@@ -1,6 +1,4 @@
 //! The settings of a private server, and its configuration file.
-//!
-//! Knows the names of settings. It starts nothing itself.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,7 +12,7 @@ use tempfile::TempDir;
 use super::port::Port;
 use super::{Flavor, Login, Server, spawn};
 
-/// How often a fresh server is tried whose port turned out to be taken after all.
+/// The number of start attempts if the port is in use.
 const TRIES: usize = 5;
 
 /// How to start a [`Server`].
@@ -65,39 +63,38 @@ impl Builder {
         self
     }
 
-    /// The only user whom the server lets in, `default` for a password alone. [`Server::admin`] and
-    /// [`Server::url`] know it. Letters and digits only.
+    /// The server's only user; `default` for a password alone. [`Server::admin`] and
+    /// [`Server::url`] use this login. Letters and digits only.
     #[must_use]
     pub fn login(mut self, user: &str, password: &str) -> Self {
         self.login = Some(Login::new(user, password));
         self
     }
 
-    /// Makes it watch servers instead of being one.
+    /// Runs the server as a Sentinel.
     #[must_use]
     pub fn sentinel(mut self) -> Self {
         self.options = &["--sentinel"];
         self
     }
 
-    /// Makes it ready to be a cluster's node.
+    /// Enables cluster mode.
     pub(crate) fn cluster(mut self) -> Self {
         self.cluster = true;
         self
     }
 
-    /// One more line of the configuration file. It stands after the kit's own and so replaces
-    /// them: `.arg("maxmemory", "2mb")`, `.arg("client-output-buffer-limit", "pubsub 1mb 1mb 1")`.
+    /// Adds a configuration line, which overrides the testkit's own: `.arg("maxmemory", "2mb")`.
     #[must_use]
     pub fn arg(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.args.push((name.into(), value.into()));
         self
     }
 
-    /// Starts the server and waits until it answers.
+    /// Starts the server and waits until it responds.
     ///
-    /// Panics, with the end of the server's log, when it does not within ten seconds, and with
-    /// one sentence when there is no such server on this machine.
+    /// Panics if there is no such server, or, with the end of the log, after ten seconds without a
+    /// response.
     #[must_use]
     pub fn start(self) -> Server {
         let Some(binary) = self.flavor.find() else {
@@ -118,7 +115,7 @@ impl Builder {
 
     fn try_start(&self, binary: &Path) -> Result<Server, String> {
         let failed = |error| format!("cannot prepare a server: {error}");
-        // Other users reach neither data nor socket.
+        // Other users must not access the data or the socket.
         let private = fs::Permissions::from_mode(0o700);
         let dir = tempfile::Builder::new().prefix("redismutex-").permissions(private).tempdir();
         let dir = dir.map_err(failed)?;

@@ -1,40 +1,39 @@
-//! Which servers there are and where their programs lie.
-//!
-//! Knows file names and environment variables. It downloads nothing: `cargo xtask` does that.
+//! Locates server binaries and other programs.
 
 use std::env;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Once;
 
-/// A kind of server to run a test against.
+const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
+/// A server version to test against. `cargo xtask servers` downloads Valkey 9.1 and Redis 6.2, and
+/// `--more` the other versions. The variable of a variant overrides its download.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Flavor {
-    /// Whatever there is: the program that `REDISMUTEX_SERVER` names, else `valkey-server` or
-    /// `redis-server` on the `PATH`, else one that was downloaded.
+    /// `REDISMUTEX_SERVER`, else `valkey-server` or `redis-server` on the `PATH`, else a download.
     #[default]
     Any,
     /// The distribution's `redis-server` on the `PATH`.
     Redis70,
-    /// Valkey 9.1: `REDISMUTEX_SERVER_VALKEY91`, else the downloaded program.
+    /// Valkey 9.1: `REDISMUTEX_SERVER_VALKEY91`.
     Valkey91,
-    /// Redis 6.2: `REDISMUTEX_SERVER_REDIS62`, else the downloaded program.
+    /// Redis 6.2: `REDISMUTEX_SERVER_REDIS62`.
     Redis62,
-    /// Redis 8.8: `REDISMUTEX_SERVER_REDIS88`, else the downloaded program, which is not fetched
-    /// unless asked for.
+    /// Redis 8.8: `REDISMUTEX_SERVER_REDIS88`.
     Redis88,
-    /// Redis 7.2: `REDISMUTEX_SERVER_REDIS72`, else the downloaded program, which is not fetched
-    /// unless asked for.
+    /// Redis 7.2: `REDISMUTEX_SERVER_REDIS72`.
     Redis72,
-    /// Valkey 9.0: `REDISMUTEX_SERVER_VALKEY90`, else the downloaded program, which is not fetched
-    /// unless asked for.
+    /// Valkey 9.0: `REDISMUTEX_SERVER_VALKEY90`.
     Valkey90,
-    /// Kvrocks 2.14: `REDISMUTEX_SERVER_KVROCKS`, else the downloaded program, which is not fetched
-    /// unless asked for. It has no ACL, and is started as a single server only.
+    /// Kvrocks 2.14: `REDISMUTEX_SERVER_KVROCKS`. Downloaded by `cargo xtask test --matrix`. It has
+    /// no ACL, and runs only as a single server.
     Kvrocks,
 }
 
 impl Flavor {
-    /// Every flavor that stands for one particular version of Redis or Valkey.
+    /// Every flavor that names a particular version of Redis or Valkey.
     pub const PARTICULAR: [Self; 6] = [
         Self::Redis70,
         Self::Valkey91,
@@ -44,15 +43,22 @@ impl Flavor {
         Self::Valkey90,
     ];
 
-    /// The program, if it is there.
+    /// The server's binary, if available. On a machine without any server, the first call runs
+    /// `cargo xtask servers`.
     #[must_use]
     pub fn find(self) -> Option<PathBuf> {
+        static FETCH: Once = Once::new();
+        FETCH.call_once(fetch_if_none);
+        self.locate()
+    }
+
+    fn locate(self) -> Option<PathBuf> {
         match self {
             Self::Any => named_by("REDISMUTEX_SERVER")
                 .or_else(|| on_path("valkey-server"))
                 .or_else(|| on_path("redis-server"))
-                .or_else(|| Self::Valkey91.find())
-                .or_else(|| Self::Redis62.find()),
+                .or_else(|| Self::Valkey91.locate())
+                .or_else(|| Self::Redis62.locate()),
             Self::Redis70 => on_path("redis-server"),
             _ => {
                 let (variable, file) = self.download()?;
@@ -61,7 +67,7 @@ impl Flavor {
         }
     }
 
-    /// For one that is downloaded: the variable that names another program, and its file.
+    /// A download's overriding variable, and its path below `target/servers`.
     fn download(self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Any | Self::Redis70 => None,
@@ -74,7 +80,7 @@ impl Flavor {
         }
     }
 
-    /// The program, or `None` after one printed line that says why the test does not run.
+    /// Like [`find`](Self::find), but prints a notice if the server is missing.
     ///
     /// ```no_run
     /// # use redismutex_testkit::{Flavor, Server};
@@ -92,7 +98,7 @@ impl Flavor {
         found
     }
 
-    /// What to do when the program is missing.
+    /// Advice for a missing server.
     pub(super) fn remedy(self) -> String {
         if let Some((variable, file)) = self.download() {
             return format!("put it at target/servers/{file}, or set {variable}");
@@ -120,15 +126,15 @@ impl fmt::Display for Flavor {
     }
 }
 
-/// Every particular server that is there, to run one test against each.
+/// All available server versions, to run a test against each.
 #[must_use]
 pub fn available() -> Vec<(Flavor, PathBuf)> {
     let found = |flavor: Flavor| flavor.find().map(|path| (flavor, path));
     Flavor::PARTICULAR.into_iter().filter_map(found).collect()
 }
 
-/// The program that an environment variable names. A name that leads nowhere is a mistake that
-/// must not be covered up by taking another server.
+/// The program that an environment variable names. Panics on a wrong path, because falling back to
+/// another server would hide the mistake.
 pub(crate) fn named_by(variable: &str) -> Option<PathBuf> {
     let path = PathBuf::from(env::var_os(variable).filter(|value| !value.is_empty())?);
     assert!(path.is_file(), "{variable} names {}, which is no file", path.display());
@@ -140,10 +146,31 @@ pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
     env::split_paths(&dirs).map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
-/// A program that `cargo xtask servers` fetches.
+/// Whether a tool is on the `PATH`. If not, prints that its tests are left out, or panics if `CI`
+/// is set.
+#[must_use]
+pub fn is_installed(program: &str) -> bool {
+    let found = on_path(program).is_some();
+    if !found {
+        assert!(env::var_os("CI").is_none(), "CI is set, but {program} is not installed");
+        // Bypasses the harness, which hides the output of passing tests.
+        let notice = format!("{program} is not installed: the tests that need it are left out\n");
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes());
+    }
+    found
+}
+
 fn downloaded(file: &str) -> Option<PathBuf> {
-    let target = env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target"), PathBuf::from);
-    let path = target.join("servers").join(file);
+    let path = Path::new(WORKSPACE).join("target/servers").join(file);
     path.is_file().then_some(path)
+}
+
+/// xtask's file lock serialises the downloads of concurrent test binaries. After a failure, which
+/// xtask prints, the tests report the missing server.
+fn fetch_if_none() {
+    let is_missing = |flavor: &Flavor| flavor.locate().is_none();
+    if named_by("REDISMUTEX_SERVER").is_none() && Flavor::PARTICULAR.iter().all(is_missing) {
+        let mut cargo = Command::new(env!("CARGO"));
+        let _ = cargo.args(["xtask", "servers"]).current_dir(WORKSPACE).status();
+    }
 }

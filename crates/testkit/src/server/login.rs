@@ -1,12 +1,10 @@
-//! A user and a password that a server asks for.
-//!
-//! Knows how both are written in a configuration file and in a URL.
+//! A server's credentials, as configuration lines and in a URL.
 
 use std::io;
 
 use crate::{Admin, Reply};
 
-/// The only user whom a server lets in.
+/// A server's only user.
 #[derive(Clone, Debug)]
 pub(crate) struct Login {
     pub(crate) user: String,
@@ -26,12 +24,12 @@ impl Login {
         login
     }
 
-    /// Whether it needs no more than a password.
+    /// Whether a password alone is enough.
     pub(crate) fn is_default_user(&self) -> bool {
         self.user == "default"
     }
 
-    /// The lines that make a server ask for it, and give it when it follows another.
+    /// The configuration lines that require this login and use it for replication.
     pub(super) fn config(&self) -> String {
         let Self { user, password } = self;
         if self.is_default_user() {

@@ -1,10 +1,7 @@
-//! Private servers: one temporary directory, one process, gone when dropped.
-//!
-//! Knows how a server is configured, started, stopped and found. It must not know what a test
-//! does with it.
+//! Private servers: one process in one temporary directory, removed on drop.
 
 mod builder;
-mod flavor;
+pub(crate) mod flavor;
 mod login;
 mod port;
 mod profile;
@@ -42,7 +39,7 @@ pub struct Server {
     process: Mutex<Option<Child>>,
     paused: AtomicBool,
     binary: PathBuf,
-    /// What stands behind the configuration file on the command line.
+    /// The command-line arguments after the configuration file.
     options: &'static [&'static str],
     login: Option<Login>,
     port: Option<Port>,
@@ -50,7 +47,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts whichever server there is, with the defaults.
+    /// Starts any available server with the default settings.
     #[must_use]
     pub fn start() -> Self {
         Self::builder().start()
@@ -99,7 +96,7 @@ impl Server {
         self.dir.path()
     }
 
-    /// The process id. Panics when the server does not run.
+    /// The process id. Panics if the server is not running.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.process().as_ref().expect("the server does not run").id()
@@ -113,7 +110,7 @@ impl Server {
         field("valkey_version").or_else(|| field("redis_version")).unwrap_or_default()
     }
 
-    /// A new connection to look into the server with.
+    /// Opens an administrative connection.
     #[must_use]
     pub fn admin(&self) -> Admin {
         self.connect().unwrap_or_else(|error| panic!("cannot reach {self:?}: {error}"))
@@ -133,7 +130,7 @@ impl Server {
         self.process().is_some() && !self.paused.load(Ordering::SeqCst)
     }
 
-    /// Kills the server as a crash would. Nothing happens if it does not run.
+    /// Sends SIGKILL, unless the server has exited.
     pub fn kill9(&self) {
         if let Some(child) = self.process().take() {
             signals::kill9(child);
@@ -141,34 +138,31 @@ impl Server {
         self.paused.store(false, Ordering::SeqCst);
     }
 
-    /// Starts the server again with the same port, directory and settings, killing it first if it
-    /// still runs. It comes back with what is on its disk: all its data if it was built with
-    /// [`persist(true)`](Builder::persist), else what it held at the last `SAVE`, if there was one.
+    /// Kills the server if it is running, and starts it with the same port, directory and settings.
+    /// With [`persist(true)`](Builder::persist) all data survives; otherwise only the last `SAVE`.
     pub fn restart(&self) {
         self.kill9();
         let child = spawn::start(&self.binary, self.options, self.dir.path());
         *self.process() = Some(child.unwrap_or_else(|error| panic!("restart: {error}")));
     }
 
-    /// Like [`restart`](Self::restart), but in order (`SHUTDOWN SAVE`): it comes back with all its
-    /// data, whatever its settings.
+    /// Like [`restart`](Self::restart), but with `SHUTDOWN SAVE`, so all data survives.
     pub fn restart_saved(&self) {
-        // It ends instead of answering.
+        // On success the server exits without a reply.
         if let Ok(refused) = self.admin().try_cmd(&["SHUTDOWN", "SAVE"]) {
             panic!("{self:?} does not shut down: {refused:?}");
         }
         self.restart();
     }
 
-    /// Like [`restart`](Self::restart), but as with a new disk: it comes back without data.
+    /// Like [`restart`](Self::restart), but deletes all data.
     pub fn restart_empty(&self) {
         self.kill9();
         spawn::remove_data(self.dir.path());
         self.restart();
     }
 
-    /// Stops the process in its tracks (SIGSTOP): connections stay, nothing is answered, time
-    /// goes on. Until the returned value is dropped.
+    /// Stops the process with SIGSTOP until the returned value is dropped. Connections stay open.
     #[must_use = "the server goes on as soon as this is dropped"]
     pub fn pause(&self) -> Paused<'_> {
         self.signal(Signal::SIGSTOP);
@@ -176,7 +170,7 @@ impl Server {
         Paused(self)
     }
 
-    /// Lets a paused server go on.
+    /// Resumes a paused server.
     pub fn resume(&self) {
         self.signal(Signal::SIGCONT);
         self.paused.store(false, Ordering::SeqCst);
@@ -205,12 +199,12 @@ impl Drop for Server {
     }
 }
 
-/// A server that stands still until this is dropped.
+/// Resumes a paused server on drop.
 #[derive(Debug)]
 pub struct Paused<'a>(&'a Server);
 
 impl Paused<'_> {
-    /// Lets the server go on.
+    /// Resumes the server.
     pub fn resume(self) {
         drop(self);
     }

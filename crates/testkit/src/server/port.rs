@@ -1,6 +1,4 @@
-//! A loopback port that stays ours while the server behind it comes and goes.
-//!
-//! Knows sockets only.
+//! A loopback port that stays reserved across restarts of its server.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -10,21 +8,20 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrIn, bind, getsockname, setsockopt, socket, sockopt,
 };
 
-/// A port number, kept from everybody but the server.
+/// A port number that is reserved for one server.
 ///
-/// A free port that was merely looked up may be gone again before the server takes it, and after
-/// a crash another test's server could take it and answer in the first one's place. So a socket
-/// stays bound to it. It never listens, so that connecting is refused while no server runs, and
-/// it permits address reuse, so that Linux lets the server, which does so too, listen beside it.
+/// Another test could take a free port before the server starts or after it crashes, so a socket
+/// stays bound to the port. The socket never listens, so connections are refused while the server
+/// is down. Both set `SO_REUSEADDR`, so Linux lets the server bind too.
 #[derive(Debug)]
 pub(crate) struct Port {
     number: u16,
     _kept: Vec<OwnedFd>,
 }
 
-/// From a node's port to the one where it talks to other nodes.
-const TO_BUS: u16 = 10_000;
-/// Four of five free ports have a free one that far above.
+/// The offset from a node's port to its cluster bus port.
+const BUS_PORT_OFFSET: u16 = 10_000;
+/// About four in five free ports have a free bus port.
 const TRIES: usize = 100;
 
 impl Port {
@@ -32,20 +29,20 @@ impl Port {
         Self::reserve_number(0)
     }
 
-    /// One for a cluster's node, kept together with the port of its bus.
+    /// Reserves a port and its cluster bus port.
     pub(crate) fn reserve_with_bus() -> io::Result<Self> {
         for _ in 0..TRIES {
             let mut port = Self::reserve()?;
-            let bus = port.number.checked_add(TO_BUS).map(Self::reserve_number);
+            let bus = port.number.checked_add(BUS_PORT_OFFSET).map(Self::reserve_number);
             if let Some(Ok(bus)) = bus {
                 port._kept.extend(bus._kept);
                 return Ok(port);
             }
         }
-        Err(io::Error::other(format!("no free port has a free one {TO_BUS} above it")))
+        Err(io::Error::other(format!("no free port has a free one {BUS_PORT_OFFSET} above it")))
     }
 
-    /// 0: any that is free.
+    /// Port 0 selects any free port.
     fn reserve_number(number: u16) -> io::Result<Self> {
         let kept = socket(AddressFamily::Inet, SockType::Stream, SockFlag::empty(), None)?;
         // Not SOCK_CLOEXEC, which macOS lacks.
@@ -53,7 +50,7 @@ impl Port {
         setsockopt(&kept, sockopt::ReuseAddr, &true)?;
         bind(kept.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, number))?;
         let address: SockaddrIn = getsockname(kept.as_raw_fd())?;
-        // Other systems do not let two sockets share a port this way: there, take the risk.
+        // Only Linux lets the server bind beside this socket. Elsewhere the port stays unreserved.
         let kept = cfg!(target_os = "linux").then_some(kept).into_iter().collect();
         Ok(Self { number: address.port(), _kept: kept })
     }

@@ -1,10 +1,8 @@
-//! Servers that keep commands from their users, as providers and careful operators do.
-//!
-//! Knows which commands those are. Whether a client copes is its tests' question.
+//! Servers with restricted commands, as managed services have them.
 
 use super::{Builder, Server};
 
-/// What a user is denied. The server answers `NOPERM`, inside a script too.
+/// A set of denied commands. The server replies `NOPERM`, inside a script too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
     /// A managed server's user: no `CONFIG`, `INFO`, `WAIT` and `CLIENT`.
@@ -26,8 +24,8 @@ impl Profile {
 }
 
 impl Server {
-    /// Makes a user who may do everything but what the profile denies; the URL to connect as that
-    /// user. In a cluster, or before a failover, call it on every server.
+    /// Creates a user with this profile and returns its URL. In a cluster, or before a failover,
+    /// call this on every server.
     #[must_use]
     pub fn url_as(&self, profile: Profile) -> String {
         let (user, denied) = profile.user();
@@ -38,8 +36,7 @@ impl Server {
 }
 
 impl Builder {
-    /// Makes the server one that has never heard of a command: `HELLO` for a server that speaks
-    /// only RESP2, `EVAL` for one that was built without Lua.
+    /// Disables a command: `HELLO` imitates a server with only RESP2, `EVAL` one without Lua.
     #[must_use]
     pub fn without(self, command: &str) -> Self {
         self.arg("rename-command", format!("{command} \"\""))

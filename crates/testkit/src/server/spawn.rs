@@ -1,7 +1,4 @@
-//! Starting processes so that none of them stays behind, and waiting for a server to answer.
-//!
-//! Knows processes and the files in a server's directory. What the settings mean is not its
-//! business.
+//! Starts processes that die with the test, and waits for a server to respond.
 
 use std::fs;
 use std::io;
@@ -19,13 +16,13 @@ pub(super) const SOCKET: &str = "socket";
 pub(super) const CONFIG: &str = "server.conf";
 pub(super) const LOG: &str = "log";
 
-const READY_WITHIN: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_TAIL_LINES: usize = 20;
 
-/// Starts the server that `dir` was prepared for, and waits until it answers. The error is for
-/// people and ends with the end of the log.
+/// Starts the server that is configured in `dir`, and waits until it responds. The error includes
+/// the end of the log.
 pub(super) fn start(binary: &Path, options: &[&str], dir: &Path) -> Result<Child, String> {
-    // A crashed server leaves its socket, which must not be taken for that of the new one.
+    // Remove the stale socket of a crashed server.
     let _ = fs::remove_file(dir.join(SOCKET));
     let failed = |what: String| {
         format!("{} {what}; its log ends:\n{}", binary.display(), log_tail(&dir.join(LOG)))
@@ -33,7 +30,7 @@ pub(super) fn start(binary: &Path, options: &[&str], dir: &Path) -> Result<Child
     let mut command = bound_command(binary);
     command.args(is_kvrocks(binary).then_some("-c"));
     command.arg(dir.join(CONFIG)).args(options).stdin(Stdio::null());
-    // Mistakes in the configuration are told here, before the log is open.
+    // The server prints configuration errors before it opens its log.
     let early = fs::OpenOptions::new().create(true).append(true).open(dir.join(LOG));
     let early = early.map_err(|error| failed(format!("has no log: {error}")))?;
     let early_too = early.try_clone().map_err(|error| failed(format!("has no log: {error}")))?;
@@ -55,7 +52,7 @@ pub(super) fn is_kvrocks(binary: &Path) -> bool {
 }
 
 fn wait_until_ready(child: &mut Child, socket: &Path) -> Result<(), String> {
-    let deadline = Instant::now() + READY_WITHIN;
+    let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
         if let Ok(Some(status)) = child.try_wait() {
             return Err(format!("ended at once, {status}"));
@@ -65,19 +62,19 @@ fn wait_until_ready(child: &mut Child, socket: &Path) -> Result<(), String> {
         }
         thread::sleep(Duration::from_millis(2));
     }
-    Err(format!("does not answer PING within {READY_WITHIN:?}"))
+    Err(format!("does not answer PING within {START_TIMEOUT:?}"))
 }
 
-/// An error other than that it is still loading is an answer too: a password may be asked for.
+/// Any reply except `LOADING` counts, because the server may require a password.
 fn answers(socket: &Path) -> bool {
-    let patience = Duration::from_secs(1);
+    let timeout = Duration::from_secs(1);
     let ping = || {
         let admin = Admin::connect_unix(socket)?;
-        let pong = admin.try_cmd_within(patience, &["PING"])?;
-        // The server closes first, so that nobody finds this connection still counted.
-        // A sentinel knows no QUIT.
-        if !admin.try_cmd_within(patience, &["QUIT"])?.is_error() {
-            let _ = admin.read(patience);
+        let pong = admin.try_cmd_within(timeout, &["PING"])?;
+        // Let the server close first, so that tests never count this connection. Sentinel has no
+        // `QUIT`.
+        if !admin.try_cmd_within(timeout, &["QUIT"])?.is_error() {
+            let _ = admin.read(timeout);
         }
         Ok::<Reply, io::Error>(pong)
     };
@@ -108,10 +105,10 @@ fn log_tail(log: &Path) -> String {
     lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
 }
 
-/// A command whose process is killed by the kernel when the one that started it ends.
+/// A command whose process the kernel kills when the parent exits.
 ///
-/// A test that is killed, or a server in a static, gets no chance to clean up. `setpriv` asks the
-/// kernel to do it and then becomes the program, so the process id is the program's own.
+/// A killed test, or a server in a static, runs no destructor. `setpriv` sets the parent-death
+/// signal and then execs the program, so the process id stays the same.
 pub(crate) fn bound_command(program: &Path) -> Command {
     static SETPRIV: LazyLock<Option<std::path::PathBuf>> =
         LazyLock::new(|| cfg!(target_os = "linux").then(|| on_path("setpriv")).flatten());
@@ -125,10 +122,10 @@ pub(crate) fn bound_command(program: &Path) -> Command {
 
 type Order = (Command, Sender<io::Result<Child>>);
 
-/// Starts a process from a thread that lives as long as this process does.
+/// Starts a process from a thread that lives as long as this process.
 ///
-/// The kernel's promise in [`bound_command`] is about the *thread* that started the process: a
-/// server shared by tests would die with the first of them.
+/// The parent-death signal of [`bound_command`] fires when the spawning *thread* exits, so a server
+/// that tests share would die with the first test.
 pub(crate) fn spawn(command: Command) -> io::Result<Child> {
     static NURSERY: LazyLock<Mutex<Sender<Order>>> = LazyLock::new(|| {
         let (orders, incoming) = mpsc::channel::<Order>();

@@ -1,6 +1,4 @@
-//! Who listens where.
-//!
-//! Knows names and counts. The simulation delivers the messages.
+//! Subscriber counts of Pub/Sub channels. The simulation delivers the messages.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +21,7 @@ impl Channels {
         self.0.get(channel).copied().unwrap_or_default()
     }
 
-    /// Those that somebody listens to, in order.
+    /// The channels with subscribers, sorted.
     pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.0.iter().filter(|(_, count)| **count > 0).map(|(channel, _)| &**channel)
     }

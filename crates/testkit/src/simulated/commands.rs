@@ -1,6 +1,5 @@
-//! The commands that the scripts and their callers use, and no others.
-//!
-//! A further one is a line in [`run`] and a function. Knows what each does; must not know who asks.
+//! The commands that the scripts and their callers use. To add one, write a function and a line in
+//! [`run`].
 
 use std::borrow::Cow;
 
@@ -9,7 +8,6 @@ use super::channels::Channels;
 use super::keyspace::{Keyspace, Value, WrongType};
 use crate::Reply;
 
-/// An error, or what the command answers.
 type Answer = Result<Reply, String>;
 
 impl From<WrongType> for String {
@@ -18,16 +16,13 @@ impl From<WrongType> for String {
     }
 }
 
-/// What a replica refuses.
+/// The commands that a replica refuses.
 const WRITES: &[&str] = &["SET", "DEL", "PEXPIRE", "ZADD", "ZREM", "ZREMRANGEBYSCORE", "ZPOPMIN"];
 const READONLY: &str = "READONLY You can't write against a read only replica.";
 const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
-/// Runs a command; the first word is its name.
-///
-/// # Panics
-/// Where the command, an option or the number of arguments is not known here: write it, do not
-/// guess.
+/// Runs a command. Panics on an unknown command, option or number of arguments, which must then be
+/// implemented here.
 pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
     let (name, args) = words.split_first().expect("a command has a name");
     let name = upper_case(name);
@@ -70,7 +65,7 @@ pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
     answer.unwrap_or_else(Reply::Error)
 }
 
-/// Scripts write most names so already.
+/// Most names in scripts are already in upper case.
 fn upper_case(name: &[u8]) -> Cow<'_, [u8]> {
     match name.iter().any(u8::is_ascii_lowercase) {
         true => name.to_ascii_uppercase().into(),
@@ -92,7 +87,7 @@ fn integer(word: &[u8]) -> Result<i64, String> {
     text.and_then(|text| text.parse().ok()).ok_or_else(|| NOT_AN_INTEGER.to_owned())
 }
 
-/// As the server writes a score: whole numbers without a fraction.
+/// Formats a score as Redis does: integers have no fraction.
 fn score_text(score: f64) -> Reply {
     Reply::Bulk(format!("{score}").into_bytes())
 }
@@ -102,7 +97,7 @@ fn time(keys: &Keyspace) -> Reply {
     Reply::Array([seconds, us].map(|part| Reply::Bulk(part.to_string().into_bytes())).into())
 }
 
-/// The difference of two whole seconds, which may be a second too many.
+/// Redis subtracts two times in whole seconds, so the uptime may be a second too high.
 fn uptime(keys: &Keyspace) -> Reply {
     let seconds = keys.now_us / 1_000_000 - keys.started_us / 1_000_000;
     Reply::Bulk(format!("# Server\r\nuptime_in_seconds:{seconds}\r\n").into_bytes())
@@ -261,7 +256,7 @@ fn pubsub(keys: &Keyspace, what: &[u8], args: &[&[u8]]) -> Reply {
         (b"SHARDCHANNELS", [pattern]) => matching(&keys.shard_channels, pattern),
         (b"NUMSUB", names) => numsub(&keys.channels, names),
         (b"SHARDNUMSUB", names) => numsub(&keys.shard_channels, names),
-        // Nobody listens to patterns.
+        // The simulation has no pattern subscriptions.
         (b"NUMPAT", []) => Reply::Int(0),
         (other, _) => {
             panic!("the simulated server does not know PUBSUB {}", other.escape_ascii())
@@ -269,7 +264,7 @@ fn pubsub(keys: &Keyspace, what: &[u8], args: &[&[u8]]) -> Reply {
     }
 }
 
-/// Of patterns, only a word and a star.
+/// Supports only patterns of the form `prefix*`.
 fn matching(channels: &Channels, pattern: &[u8]) -> Reply {
     let Some(word) = pattern.strip_suffix(b"*") else { panic!("a pattern that is not known") };
     let names = channels.names().filter(|channel| channel.starts_with(word));

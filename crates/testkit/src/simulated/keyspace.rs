@@ -1,6 +1,4 @@
 //! Keys, values and expiry.
-//!
-//! Knows what a value is and when it is over. Must not know commands.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -9,7 +7,7 @@ use std::rc::Rc;
 use super::channels::Channels;
 use super::{Members, Published, Replication};
 
-/// What a key holds. A further type goes here, and the commands that use it into `commands.rs`.
+/// The value of a key.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
     Text(Vec<u8>),
@@ -19,14 +17,14 @@ pub(super) enum Value {
 #[derive(Clone, Debug)]
 struct Entry {
     value: Value,
-    /// The last millisecond in which it is there.
+    /// The last millisecond in which the key exists.
     until_ms: Option<u64>,
 }
 
-/// The answer to a command on a key of another type.
+/// The `WRONGTYPE` error.
 pub(super) struct WrongType;
 
-/// Everything that a server holds.
+/// The whole state of a simulated server.
 #[derive(Default)]
 pub(super) struct Keyspace {
     pub(super) now_us: u64,
@@ -76,7 +74,7 @@ impl Keyspace {
         }
     }
 
-    /// The sorted set, made where there is none.
+    /// The sorted set, created if missing.
     pub(super) fn sorted_or_new(&mut self, key: &[u8]) -> Result<&mut Sorted, WrongType> {
         if !self.exists(key) {
             self.put(key, Value::Sorted(Sorted::default()), None);
@@ -94,7 +92,7 @@ impl Keyspace {
         there
     }
 
-    /// No set stays without members.
+    /// Redis deletes empty sets.
     pub(super) fn remove_if_empty(&mut self, key: &[u8]) {
         if matches!(self.entries.get(key), Some(Entry { value: Value::Sorted(set), .. }) if set.0.is_empty())
         {
@@ -187,7 +185,7 @@ impl Sorted {
         (!self.0.is_empty()).then(|| Rc::make_mut(&mut self.0).remove(0))
     }
 
-    /// From one place to another, both included; negative ones count from the end.
+    /// An inclusive range of ranks. Negative ranks count from the end.
     pub(super) fn range(&self, from: i64, to: i64) -> &[(f64, Rc<[u8]>)] {
         let len = self.0.len() as i64;
         let place = |at: i64| if at < 0 { at + len } else { at };

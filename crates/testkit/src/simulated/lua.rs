@@ -1,6 +1,4 @@
-//! Between scripts and commands: what becomes of a value on its way.
-//!
-//! Knows the conversions that the servers document. Must not know what any script does.
+//! Runs scripts in Lua 5.1, with Redis's conversions between Lua values and replies.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -13,19 +11,19 @@ use super::keyspace::Keyspace;
 use super::{commands, lua54};
 use crate::Reply;
 
-/// The scripts that a server knows, and what they run over.
+/// A server's loaded scripts and its keyspace.
 pub(super) struct Scripts {
     state: Rc<RefCell<Keyspace>>,
-    /// Each with its source, for Lua 5.4.
+    /// The compiled functions, each with its source for Lua 5.4.
     loaded: Vec<(Function, Box<str>)>,
 }
 
-/// An interpreter and the scripts that it has compiled. One serves all servers of its thread:
-/// scripts cannot leave anything behind in it.
+/// An interpreter and its compiled scripts, shared by all servers of a thread. Scripts cannot leave
+/// state in it.
 struct Interpreter {
     lua: Lua,
     compiled: RefCell<HashMap<String, Function>>,
-    /// What the script that runs now runs over.
+    /// The keyspace of the running script.
     state: Rc<RefCell<Rc<RefCell<Keyspace>>>>,
 }
 
@@ -33,7 +31,7 @@ thread_local! {
     static INTERPRETER: Interpreter = Interpreter::new();
 }
 
-/// An error that a command answered to `redis.call`: it ends the script.
+/// An error reply to `redis.call`, which aborts the script.
 #[derive(Debug)]
 struct Refused(String);
 
@@ -45,7 +43,7 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// A script may only read globals that are there, and set none.
+/// As in Redis, a script may neither set globals nor read undefined ones.
 const NO_GLOBALS: &str = "
 setmetatable(_G, {
   __index = function(_, name) error('ERR Script attempted to access nonexistent global variable ' .. name) end,
@@ -109,9 +107,9 @@ fn bind(lua: &Lua, state: Rc<RefCell<Rc<RefCell<Keyspace>>>>) -> mlua::Result<()
     for (name, raises) in [("call", true), ("pcall", false)] {
         let (state, format) = (state.clone(), format.clone());
         let call = move |lua: &Lua, args: MultiValue| {
-            let words = args.iter().map(|arg| Word::of(arg, &format));
+            let words = args.iter().map(|arg| Argument::of(arg, &format));
             let words = words.collect::<mlua::Result<Vec<_>>>()?;
-            let words: Vec<_> = words.iter().map(Word::bytes).collect();
+            let words: Vec<_> = words.iter().map(Argument::bytes).collect();
             match commands::run(&mut state.borrow().borrow_mut(), &words) {
                 Reply::Error(text) if raises => Err(mlua::Error::external(Refused(text))),
                 answer => value(lua, &answer),
@@ -125,18 +123,18 @@ fn bind(lua: &Lua, state: Rc<RefCell<Rc<RefCell<Keyspace>>>>) -> mlua::Result<()
     lua.load(NO_GLOBALS).exec()
 }
 
-/// An argument as a command gets it.
-enum Word {
+/// An argument of `redis.call`.
+enum Argument {
     Text(BorrowedBytes),
     Number(String),
 }
 
-impl Word {
+impl Argument {
     fn of(arg: &Value, format: &Function) -> mlua::Result<Self> {
         match arg {
             Value::String(text) => Ok(Self::Text(text.as_bytes())),
             Value::Integer(number) => Ok(Self::Number(number.to_string())),
-            // Lua 5.1 knows no integers: the server prints whole numbers as such and others with 17
+            // Lua 5.1 has only floats. Redis prints integral values as integers, and others with 17
             // digits.
             Value::Number(number) if number.fract() == 0.0 && number.abs() < 9e15 => {
                 Ok(Self::Number((*number as i64).to_string()))
@@ -157,7 +155,7 @@ impl Word {
     }
 }
 
-/// A reply as a script sees it.
+/// Converts a reply to a Lua value.
 fn value(lua: &Lua, answer: &Reply) -> mlua::Result<Value> {
     Ok(match answer {
         Reply::Nil => Value::Boolean(false),
@@ -172,13 +170,13 @@ fn value(lua: &Lua, answer: &Reply) -> mlua::Result<Value> {
     })
 }
 
-/// What a script returns, as its caller gets it.
+/// Converts a script's return value to a reply.
 fn reply(returned: Value) -> mlua::Result<Reply> {
     Ok(match returned {
         Value::Nil | Value::Boolean(false) => Reply::Nil,
         Value::Boolean(true) => Reply::Int(1),
         Value::Integer(number) => Reply::Int(number),
-        // Cut, not rounded.
+        // Redis truncates.
         Value::Number(number) => Reply::Int(number as i64),
         Value::String(text) => Reply::Bulk(text.as_bytes().to_vec()),
         Value::Table(table) => table_reply(&table)?,
@@ -194,7 +192,7 @@ fn table_reply(table: &Table) -> mlua::Result<Reply> {
         return Ok(Reply::Simple(status));
     }
     let mut parts = Vec::new();
-    // The first nil ends it.
+    // An array ends at its first nil.
     loop {
         match table.raw_get::<Value>(parts.len() + 1)? {
             Value::Nil => return Ok(Reply::Array(parts)),

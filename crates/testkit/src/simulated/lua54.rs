@@ -82,7 +82,7 @@ impl Interpreter {
 
 impl Drop for Interpreter {
     fn drop(&mut self) {
-        // Closes its input, which ends it.
+        // `wait` closes stdin, which makes the interpreter exit.
         let _ = self.0.wait();
     }
 }

@@ -1,11 +1,8 @@
-//! A simulated server: real scripts over a keyspace in memory, at whatever time it is told.
+//! A simulated server: real scripts over an in-memory keyspace, in virtual time.
 //!
-//! It runs Lua 5.1, as the servers do, over the few commands that the scripts call, in the caller's
-//! thread and without a clock of its own: the same calls give the same replies. What it does not
-//! know it refuses with a panic, so that a script which begins to use another command is not tested
-//! against a guess. `tests/simulated.rs` asks it and a real server the same things.
-//!
-//! Knows Redis from the outside: commands, values, expiry, channels. No sockets, no locks.
+//! It runs Lua 5.1, as Redis does, in the caller's thread, and is deterministic. An unknown command
+//! panics, so that no script is tested against guessed behaviour. `tests/simulated.rs` compares it
+//! with a real server.
 
 mod channels;
 mod commands;
@@ -23,25 +20,25 @@ use lua::Scripts;
 pub use lua54::with_lua54;
 pub use replication::Replication;
 
-/// A message as it leaves for everybody who listens to its channel.
+/// A published Pub/Sub message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
-    /// Where.
+    /// The channel's name.
     pub channel: Vec<u8>,
-    /// What.
+    /// The payload.
     pub message: Vec<u8>,
     /// Whether it goes to subscribers of `SSUBSCRIBE` only.
     pub sharded: bool,
 }
 
-/// The members of a sorted set in order, each with its score, as they were at some moment.
+/// A snapshot of a sorted set: scores and members, in order.
 pub type Members = Rc<Vec<(f64, Rc<[u8]>)>>;
 
-/// A script that the server has been shown.
+/// The handle of a loaded script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loaded(usize);
 
-/// The server.
+/// A simulated server.
 pub struct Simulated {
     state: Rc<RefCell<Keyspace>>,
     scripts: Scripts,
@@ -54,19 +51,19 @@ impl Default for Simulated {
 }
 
 impl Simulated {
-    /// One that holds nothing, at the time 0.
+    /// An empty server at time 0.
     #[must_use]
     pub fn new() -> Self {
         let state = Rc::<RefCell<Keyspace>>::default();
         Self { scripts: Scripts::new(state.clone()), state }
     }
 
-    /// Forgets everything but its scripts, as if it were new.
+    /// Resets everything except the loaded scripts.
     pub fn renew(&self) {
         *self.state.borrow_mut() = Keyspace::default();
     }
 
-    /// Makes it this late by its clock, in microseconds. Nothing else moves its time.
+    /// Sets the server's clock, in microseconds. The clock never advances by itself.
     pub fn set_time(&self, us: u64) {
         self.state.borrow_mut().now_us = us;
     }
@@ -76,7 +73,7 @@ impl Simulated {
         Loaded(self.scripts.load(source))
     }
 
-    /// Runs a script, during which the time stands still.
+    /// Runs a script. The clock does not advance meanwhile.
     #[must_use]
     pub fn run(&self, script: Loaded, keys: &[Vec<u8>], args: &[Vec<u8>]) -> Reply {
         self.scripts.run(script.0, keys, args)
@@ -88,80 +85,79 @@ impl Simulated {
         commands::run(&mut self.state.borrow_mut(), words)
     }
 
-    /// The messages published since this was last asked.
+    /// Takes the messages that were published since the last call.
     #[must_use]
     pub fn published(&self) -> Vec<Published> {
         std::mem::take(&mut self.state.borrow_mut().published)
     }
 
-    /// One more listens to a channel.
+    /// Adds a subscriber to a channel.
     pub fn subscribe(&self, channel: &[u8]) {
         self.state.borrow_mut().channels.subscribe(channel);
     }
 
-    /// One fewer does.
+    /// Removes a subscriber from a channel.
     pub fn unsubscribe(&self, channel: &[u8]) {
         self.state.borrow_mut().channels.unsubscribe(channel);
     }
 
-    /// How many listen to a channel.
+    /// The number of subscribers of a channel.
     #[must_use]
     pub fn listeners(&self, channel: &[u8]) -> usize {
         self.state.borrow().channels.listeners(channel)
     }
 
-    /// One more listens to a sharded channel.
+    /// Adds a subscriber to a sharded channel.
     pub fn subscribe_sharded(&self, channel: &[u8]) {
         self.state.borrow_mut().shard_channels.subscribe(channel);
     }
 
-    /// One fewer does.
+    /// Removes a subscriber from a sharded channel.
     pub fn unsubscribe_sharded(&self, channel: &[u8]) {
         self.state.borrow_mut().shard_channels.unsubscribe(channel);
     }
 
-    /// How many listen to a sharded channel.
+    /// The number of subscribers of a sharded channel.
     #[must_use]
     pub fn listeners_sharded(&self, channel: &[u8]) -> usize {
         self.state.borrow().shard_channels.listeners(channel)
     }
 
-    /// Refuses these commands with that error from now on, also inside scripts; `None`: it refuses
-    /// nothing.
+    /// Makes these commands fail with this error, also inside scripts. `None` allows all again.
     pub fn refuse(&self, refused: Option<(&'static [&'static str], &'static str)>) {
         self.state.borrow_mut().refused = refused;
     }
 
-    /// Makes it a primary or a replica, of this history.
+    /// Sets the role and the replication ids.
     pub fn set_replication(&self, replication: Replication) {
         self.state.borrow_mut().replication = replication;
     }
 
-    /// What it says about its replication.
+    /// The role and the replication ids.
     #[must_use]
     pub fn replication(&self) -> Replication {
         self.state.borrow().replication.clone()
     }
 
-    /// Holds from now on what the other one holds at this moment, as after a replica's sync.
+    /// Replaces the data with a copy of `other`'s, like a full sync.
     pub fn copy_data(&self, other: &Self) {
-        // Its own data is what it holds already.
+        // Copying from itself would borrow the state twice.
         if !Rc::ptr_eq(&self.state, &other.state) {
             self.state.borrow_mut().copy(&other.state.borrow());
         }
     }
 
-    /// Has run since this time by its clock, in microseconds.
+    /// Sets the start time for the uptime, in microseconds.
     pub fn set_started(&self, us: u64) {
         self.state.borrow_mut().started_us = us;
     }
 
-    /// Gives another server some of its keys, each for as long as it has left.
+    /// Transfers the selected keys to `other`, with their remaining TTLs.
     pub fn give(&self, other: &Self, is_given: impl Fn(&[u8]) -> bool) {
         self.state.borrow_mut().give(&mut other.state.borrow_mut(), is_given);
     }
 
-    /// Loses all data, as a restart without a disk does. Channels are its connections' matter.
+    /// Deletes all data, like a restart without persistence. Subscriptions are not affected.
     pub fn lose_data(&self) {
         self.state.borrow_mut().clear();
     }
@@ -172,14 +168,13 @@ impl Simulated {
         self.state.borrow_mut().live_keys()
     }
 
-    /// The text under a key, if there is one, and when it expires by the server's clock in
-    /// milliseconds. Asking changes nothing.
+    /// A key's string and its expiry time in milliseconds, without side effects.
     #[must_use]
     pub fn peek(&self, key: &[u8]) -> Option<(Vec<u8>, Option<u64>)> {
         self.state.borrow().peek(key)
     }
 
-    /// The members of a sorted set. Asking changes nothing.
+    /// The members of a sorted set, without side effects.
     #[must_use]
     pub fn members(&self, key: &[u8]) -> Members {
         self.state.borrow().members(key)

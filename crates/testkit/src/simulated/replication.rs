@@ -1,25 +1,22 @@
-//! Whether the simulated server is a primary, and of which history.
-//!
-//! Knows what `INFO replication` says. Replicas copy nothing by themselves: the simulation decides
-//! when their data arrives.
+//! The simulated server's `INFO replication`. The simulation itself copies data to replicas.
 
-/// What a server says about its replication.
+/// A server's replication state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replication {
     /// A replica refuses every write.
     pub is_primary: bool,
-    /// The name of its history, `master_replid`: 40 hexadecimal digits.
+    /// The replication id, `master_replid`: 40 hexadecimal digits.
     pub history: String,
-    /// The history that it came from, `master_replid2`: 40 zeros if there is none.
+    /// The previous replication id, `master_replid2`: 40 zeros if there is none.
     pub history_before: String,
     /// How many replicas are connected.
     pub replicas: usize,
-    /// Whether it keeps a backlog, which it does from its first replica on.
+    /// Whether the server has a replication backlog, which its first replica creates.
     pub has_backlog: bool,
 }
 
 impl Default for Replication {
-    /// As a new server without replicas.
+    /// A new primary without replicas.
     fn default() -> Self {
         Self {
             is_primary: true,
