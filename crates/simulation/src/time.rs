@@ -33,7 +33,7 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    pub(crate) fn restores_as(self, now: Nanos) -> Instant {
+    pub(crate) fn read(self, now: Nanos) -> Instant {
         Instant(self.start + scaled(now, 1_000_000 + self.ppm, 1_000_000))
     }
 
@@ -41,7 +41,7 @@ impl Clock {
     pub(crate) fn when(self, instant: Instant) -> Nanos {
         let passed = instant.0.saturating_sub(self.start);
         let mut guess = scaled(passed, 1_000_000, 1_000_000 + self.ppm).min(END);
-        while guess < END && self.restores_as(guess) < instant {
+        while guess < END && self.read(guess) < instant {
             guess += 1;
         }
         guess

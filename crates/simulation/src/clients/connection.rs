@@ -20,7 +20,7 @@ impl Link {
     }
 
     pub(crate) fn ask(&self, call: Call) -> Reply {
-        self.put(Upstream::Ask(call))
+        self.put(Upstream::Request(call))
     }
 
     fn put(&self, up: Upstream) -> Reply {
@@ -43,15 +43,15 @@ impl Connection for Link {
         self.server.settles
     }
 
-    fn call(&self, script: Script, request: &Request, how: CallMode) -> Reply {
+    fn call(&self, script: Script, request: &Request, mode: CallMode) -> Reply {
         // Every third connection sends each eligible request as a batch.
-        let is_alone = how == CallMode::MayBatch && !self.wire.is_multiple_of(3);
-        let how = if is_alone { CallMode::ByDigest } else { how };
-        self.ask(Call::Script { script, how, request: request.clone() })
+        let is_alone = mode == CallMode::MayBatch && !self.wire.is_multiple_of(3);
+        let mode = if is_alone { CallMode::ByDigest } else { mode };
+        self.ask(Call::Script { script, mode, request: request.clone() })
     }
 
     fn send(&self, commands: &[RawCommand]) -> Vec<Reply> {
-        commands.iter().map(|words| self.ask(Call::Command(words.clone()))).collect()
+        commands.iter().map(|argv| self.ask(Call::Command(argv.clone()))).collect()
     }
 
     fn subscribe(&self, channel: &str) -> Reply {

@@ -58,8 +58,8 @@ impl SimEnv {
         })
     }
 
-    fn timer(&self, when: Instant, what: Timer) -> TimerHandle {
-        let timer = self.sim.with(|world| world.set_timer(self.process, when, what));
+    fn timer(&self, when: Instant, action: Timer) -> TimerHandle {
+        let timer = self.sim.with(|world| world.set_timer(self.process, when, action));
         TimerHandle { sim: self.sim.clone(), timer }
     }
 }

@@ -98,7 +98,7 @@ impl ExternalWorker {
         env.sim.with(|world| world.tally.external_acquisitions += 1);
         let guard = Guard::External(grant.clone(), token.clone());
         env.judge(|judge, world| {
-            judge.on_acquired(world, env.process, *key, guard.clone(), settings.max_hold)
+            judge.on_acquired(world, env.process, *key, guard.clone(), settings.max_hold);
         });
         self.hold(&attempt, &grant).await;
         env.judge(|judge, world| judge.on_release_start(world, env.process, &guard));
@@ -173,7 +173,7 @@ impl ExternalWorker {
             }
         };
         let in_lease = env.now() < deadline;
-        env.judge(|judge, world| judge.released(world, env.process, token, in_lease, &outcome));
+        env.judge(|judge, world| judge.on_released(world, env.process, token, in_lease, &outcome));
         false
     }
 

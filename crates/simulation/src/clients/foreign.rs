@@ -33,8 +33,8 @@ async fn take_plainly(env: &SimEnv, link: &Link) {
     let expiry = env.draw(|rng, plan| rng.between(ms(20), plan.longest_expiry));
     let expiry = ms(expiry.as_millis() as u64);
     let (lock, millis) = (keys.lock.as_bytes().to_vec(), expiry.as_millis().to_string());
-    let words: Vec<&[u8]> = vec![b"SET", &lock, token.as_bytes(), b"NX", b"PX", millis.as_bytes()];
-    let set = Call::Command(words.iter().map(|word| word.to_vec()).collect());
+    let argv: Vec<&[u8]> = vec![b"SET", &lock, token.as_bytes(), b"NX", b"PX", millis.as_bytes()];
+    let set = Call::Command(argv.iter().map(|word| word.to_vec()).collect());
     let sent = env.now();
     let Some((reply, _)) = with_timeout(env, ms(1_000), link.ask(set)).await else {
         return link.close("no reply in time");

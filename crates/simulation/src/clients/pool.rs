@@ -42,8 +42,8 @@ impl Pool {
             let Task::Run { script, in_full } = *task else {
                 unreachable!("the server never forbids scripts in this weather: {task:?}")
             };
-            let how = if in_full { CallMode::InFull } else { CallMode::ByDigest };
-            let reply = self.send(Call::Script { script, how, request: request.clone() }).await;
+            let mode = if in_full { CallMode::InFull } else { CallMode::ByDigest };
+            let reply = self.send(Call::Script { script, mode, request: request.clone() }).await;
             exchange.answered(reply);
         }
         let is_faked = matches!(request.command, Command::Renew { .. })

@@ -41,7 +41,7 @@ impl Worker {
         };
         let guard = Guard::Engine(held.lease().clone());
         env.judge(|judge, world| {
-            judge.on_acquired(world, env.process, *key, guard, settings.max_hold)
+            judge.on_acquired(world, env.process, *key, guard, settings.max_hold);
         });
         let is_leaked = self.hold(*key, held).await;
         env.ends_attempt(*key, token, is_leaked);
@@ -63,7 +63,7 @@ impl Worker {
                 env.cancel_after(timeout, extend(&mut held, length)).await;
             }
         }
-        let (how, brief) = env.draw(|rng, _| (rng.below(20), rng.between(ms(1) / 20, ms(50))));
+        let (choice, brief) = env.draw(|rng, _| (rng.below(20), rng.between(ms(1) / 20, ms(50))));
         let leaks = env.draw(|_, plan| match plan.weather {
             Weather::Calm => 0,
             Weather::Deadly => 7,
@@ -71,11 +71,11 @@ impl Worker {
         });
         let (token, lease) = (held.lease().token.clone(), held.lease().clone());
         env.judge(|judge, world| {
-            judge.on_release_start(world, env.process, &Guard::Engine(lease.clone()))
+            judge.on_release_start(world, env.process, &Guard::Engine(lease.clone()));
         });
-        let is_given = how == 13 && leaks == 1;
-        match how {
-            _ if how < leaks => leak(held),
+        let is_given = choice == 13 && leaks == 1;
+        match choice {
+            _ if choice < leaks => leak(held),
             _ if is_given => {
                 env.note(|| format!("offers {token} for adoption"));
                 leak(held);
@@ -88,10 +88,10 @@ impl Worker {
                 let outcome = release(held).await;
                 let in_lease = env.now() < lease.deadline() && lease.loss().is_none();
                 env.judge(|judge, world| {
-                    judge.released(world, env.process, &token, in_lease, &outcome)
+                    judge.on_released(world, env.process, &token, in_lease, &outcome);
                 });
             }
         }
-        how < leaks || is_given
+        choice < leaks || is_given
     }
 }

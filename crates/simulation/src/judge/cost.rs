@@ -35,10 +35,10 @@ impl Judge {
 
     /// Checks the number of requests against the total allowance.
     pub(super) fn check_request_count(&mut self, world: &World) {
-        let (asked, allowed) = (world.tally.requests, self.cost.allowed);
-        self.tally.most_requests = asked * 100 / allowed.max(1);
-        if asked > allowed {
-            let text = format!("{asked} requests were sent, and {allowed} are allowed");
+        let (sent, allowed) = (world.tally.requests, self.cost.allowed);
+        self.tally.most_requests = sent * 100 / allowed.max(1);
+        if sent > allowed {
+            let text = format!("{sent} requests were sent, and {allowed} are allowed");
             self.report(world, "P5 (no storm of requests)", &text);
         }
     }

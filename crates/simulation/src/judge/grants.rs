@@ -172,7 +172,7 @@ impl Judge {
 fn key_of(world: &World, call: &Call) -> Option<usize> {
     let lock = match call {
         Call::Script { request, .. } => request.keys.lock.as_bytes(),
-        Call::Command(words) => words.get(1)?,
+        Call::Command(argv) => argv.get(1)?,
         Call::CompareAndDelete { key, .. } => key,
     };
     world.keys.iter().position(|keys| keys.lock.as_bytes() == lock)

@@ -42,7 +42,7 @@ impl Judge {
         // The clock of the process may be slow.
         let hold_until =
             max_hold.map_or(Nanos::MAX, |longest| world.now + nanos(longest) * 101 / 100 + 1);
-        let tracked = Holder {
+        let holder = Holder {
             begun: world.now,
             extended: world.now,
             process,
@@ -53,8 +53,8 @@ impl Judge {
         world.note(|_| {
             format!("p{process} holds key{key} as {}, fence {:?}", guard.token(), guard.fence())
         });
-        self.holders.retain(|_, tracked| tracked.guard.is_held());
-        let is_valid_now = is_valid(world, &tracked);
+        self.holders.retain(|_, holder| holder.guard.is_held());
+        let is_valid_now = is_valid(world, &holder);
         if guard.fence().is_some() && !is_valid_now {
             let text = format!("{} was returned after its deadline", guard.token());
             self.report(world, "P2 (a lease counts from before its request)", &text);
@@ -72,7 +72,7 @@ impl Judge {
             );
             self.report(world, Self::exclusion_promise(&world.plan), &text);
         }
-        self.holders.insert(number, tracked);
+        self.holders.insert(number, holder);
         self.check_record(world, number, "gets a guard");
         self.audit_later(world, number, 1);
     }
@@ -83,16 +83,16 @@ impl Judge {
         self.record_interval(world, key, length);
         let now = world.now;
         let mut holders = self.holders.values_mut();
-        if let Some(tracked) = holders.find(|it| **it.guard.token() == *token) {
-            tracked.extended = now;
+        if let Some(holder) = holders.find(|it| **it.guard.token() == *token) {
+            holder.extended = now;
         }
     }
 
     /// A guard is about to be released. Checks that no server has taken the lock away.
     pub(crate) fn on_release_start(&mut self, world: &World, process: usize, guard: &Guard) {
         let mut holders = self.holders.values();
-        if let Some(tracked) = holders.find(|it| it.guard.token() == guard.token()) {
-            self.add_allowance(world, tracked.key, tracked.begun);
+        if let Some(holder) = holders.find(|it| it.guard.token() == guard.token()) {
+            self.add_allowance(world, holder.key, holder.begun);
         }
         if self.restores_locks && guard.loss(world.clock(process)) == Some(LossReason::TakenAway) {
             let text = format!("{} was reported as lost within its lease", guard.token());
@@ -102,17 +102,17 @@ impl Judge {
 
     /// Checks that the lock record has the token of a valid guard.
     fn check_record(&mut self, world: &World, number: u64, when: &str) {
-        let Some(tracked) = self.holders.get(&number).filter(|it| is_valid(world, it)) else {
+        let Some(holder) = self.holders.get(&number).filter(|it| is_valid(world, it)) else {
             return;
         };
         if !self.keeps_data {
             return;
         }
         world.server().set_time(world.now);
-        let holder = holder_of(world, &world.keys[tracked.key]);
-        if holder.as_deref() != Some(tracked.guard.token().as_bytes()) {
-            let recorded = holder.map(|holder| String::from_utf8_lossy(&holder).into_owned());
-            let Holder { process, guard, key, .. } = tracked;
+        let owner = holder_of(world, &world.keys[holder.key]);
+        if owner.as_deref() != Some(holder.guard.token().as_bytes()) {
+            let recorded = owner.map(|owner| String::from_utf8_lossy(&owner).into_owned());
+            let Holder { process, guard, key, .. } = holder;
             let token = guard.token();
             let text = format!(
                 "p{process} {when} as {token}, but the server's record of key{key} is {recorded:?}"
@@ -123,40 +123,40 @@ impl Judge {
 
     /// Schedules an audit for `before` nanoseconds before the guard's deadline.
     fn audit_later(&mut self, world: &World, number: u64, before: Nanos) {
-        let Some(tracked) = self.holders.get(&number) else { return };
-        let end = world.processes[tracked.process].clock.when(tracked.guard.deadline());
-        self.schedule(world, end.saturating_sub(before), Check::Audit { tracked: number });
+        let Some(holder) = self.holders.get(&number) else { return };
+        let end = world.processes[holder.process].clock.when(holder.guard.deadline());
+        self.schedule(world, end.saturating_sub(before), Check::Audit { holder: number });
     }
 
     pub(crate) fn audit(&mut self, world: &World, number: u64) {
-        let Some(tracked) = self.holders.get(&number) else { return };
-        if !tracked.guard.is_held() {
+        let Some(holder) = self.holders.get(&number) else { return };
+        if !holder.guard.is_held() {
             self.holders.remove(&number);
             return;
         }
-        let process = &world.processes[tracked.process];
-        let end = process.clock.when(tracked.guard.deadline());
+        let process = &world.processes[holder.process];
+        let end = process.clock.when(holder.guard.deadline());
         let able = end.max(process.paused_until) + REPORTED_WITHIN;
         // A lock of the foreign client has no timer.
-        let has_timer = tracked.guard.fence().is_some();
-        if world.now.min(end) > tracked.hold_until {
-            let text = format!("{} is held for longer than max_hold", tracked.guard.token());
+        let has_timer = holder.guard.fence().is_some();
+        if world.now.min(end) > holder.hold_until {
+            let text = format!("{} is held for longer than max_hold", holder.guard.token());
             self.report(world, "P9 (no renewal after the end)", &text);
         } else if world.now < end {
             self.check_record(world, number, "has a valid guard just before its deadline");
             self.check_votes(world, number);
             let next = if end > world.now + 1 { end - 1 } else { able };
-            self.schedule(world, next, Check::Audit { tracked: number });
+            self.schedule(world, next, Check::Audit { holder: number });
         } else if world.now < able {
-            self.schedule(world, able, Check::Audit { tracked: number });
+            self.schedule(world, able, Check::Audit { holder: number });
         } else if has_timer
             && process.is_alive
-            && tracked.guard.loss(process.clock.restores_as(world.now)).is_none()
+            && holder.guard.loss(process.clock.read(world.now)).is_none()
         {
             let text = format!(
                 "p{} was not notified that {} is lost",
-                tracked.process,
-                tracked.guard.token()
+                holder.process,
+                holder.guard.token()
             );
             self.report(world, "P4 (loss is told in time)", &text);
         }
@@ -165,23 +165,23 @@ impl Judge {
     /// P14: renewals collect missing votes. Without faults, one of several renewals must have
     /// reached each server at a moment when its vote was free.
     fn check_votes(&mut self, world: &World, number: u64) {
-        let Some(tracked) = self.holders.get(&number).filter(|it| is_valid(world, it)) else {
+        let Some(holder) = self.holders.get(&number).filter(|it| is_valid(world, it)) else {
             return;
         };
-        let Some(expiry) = tracked.guard.expiry().map(nanos) else { return };
+        let Some(expiry) = holder.guard.expiry().map(nanos) else { return };
         // A request that takes as long as the lease may arrive after the record has expired.
         let is_short = expiry < 2 * one_way(world);
         // The watchdog may have to connect first.
         let in_time = |since| since + RENEWED_OFTEN * expiry + SECOND < world.now;
         if is_short
-            || !in_time(tracked.extended)
+            || !in_time(holder.extended)
             || world.plan.late_turns > 0.0
             || world.tally.faults() > 0
             || world.plan.weather != Weather::Quorum
         {
             return;
         }
-        let lock = world.keys[tracked.key].lock.as_bytes();
+        let lock = world.keys[holder.key].lock.as_bytes();
         world.servers.iter().for_each(|server| server.set_time(world.now));
         let lacks_it = |server: &&Server| {
             in_time(server.cut_off_from.1) && server.machine.peek(lock).is_none()
@@ -189,7 +189,7 @@ impl Judge {
         if let Some(server) = world.servers.iter().find(lacks_it) {
             let text = format!(
                 "{} never got the vote of server {}",
-                tracked.guard.token(),
+                holder.guard.token(),
                 server.number + 1
             );
             self.report(world, "P14 (a majority decides)", &text);
@@ -198,14 +198,14 @@ impl Judge {
 
     /// Checks all guards of a key after a request has run.
     pub(super) fn check_records(&mut self, world: &World, key: usize) {
-        let of_key = self.holders.iter().filter(|(_, tracked)| tracked.key == key);
+        let of_key = self.holders.iter().filter(|(_, holder)| holder.key == key);
         for number in of_key.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.check_record(world, number, "still has a valid guard");
         }
     }
 
     /// A release returned.
-    pub(crate) fn released(
+    pub(crate) fn on_released(
         &mut self,
         world: &World,
         process: usize,
@@ -236,7 +236,6 @@ impl Judge {
     }
 }
 
-fn is_valid(world: &World, tracked: &Holder) -> bool {
-    world.processes[tracked.process].is_alive
-        && tracked.guard.is_valid(world.clock(tracked.process))
+fn is_valid(world: &World, holder: &Holder) -> bool {
+    world.processes[holder.process].is_alive && holder.guard.is_valid(world.clock(holder.process))
 }

@@ -38,7 +38,7 @@ struct Record {
 /// A check that is scheduled for a later time.
 pub(crate) enum Check {
     /// A guard's lease is about to end.
-    Audit { tracked: u64 },
+    Audit { holder: u64 },
     /// A lock should have been released by now.
     Orphan { key: usize, token: Arc<str>, from: Nanos },
 }
@@ -93,7 +93,8 @@ impl Judge {
             is_exclusive: plan.weather != Weather::Forgetful,
             is_unordered: false,
             // A restore orders holders by fence, and fences come from the servers' clocks.
-            restores_locks: matches!(plan.weather, Weather::Failovers | Weather::Restarts | Weather::Slots)
+            restores_locks: plan.weather.forgets_grants()
+                && plan.weather != Weather::Quorum
                 && !plan.has_clocks_apart
                 // Any holder loses a lease that no replica acknowledges.
                 && plan.acknowledged_by == 0
@@ -136,14 +137,14 @@ impl Judge {
 
     pub(crate) fn check(&mut self, world: &World, check: Check) {
         match check {
-            Check::Audit { tracked } => self.audit(world, tracked),
+            Check::Audit { holder } => self.audit(world, holder),
             Check::Orphan { key, token, from } => self.check_orphan(world, key, &token, from),
         }
     }
 
     pub(crate) fn after_event(&mut self, world: &World) {
         if std::mem::replace(&mut self.crashes, world.tally.crashes) != world.tally.crashes {
-            self.holders.retain(|_, tracked| world.processes[tracked.process].is_alive);
+            self.holders.retain(|_, holder| world.processes[holder.process].is_alive);
             self.waits.retain(|_, wait| world.processes[wait.process].is_alive);
         }
         if world.plan.weather == Weather::Calm && world.tally.losses > 0 {

@@ -217,7 +217,7 @@ impl Run {
                 self.sim.with(|world| world.deliver_to_process(wire, down, landed));
             }
             Event::Timer { process, timer } => {
-                self.sim.with(|world| world.fire_timer(process, timer))
+                self.sim.with(|world| world.fire_timer(process, timer));
             }
             Event::Replicate { server } => self.sim.with(|world| world.replicate(server)),
             Event::Promote => self.sim.with(World::end_failover),

@@ -132,7 +132,7 @@ impl World {
         match self.plan.without {
             Some(Condition::SteadyClock) => self.server_mut().jump(by),
             Some(Condition::LongestLease | Condition::SomebodyRemembers) => {
-                self.lose_data_while_paused()
+                self.lose_data_while_paused();
             }
             Some(Condition::NoSnapshot) => {
                 self.server().machine.copy_data(&self.servers[other].machine);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub(crate) enum Upstream {
     Open { channels: Vec<Arc<str>>, loads_scripts: bool },
     Subscribe(Arc<str>),
-    Ask(Call),
+    Request(Call),
     Closed,
 }
 
@@ -20,7 +20,7 @@ pub(crate) enum Upstream {
 pub(crate) enum Call {
     Script {
         script: Script,
-        how: CallMode,
+        mode: CallMode,
         request: Request,
     },
     Command(RawCommand),

@@ -205,10 +205,10 @@ impl World {
         &mut self,
         process: usize,
         when: redismutex_core::Instant,
-        what: Timer,
+        action: Timer,
     ) -> u64 {
         let timer = self.unique();
-        self.timers.insert(timer, what);
+        self.timers.insert(timer, action);
         if when != redismutex_core::Instant::NEVER {
             let when = self.processes[process].clock.when(when);
             self.schedule(when, Event::Timer { process, timer });

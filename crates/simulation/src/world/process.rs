@@ -99,6 +99,6 @@ impl World {
 
     /// Reads the clock of a process.
     pub(crate) fn clock(&self, process: usize) -> Instant {
-        self.processes[process].clock.restores_as(self.now)
+        self.processes[process].clock.read(self.now)
     }
 }

@@ -76,9 +76,9 @@ impl World {
     }
 
     /// Runs WAIT, which blocks until enough replicas have all earlier writes.
-    pub(crate) fn wait_for_replicas(&mut self, wire: usize, words: &[Vec<u8>]) {
+    pub(crate) fn wait_for_replicas(&mut self, wire: usize, argv: &[Vec<u8>]) {
         let number = |word: &[u8]| std::str::from_utf8(word).ok()?.parse::<u64>().ok();
-        let [_, replicas, limit] = words else { return };
+        let [_, replicas, limit] = argv else { return };
         let (replicas, limit) = (number(replicas).unwrap_or(0), number(limit).unwrap_or(0));
         if !self.server_of(wire).is_primary() {
             let error = "ERR WAIT cannot be used with replica instances.";

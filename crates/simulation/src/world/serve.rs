@@ -86,7 +86,7 @@ impl World {
                     self.send_down(wire, Downstream::Subscribed(channel));
                 }
             },
-            Upstream::Ask(call) => self.serve(wire, &call, observer),
+            Upstream::Request(call) => self.serve(wire, &call, observer),
         }
     }
 
@@ -105,10 +105,10 @@ impl World {
             self.close_at_server(wire);
             return self.send_down(wire, Downstream::Closed);
         }
-        if let Call::Command(words) = call
-            && words[0] == b"WAIT"
+        if let Call::Command(argv) = call
+            && argv[0] == b"WAIT"
         {
-            return self.wait_for_replicas(wire, words);
+            return self.wait_for_replicas(wire, argv);
         }
         if let Some(reply) = self.answer_about_slots(wire, call) {
             return self.send_down(wire, Downstream::Reply(reply));

@@ -117,7 +117,7 @@ impl Server {
         let scripts = Script::ALL.map(|script| (script, load(script.source())));
         let batch = load(Batch::source());
         let compare_and_delete = machine.load(COMPARE_AND_DELETE);
-        let started_us = clock.restores_as(0).0 / 1000;
+        let started_us = clock.read(0).0 / 1000;
         machine.set_started(started_us);
         Self {
             number,
@@ -171,7 +171,7 @@ impl Server {
 
     /// The server's time at the true time `now`, in microseconds.
     pub(crate) fn us(&self, now: Nanos) -> u64 {
-        self.clock.restores_as(now).0 / 1000 - self.set_back_us
+        self.clock.read(now).0 / 1000 - self.set_back_us
     }
 
     /// As `us`, but never earlier than the time that the last script saw.
@@ -235,15 +235,15 @@ impl Server {
     }
 
     /// Runs EVAL, EVALSHA or SCRIPT LOAD. Returns `None` for any other command.
-    fn eval(&mut self, words: &[Vec<u8>]) -> Option<Reply> {
-        let loaded = match &*words[0] {
+    fn eval(&mut self, argv: &[Vec<u8>]) -> Option<Reply> {
+        let loaded = match &*argv[0] {
             b"SCRIPT" => {
-                self.learn(&words[2]);
+                self.learn(&argv[2]);
                 return Some(Reply::Simple("OK".to_owned()));
             }
-            b"EVAL" => self.learn(&words[1]),
+            b"EVAL" => self.learn(&argv[1]),
             b"EVALSHA" => {
-                let is_it = |it: &&(String, Loaded, bool)| it.2 && it.0.as_bytes() == words[1];
+                let is_it = |it: &&(String, Loaded, bool)| it.2 && it.0.as_bytes() == argv[1];
                 let Some((_, loaded, _)) = self.by_source.iter().find(is_it) else {
                     return Some(Reply::Error("NOSCRIPT No matching script.".to_owned()));
                 };
@@ -251,8 +251,8 @@ impl Server {
             }
             _ => return None,
         };
-        let keys: usize = std::str::from_utf8(&words[2]).ok()?.parse().ok()?;
-        let (keys, args) = words[3..].split_at(keys);
+        let keys: usize = std::str::from_utf8(&argv[2]).ok()?.parse().ok()?;
+        let (keys, args) = argv[3..].split_at(keys);
         Some(self.machine.run(loaded, keys, args))
     }
 
@@ -274,13 +274,13 @@ impl Server {
             return Reply::Error(error.to_owned());
         }
         match call {
-            Call::Script { script, how, request } => {
+            Call::Script { script, mode, request } => {
                 let mut batch = Batch::default();
-                if *how == CallMode::MayBatch && batch.add(*script, request) {
+                if *mode == CallMode::MayBatch && batch.add(*script, request) {
                     return self.run_batch(&batch);
                 }
                 if !self.known.contains(script) {
-                    if matches!(how, CallMode::ByDigest | CallMode::MayBatch) {
+                    if matches!(mode, CallMode::ByDigest | CallMode::MayBatch) {
                         return Reply::Error("NOSCRIPT No matching script.".to_owned());
                     }
                     self.known.push(*script);
@@ -290,16 +290,16 @@ impl Server {
                 let args: Vec<_> = request.args_of(*script).map(|arg| arg.to_bytes()).collect();
                 self.machine.run(loaded.expect("all are loaded").1, &keys, &args)
             }
-            Call::Command(words) => {
-                if let Some(reply) = self.eval(words) {
+            Call::Command(argv) => {
+                if let Some(reply) = self.eval(argv) {
                     return reply;
                 }
-                let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
+                let argv: Vec<_> = argv.iter().map(Vec::as_slice).collect();
                 // Redis 7.0 has neither DELEX nor IFEQ.
-                if words[0].starts_with(b"DEL") || words.contains(&&b"IFEQ"[..]) {
+                if argv[0].starts_with(b"DEL") || argv.contains(&&b"IFEQ"[..]) {
                     return Reply::Error("ERR unknown command or option".to_owned());
                 }
-                self.machine.command(&words)
+                self.machine.command(&argv)
             }
             Call::CompareAndDelete { key, token } => {
                 let args = [token.as_bytes().to_vec()];

@@ -48,11 +48,11 @@ impl World {
         let key = match call {
             Call::Script { request, .. } => request.keys.lock.as_bytes(),
             Call::CompareAndDelete { key, .. } => key,
-            Call::Command(words) => match &*words[0] {
+            Call::Command(argv) => match &*argv[0] {
                 b"CLUSTER" => return Some(self.slots()),
                 b"INFO" | b"SCRIPT" => return None,
-                b"EVAL" | b"EVALSHA" => words.get(3)?,
-                _ => words.get(1)?,
+                b"EVAL" | b"EVALSHA" => argv.get(3)?,
+                _ => argv.get(1)?,
             },
         };
         self.moved(wire, key)

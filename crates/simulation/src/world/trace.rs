@@ -42,7 +42,7 @@ impl Trace {
 /// Formats a request, its reply and the messages that it published.
 pub(crate) fn describe(call: &Call, reply: &Reply, published: &[Published]) -> String {
     let asked = match call {
-        Call::Script { script, how, request } => {
+        Call::Script { script, mode, request } => {
             let lock = &request.keys.lock;
             let command = match &request.command {
                 Command::Acquire { token, expiry, entry, ticket, .. } => {
@@ -66,9 +66,9 @@ pub(crate) fn describe(call: &Call, reply: &Reply, published: &[Published]) -> S
                 }
                 Command::OnceEnd { token, .. } => format!("end the run of {lock} as {token}"),
             };
-            format!("{command} ({script:?}, {how:?})")
+            format!("{command} ({script:?}, {mode:?})")
         }
-        Call::Command(words) => words
+        Call::Command(argv) => argv
             .iter()
             .map(|word| match word.len() {
                 ..200 => String::from_utf8_lossy(word).into_owned(),

@@ -56,13 +56,14 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
         ("waiters that release a vote wake each other", rivals),
         ("a lock is restored for less than its holder relies on", extended),
     ];
-    let broken = |(what, it): (_, Outcome)| Some((what, promise(&it.verdict?).to_owned()));
+    let broken =
+        |(description, it): (_, Outcome)| Some((description, promise(&it.verdict?).to_owned()));
     wrong.into_iter().chain(old_primary::play_all(&behind_address)).filter_map(broken).collect()
 }
 
 impl Worker {
-    fn with<T>(&self, what: impl FnOnce(&mut World) -> T) -> T {
-        self.env.sim.with(what)
+    fn with<T>(&self, change: impl FnOnce(&mut World) -> T) -> T {
+        self.env.sim.with(change)
     }
 
     /// Takes the only lock, if it is free within `block_time`.
@@ -86,7 +87,7 @@ impl Worker {
         self.env.judge(|judge, world| {
             judge.on_wait_end(world, wait, true);
             held.iter().for_each(|it| {
-                judge.on_acquired(world, process, 0, Guard::Engine(it.lease().clone()), None)
+                judge.on_acquired(world, process, 0, Guard::Engine(it.lease().clone()), None);
             });
         });
         held
@@ -99,7 +100,7 @@ impl Worker {
                     world,
                     self.env.process,
                     &Guard::Engine(held.lease().clone()),
-                )
+                );
             });
             release(held).await;
         }

@@ -61,7 +61,10 @@ const CASES: [(&str, Case); 16] = [
 pub fn wrong_steps(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String)> {
     let cases = CASES.iter().chain(eras::CASES).chain(holders::CASES).chain(queue::CASES);
     let wrong = cases.filter(|(_, case)| !case(&mut Steps::new(mutant)));
-    wrong.map(|(what, _)| (*what, STEPS.to_owned())).chain(failed_scenes(mutant)).collect()
+    wrong
+        .map(|(description, _)| (*description, STEPS.to_owned()))
+        .chain(failed_scenes(mutant))
+        .collect()
 }
 
 /// The server of a case, with its clock and its only lock.
@@ -87,13 +90,13 @@ impl Steps {
         value(reply).ok()
     }
 
-    fn send(&mut self, words: RawCommand) -> Option<Value> {
-        self.ask(&Call::Command(words))
+    fn send(&mut self, argv: RawCommand) -> Option<Value> {
+        self.ask(&Call::Command(argv))
     }
 
     fn run(&mut self, script: Script, command: Command) -> Option<Value> {
         let request = Request { keys: self.keys.clone(), command };
-        self.ask(&Call::Script { script, how: CallMode::InFull, request })
+        self.ask(&Call::Script { script, mode: CallMode::InFull, request })
     }
 
     /// Returns the fence if the lock is granted. Otherwise the token joins the queue.
@@ -128,16 +131,16 @@ impl Steps {
     }
 
     fn settles_for(&mut self, longest: Duration, known: &str, confirmed: Confirmed<'_>) -> String {
-        let words = settle(ERA, longest, known, confirmed, EraScope::Server);
-        let said = self.send(words).and_then(|said| Settling::parse(&said));
-        said.map(|said| said.history).unwrap_or_default()
+        let argv = settle(ERA, longest, known, confirmed, EraScope::Server);
+        let reply = self.send(argv).and_then(|reply| Settling::parse(&reply));
+        reply.map(|reply| reply.history).unwrap_or_default()
     }
 
     /// Settles the server, and then the slot of the lock.
     fn settles_slot(&mut self, known: &str) {
-        let words = settle(ERA, LONGEST, known, Confirmed::NotNeeded, EraScope::Server);
-        let said = self.send(words).and_then(|said| Settling::parse(&said));
-        let server = said.expect("it grants locks");
+        let argv = settle(ERA, LONGEST, known, Confirmed::NotNeeded, EraScope::Server);
+        let reply = self.send(argv).and_then(|reply| Settling::parse(&reply));
+        let server = reply.expect("it grants locks");
         let record = era_of(self.keys.slot());
         self.send(settle(&record, LONGEST, "", Confirmed::NotNeeded, EraScope::Slot(&server)));
     }

@@ -17,7 +17,7 @@ fn waits(
     process: &str,
     id: u64,
     ticket: u64,
-    how: CallMode,
+    mode: CallMode,
 ) -> Option<AcquireReply> {
     steps.server.machine.subscribe(process.as_bytes());
     let token = format!("{process} {id}");
@@ -31,7 +31,7 @@ fn waits(
         giver: None,
     };
     let request = Request { keys: steps.keys.clone(), command };
-    AcquireReply::parse(&steps.ask(&Call::Script { script: Script::Acquire, how, request })?).ok()
+    AcquireReply::parse(&steps.ask(&Call::Script { script: Script::Acquire, mode, request })?).ok()
 }
 
 fn watches_behind_one_process(steps: &mut Steps) -> bool {
