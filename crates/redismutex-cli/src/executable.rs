@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-/// The file that a shell would run for this name.
+/// Resolves `name` through `PATH`, as a shell does.
 pub(crate) fn find(name: &OsStr) -> Result<PathBuf, Failure> {
     let shown = text::clean(&name.to_string_lossy());
     let candidates: Vec<PathBuf> = if name.as_bytes().contains(&b'/') {

@@ -1,6 +1,4 @@
-//! The exit codes: the one table that the program, its help and its man page are made from.
-//!
-//! Knows what each code means. Must not know how a command comes by it.
+//! Exit codes and failures. `--help` and the man page print the same table of codes.
 
 use nix::sys::signal::SigSet;
 use signal_hook::low_level::{emulate_default_handler, raise};
@@ -10,36 +8,33 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
 use std::sync::atomic::{AtomicI32, Ordering};
 
-/// The signal that ended the command or the wait; we end by it, too.
+/// The signal that ended the command or the wait. [`finish`] raises it again.
 static FATAL_SIGNAL: AtomicI32 = AtomicI32::new(0);
 
-/// Someone else has the lock, unless `--conflict-exit-code` says otherwise; of the other commands:
-/// no.
+/// The lock is busy (see `--conflict-exit-code`), or another subcommand has a negative result.
 pub(crate) const BUSY: u8 = 1;
-/// The command line cannot be understood. The parser's own code, too.
+/// A usage error. clap exits with the same code.
 pub(crate) const USAGE: u8 = 2;
 /// `EX_UNAVAILABLE` of sysexits.h.
 pub(crate) const UNAVAILABLE: u8 = 69;
-/// `EX_SOFTWARE` of sysexits.h: whatever has no code of its own.
+/// `EX_SOFTWARE` of sysexits.h, for errors without a specific code.
 pub(crate) const OTHER: u8 = 70;
 /// The first number after those of sysexits.h, used by no shell and no common tool.
 pub(crate) const LOST: u8 = 79;
-/// As every shell has it.
+/// This code and the next two follow the shell convention.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
-/// As every shell has it.
 pub(crate) const NOT_FOUND: u8 = 127;
-/// As every shell has it: plus the number of the signal.
+/// The signal number is added to this base.
 pub(crate) const SIGNALLED: u8 = 128;
 
-/// Each code and its meaning, for people.
 const TABLE: &[(&str, &str)] = &[
-    ("0", "done; also when busy, with --quiet-busy, and when the run of `once` had its turn"),
-    ("1", "busy: someone else has the lock (-E changes this code); elsewhere: the answer is no"),
-    ("2", "wrong usage: an option, a variable or a file named there; or no server named"),
+    ("0", "success; also if busy with --quiet-busy, or if the run of `once` was already started"),
+    ("1", "the lock is busy (-E changes this code); for other commands, a negative result"),
+    ("2", "usage error: a bad option, variable or file, or no server given"),
     ("69", "the server cannot be reached or does not answer"),
     (
         "70",
-        "another error: the server refuses us, the key is not a lock, a process cannot be started",
+        "another error: access is denied, the key is not a lock, or a process cannot be started",
     ),
     ("79", "the lock was lost while the command ran"),
     ("126", "the command was found but cannot be executed"),
@@ -62,7 +57,6 @@ pub(crate) fn rows() -> &'static [(&'static str, &'static str)] {
     TABLE
 }
 
-/// The code for how a command ended.
 pub(crate) fn of_status(status: ExitStatus) -> u8 {
     match (status.code(), status.signal()) {
         (None, Some(signal)) => of_signal(signal),
@@ -70,15 +64,14 @@ pub(crate) fn of_status(status: ExitStatus) -> u8 {
     }
 }
 
-/// The code that a shell shows for what this signal ended. To leave with it is to die of the
-/// signal.
+/// Returns 128 + `signal`, and records the signal so that [`finish`] can raise it again.
 pub(crate) fn of_signal(signal: i32) -> u8 {
     FATAL_SIGNAL.store(signal, Ordering::Relaxed);
     u8::try_from(signal).map_or(u8::MAX, |signal| SIGNALLED.saturating_add(signal))
 }
 
-/// The end of the program, when all is put away.
-pub(crate) fn leave(code: u8) -> ExitCode {
+/// The last call of `main`. If `code` came from [`of_signal`], the process dies of that signal.
+pub(crate) fn finish(code: u8) -> ExitCode {
     let signal = FATAL_SIGNAL.load(Ordering::Relaxed);
     if signal != 0 && code == of_signal(signal) {
         reraise(signal);
@@ -86,7 +79,7 @@ pub(crate) fn leave(code: u8) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Why a command did not do its work: a sentence and the code to exit with.
+/// An error message with its exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) code: u8,
@@ -98,7 +91,7 @@ impl Failure {
         Self { code, message: message.into() }
     }
 
-    /// Says it on standard error, as far as anybody listens; the code is what remains.
+    /// Prints the message and returns the exit code.
     pub(crate) fn report(&self) -> u8 {
         print_error(&self.message);
         self.code
@@ -115,13 +108,13 @@ impl From<redismutex::Error> for Failure {
         let code = match &error {
             Error::BlockTimeExceeded { .. } => BUSY,
             Error::Lost { .. } => LOST,
-            // A setting, not the lock.
+            // Without a key, the error is about a setting.
             Error::Config { key: None, .. } => USAGE,
             Error::Config { .. } | Error::Denied { .. } | Error::Forked => OTHER,
             _ => UNAVAILABLE,
         };
         let message = match &error {
-            // What the server or the system said needs no preface.
+            // The cause is clear without the library's prefix.
             Error::Unavailable { key: None, cause, .. } => cause.to_string(),
             _ => error.to_string(),
         };
@@ -129,18 +122,18 @@ impl From<redismutex::Error> for Failure {
     }
 }
 
-/// Ends this process by the signal, so that who started it sees that: a shell's loop ends by Ctrl-C
-/// only then. Returns where that cannot be.
+/// Dies of the signal, so that the parent sees it: Ctrl-C ends a shell loop only then. Returns if
+/// the signal cannot kill this process.
 fn reraise(number: i32) {
     if std::process::id() == 1 {
-        // The first process of a container cannot be ended by its own signal.
+        // PID 1 cannot be killed by a signal that it raises.
         return;
     }
-    // The core is the command's to leave, not ours.
+    // Only the command should leave a core dump.
     let _ = nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_CORE, 0, 0);
     let _ = SigSet::all().thread_unblock();
     let _ = emulate_default_handler(number);
-    // One that has no handler has its effect at once.
+    // A signal without a handler takes effect at once.
     let _ = raise(number);
 }
 
@@ -150,7 +143,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Says on standard error what a watcher should know, as far as anybody listens.
+/// Prints to standard error, ignoring write errors.
 pub(crate) fn print_error(sentence: &str) {
     let _ = writeln!(io::stderr(), "redismutex: {sentence}");
 }

@@ -1,4 +1,4 @@
-//! Prints the library's warnings about commands that the server refuses, and what that costs.
+//! Prints the library's warning when the server refuses a command and a fallback is used.
 
 use crate::report;
 use std::fmt;
@@ -8,7 +8,7 @@ use tracing::{Event, Level, Metadata, Subscriber, span};
 /// The message of the library's event. [`report`] already covers its other warnings.
 const MESSAGE: &str = "the server refuses some commands";
 
-/// Prints them to standard error from now on.
+/// Installs a `tracing` subscriber that prints the warning to standard error.
 pub(crate) fn print_warnings(json: bool) {
     let _ = tracing::subscriber::set_global_default(Printer { json });
 }

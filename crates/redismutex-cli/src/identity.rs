@@ -1,12 +1,12 @@
-//! Who we are, for people who look at a lock.
+//! Identifies this process: its label as a holder, and its executable.
 
 use crate::exit::{Failure, OTHER};
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-/// Host, process and the name of the program: `web-3:4121 deploy.sh`. Arguments stay out of it,
-/// they may hold secrets.
+/// Host, PID and program name: `web-3:4121 deploy.sh`. Arguments are omitted, as they may hold
+/// secrets.
 pub(crate) fn label(program: &OsStr) -> String {
     let host = nix::unistd::gethostname().unwrap_or_default();
     let host = host.to_string_lossy();
@@ -26,19 +26,20 @@ pub(crate) fn token() -> Option<String> {
     Some(token)
 }
 
-/// This program, also where another version has replaced its file by now.
-pub(crate) fn ourselves() -> Result<PathBuf, Failure> {
+/// The path of the running executable. On Linux it stays valid after an upgrade replaces the file.
+pub(crate) fn current_exe() -> Result<PathBuf, Failure> {
     let running = Path::new("/proc/self/exe");
     if cfg!(target_os = "linux") && running.exists() {
         return Ok(running.into());
     }
     let found = std::env::current_exe().ok().or_else(|| {
-        // Without /proc, what we were called has to do.
+        // Without /proc, fall back to `argv[0]`.
         let name: OsString = std::env::args_os().next()?;
         crate::executable::find(&name).ok()
     });
     found.ok_or_else(|| {
-        let message = "cannot find its own program file: mount /proc, or call it by its whole path";
+        let message =
+            "cannot find its own program file: mount /proc, or call it by its absolute path";
         Failure::new(OTHER, message)
     })
 }

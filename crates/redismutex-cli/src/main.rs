@@ -1,6 +1,4 @@
-//! `redismutex`: any program under a lock on Redis or Valkey, and a look at who holds what.
-//!
-//! Knows which module does which command. Must not know how.
+//! `redismutex`: runs any program under a lock on Redis or Valkey, and inspects locks.
 
 mod args;
 mod env;
@@ -23,12 +21,12 @@ use args::Command;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // Before the parser: this stands between every command and its start.
+    // Internal subcommands bypass clap, because their start-up time delays every command.
     let code = run::guardian::step()
         .or_else(hold::holder_step)
         .or_else(local::step)
         .unwrap_or_else(|| dispatch(parse::command()));
-    exit::leave(code)
+    exit::finish(code)
 }
 
 fn dispatch(command: Command) -> u8 {

@@ -26,7 +26,7 @@ pub(crate) fn command() -> Command {
     command
 }
 
-/// clap repeats an argument that it does not understand, which may be a misplaced URL.
+/// Hides passwords in clap's error, which quotes the offending argument: maybe a misplaced URL.
 fn without_passwords(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidSubcommand, ContextKind::InvalidArg, ContextKind::InvalidValue]
     {
@@ -48,7 +48,7 @@ fn has_default_expiry(matches: &ArgMatches) -> bool {
     })
 }
 
-/// Where the URL allows only shorter leases than the default, they are that short.
+/// Caps the default `--expiry` at the `longest_lease` of the URL.
 fn shorten_expiry(command: &mut Command) {
     let (expiry, server) = match command {
         Command::Run(args) | Command::Lead(args) => (&mut args.expiry, &args.server),

@@ -1,9 +1,8 @@
-//! Everything that a command has started, found by who is whose parent.
+//! Finds and signals the descendants of a process, through /proc.
 //!
-//! The command shares our process group, and a signal to the group would hit its neighbours in the
-//! pipeline and ourselves. So what is to end with it is looked up one by one. What lost its parent
-//! became the guardian's child. A process that has also left the session, as daemons do, is not
-//! meant.
+//! The command shares this process group, so a signal to the group would also hit redismutex and
+//! the rest of the pipeline. Descendants are therefore signalled one by one. Orphans become
+//! children of the guardian, and are included unless they have left the session, as daemons do.
 
 use nix::libc::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 use nix::sys::signal::{Signal, kill, killpg};
@@ -12,10 +11,10 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How often to look whether processes that were told to end have ended.
+/// How often to check whether signalled processes have exited.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A process, and when it began: numbers are used again, the pair is not.
+/// A PID with its start time, which stays unique when PIDs are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pid: i32,
@@ -23,7 +22,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// The running process with this number.
+    /// `None` if no process with this PID is running.
     pub(crate) fn of(pid: i32) -> Option<Self> {
         if has_procfs() {
             return stat_of(pid).map(|stats| stats.process);
@@ -45,7 +44,7 @@ impl Process {
     }
 }
 
-/// What the system tells of a running process.
+/// The fields of /proc/PID/stat that place a process in the process tree.
 pub(crate) struct ProcessStat {
     process: Process,
     parent: i32,
@@ -53,30 +52,28 @@ pub(crate) struct ProcessStat {
     session: i32,
 }
 
-/// Whether the system lists the processes.
 pub(crate) fn has_procfs() -> bool {
     fs::exists("/proc/self/stat").unwrap_or(false)
 }
 
-/// Whether a process was stopped, as by SIGSTOP. Not known: no.
+/// Whether the process is stopped, as by SIGSTOP. `false` without /proc.
 pub(crate) fn is_stopped(pid: i32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['T', 't']))
 }
 
-/// What the command had started when it was looked up. Empty where the system does not tell.
+/// Processes that are signalled together. Descendants are found only if there is a /proc.
 #[derive(Debug, Default)]
 pub(crate) struct ProcessSet(Vec<Process>);
 
 impl ProcessSet {
-    /// These processes alone.
     pub(crate) fn of(roots: impl IntoIterator<Item = Process>) -> Self {
         Self(roots.into_iter().collect())
     }
 
-    /// Adds what descends from `root` now, `root` itself not among them, and what did before it
-    /// lost its parents.
-    pub(crate) fn join(&mut self, root: Pid) {
+    /// Adds the descendants of `root`, and the orphans of this session that this process has
+    /// adopted.
+    pub(crate) fn add_descendants(&mut self, root: Pid) {
         let us = std::process::id().cast_signed();
         let stats = all();
         let session = stats.iter().find(|it| it.process.pid == us).map(|it| it.session);
@@ -87,16 +84,16 @@ impl ProcessSet {
         self.add(&stats, orphans, roots);
     }
 
-    /// Adds what descends from its members now, but nothing of the process group `others`.
-    pub(crate) fn grow(&mut self, others: Option<Pid>) {
+    /// Adds the descendants of the members, except those in the process group `others`.
+    pub(crate) fn add_new_descendants(&mut self, others: Option<Pid>) {
         let others = others.map(Pid::as_raw);
         let stats: Vec<ProcessStat> =
             all().into_iter().filter(|it| Some(it.group) != others).collect();
         self.add(&stats, Vec::new(), Vec::new());
     }
 
-    /// Adds what members of this process group started just before their end, and after `before`.
-    /// It has lost its parent by now, and has another, which is not of the group.
+    /// Adds the orphans in `group` that were started after the snapshot `before`, with their
+    /// descendants. An orphan is recognised by a parent outside the group.
     pub(crate) fn adopt(&mut self, group: Pid, before: &[ProcessStat]) {
         let (group, stats) = (group.as_raw(), all());
         let is_of_group = |pid| stats.iter().any(|it| it.process.pid == pid && it.group == group);
@@ -108,28 +105,27 @@ impl ProcessSet {
         self.add(&stats, orphans, roots);
     }
 
-    /// Tells those to end that `stat_of` adds.
-    pub(crate) fn end_joined(&mut self, discover: impl Fn(&mut Self)) {
+    /// Sends SIGTERM to the processes that `discover` adds.
+    pub(crate) fn terminate_new(&mut self, discover: impl Fn(&mut Self)) {
         let known = self.0.len();
         discover(self);
         Self(self.0[known..].to_vec()).signal(SIGTERM);
     }
 
-    /// Sends all that descends from its members a signal, and them. They are stopped meanwhile, so
-    /// that they start nothing that is missed.
+    /// Signals the members and their descendants. The members are stopped meanwhile, so that no new
+    /// child is missed.
     pub(crate) fn signal_all(&mut self, number: i32) {
         self.signal(SIGSTOP);
-        self.grow(None);
+        self.add_new_descendants(None);
         self.signal(number);
         self.signal(SIGCONT);
     }
 
-    /// Takes one out again.
     pub(crate) fn remove(&mut self, process: Process) {
         self.0.retain(|it| *it != process);
     }
 
-    /// Adds `found`, and what descends from `roots` and from its members.
+    /// Adds `found`, and the descendants of `roots` and of the members.
     fn add(&mut self, stats: &[ProcessStat], mut found: Vec<Process>, mut roots: Vec<i32>) {
         roots.extend(self.alive().map(|process| process.pid));
         while let Some(parent) = roots.pop() {
@@ -145,8 +141,8 @@ impl ProcessSet {
         }
     }
 
-    /// Has all of it end: by TERM, and after `kill_after` by KILL. `stat_of` adds what has joined it,
-    /// and `adopt` what was started just before the TERM.
+    /// Sends SIGTERM, and SIGKILL after `kill_after`. `discover` adds new descendants before each
+    /// signal. `adopt` adds processes that were started just before the SIGTERM.
     pub(crate) fn end(
         mut self,
         kill_after: Duration,
@@ -156,7 +152,7 @@ impl ProcessSet {
         discover(&mut self);
         self.signal(SIGTERM);
         self.signal(SIGCONT);
-        self.end_joined(adopt);
+        self.terminate_new(adopt);
         let kill_at = Instant::now() + kill_after;
         while self.is_alive() && Instant::now() < kill_at {
             std::thread::sleep(POLL_INTERVAL);
@@ -167,7 +163,7 @@ impl ProcessSet {
 
     pub(crate) fn signal(&self, number: i32) {
         for process in self.alive() {
-            // What has ended meanwhile needs no signal.
+            // A process that cannot be signalled must not keep the signal from the others.
             let _ = signal_to(Pid::from_raw(process.pid), number);
         }
     }
@@ -181,7 +177,7 @@ impl ProcessSet {
     }
 }
 
-/// Whether anything of a process group is still there, where the system does not list processes.
+/// Whether the process group still has a member. For systems without /proc.
 pub(crate) fn group_is_alive(group: Pid) -> bool {
     killpg(group, None).is_ok()
 }
@@ -198,20 +194,20 @@ pub(crate) fn of_session(session: Pid) -> impl Iterator<Item = Process> {
     all().into_iter().filter(move |it| it.session == session.as_raw()).map(|it| it.process)
 }
 
-/// What a process is; `None` where it has ended.
+/// `None` if the process has exited.
 fn stat_of(pid: i32) -> Option<ProcessStat> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     parse(pid, &stat)
 }
 
-/// The name of the program stands in brackets and may hold anything, brackets included.
+/// The program name is in parentheses and may itself contain any character, including `)`.
 fn parse(pid: i32, stat: &str) -> Option<ProcessStat> {
     let (_, rest) = stat.rsplit_once(") ")?;
-    let words: Vec<_> = rest.split(' ').collect();
-    let number = |at: usize| words.get(at)?.parse().ok();
+    let fields: Vec<_> = rest.split(' ').collect();
+    let number = |at: usize| fields.get(at)?.parse().ok();
     let (parent, group, session) = (number(1)?, number(2)?, number(3)?);
-    let start_time = words.get(19)?.parse().ok()?;
-    let has_ended = matches!(*words.first()?, "Z" | "X");
+    let start_time = fields.get(19)?.parse().ok()?;
+    let has_ended = matches!(*fields.first()?, "Z" | "X");
     (!has_ended).then_some(ProcessStat {
         process: Process { pid, start_time },
         parent,
@@ -220,11 +216,11 @@ fn parse(pid: i32, stat: &str) -> Option<ProcessStat> {
     })
 }
 
-/// Sends a signal of any number. What has ended needs none.
+/// Sends any signal, including real-time signals. A process that has exited is not an error.
 pub(crate) fn signal_to(to: Pid, number: i32) -> nix::Result<()> {
     let sent = match Signal::try_from(number) {
         Ok(signal) => kill(to, signal),
-        // The safe libraries have no names for real-time signals; every shell has numbers.
+        // nix and rustix have no safe way to send a real-time signal, but the shell's `kill` has.
         Err(_) => {
             let script = format!("kill -{number} {to} 2>/dev/null");
             let _ = Command::new("/bin/sh").args(["-c", &script]).stdin(Stdio::null()).status();

@@ -1,6 +1,4 @@
-//! Words for people: spans of time, ordinals, and other people's words made harmless.
-//!
-//! Knows how things are written. Must not know what they are about.
+//! Formats durations and ordinals, and sanitises untrusted text for a terminal.
 
 use redismutex::Holder;
 use redismutex_core::text::printable;
@@ -12,14 +10,13 @@ use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 /// The most columns that a key or a label gets on a terminal or in a log.
 pub(crate) const LONGEST_SHOWN_COLUMNS: usize = 120;
 
-/// Text that others wrote, fit for a terminal: keys and labels may have any length, and may hold
-/// escape sequences.
+/// Escapes and truncates untrusted text. Keys and labels may have any length and escape sequences.
 pub(crate) fn clean(text: &str) -> String {
     fit(&escaped(text), LONGEST_SHOWN_COLUMNS)
 }
 
-/// The same for a key, which need not be text. A key that could be mistaken for another is quoted,
-/// with escapes: `"deploy\r"`, `"deploy "`.
+/// Like [`clean`] for a key, which may be any bytes. An ambiguous key is quoted, with escapes:
+/// `"deploy\r"`, `"deploy "`.
 pub(crate) fn clean_key(key: &[u8]) -> String {
     let is_plain = |text: &&str| {
         !text.starts_with([' ', '"']) && !text.ends_with(' ') && !text.contains(is_invisible)
@@ -48,7 +45,7 @@ fn is_invisible(character: char) -> bool {
         || matches!(character, '\u{180e}' | '\u{200c}' | '\u{200d}' | '\u{2800}' | '\u{3164}')
 }
 
-/// In full length, but without anything that steers a terminal.
+/// Escapes control characters, without truncating.
 pub(crate) fn escaped(text: &str) -> String {
     printable(text, usize::MAX)
 }
@@ -58,9 +55,9 @@ pub(crate) fn columns(text: &str) -> usize {
     text.width()
 }
 
-/// `text` in at most `most` columns. The middle gives way: keys begin alike and differ at the end.
+/// Truncates `text` to `most` columns by cutting the middle, because keys often differ at the end.
 pub(crate) fn fit(text: &str, most: usize) -> String {
-    // A character may take no column at all, so their number is limited, too.
+    // Zero-width characters take no column, so the number of characters is limited too.
     let is_short = text.len() <= most || text.chars().nth(2 * most).is_none();
     if is_short && columns(text) <= most {
         return text.to_owned();
@@ -72,7 +69,7 @@ pub(crate) fn fit(text: &str, most: usize) -> String {
     head.into_iter().chain(ellipsis.chars()).chain(tail.into_iter().rev()).collect()
 }
 
-/// The same, but the end gives way: a label begins with host and process.
+/// Like [`fit`], but cuts the end, because a label begins with host and PID.
 pub(crate) fn fit_start(text: &str, most: usize) -> String {
     if columns(text) <= most {
         return text.to_owned();
@@ -120,19 +117,19 @@ pub(crate) fn ordinal(number: usize) -> String {
     format!("{number}{ending}")
 }
 
-/// Whether colours and moving lines may be sent to `stream`.
+/// Whether `stream` supports colours and a status line.
 pub(crate) fn is_interactive(stream: &impl IsTerminal) -> bool {
     let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     stream.is_terminal() && !no_color && !is_dumb()
 }
 
-/// Whether the terminal can only be written on line by line.
+/// Whether the terminal lacks cursor control.
 pub(crate) fn is_dumb() -> bool {
     std::env::var_os("TERM").is_none_or(|term| term == "dumb" || term.is_empty())
 }
 
-/// A holder or waiter by its label. Never by its owner token: that proves ownership, and what
-/// stands under the key of another program may be anything, secrets included.
+/// The display name of a holder or waiter. Never the owner token, which proves ownership. The value
+/// of another program's key may also be a secret.
 pub(crate) fn client_name(label: Option<&str>, is_ours: bool) -> String {
     match (label, is_ours) {
         (Some(label), _) => clean(label),
@@ -141,7 +138,6 @@ pub(crate) fn client_name(label: Option<&str>, is_ours: bool) -> String {
     }
 }
 
-/// The holder by its label.
 pub(crate) fn holder_name(holder: &Holder) -> String {
     client_name(holder.label.as_deref(), holder.fence.is_some())
 }

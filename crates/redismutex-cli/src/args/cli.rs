@@ -1,14 +1,14 @@
-//! The line as a whole: a command, and options for the server before or after it.
+//! The top-level parser. Server options may come before or after the subcommand.
 
 use super::{Command, ServerArgs, examples};
 use crate::exit;
 use clap::{CommandFactory as _, Parser};
 
-/// Run any program under a lock on Redis or Valkey, and see who holds what.
+/// Run any program under a lock on Redis or Valkey, and inspect locks.
 ///
-/// The lock is a lease that is renewed for as long as the program runs; waiters get it in
-/// the order in which they came. If it is lost, the program gets TERM before the server can grant
-/// it to another.
+/// The lock is a lease that is renewed while the program runs. Waiters get the lock in order of
+/// arrival. If the lock is lost, the program gets TERM before the server can grant the lock to
+/// another client.
 #[derive(Parser)]
 #[command(name = "redismutex", version, after_help = exit::table(), max_term_width = 100)]
 pub(crate) struct Cli {
@@ -19,7 +19,7 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// The command, with the options for the server that stood before it.
+    /// Merges the server options given before the subcommand into the subcommand's own.
     pub(crate) fn into_command(self) -> Command {
         let Self { server, mut command } = self;
         let own = match &mut command {
@@ -44,7 +44,7 @@ impl Cli {
     }
 }
 
-/// The whole command line, with examples for each command.
+/// The clap parser, with examples added to the help of each subcommand.
 pub(crate) fn command_line() -> clap::Command {
     let with_examples = |command: clap::Command| {
         let help = examples::help(command.get_name());

@@ -1,6 +1,6 @@
-//! Examples of each command: `--help` and the manual pages end with them.
+//! The examples at the end of `--help` and of the man pages.
 
-/// A command, and what it is to do.
+/// A command line and its description.
 type Example = (&'static str, &'static str);
 
 const EXAMPLES: &[(&str, &[Example])] = &[
@@ -11,8 +11,8 @@ const EXAMPLES: &[(&str, &[Example])] = &[
                 "redismutex run deploy/production -- ./deploy.sh",
                 "one deployment at a time, in order",
             ),
-            ("redismutex ls", "who holds what"),
-            ("redismutex doctor", "do locks work here, for this user?"),
+            ("redismutex ls", "list the held locks"),
+            ("redismutex doctor", "check that locks work for this user"),
         ],
     ),
     (
@@ -45,11 +45,11 @@ const EXAMPLES: &[(&str, &[Example])] = &[
             ),
             (
                 "redismutex once --repeat --every 1h report -- report",
-                "the same in containers: each begins every hour by itself",
+                "for containers without cron: keep running, and try every hour",
             ),
             (
                 "redismutex once --cron '5 3 * * *' --retry 2 backup -- backup",
-                "after 03:05 UTC, and on another host where that fails",
+                "after 03:05 UTC, with up to two retries on other hosts",
             ),
         ],
     ),
@@ -63,37 +63,37 @@ const EXAMPLES: &[(&str, &[Example])] = &[
     (
         "ls",
         &[
-            ("redismutex ls 'jobs:*'", "with the locks of other programs"),
+            ("redismutex ls 'jobs:*'", "include the locks of other programs"),
             ("redismutex ls --watch=5", "every five seconds"),
             (
                 "redismutex ls --json | jq -r 'select(.waiting > 3).key'",
-                "where more than three wait",
+                "the keys with more than three waiters",
             ),
         ],
     ),
-    ("inspect", &[("redismutex inspect deploy/production", "who has it, and who is next")]),
+    ("inspect", &[("redismutex inspect deploy/production", "show the holder and the waiters")]),
     (
         "wait",
         &[(
             "redismutex wait -w 10m deploy/production",
-            "let the deployment end, ten minutes at most",
+            "wait up to ten minutes for the deployment to end",
         )],
     ),
     (
         "release",
         &[(
             "redismutex release --force deploy/production",
-            "ask, and take it away from its holder",
+            "take the lock from its holder, after confirmation",
         )],
     ),
     (
         "doctor",
         &[
             ("redismutex doctor", "as the user in the URL"),
-            ("redismutex doctor 'app:*'", "for a user who may use no other keys"),
+            ("redismutex doctor 'app:*'", "for a user that is limited to these keys"),
         ],
     ),
-    ("top", &[("redismutex top 'jobs:*'", "with the locks of other programs")]),
+    ("top", &[("redismutex top 'jobs:*'", "include the locks of other programs")]),
     (
         "exporter",
         &[
@@ -101,17 +101,16 @@ const EXAMPLES: &[(&str, &[Example])] = &[
             ("redismutex exporter --listen 0.0.0.0:9797", "for a Prometheus on another host"),
         ],
     ),
-    ("local", &[("redismutex local status", "its URL, if it runs")]),
-    ("completions", &[("redismutex completions bash", "to be read by bash")]),
+    ("local", &[("redismutex local status", "print its URL if it is running")]),
+    ("completions", &[("redismutex completions bash", "print the script for bash")]),
     ("man", &[("redismutex man run", "the page of `run`")]),
 ];
 
-/// The examples of one command.
 pub(crate) fn of(command: &str) -> &'static [Example] {
     EXAMPLES.iter().find(|(name, _)| *name == command).map_or(&[], |(_, examples)| examples)
 }
 
-/// The same as `--help` prints them.
+/// Formats the examples for `--help`.
 pub(super) fn help(command: &str) -> String {
     let lines = of(command).iter().map(|(line, what)| format!("  {line}\n      {what}\n"));
     format!("Examples:\n{}", lines.collect::<String>())

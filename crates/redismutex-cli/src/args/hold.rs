@@ -7,9 +7,10 @@ use std::time::Duration;
 
 /// Take a lock for several steps of a shell script: eval "$(redismutex hold KEY)" || exit
 ///
-/// It sets REDISMUTEX_KEY, REDISMUTEX_VALUE, REDISMUTEX_FENCE and REDISMUTEX_EXPIRES_AT. The lock
-/// is renewed in the background and given back by `redismutex release KEY`, or when the shell
-/// ends. If it is lost, the shell gets TERM before the server can grant the lock to another.
+/// The output sets REDISMUTEX_KEY, REDISMUTEX_VALUE, REDISMUTEX_FENCE and REDISMUTEX_EXPIRES_AT.
+/// The lock is renewed in the background, and released by `redismutex release KEY` or when the
+/// shell exits. If the lock is lost, the shell gets TERM before the server can grant the lock to
+/// another client.
 #[derive(Args)]
 pub(crate) struct HoldArgs {
     /// The name of the lock.
@@ -17,24 +18,24 @@ pub(crate) struct HoldArgs {
     pub(crate) key: OsString,
     #[command(flatten)]
     pub(crate) busy: BusyArgs,
-    /// How long a grant lasts unless renewed. Unless set, it is never longer than `longest_lease`
-    /// in the URL.
+    /// How long the lease lasts unless renewed. The default is capped by `longest_lease` in the
+    /// URL.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
     /// Treat the lock as lost after this time.
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
     pub(crate) max_hold: Option<Duration>,
-    /// The process that the lock is for [default: the shell that evaluates the output]. 0: hold it
-    /// until it is released, whatever ends.
+    /// Hold the lock until this process exits [default: the shell that evaluates the output]. With
+    /// 0, hold the lock until it is released.
     #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(0..))]
     pub(crate) pid: Option<i32>,
     /// Print nothing about waiting or a busy lock.
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Also say when the lock was acquired, and after how long.
+    /// Also report when the lock was acquired, and how long that took.
     #[arg(short, long, conflicts_with = "quiet")]
     pub(crate) verbose: bool,
-    /// What others see as the holder, instead of host, process and `hold`.
+    /// The holder's name in `ls` and `inspect`, instead of host, PID and `hold`.
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
 

@@ -1,6 +1,4 @@
-//! The command line as its users type it.
-//!
-//! Knows names, values and help texts. Must not know what the commands do.
+//! The subcommands, their options and their help texts.
 
 mod cli;
 pub(crate) mod examples;
@@ -31,9 +29,9 @@ pub(crate) enum Command {
     Run(Box<RunArgs>),
     /// Run a command on one host at a time, and take over when that host fails.
     ///
-    /// Start it on every host. One host runs the command, the others wait in line. Where the lock
-    /// is lost or the server is away, the command is ended and the host waits in line again. It is
-    /// over when the command ends by itself.
+    /// Start it on every host. One host runs the command, the others wait in line. If the lock is
+    /// lost or the server is unreachable, the command is terminated and the host waits in line
+    /// again. `lead` exits when the command exits by itself.
     #[command(
         override_usage = "redismutex lead [OPTIONS] KEY [--] CMD [ARGS]...\n       redismutex lead [OPTIONS] KEY -c STR"
     )]
@@ -59,8 +57,8 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// A warning about a key or pattern with invisible characters at an end, as CRLF in a `.env`
-    /// file leaves them: it names another lock than it seems to.
+    /// Warns of a key or pattern that begins or ends with an invisible character, such as the CR
+    /// from a `.env` file with CRLF. Such a key names a different lock than it appears to.
     pub(crate) fn key_warning(&self) -> Option<String> {
         let key = match self {
             Self::Run(args) | Self::Lead(args) => &args.key,
@@ -102,8 +100,9 @@ impl Command {
 /// List the locks: holder, time held, time left on the lease, number of waiters.
 #[derive(Args)]
 pub(crate) struct LsArgs {
-    /// List the keys that match this pattern (`*`, `?`, `[a-z]`), locks of other programs included:
-    /// every string among them may be a lock. Without it: the locks that redismutex granted.
+    /// List the keys that match this pattern (`*`, `?`, `[a-z]`). Every matching string key counts
+    /// as a lock, so locks of other programs are included [default: the locks that redismutex
+    /// granted]
     pub(crate) pattern: Option<OsString>,
     /// One JSON object per line.
     #[arg(long)]
@@ -121,14 +120,14 @@ pub(crate) struct InspectArgs {
     /// The name of the lock.
     #[arg(value_parser = key_parser())]
     pub(crate) key: OsString,
-    /// As one JSON object.
+    /// Print one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
     pub(crate) server: ServerArgs,
 }
 
-/// Wait until nobody holds the lock, without taking it.
+/// Wait until the lock is free, without taking it.
 #[derive(Args)]
 pub(crate) struct WaitArgs {
     /// The name of the lock.
@@ -137,7 +136,7 @@ pub(crate) struct WaitArgs {
     /// Give up after this time [default: wait for as long as it takes]
     #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
-    /// Exit with this code if it is still held then.
+    /// Exit with this code if the lock is still held after the timeout.
     #[arg(short = 'E', long, value_name = "N", default_value_t = exit::BUSY)]
     pub(crate) conflict_exit_code: u8,
     /// Show nothing while waiting.
@@ -149,34 +148,33 @@ pub(crate) struct WaitArgs {
 
 /// Release a lock: your own from `hold`, or in an emergency that of any holder.
 ///
-/// Without options, it releases the lock of KEY that `hold` took for this shell.
+/// Without options, releases the lock on KEY that `hold` took for this shell.
 ///
-/// With --force, the holder goes on until its next renewal. It is better to end the process that
-/// `inspect` names: then it releases the lock itself.
+/// With --force, the holder keeps working until its next renewal. Prefer to terminate the process
+/// that `inspect` shows, which then releases the lock itself.
 #[derive(Args)]
 #[command(group = ArgGroup::new("whose").args(["value", "force"]))]
 pub(crate) struct ReleaseArgs {
     /// The name of the lock.
     #[arg(value_parser = key_parser())]
     pub(crate) key: OsString,
-    /// Release it although another program holds it.
+    /// Release the lock even if another program holds it.
     #[arg(long)]
     pub(crate) force: bool,
     /// Release the lock with this owner token, which `hold` set as REDISMUTEX_VALUE.
     #[arg(long, value_name = "TOKEN")]
     pub(crate) value: Option<String>,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long)]
     pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) server: ServerArgs,
 }
 
-/// Check whether locks work here: permissions, messages, and the settings of the server.
+/// Check whether locks work here: permissions, Pub/Sub and server settings.
 #[derive(Args)]
 pub(crate) struct DoctorArgs {
-    /// What your keys look like, as in 'app:*'. Without it: as the ACL of this user says, if it may
-    /// read that.
+    /// The pattern of your keys, like 'app:*' [default: from this user's ACL, if readable]
     pub(crate) pattern: Option<OsString>,
     /// One JSON object per line.
     #[arg(long)]
@@ -190,31 +188,31 @@ pub(crate) struct DoctorArgs {
 #[cfg(feature = "top")]
 #[derive(Args)]
 pub(crate) struct TopArgs {
-    /// As for `ls`.
+    /// A key pattern, as for `ls`.
     pub(crate) pattern: Option<OsString>,
-    /// Look again after this time.
+    /// The time between refreshes.
     #[arg(short, long, value_name = "SECS", default_value = "0.5", value_parser = positive_span)]
     pub(crate) delay: Duration,
     #[command(flatten)]
     pub(crate) server: ServerArgs,
 }
 
-/// Serve metrics to Prometheus: locks held, waiters and waiting times, by the beginning of the key.
+/// Serve metrics to Prometheus: locks held, waiters and waiting times, by key prefix.
 #[derive(Args)]
 pub(crate) struct ExporterArgs {
-    /// As for `ls`.
+    /// A key pattern, as for `ls`.
     pub(crate) pattern: Option<OsString>,
-    /// Where to answer at /metrics.
+    /// The address on which to serve /metrics.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9797", value_parser = listen_address)]
     pub(crate) listen: SocketAddr,
-    /// Look again after this time. What happens in between is not counted.
+    /// The time between scans. Changes between two scans are not counted.
     #[arg(short, long, value_name = "SECS", default_value = "1", value_parser = positive_span)]
     pub(crate) delay: Duration,
     #[command(flatten)]
     pub(crate) server: ServerArgs,
 }
 
-/// Print the keys of the locks that were taken lately, for completions.
+/// Print the keys of recently granted locks, for shell completion.
 #[derive(Args)]
 pub(crate) struct KeysArgs {
     #[command(flatten)]
@@ -226,18 +224,18 @@ pub(crate) struct KeysArgs {
 pub(crate) struct LocalArgs {
     #[arg(value_enum)]
     pub(crate) action: LocalAction,
-    /// Stop it also where locks are held, and do not ask.
+    /// Stop the server without confirmation, even if locks are held.
     #[arg(long)]
     pub(crate) force: bool,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub(crate) enum LocalAction {
-    /// Start it, unless it runs, and print its URL.
+    /// Start the server if necessary, and print its URL.
     Start,
-    /// Stop it; its locks are gone. Asks first where any is held.
+    /// Stop the server and discard its locks. Asks first if a lock is held.
     Stop,
-    /// Print its URL if it runs; exit code 1 if it does not.
+    /// Print the server's URL, or exit with 1 if it is not running.
     Status,
 }
 
@@ -248,7 +246,7 @@ pub(crate) struct CompletionsArgs {
     pub(crate) shell: clap_complete::Shell,
 }
 
-/// Print the man page, of the whole or of one command.
+/// Print the man page of redismutex or of one command.
 #[derive(Args)]
 pub(crate) struct ManArgs {
     /// The command whose page to print.
@@ -267,7 +265,7 @@ pub(crate) struct PicturesArgs {
 
 fn key_parser() -> impl TypedValueParser<Value = OsString> {
     OsStringValueParser::new().try_map(|key| match UrlSummary::parse(&key.to_string_lossy()) {
-        _ if key.is_empty() => Err("name the thing to be locked"),
+        _ if key.is_empty() => Err("the key must not be empty"),
         // `ls` would show the password to everybody.
         Ok(url) if url.has_password => Err("this is a server's URL: put it into REDISMUTEX_URL"),
         _ => Ok(key),

@@ -9,11 +9,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Run a command once in each period, on one of many hosts.
 ///
-/// The server's clock decides, whatever those of the hosts say. Start it on every host, by cron or
-/// a timer, at any time within the period: the first runs the command, the others end with 0 at
-/// once. A host that dies has had its turn. Runs never overlap: one that takes longer than its
-/// period delays the next. The command finds in REDISMUTEX_DUE_AT when its run was due, as Unix
-/// time: the same on every host.
+/// Periods follow the server's clock, not the hosts' clocks. Start it on every host, by cron or a
+/// timer, at any time within the period: the first host runs the command, the others exit with 0 at
+/// once. A run counts even if its host dies. Runs never overlap: a run that outlasts its period
+/// delays the next. REDISMUTEX_DUE_AT gives the command the Unix time at which its run was due,
+/// which is the same on every host.
 ///
 /// The other options are those of `run`.
 #[derive(Args)]
@@ -36,16 +36,16 @@ pub(crate) struct OnceArgs {
     /// --repeat --cron skips times before its own start]
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
     pub(crate) max_late: Option<Duration>,
-    /// When the command fails or its host dies, let this many more hosts try it in the same period.
-    /// They wait for its end.
+    /// If the command fails or its host dies, let this many more hosts try in the same period.
+    /// These hosts wait for the current run to end.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) retry: u32,
     /// With --repeat, how long this host waits before it tries a failed run again [default: 10s, or
     /// less so that the tries fit into the period]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires_all = ["repeat", "retry"])]
     pub(crate) retry_delay: Option<Duration>,
-    /// Stay, and run the command in each period: where there is no cron, as in a container. Ends by
-    /// a signal.
+    /// Keep running until a signal arrives, and run the command in each period. For hosts without
+    /// cron, such as containers.
     #[arg(long, conflicts_with_all = ["nonblock", "wait"])]
     pub(crate) repeat: bool,
     #[command(flatten)]
@@ -53,7 +53,6 @@ pub(crate) struct OnceArgs {
 }
 
 impl OnceArgs {
-    /// When runs are due.
     pub(crate) fn schedule(&self) -> Result<Schedule, Failure> {
         let schedule = match (&self.cron, self.every) {
             (Some(line), _) => Schedule::cron(line),
@@ -66,7 +65,8 @@ impl OnceArgs {
             if let Some(late) = self.max_late {
                 schedule = schedule.max_late(late)?;
             }
-            // A 30th of February is never due. Our clock is good enough to tell.
+            // Rejects dates that never come, such as 30 February. The local clock suffices for
+            // that.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             schedule.due_at(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))?;
             Ok(schedule)
@@ -75,7 +75,7 @@ impl OnceArgs {
         Ok(schedule.retries(self.retry))
     }
 
-    /// `--tz`, or else the `CRON_TZ` of the crontab that started us, unless the line has a zone.
+    /// `--tz`, or else the inherited `CRON_TZ` unless the cron line names a zone.
     fn zone(&self) -> Option<String> {
         let inherits = self.cron.as_ref().is_some_and(|line| !line.contains("TZ="));
         let inherited = std::env::var("CRON_TZ").ok().filter(|zone| inherits && !zone.is_empty());

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 /// Acquire a lock, run a command, release the lock.
 ///
-/// The command has our standard input, output and terminal; signals are passed on to it. It finds
-/// REDISMUTEX_KEY, REDISMUTEX_VALUE (the owner token), REDISMUTEX_FENCE (the fencing token: hand it
-/// to the store you write to) and REDISMUTEX_EXPIRES_AT (unix time; later, once renewed) in its
-/// environment.
+/// The command inherits standard input, output and the terminal, and signals are forwarded to it.
+/// Its environment has REDISMUTEX_KEY, REDISMUTEX_VALUE (the owner token), REDISMUTEX_FENCE (the
+/// fencing token: pass it to the store you write to) and REDISMUTEX_EXPIRES_AT (the Unix time at
+/// which the lease ends unless renewed).
 ///
-/// The lock is held until the command ends. What it leaves in the background runs on without the
-/// lock.
+/// The lock is held until the command exits. Background processes that outlive the command run
+/// without the lock.
 #[derive(Args)]
 #[command(
     after_help = exit::table(),
@@ -28,23 +28,23 @@ pub(crate) struct RunArgs {
     /// The command and its arguments, passed on untouched.
     #[arg(value_name = "CMD", trailing_var_arg = true, required_unless_present = "shell_command")]
     pub(crate) command: Vec<OsString>,
-    /// Run this by /bin/sh instead.
+    /// Run this string with /bin/sh instead.
     #[arg(short = 'c', long = "command", value_name = "STR", conflicts_with = "command")]
     pub(crate) shell_command: Option<OsString>,
 
     #[command(flatten)]
     pub(crate) busy: BusyArgs,
-    /// Exit with 0 and say nothing if the lock is busy.
+    /// Exit with 0 and print nothing if the lock is busy.
     #[arg(long, conflicts_with = "conflict_exit_code")]
     pub(crate) quiet_busy: bool,
 
-    /// How long a grant lasts unless renewed: if this machine dies, the lock is free after this
-    /// time. An outage of the server that is longer loses the lock. Unless set, it is never longer
-    /// than `longest_lease` in the URL.
+    /// How long the lease lasts unless renewed: if this machine dies, the lock is free after this
+    /// time. A longer server outage loses the lock. The default is capped by `longest_lease` in the
+    /// URL.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_span)]
     pub(crate) expiry: Duration,
-    /// Keep the lock for at least this time, also after a fast command, so that hosts whose clocks
-    /// differ do not each run the same job. Where servers can fail over: `longest_lease` at most.
+    /// Keep the lock for at least this time, even after a fast command, so that hosts whose clocks
+    /// differ do not each run the same job. At most `longest_lease` if the servers can fail over.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) min_hold: Option<Duration>,
     /// Treat the lock as lost after this time, even if it could be renewed.
@@ -53,41 +53,41 @@ pub(crate) struct RunArgs {
     /// What to do to the command when the lock is lost.
     #[arg(long, value_enum, default_value_t = OnLost::Term)]
     pub(crate) on_lost: OnLost,
-    /// Follow the TERM by a KILL after this time. What the command leaves behind when a signal has
-    /// ended it is killed after this time, too.
+    /// Send KILL this long after TERM. If a signal ends the command, its remaining child processes
+    /// are also killed after this time.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     pub(crate) kill_after: Duration,
 
-    /// Have /bin/sh run this when the command begins. Nothing waits for it.
+    /// Run this with /bin/sh in the background when the command starts.
     #[arg(long, value_name = "STR", help_heading = "Hooks")]
     pub(crate) on_start: Option<OsString>,
-    /// Have /bin/sh run this when the command has ended with 0 and the lock is given back.
+    /// Run this with /bin/sh after the command has exited with 0 and the lock is released.
     #[arg(long, value_name = "STR", help_heading = "Hooks")]
     pub(crate) on_success: Option<OsString>,
-    /// The same where it has ended otherwise, cannot be started, or the lock was lost.
-    /// REDISMUTEX_EXIT_CODE tells how.
+    /// Run this with /bin/sh if the command fails or cannot be started, or the lock is lost. The
+    /// exit code is in REDISMUTEX_EXIT_CODE.
     #[arg(long, value_name = "STR", help_heading = "Hooks")]
     pub(crate) on_failure: Option<OsString>,
 
-    /// Give the hook for the end what the command has printed, as standard input: the last 10 kB.
-    /// The command prints into a pipe then, not on the terminal.
+    /// Pass the last 10 kB of the command's output to --on-success or --on-failure as standard
+    /// input. The command then writes to a pipe instead of the terminal.
     #[arg(long, help_heading = "Hooks")]
     pub(crate) hook_output: bool,
 
-    /// Print nothing about waiting, a busy lock or a run that another host had.
+    /// Print nothing about waiting, a busy lock or a run that another host took.
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Also say when the lock was acquired, after how long, how the command ended, and when the
-    /// lock was released.
+    /// Also report when the lock was acquired, how long that took, how the command ended, and when
+    /// the lock was released.
     #[arg(short, long, conflicts_with = "quiet")]
     pub(crate) verbose: bool,
-    /// Say what happens as JSON objects, one per line, on standard error.
+    /// Write events as JSON objects, one per line, to standard error.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Write what happens as JSON objects, one per line, to this file descriptor.
+    /// Write events as JSON objects, one per line, to this file descriptor.
     #[arg(long, value_name = "FD")]
     pub(crate) status_fd: Option<u32>,
-    /// What others see as the holder, instead of host, process and the command's name.
+    /// The holder's name in `ls` and `inspect`, instead of host, PID and the command's name.
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
 
@@ -102,7 +102,7 @@ pub(crate) enum OnLost {
     Term,
     /// KILL at once.
     Kill,
-    /// Print a warning and let it run; the exit code is its own.
+    /// Print a warning, let the command run, and exit with its exit code.
     Warn,
 }
 

@@ -1,4 +1,4 @@
-//! Which server: the options that every command has.
+//! The options that select the server, shared by all subcommands.
 
 use clap::Args;
 use std::path::PathBuf;
@@ -6,26 +6,26 @@ use std::path::PathBuf;
 #[derive(Args, Clone, Default)]
 #[command(next_help_heading = "Server")]
 pub(crate) struct ServerArgs {
-    /// The server; else the variable REDISMUTEX_URL, else REDIS_URL. redis://, rediss:// (TLS),
-    /// redis+unix://, redis+sentinel://HOST,HOST/SERVICE/0, redis+cluster://HOST,HOST. Given
-    /// several times, a majority of these independent servers decides. One with a password is
-    /// refused here, where anybody could read it with ps: put it into the variable.
+    /// The server [default: REDISMUTEX_URL, else REDIS_URL]. redis://, rediss:// (TLS),
+    /// redis+unix://, redis+sentinel://HOST,HOST/SERVICE/0, redis+cluster://HOST,HOST. If repeated,
+    /// a lock needs a majority of these independent servers. A URL with a password is refused,
+    /// because ps would show it: use the variable.
     #[arg(long)]
     pub(crate) url: Vec<String>,
-    /// A private server, shared by all programs of this user on this machine, started if need be.
-    /// The variables do not count then.
+    /// Use a private server, shared by this user's programs on this machine and started on demand.
+    /// REDISMUTEX_URL and REDIS_URL are ignored.
     #[arg(long, conflicts_with_all = ["url", "password_file", "ca_file", "cert_file"])]
     pub(crate) local: bool,
     /// Read the password from this file at every connection.
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
-    /// Trust the authorities in this PEM file instead of those of the system.
+    /// Trust the certificate authorities in this PEM file instead of the system's.
     #[arg(long, value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
-    /// Our own certificate chain, for servers that ask for one.
+    /// The client certificate chain, for servers that require one.
     #[arg(long, value_name = "FILE", requires = "key_file")]
     pub(crate) cert_file: Option<PathBuf>,
-    /// The key of our own certificate.
+    /// The private key of the client certificate.
     #[arg(long, value_name = "FILE", requires = "cert_file")]
     pub(crate) key_file: Option<PathBuf>,
 }
@@ -37,7 +37,7 @@ impl ServerArgs {
         files.into_iter().flatten().map(PathBuf::as_path)
     }
 
-    /// Takes from `before` what is not said here.
+    /// Fills unset options from `before`, the options given before the subcommand.
     pub(super) fn fill_from(&mut self, before: Self) {
         let Self { url, local, password_file, ca_file, cert_file, key_file } = before;
         if self.url.is_empty() {

@@ -27,7 +27,7 @@ const LONGEST_REQUEST: u64 = 256;
 #[derive(Default)]
 pub(super) struct WatchedShells {
     pub(super) shells: Vec<Shell>,
-    /// `None` once the holder has ended in order.
+    /// `None` once the holder has exited normally.
     pub(super) backup: Option<Backup>,
     /// A shell has evaluated the output.
     pub(super) is_attached: bool,
@@ -36,7 +36,7 @@ pub(super) struct WatchedShells {
 }
 
 impl WatchedShells {
-    /// Tells the backup of a change to `shells`.
+    /// Sends the current `shells` to the backup.
     pub(super) fn back_up(&mut self) {
         if let Some(backup) = &mut self.backup {
             backup.watch(&self.shells);
@@ -70,7 +70,7 @@ fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()>
     // Any user can connect to an abstract socket.
     (token.trim_end() == std::env::var(VALUE).ok()?).then_some(())?;
     let peer = peer(stream)?;
-    // The parent of an orphan is init, and a loss ends all that the shell has started.
+    // Rejects init, the parent of an orphan: a loss terminates all descendants of the shell.
     let session = |pid| getsid(Some(Pid::from_raw(pid))).ok();
     let parent = Process::parent_of(peer).filter(|it| *it > 0 && session(*it) == session(peer))?;
     let shell = Shell::of(parent)?;
@@ -104,7 +104,7 @@ pub(super) fn attach() -> Result<(), Failure> {
     Err(Failure::new(
         LOST,
         "this shell does not hold the lock: it was lost or released before the output of `hold` \
-         was evaluated. Evaluate it at once and on the same host, or say `hold --pid $$`",
+         was evaluated. Evaluate it at once and on the same host, or use `hold --pid $$`",
     ))
 }
 

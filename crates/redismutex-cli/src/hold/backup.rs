@@ -1,12 +1,12 @@
-//! A child of the holder that ends the shells if the holder is killed.
+//! A child of the holder that terminates the shells if the holder is killed.
 //!
-//! The guardian keeps the lock until all children of a killed command have ended, so the lock is
+//! The guardian keeps the lock until all children of a killed command have exited, so the lock is
 //! not released while the shells work.
 
 use super::shell::{Shell, terminate_all};
 use crate::env::HOLD_FOR;
 use crate::exit::Failure;
-use crate::identity::ourselves;
+use crate::identity::current_exe;
 use crate::signals::Signals;
 use std::io::{self, Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
@@ -20,8 +20,8 @@ pub(super) struct Backup(Child);
 impl Backup {
     /// Returns once the backup catches signals.
     pub(super) fn start() -> Result<Self, Failure> {
-        let mut command = Command::new(ourselves()?);
-        // `Steps` takes no process with `HOLD_FOR` for a step.
+        let mut command = Command::new(current_exe()?);
+        // `Steps` ignores processes that have `HOLD_FOR` set.
         command.arg(BACKUP).env(HOLD_FOR, "");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         child.stdout.as_mut().map(|out| out.read_exact(&mut [0])).transpose()?;
@@ -31,7 +31,7 @@ impl Backup {
     /// Replaces the shells that the backup would end.
     pub(super) fn watch(&mut self, shells: &[Shell]) {
         let pids: Vec<_> = shells.iter().map(|it| it.process.pid().to_string()).collect();
-        // The holder works without a backup that was killed.
+        // The holder carries on if the backup was killed.
         let _ = self.0.stdin.as_mut().map(|pipe| writeln!(pipe, "{}", pids.join(" ")));
     }
 }

@@ -1,5 +1,5 @@
-//! The command of the run in the background: tells the variables, watches over the shell, and tells
-//! it of a loss.
+//! The holder: the command of the background run. It prints the variables, watches the shell, and
+//! terminates the shell if the lock is lost.
 
 use super::attach::{self, ATTACH, WatchedShells};
 use super::backup::{self, BACKUP, Backup};
@@ -16,26 +16,24 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const VARIABLES: [&str; 5] = [env::KEY, VALUE, env::FENCE, env::EXPIRES_AT, env::HELD];
-/// The processes that keep the locks of a shell, as `TOKEN:PID`: for `release`, where the system
-/// does not list processes.
+/// The holders of a shell's locks, as `TOKEN:PID`. `release` needs them on systems without /proc.
 pub(super) const HOLDERS: &str = "REDISMUTEX_HOLDERS";
 /// How long the lock waits for a shell to attach, if the parent of `hold` has ended.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Does its work if this process was started as a holder, as its backup, or to attach to one;
-/// `None`: it was not.
+/// Runs the hidden subcommand for a holder, a backup or an attach. `None` for any other command.
 pub(crate) fn step() -> Option<u8> {
-    let mut words = std::env::args_os().skip(1);
-    let subcommand = words.next()?;
+    let mut args = std::env::args_os().skip(1);
+    let subcommand = args.next()?;
     let outcome = if subcommand == ATTACH {
         attach::attach()
     } else if subcommand == BACKUP {
         backup::run()
     } else if subcommand == HOLDER {
-        let shell: i32 = words.next()?.to_str()?.parse().ok()?;
+        let shell: i32 = args.next()?.to_str()?.parse().ok()?;
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_name(super::HOLDER_NAME);
         let watched = Arc::default();
-        let outcome = hold(shell, words.next().is_some_and(|word| word == ATTACH), &watched);
+        let outcome = hold(shell, args.next().is_some_and(|arg| arg == ATTACH), &watched);
         // The thread that accepts shells keeps `watched` from being dropped.
         attach::lock(&watched).backup = None;
         outcome
@@ -97,7 +95,7 @@ fn hold(
     }
 }
 
-/// Those that the shell knew before, and this one.
+/// The inherited value of `HOLDERS`, with this holder appended.
 fn holders() -> OsString {
     let mut all = std::env::var_os(HOLDERS).unwrap_or_default();
     all.push(" ");

@@ -1,8 +1,7 @@
 //! `redismutex hold`: a lock over several steps of a shell script.
 //!
-//! The lock is that of an ordinary run, started in the background, whose command is the holder: it
-//! tells the variables, and then watches over the shell. Knows how the three find each other. Must
-//! not know how a lock is kept.
+//! `hold` starts an ordinary `run` in the background, with the holder process as its command. The
+//! holder prints the variables, which `hold` relays to the shell, and exits when the shell exits.
 
 mod attach;
 mod backup;
@@ -17,7 +16,7 @@ pub(crate) use holder::step as holder_step;
 use crate::args::{HoldArgs, OnLost, RunArgs};
 use crate::env::{HOLD_FOR, is_background_hold};
 use crate::exit::{self, Failure, OTHER};
-use crate::identity::ourselves;
+use crate::identity::current_exe;
 use crate::process::{Process, has_procfs};
 use crate::run;
 use crate::signals::Signals;
@@ -31,21 +30,21 @@ use std::path::Path;
 use std::process::{ChildStdout, Stdio};
 use std::time::Duration;
 
-/// Begins that of the holder.
+/// The hidden subcommand of the holder.
 const HOLDER: &str = "__holder";
-/// What `ps` shows, and what `release --value` looks for.
+/// The holder's process name, by which `release` finds it.
 const HOLDER_NAME: &std::ffi::CStr = c"lock-holder";
-/// Asks the holder to give the lock back.
+/// Asks the holder to release the lock.
 const RELEASE_SIGNAL: Signal = Signal::SIGUSR1;
-/// Ends the holder's output. It is the one byte that no key on a command line contains.
+/// Terminates the holder's output. A key from a command line cannot contain NUL.
 const END_MARK: u8 = 0;
 /// When the lock is lost, KILL follows TERM after this time.
 const KILL_AFTER: Duration = Duration::from_secs(5);
-/// The holder sees to that, and tells why: it may take this much longer.
+/// Extra time for the holder to kill the shell and print the reason, before it is killed itself.
 const HOLDER_MARGIN: Duration = Duration::from_secs(5);
-const WHICH_SHELL: &str = "this system does not say which shell this is: say `hold --pid $$`";
+const WHICH_SHELL: &str = "cannot find the calling shell without /proc: use `hold --pid $$`";
 
-/// Prints variables for the shell, once the lock is held; otherwise what makes its `eval` fail.
+/// Prints the variables once the lock is held, or else a command that makes `eval` fail.
 pub(crate) fn hold(args: &HoldArgs) -> Result<u8, Failure> {
     let held = start(args);
     let code = held.as_ref().map_or_else(|failure| failure.code, |code| *code);
@@ -61,12 +60,12 @@ pub(crate) fn fail(code: u8) {
     let _ = writeln!(io::stdout(), "/bin/sh -c 'exit {code}'");
 }
 
-/// Starts the run, and prints what the holder says.
+/// Starts the background run and relays the holder's output.
 fn start(args: &HoldArgs) -> Result<u8, Failure> {
     if let Some(shell) = std::env::var_os(HOLD_FOR) {
         #[cfg(target_os = "linux")]
         crate::local::close_inherited(&args.server.files().collect::<Vec<_>>());
-        let mut command = vec![ourselves()?.into(), HOLDER.into(), shell];
+        let mut command = vec![current_exe()?.into(), HOLDER.into(), shell];
         command.extend(args.pid.is_none().then(|| attach::ATTACH.into()));
         return Ok(run::run(&as_run(args, command)));
     }
@@ -81,22 +80,23 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     }
     let shell = args.pid.unwrap_or_else(shell::caller);
     check(shell, args.pid.is_some())?;
-    let mut command = std::process::Command::new(ourselves()?);
+    let mut command = std::process::Command::new(current_exe()?);
     command.args(std::env::args_os().skip(1)).env(HOLD_FOR, shell.to_string());
-    // A key of the terminal is for the shell; when that ends, the lock is given back.
+    // A separate process group keeps Ctrl-C from the run. The shell's exit releases the lock.
     command.process_group(0).stdout(Stdio::piped());
-    // Handed on, not inherited: who waits for the end of our output would wait for the end of the
-    // lock. After our end, the holder reads it.
+    // Standard error is relayed: if it were inherited, a caller that reads it to EOF would block
+    // until the lock is released. After this process exits, the holder reads the pipe.
     let (mut errors, theirs) = io::pipe()?;
     command.stdin(errors.try_clone()?).stderr(theirs);
     let signals = Signals::catch()?;
     let mut run = command.spawn()?;
-    // It keeps an end of the pipe open.
+    // `command` still owns the write end of the pipe.
     drop(command);
     let relay = std::thread::spawn(move || io::copy(&mut errors, &mut io::stderr()));
     let mut output = match read_output(run.stdout.take(), &signals)? {
         Ok(output) => output,
-        // As from `timeout`. Dying without output would make `eval` succeed without the lock.
+        // A signal, as from `timeout`. Dying without output would make `eval` succeed without the
+        // lock.
         Err(signal) => {
             let _ = kill(Pid::from_raw(run.id().cast_signed()), RELEASE_SIGNAL);
             return Ok(exit::of_signal(signal));
@@ -105,16 +105,16 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     let is_held = output.pop() == Some(END_MARK);
     if is_held {
         if let Err(error) = io::stdout().write_all(&output) {
-            // Nobody knows of the lock.
+            // The shell will never learn that it holds the lock.
             let _ = kill(Pid::from_raw(run.id().cast_signed()), RELEASE_SIGNAL);
             run.wait()?;
             return Err(error.into());
         }
         if io::stdout().is_terminal() {
-            // Read by a person and by no `eval`.
+            // The output went to a terminal instead of `eval`.
             let _ = writeln!(
                 io::stderr(),
-                "redismutex: the lock is held, but the shell has not read these lines. Give it back\n  \
+                "redismutex: the lock is held, but the shell has not read these lines. Release it with\n  \
                  redismutex release KEY --value REDISMUTEX_VALUE\n\
                  and write\n  \
                  eval \"$(redismutex hold KEY)\" || exit"
@@ -139,7 +139,7 @@ fn read_output(out: Option<ChildStdout>, signals: &Signals) -> io::Result<Result
     });
     loop {
         signals.wait(Some(&done), None);
-        if let Some(signal) = signals.ending() {
+        if let Some(signal) = signals.first_pending() {
             return Ok(Err(signal));
         }
         if reader.is_finished() {
@@ -149,11 +149,11 @@ fn read_output(out: Option<ChildStdout>, signals: &Signals) -> io::Result<Result
     }
 }
 
-/// Refuses a process whose end would be the end of the whole system: if the lock is lost, all that
-/// the process has started is ended. The parent of what systemd starts, or of what has lost its
-/// shell, is the first process of the system or of the user, and has a session of its own. The
-/// shell that is the first process of a container shares its session with us. What `docker exec`
-/// starts has no parent that we could see.
+/// Refuses to watch init, because a loss terminates all descendants of the watched process.
+///
+/// A systemd service or an orphan has init (or the user's service manager) as its parent, which is
+/// in another session. A shell that is PID 1 of a container is in the same session, and is
+/// accepted. Under `docker exec` the parent is not visible.
 fn check(shell: i32, is_named: bool) -> Result<(), Failure> {
     let session = |pid| getsid(Some(Pid::from_raw(pid))).ok();
     let is_ours = shell > 0 && session(shell) == session(0);
@@ -161,8 +161,10 @@ fn check(shell: i32, is_named: bool) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(match is_named {
-        true => "--pid 1 is the whole system: say 0 to hold the lock until it is released",
-        false => "no shell runs this: say --pid PID, or --pid 0 to hold it until it is released",
+        true => "--pid 1 is the whole system: use --pid 0 to hold the lock until it is released",
+        false => {
+            "no shell runs this command: use --pid PID, or --pid 0 to hold the lock until it is released"
+        }
     }))
 }
 

@@ -1,4 +1,4 @@
-//! `redismutex release KEY [--value TOKEN]`: gives a lock back that this user holds.
+//! `redismutex release KEY [--value TOKEN]`: releases a lock that this user holds.
 
 use super::holder::HOLDERS;
 use super::{HOLDER_NAME, RELEASE_SIGNAL};
@@ -13,11 +13,11 @@ use std::io;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// How long the holder may take: its server answers within this time, or not at all.
+/// How long to wait for the holder to release. Longer than its timeout for the server.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-const NO_ANSWER: &str = "the holder does not give the lock back";
+const NO_ANSWER: &str = "the background process of `hold` did not release the lock in time";
 const OTHER_TOKEN: &str = "--value: this shell holds the lock, but with another token. Each `hold` \
                            sets REDISMUTEX_VALUE anew: leave --value out";
 
@@ -26,14 +26,14 @@ pub(crate) fn check_held() -> Result<(), Failure> {
     match std::env::var_os(HELD) {
         Some(_) => Ok(()),
         None => Err(Failure::usage(
-            "this shell holds no lock from `hold`: name the owner token with --value TOKEN, or say \
+            "this shell holds no lock from `hold`: name the owner token with --value TOKEN, or use \
              --force to release the lock of any holder",
         )),
     }
 }
 
-/// Asks the local holder of `value`, or of one of this shell's tokens, to release the lock. The
-/// holder knows its server, so none is needed here. Returns `false` if there is no such holder.
+/// Asks the local holder of `value`, or of one of this shell's tokens, to release the lock. Needs
+/// no server URL. Returns `false` if there is no such holder.
 pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Failure> {
     let held = std::env::var(HELD).unwrap_or_default();
     let holder = match value {
@@ -43,14 +43,14 @@ pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Fai
     let Some(holder) = holder else { return Ok(false) };
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
-        // The holder's standard input is the standard error of the background run, and ends when
-        // that has released the lock and exited.
+        // The holder's standard input is the background run's standard error. It reaches EOF when
+        // the run has released the lock and exited.
         let errors = fs::File::open(format!("/proc/{holder}/fd/0"));
         let _ = kill(holder, RELEASE_SIGNAL);
         sender.send(errors.and_then(io::read_to_string))
     });
     let output = receiver.recv_timeout(HOLDER_TIMEOUT);
-    // An error: the holder has ended meanwhile, and the server knows the rest.
+    // On an error the holder has already exited, so the caller asks the server.
     let Ok(output) = output.map_err(|_| Failure::new(UNAVAILABLE, NO_ANSWER))? else {
         return Ok(false);
     };
@@ -64,7 +64,7 @@ pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Fai
     Ok(true)
 }
 
-/// Gives back the lock of `key` that `hold` took for this shell.
+/// Releases the lock on `key` that `hold` took for this shell.
 pub(crate) fn release_own(mutex: &RedisMutex, key: &[u8]) -> Result<u8, Failure> {
     let Some(value) = own_token(mutex, key)? else {
         return Err(Failure::new(
@@ -75,8 +75,8 @@ pub(crate) fn release_own(mutex: &RedisMutex, key: &[u8]) -> Result<u8, Failure>
     release(mutex, key, &value)
 }
 
-/// The owner token of the lock, if a `hold` of this shell has it. That of an enclosing `run` does
-/// not count: its command would lose the lock.
+/// The lock's owner token, if a `hold` of this shell has the lock. The token of an enclosing `run`
+/// is ignored, because its command would lose the lock.
 fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
     let held = std::env::var(HELD).unwrap_or_default();
     let is_own = |value: &String| {
@@ -86,18 +86,18 @@ fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
     Ok(mutex.holder(key)?.map(|holder| holder.value).filter(is_own))
 }
 
-/// Has the holder give it back, so that it does not take that for a loss. One of another machine,
-/// or that has ended, is not asked.
+/// Releases through the holder in `HOLDERS`, which would see a direct release as a loss. Releases
+/// directly if the holder is on another machine or has exited.
 pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8, Failure> {
     let is_held = || mutex.holder(key).map(|it| it.is_some_and(|holder| holder.value == value));
-    // Its number may be another's once the lock is lost.
+    // Once the lock is lost, the PID may have been reused.
     let holder = holder_from_env(value).filter(|_| is_held().unwrap_or(false));
     let Some(holder) = holder else {
-        // It is empty where the shell has lost the variable.
+        // `value` is empty if the shell has lost the variable.
         return match !value.is_empty() && release_of(mutex, key, value)? {
             true => Ok(0),
             false if own_token(mutex, key)?.is_some() => Err(Failure::new(LOST, OTHER_TOKEN)),
-            false => Err(Failure::new(LOST, "--value: nobody holds the lock with this token")),
+            false => Err(Failure::new(LOST, "--value: the lock is not held with this token")),
         };
     };
     let _ = kill(holder, RELEASE_SIGNAL);
@@ -120,14 +120,14 @@ pub(crate) fn release_of(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<
     }
 }
 
-/// The process that holds the lock with this owner token, as the shell knows it.
+/// Looks up the holder of this owner token in `HOLDERS`.
 fn holder_from_env(value: &str) -> Option<Pid> {
     let holders = std::env::var(HOLDERS).ok()?;
     let pid = holders.split(' ').find_map(|it| it.strip_prefix(value)?.strip_prefix(':'));
     pid?.parse().ok().map(Pid::from_raw)
 }
 
-/// The process that holds the lock of this key with this owner token, as the system knows it.
+/// Searches /proc for the holder of this key and owner token.
 fn find(key: &[u8], value: &str) -> Option<Pid> {
     let wanted =
         [[b"REDISMUTEX_KEY=", key].concat(), [b"REDISMUTEX_VALUE=", value.as_bytes()].concat()];

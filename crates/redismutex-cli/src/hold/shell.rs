@@ -12,13 +12,11 @@ use std::os::unix::process::parent_id;
 use std::sync::{OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
-/// How often to look whether the shell has ended.
 pub(super) const SHELL_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a further step may work without the lock.
+/// How long a new step may run without the lock before it is terminated.
 const STEP_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long the run may take to find out why the lock was lost.
+/// How long to wait for the background run to report why the lock was lost.
 const REASON_TIMEOUT: Duration = Duration::from_secs(2);
-/// The reason if the run gives none.
 const NO_REASON: &str = "redismutex: the lock was lost: a background process of `hold` was killed \
                          or stopped, or the server does not answer\n";
 
@@ -34,12 +32,12 @@ impl Shell {
     }
 }
 
-/// A shell that was killed was at a step, and that works on.
+/// Also true while the current step of a killed shell is still running.
 pub(super) fn is_running(shell: &Shell) -> bool {
     shell.process.is_alive() || shell.steps.as_ref().is_some_and(|steps| steps.left().is_alive())
 }
 
-/// The lock is lost: ends the work of all shells at the same time.
+/// Terminates all shells and their steps in parallel, after the lock is lost.
 pub(super) fn terminate_all(shells: &[Shell]) {
     // A subshell ends with the shell that started it, and must not get TERM twice.
     let is_nested = |shell: &&Shell| {
@@ -50,7 +48,9 @@ pub(super) fn terminate_all(shells: &[Shell]) {
     let outermost: Vec<&Shell> = shells.iter().filter(|shell| !is_nested(shell)).collect();
     let end = |shell: &Shell| match &shell.steps {
         _ if shell.process.is_alive() => terminate(shell.process),
-        Some(steps) => steps.left().end(KILL_AFTER, |processes| processes.grow(None), |_| {}),
+        Some(steps) => {
+            steps.left().end(KILL_AFTER, |processes| processes.add_new_descendants(None), |_| {})
+        }
         None => {}
     };
     std::thread::scope(|scope| {
@@ -60,21 +60,20 @@ pub(super) fn terminate_all(shells: &[Shell]) {
     });
 }
 
-/// The lock is lost: the shell has to end, and the step that it is at, which a shell would wait
-/// for.
+/// Terminates the shell and its current step, which the shell would otherwise wait for.
 fn terminate(shell: Process) {
-    // Opened now: it is not to be found when the shell has ended.
+    // Opened first, because the path disappears when the shell exits.
     let errors = OpenOptions::new().append(true).open(format!("/proc/{}/fd/2", shell.pid()));
     let reason = std::thread::spawn(move || forward_reason(errors?));
     let ours = getpgrp();
-    // The first process of a container is the parent of ours, too.
-    let steps = |processes: &mut ProcessSet| processes.grow(Some(ours));
+    // Excludes this process group, which also descends from the shell if the shell is PID 1.
+    let steps = |processes: &mut ProcessSet| processes.add_new_descendants(Some(ours));
     let mut work = ProcessSet::of(Some(shell));
     if is_immune_to_sigterm(shell) {
-        // It goes on to its next step, until it has no more.
+        // The shell survives, so each step that it starts is terminated in turn.
         let kill_at = Instant::now() + KILL_AFTER;
         while shell.is_alive() {
-            work.end_joined(steps);
+            work.terminate_new(steps);
             if Instant::now() >= kill_at {
                 work.signal(SIGKILL);
             }
@@ -83,7 +82,8 @@ fn terminate(shell: Process) {
         return;
     }
     if is_interactive(shell) {
-        // A person reads why, and goes on without the lock. Only what runs has to end.
+        // An interactive shell shows the reason and stays open. Only its running jobs are
+        // terminated.
         steps(&mut work);
         work.remove(shell);
     }
@@ -98,9 +98,10 @@ fn terminate(shell: Process) {
     }
 }
 
-/// Hands on what the run says of the loss: our standard input is its standard error.
+/// Copies the reason for the loss to a shell. Standard input is the background run's standard
+/// error.
 fn forward_reason(mut errors: fs::File) -> io::Result<()> {
-    // Every shell is told the same line.
+    // Every shell gets the same line.
     static LINE: OnceLock<String> = OnceLock::new();
     let line = LINE.get_or_init(|| {
         let (sender, receiver) = mpsc::channel();
@@ -113,14 +114,14 @@ fn forward_reason(mut errors: fs::File) -> io::Result<()> {
     errors.write_all(line.as_bytes())
 }
 
-/// The system keeps signals from the first process of a container, unless it catches them.
+/// The kernel delivers a signal to PID 1 only if that process has a handler for it.
 fn is_immune_to_sigterm(shell: Process) -> bool {
     shell.pid() == 1 && mask_of("1", "SigCgt:") >> (SIGTERM - 1) & 1 == 0 && !is_interactive(shell)
 }
 
-/// The process that called `hold`. `$(…)` runs us in a copy of a shell that ends at once: it has
-/// the same command line, and our output. A copy for `( … )` has another output, and takes the lock
-/// for itself.
+/// The PID of the shell that called `hold`. Skips the short-lived subshell of `$(…)`, which has its
+/// parent's command line and this process's standard output. The subshell of `( … )` has a
+/// different output, and holds the lock itself.
 pub(super) fn caller() -> i32 {
     let line = |pid: i32| fs::read(format!("/proc/{pid}/cmdline")).ok();
     let output = |pid: i32| fs::read_link(format!("/proc/{pid}/fd/1")).ok();

@@ -1,7 +1,5 @@
-//! The steps of a shell that has ended before them: one that is killed leaves the step that it was
-//! at running.
-//!
-//! Knows by what to tell them from other processes. Must not know what comes of them.
+//! Finds the steps of a shell, meaning its foreground commands. A killed shell leaves its current
+//! step running.
 
 use super::HOLDER_NAME;
 use crate::env::{HOLD_FOR, VALUE};
@@ -12,13 +10,13 @@ use nix::unistd::{Pid, getsid};
 use std::fs;
 use std::os::unix::ffi::OsStringExt as _;
 
-/// What the steps of a shell have in common.
+/// The properties that identify the steps of one shell.
 pub(super) struct Steps {
     session: Pid,
-    /// The owner token: programs find it in their environment.
+    /// The owner token, which steps inherit in their environment.
     token: Vec<u8>,
-    /// Where the shell's stack begins: the same in its copies, as for `( … )`, and by chance in
-    /// no other process.
+    /// The start address of the shell's stack. Subshells share it, and ASLR makes it differ in
+    /// other processes.
     stack: Option<String>,
     shell: BackgroundMarks,
     /// The child that the shell was waiting for at the last poll. It is a step whatever its
@@ -26,18 +24,19 @@ pub(super) struct Steps {
     foreground: Option<Process>,
 }
 
-/// What a shell does to a process that it starts with `&`.
+/// A shell starts `&` jobs with SIGINT ignored and with /dev/null as standard input.
 struct BackgroundMarks {
     ignores_sigint: bool,
     has_no_input: bool,
 }
 
 impl Steps {
-    /// To be called while the shell runs. `None`: a prompt, whose jobs are nobody's steps.
+    /// Call while the shell is running. `None` for an interactive shell, whose jobs are not steps.
     pub(super) fn of(shell: Process) -> Option<Self> {
         let session = getsid(Some(Pid::from_raw(shell.pid()))).ok()?;
         let token = std::env::var_os(VALUE).filter(|token| !token.is_empty())?.into_vec();
-        // A shell that is itself a copy has siblings, which may wait for this very lock.
+        // A subshell shares its stack address with its siblings, which may be waiting for this
+        // lock.
         let is_own = |it: &Process| Process::parent_of(it.pid()) == Some(shell.pid());
         let is_copy = |it: &Process| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
@@ -67,8 +66,8 @@ impl Steps {
         }
     }
 
-    /// Those that still run. What was started with `&` is not among them, as far as that shows: it
-    /// is meant to stay.
+    /// The steps that are still running. Recognisable `&` jobs are excluded: they may outlive the
+    /// shell.
     pub(super) fn left(&self) -> ProcessSet {
         let is_other_step = |it: &Process| Some(*it) != self.foreground && self.is_step(*it);
         ProcessSet::of(of_session(self.session).filter(is_other_step).chain(self.foreground))
@@ -79,7 +78,7 @@ impl Steps {
         (is_copy || self.has_token(process)) && !self.is_in_background(process)
     }
 
-    /// Whether it has the token, and is not itself there to keep a lock.
+    /// Whether the process has the owner token in its environment, and is not part of redismutex.
     fn has_token(&self, process: Process) -> bool {
         let read = |what| fs::read(format!("/proc/{}/{what}", process.pid())).unwrap_or_default();
         let environment = read("environ");
@@ -107,17 +106,17 @@ impl BackgroundMarks {
     }
 }
 
-/// Where the stack of a process begins. `None`: the system does not tell.
+/// The `startstack` field of /proc/PID/stat, if readable.
 fn stack(process: Process) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", process.pid())).ok()?;
     let (_, rest) = stat.rsplit_once(") ")?;
     rest.split(' ').nth(25).filter(|at| *at != "0").map(str::to_owned)
 }
 
-/// Whether a person types commands to this shell: it has no script, and reads from a terminal.
+/// Whether the shell has no script argument and reads from a terminal.
 pub(super) fn is_interactive(shell: Process) -> bool {
     let line = fs::read(format!("/proc/{}/cmdline", shell.pid())).unwrap_or_default();
     let input = fs::read_link(format!("/proc/{}/fd/0", shell.pid())).unwrap_or_default();
-    let mut words = line.split(|byte| *byte == 0).filter(|word| !word.is_empty()).skip(1);
-    words.all(|word| word.starts_with(b"-")) && input.starts_with("/dev/pts")
+    let mut args = line.split(|byte| *byte == 0).filter(|arg| !arg.is_empty()).skip(1);
+    args.all(|arg| arg.starts_with(b"-")) && input.starts_with("/dev/pts")
 }

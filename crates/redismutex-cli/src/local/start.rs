@@ -1,7 +1,7 @@
 //! The launcher of the private server: a hidden subcommand that detaches, spawns it and exits.
 
 use crate::exit::{Failure, UNAVAILABLE};
-use crate::identity::ourselves;
+use crate::identity::current_exe;
 use redismutex::unstable::local::Launch;
 use std::io;
 use std::path::Path;
@@ -18,7 +18,7 @@ pub(super) fn launch(launch: &Launch<'_>) -> io::Result<bool> {
         command.status().map(|status| status.success())
     };
     let Some((wrapper, arguments)) = launch.wrapper.split_first() else {
-        return run(&mut Command::new(ourselves().map_err(|it| io::Error::other(it.message))?));
+        return run(&mut Command::new(current_exe().map_err(|it| io::Error::other(it.message))?));
     };
     // Not `/proc/self/exe`, which would be the wrapper.
     let wrapped = |exe| run(Command::new(wrapper).args(arguments).arg(exe));

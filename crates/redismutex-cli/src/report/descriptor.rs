@@ -6,14 +6,13 @@ use rustix::io::Errno;
 use std::fs::File;
 use std::io::{self, Write};
 
-/// What writes to it.
 pub(super) fn open(fd: u32) -> Result<Box<dyn Write + Send>, Failure> {
     match fd {
         1 => return Ok(Box::new(io::stdout())),
         2 => return Ok(Box::new(io::stderr())),
         _ => {}
     }
-    // A container may forbid a process to ask for its own descriptor.
+    // A container may forbid `pidfd_getfd`.
     let file = duplicate(fd).or_else(|_| by_name(fd)).and_then(|file| {
         let can_write = fcntl_getfl(&file)?.intersects(OFlags::WRONLY | OFlags::RDWR);
         if can_write { Ok(file) } else { Err(Errno::BADF) }
@@ -24,7 +23,7 @@ pub(super) fn open(fd: u32) -> Result<Box<dyn Write + Send>, Failure> {
     }
 }
 
-/// Whatever it is: a file, a pipe, a socket.
+/// Works for files, pipes and sockets.
 #[cfg(target_os = "linux")]
 fn duplicate(fd: u32) -> Result<File, Errno> {
     use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
@@ -38,7 +37,7 @@ fn duplicate(_fd: u32) -> Result<File, Errno> {
     Err(Errno::NOSYS)
 }
 
-/// A file or a pipe. To open a pipe that nobody reads must not hold us up.
+/// Reopens a file or a pipe. `NONBLOCK` keeps `open` from hanging on a pipe without a reader.
 fn by_name(fd: u32) -> Result<File, Errno> {
     use rustix::fs::{Mode, open};
     let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CLOEXEC | OFlags::NONBLOCK;

@@ -13,7 +13,6 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::time::{Duration, SystemTime};
 
-/// Something worth saying.
 pub(crate) enum Event<'a> {
     Acquired {
         guard: &'a Guard,
@@ -24,7 +23,7 @@ pub(crate) enum Event<'a> {
         holder: Option<String>,
         quiet: bool,
     },
-    /// The run that is due had its turn, here or elsewhere.
+    /// The run that is due has already been started, on this host or another.
     HadTurn {
         key: &'a OsStr,
         last: &'a LastRun,
@@ -38,7 +37,7 @@ pub(crate) enum Event<'a> {
         next: SystemTime,
         quiet: bool,
     },
-    /// A run of `once --repeat`.
+    /// A run of `once --repeat` failed.
     RunFailed {
         key: &'a OsStr,
         exit_code: u8,
@@ -51,15 +50,15 @@ pub(crate) enum Event<'a> {
     },
     Lost {
         on_lost: OnLost,
-        told: bool,
+        was_signalled: bool,
         reason: LossReason,
     },
-    /// Before the command began.
-    TooLate {
+    /// The lock was lost before the command started.
+    LostBeforeStart {
         reason: LossReason,
     },
-    /// After the command ended.
-    LostLate {
+    /// The loss was noticed only after the command had exited.
+    LostBeforeExit {
         reason: LossReason,
     },
     Refused {
@@ -74,8 +73,8 @@ pub(crate) enum Event<'a> {
     NotReleased {
         message: &'a str,
     },
-    /// How the run of a period went.
-    NotNoted {
+    /// The exit code of a scheduled run could not be stored on the server.
+    NotRecorded {
         message: &'a str,
     },
     Failed {
@@ -87,7 +86,7 @@ pub(crate) enum Event<'a> {
 }
 
 impl Event<'_> {
-    /// For people: only what they would not expect.
+    /// The message printed by default. Routine events have none.
     pub(super) fn sentence(&self) -> Option<String> {
         match self {
             Self::Busy { key, holder, quiet: false } => {
@@ -108,21 +107,21 @@ impl Event<'_> {
                 Some(format!("{key}: the run failed with exit code {exit_code}"))
             }
             Self::Warning { message } => Some(format!("warning: {message}")),
-            Self::Lost { on_lost, told, reason } => {
+            Self::Lost { on_lost, was_signalled, reason } => {
                 let done = match on_lost {
-                    _ if !told => {
+                    _ if !was_signalled => {
                         "the command runs on: it is another user's process, and only that user can end it"
                     }
-                    OnLost::Term => "the command was told to end",
+                    OnLost::Term => "the command was sent SIGTERM",
                     OnLost::Kill => "the command was killed",
                     OnLost::Warn => "the command runs on without it",
                 };
                 Some(format!("the lock was lost: {}: {done}", reason.sentence()))
             }
-            Self::TooLate { reason } => {
+            Self::LostBeforeStart { reason } => {
                 Some(format!("the lock was lost before the command began: {}", reason.sentence()))
             }
-            Self::LostLate { reason } => {
+            Self::LostBeforeExit { reason } => {
                 Some(format!("the lock was lost before the command ended: {}", reason.sentence()))
             }
             Self::Refused { number } => Some(format!(
@@ -132,7 +131,7 @@ impl Event<'_> {
             Self::NotReleased { message } => {
                 Some(format!("not released: the lock is free when its lease ends: {message}"))
             }
-            Self::NotNoted { message } => Some(format!(
+            Self::NotRecorded { message } => Some(format!(
                 "the server does not know how the run ended, so others may treat it as failed: {message}"
             )),
             Self::Failed { message } => Some((*message).to_owned()),
@@ -140,7 +139,7 @@ impl Event<'_> {
         }
     }
 
-    /// For people who want to know it all.
+    /// The message printed with `--verbose`.
     pub(super) fn detail(&self) -> Option<String> {
         match self {
             Self::Acquired { guard, waited } => {
@@ -202,9 +201,9 @@ impl Event<'_> {
             Self::RunFailed { .. } => Value::Null,
             Self::Warning { message } => json!({"event": "warning", "message": message}),
             Self::Interrupted { number } => json!({"event": "interrupted", "signal": number}),
-            Self::Lost { reason, .. } | Self::TooLate { reason } | Self::LostLate { reason } => {
-                reason.json()
-            }
+            Self::Lost { reason, .. }
+            | Self::LostBeforeStart { reason }
+            | Self::LostBeforeExit { reason } => reason.json(),
             Self::Refused { number } => json!({"event": "refused", "signal": number}),
             Self::Exited { status } => {
                 json!({"event": "exited", "code": status.code(), "signal": status.signal()})
@@ -213,28 +212,26 @@ impl Event<'_> {
             Self::NotReleased { message } => {
                 json!({"event": "release_failed", "message": message})
             }
-            Self::NotNoted { message } => json!({"event": "note_failed", "message": message}),
+            Self::NotRecorded { message } => json!({"event": "note_failed", "message": message}),
             Self::Failed { message } => json!({"event": "failed", "message": message}),
             Self::Done { exit_code } => json!({"event": "done", "exit_code": exit_code}),
         }
     }
 }
 
-/// Why a lock was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LossReason {
     /// `--max-hold` is over.
     MaxHold(Duration),
-    /// The server says that it is not ours: somebody deleted it, or took it.
+    /// The key was deleted, or belongs to the named holder now.
     Taken(Option<String>),
-    /// Nobody renewed it: we were stopped, or the machine slept.
+    /// This process was stopped, or the machine slept, so the lease was not renewed.
     Stopped,
-    /// The server did not renew it, and this is what it says.
+    /// Renewal failed, with this error if there was one.
     NotRenewed(Option<String>),
 }
 
 impl LossReason {
-    /// What a program is told.
     fn name(&self) -> &'static str {
         match self {
             Self::MaxHold(_) => "max_hold",
@@ -244,7 +241,6 @@ impl LossReason {
         }
     }
 
-    /// What a person is told.
     fn sentence(&self) -> String {
         match self {
             Self::MaxHold(most) => {

@@ -1,4 +1,4 @@
-//! What all JSON objects of the program have in common.
+//! Helpers for all JSON output.
 
 use crate::text::steers_a_terminal;
 use base64::Engine as _;
@@ -6,12 +6,12 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use std::time::{Duration, SystemTime};
 
-/// The name of a lock, which need not be text.
+/// A lock's key, which may be any bytes.
 #[derive(Serialize)]
 pub(crate) struct Key {
-    /// With a substitute for what is no UTF-8.
+    /// Invalid UTF-8 is replaced by U+FFFD.
     pub(super) key: String,
-    /// The exact bytes, where they are no UTF-8.
+    /// The exact bytes, if they are not valid UTF-8.
     pub(super) key_base64: Option<String>,
 }
 
@@ -23,8 +23,8 @@ impl Key {
     }
 }
 
-/// The same JSON where a terminal may show it: what would steer that stands in strings only, and
-/// there an escape means the same.
+/// Escapes the characters that could control a terminal. They occur only inside JSON strings, so
+/// the value does not change.
 pub(crate) fn escape_controls(json: &str) -> String {
     let mut escape_controls = String::with_capacity(json.len());
     for character in json.chars() {

@@ -1,4 +1,4 @@
-//! The last run of a period, in words and for programs.
+//! The last run of a `once` key, as text and as JSON.
 
 use super::json::unix_ms;
 use crate::text;
@@ -6,13 +6,13 @@ use redismutex::LastRun;
 use serde::Serialize;
 use std::time::Duration;
 
-/// As programs read it. Times are Unix times by the server's clock.
+/// Times are Unix times by the server's clock.
 #[derive(Serialize)]
 pub(crate) struct LastRunJson {
     label: Option<String>,
     due_time_ms: u64,
     started_time_ms: u64,
-    /// How long it took.
+    /// The duration of the run.
     ran_ms: Option<u64>,
     exit_code: Option<u8>,
     tries: u32,
@@ -37,15 +37,15 @@ impl LastRunJson {
 pub(crate) fn sentence(run: &LastRun) -> String {
     let ended = match (took(run), run.exit_code) {
         (Some(took), Some(code)) => format!("for {}, exit code {code}", text::span(took)),
-        _ => without_end(run).to_owned(),
+        _ => unfinished_state(run).to_owned(),
     };
     let tries = if run.tries > 1 { format!(", {} tries", run.tries) } else { String::new() };
     format!("{}, {ended}{tries}", host(run))
 }
 
-/// What the host said of itself.
+/// The label of the host that started the run.
 pub(crate) fn host(run: &LastRun) -> String {
-    run.label.as_deref().map_or_else(|| "somebody".to_owned(), text::clean)
+    run.label.as_deref().map_or_else(|| "an unlabelled host".to_owned(), text::clean)
 }
 
 /// How long the run took, if it has ended.
@@ -53,7 +53,7 @@ pub(crate) fn took(run: &LastRun) -> Option<Duration> {
     Some(run.ended?.duration_since(run.started).unwrap_or_default())
 }
 
-/// What stands in place of an exit code.
-pub(crate) fn without_end(run: &LastRun) -> &'static str {
+/// The text shown for a run that has no exit code.
+pub(crate) fn unfinished_state(run: &LastRun) -> &'static str {
     if run.is_running { "still running" } else { "died" }
 }

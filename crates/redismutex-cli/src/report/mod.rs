@@ -1,7 +1,7 @@
-//! Reports a run or a wait: sentences for people, JSON for programs.
+//! Reports a run or a wait, as text and as JSON.
 //!
-//! The only writer of standard error and of the status descriptor, so that messages do not break
-//! the status line of a wait. Writes no owner tokens and no passwords.
+//! This is the only writer of standard error and of the status descriptor, so that messages do not
+//! break the status line. It writes no owner tokens and no passwords.
 
 mod descriptor;
 mod event;
@@ -22,12 +22,11 @@ use std::time::{Duration, Instant};
 use wait_status::WaitStatus;
 use writer::BackgroundWriter;
 
-/// In a log, the same holder is worth a new line this often.
+/// Without a terminal, an unchanged status is logged again at this interval.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a reader may keep us from starting the command, whose output comes after the line of
-/// the wait.
+/// How long a slow reader may delay the command, whose output must follow the erased status line.
 const WRITE_TIMEOUT_AT_START: Duration = Duration::from_millis(100);
-/// How long a reader may keep us from ending. The lock is free by then.
+/// How long a slow reader may delay the exit. The lock is released by then.
 const WRITE_TIMEOUT_AT_END: Duration = Duration::from_secs(1);
 
 /// Prints a warning before there is a [`Report`].
@@ -46,14 +45,14 @@ struct State {
     errors: BackgroundWriter,
     status: Option<BackgroundWriter>,
     is_interactive: bool,
-    /// The moving line is on the screen.
+    /// The status line is on the screen.
     drawn: bool,
-    /// What the last line was about, and when.
+    /// The last status that was logged, without its times, and when it was logged.
     last_status: Option<(String, Instant)>,
     is_waiting: bool,
 }
 
-/// Where it is said. Clones say it in the same place.
+/// A shared handle to standard error and the status descriptor.
 #[derive(Clone)]
 pub(crate) struct Report(Arc<Mutex<State>>);
 
@@ -81,12 +80,12 @@ impl Report {
         }
     }
 
-    /// Waits until all of it is said, or nobody has read for a while.
+    /// Waits until all output is written, or the write times out.
     pub(crate) fn finish(&self) {
         self.state().finish();
     }
 
-    /// Shows the line of a wait; `false` once the wait is over.
+    /// Shows the status line. Returns `false` once the wait is over.
     pub(crate) fn waiting(&self, line: &WaitStatus) -> bool {
         let mut state = self.state();
         if state.is_waiting {
@@ -95,7 +94,7 @@ impl Report {
         state.is_waiting
     }
 
-    /// Takes the line away.
+    /// Erases the status line for good.
     pub(crate) fn end_waiting(&self) {
         let mut state = self.state();
         state.is_waiting = false;
@@ -133,7 +132,7 @@ impl State {
         }
         if self.is_interactive {
             self.drawn = true;
-            // Cut at the edge, not wrapped: a line that wrapped could not be taken back.
+            // Turns auto-wrap off, because `\r` cannot erase a wrapped line.
             let text = line.text(columns());
             self.errors.emit(format!("\r\x1b[?7l\x1b[2m{text}\x1b[0m\x1b[K\x1b[?7h"));
         } else if is_new && !self.json {
@@ -141,9 +140,9 @@ impl State {
         }
     }
 
-    /// Programs are last_status whether or not a person looks on.
+    /// Emits the JSON event `waiting`, whether or not a status line is shown.
     fn emit_waiting(&mut self, line: &WaitStatus) {
-        // They may be last_status on the very terminal.
+        // The status descriptor may be the same terminal.
         self.erase();
         let WaitStatus { holder, place, waiting, error_text, .. } = line;
         self.emit_json(&json!({
@@ -155,7 +154,7 @@ impl State {
         }));
     }
 
-    /// Returns whether there was a line.
+    /// Returns whether a status line was on the screen.
     fn erase(&mut self) -> bool {
         let drawn = std::mem::take(&mut self.drawn);
         if drawn {

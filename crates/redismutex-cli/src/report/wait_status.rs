@@ -1,4 +1,4 @@
-//! The line that tells who holds the lock while we wait, for how long, and when it is our turn.
+//! The status line of a wait: the holder, how long the lock has been held, and the queue position.
 
 use super::Report;
 use crate::text;
@@ -6,23 +6,22 @@ use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Inspection};
 use std::time::Duration;
 
-/// How often the line is renewed.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What starts to keep the line up to date, until the report says that the wait is over. In a
-/// thread of its own: what waits must not be held up by what is told.
-pub(crate) fn starter(
+/// Returns a function that starts a thread, which updates the status line until the wait is over.
+/// The separate thread keeps slow output from delaying the wait.
+pub(crate) fn updater(
     mutex: &RedisMutex,
     key: &[u8],
     token: Option<String>,
     report: &Report,
 ) -> impl FnOnce() + 'static {
     let (mutex, key, report) = (mutex.clone(), key.to_vec(), report.clone());
-    let tell = move || {
+    let update = move || {
         let name = text::clean(&String::from_utf8_lossy(&key));
         loop {
-            let seen = mutex.inspect(&key);
-            let line = WaitStatus::of(&name, token.as_deref(), &seen);
+            let inspection = mutex.inspect(&key);
+            let line = WaitStatus::of(&name, token.as_deref(), &inspection);
             let line = line.with(mutex.wait_trouble(&key).map(|cause| cause.to_string()));
             if !report.waiting(&line) {
                 return;
@@ -30,49 +29,55 @@ pub(crate) fn starter(
             std::thread::sleep(UPDATE_INTERVAL);
         }
     };
-    // Without a thread there is no line; the wait goes on.
-    || drop(std::thread::Builder::new().name("wait line".into()).spawn(tell))
+    // If the thread cannot start, the wait continues without a status line.
+    || drop(std::thread::Builder::new().name("wait line".into()).spawn(update))
 }
 
-/// What is told of a wait.
 pub(crate) struct WaitStatus {
     /// The key.
     name: String,
-    /// Our turn, after a comma.
+    /// The queue position, with a leading comma.
     turn: String,
-    /// Who has it and for how long, after a colon.
+    /// The holder and the time held, or the reason for the delay.
     state: String,
     /// The line without its times: a log gets a new line when this changes.
     pub(crate) without_times: String,
     pub(crate) holder: Option<String>,
     pub(crate) place: Option<usize>,
     pub(crate) waiting: u64,
-    /// Why nobody gets it, or why nothing of that is known.
+    /// Why a free lock is not granted, or why the lock could not be inspected.
     pub(crate) error_text: Option<String>,
 }
 
 impl WaitStatus {
-    pub(crate) fn of(name: &str, token: Option<&str>, seen: &Result<Inspection, Error>) -> Self {
-        let seen = match seen {
-            Ok(seen) => seen,
+    pub(crate) fn of(
+        name: &str,
+        token: Option<&str>,
+        inspection: &Result<Inspection, Error>,
+    ) -> Self {
+        let inspection = match inspection {
+            Ok(inspection) => inspection,
             Err(error) => return Self::unknown(name, error),
         };
-        let place = token.and_then(|token| seen.waiters.iter().position(|it| it.value == token));
+        let place =
+            token.and_then(|token| inspection.waiters.iter().position(|it| it.value == token));
         let place = place.map(|ahead| ahead + 1);
-        let held =
-            seen.holder.as_ref().and_then(|it| seen.server_time.duration_since(it.since?).ok());
-        // The server names the first of a long line only.
-        let behind = token.map(|_| seen.waiters.len());
-        let turn = turn(place, behind, seen.waiting);
-        let mut line = Self::held(name, turn, held_by(seen), held);
-        if let (None, Some(left)) = (&seen.holder, seen.settles) {
+        let held = inspection
+            .holder
+            .as_ref()
+            .and_then(|it| inspection.server_time.duration_since(it.since?).ok());
+        // An inspection lists only the first waiters of a long queue.
+        let behind = token.map(|_| inspection.waiters.len());
+        let turn = turn(place, behind, inspection.waiting);
+        let mut line = Self::held(name, turn, held_by(inspection), held);
+        if let (None, Some(left)) = (&inspection.holder, inspection.settles) {
             (line.state, line.without_times) = (settling(left), "settling".to_owned());
             line.error_text = Some(line.state.clone());
         }
-        Self { place, waiting: seen.waiting, ..line }
+        Self { place, waiting: inspection.waiting, ..line }
     }
 
-    /// If nobody has the lock: why we do not get it either.
+    /// Shows the error that keeps this waiter from getting a free lock.
     fn with(self, refusal: Option<String>) -> Self {
         match refusal.filter(|_| self.holder.is_none() && self.error_text.is_none()) {
             Some(why) => Self {
@@ -85,11 +90,11 @@ impl WaitStatus {
         }
     }
 
-    /// The server does not tell, and why.
+    /// The status when the lock could not be inspected.
     pub(crate) fn unknown(name: &str, error: &Error) -> Self {
         let error_text = match error {
             Error::Unavailable { cause, .. } => cause.to_string(),
-            error => format!("who has it is not told: {error}"),
+            error => format!("the holder is unknown: {error}"),
         };
         let (name, state, without_times) =
             (name.to_owned(), error_text.clone(), error_text.clone());
@@ -97,7 +102,6 @@ impl WaitStatus {
         Self { name, turn, state, without_times, holder: None, place: None, waiting: 0, error_text }
     }
 
-    /// Held by `holder` for `held`.
     fn held(name: &str, turn: String, holder: Option<String>, held: Option<Duration>) -> Self {
         let held = held.map(|age| format!(" for {}", text::span(age))).unwrap_or_default();
         let state = match &holder {
@@ -109,7 +113,7 @@ impl WaitStatus {
         Self { name, turn, state, without_times, holder, place: None, waiting: 0, error_text: None }
     }
 
-    /// The line of the documentation's picture.
+    /// The status line in docs/images.
     #[cfg(feature = "pictures")]
     pub(crate) fn example() -> Self {
         let holder = Some("ci-runner-4:5127 deploy.sh".to_owned());
@@ -117,8 +121,8 @@ impl WaitStatus {
         Self::held("deploy/production", turn(Some(2), None, 3), holder, held)
     }
 
-    /// In at most this number of columns. Our turn is what people wait for: the key and the holder
-    /// give way.
+    /// Fits the line into `columns`. The key and the holder are truncated, as the position matters
+    /// most.
     pub(crate) fn text(&self, columns: usize) -> String {
         let whole = |name: &str, state: &str| format!("waiting for {name}{}: {state}", self.turn);
         let line = whole(&self.name, &self.state);
@@ -133,10 +137,10 @@ impl WaitStatus {
     }
 }
 
-/// As much of a key as tells it from others.
+/// A key is not truncated below this length, so that it stays recognisable.
 const SHORTEST_NAME: usize = 16;
 
-/// The first characters, and a sign that there were more.
+/// Truncates to `most` characters, with an ellipsis.
 fn cut(text: &str, most: usize) -> String {
     if text.chars().count() <= most {
         return text.to_owned();
@@ -156,15 +160,14 @@ fn turn(place: Option<usize>, behind: Option<usize>, waiting: u64) -> String {
     }
 }
 
-/// Why a lock that nobody holds is granted to nobody.
+/// The message for a server that grants no locks for `left` after a restart or a failover.
 pub(crate) fn settling(left: Duration) -> String {
     let left = text::span(left);
     format!("settling for {left} more: the server may have forgotten who holds its locks")
 }
 
-/// Who holds the lock, in a few words fit for a terminal.
-pub(crate) fn held_by(seen: &Inspection) -> Option<String> {
-    seen.holder.as_ref().map(text::holder_name)
+pub(crate) fn held_by(inspection: &Inspection) -> Option<String> {
+    inspection.holder.as_ref().map(text::holder_name)
 }
 
 #[cfg(test)]

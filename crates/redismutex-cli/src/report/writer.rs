@@ -6,24 +6,22 @@ use std::sync::mpsc::{SyncSender, channel, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-/// What waits to be read at most. What comes on top is dropped: a run says less than this in a
-/// week.
+/// Further lines are dropped. A run prints fewer than this in a week.
 const MAX_QUEUED_LINES: usize = 1024;
 
 enum Message {
     Text(String),
-    /// To be answered when all before it is written.
+    /// Acknowledged when all earlier messages are written.
     Flush(std::sync::mpsc::Sender<()>),
 }
 
 type Out = Box<dyn Write + Send>;
 
-/// A place to write to.
 pub(super) struct BackgroundWriter {
-    /// Until the first word.
+    /// Moves to the writer thread, which starts with the first message.
     out: Option<Out>,
     writer: Option<SyncSender<Message>>,
-    /// Nobody read for as long as we could wait before our end.
+    /// [`Self::finish`] has timed out, and does not wait again.
     has_timed_out: bool,
 }
 
@@ -41,7 +39,7 @@ impl BackgroundWriter {
         }
     }
 
-    /// Waits until all is written, but no longer than this. Returns whether it is.
+    /// Waits up to `timeout` for all queued text to be written. Returns whether it was.
     pub(super) fn wait(&self, timeout: Duration) -> bool {
         let (done, written) = channel();
         self.writer.as_ref().is_none_or(|writer| {
@@ -49,13 +47,13 @@ impl BackgroundWriter {
         })
     }
 
-    /// The same before our end, and once only.
+    /// Like [`Self::wait`], before the process exits.
     pub(super) fn finish(&mut self, timeout: Duration) {
         self.has_timed_out = self.has_timed_out || !self.wait(timeout);
     }
 }
 
-/// Without a thread nothing is said: that is the lesser evil beside a command without a watch.
+/// If the thread cannot start, output is dropped: a blocking write could stall the supervisor.
 fn start(mut out: Out) -> Option<SyncSender<Message>> {
     let (writer, messages) = sync_channel(MAX_QUEUED_LINES);
     let write = move || {

@@ -1,4 +1,4 @@
-//! Waiting for the lock: until it is ours, or busy for too long, or a signal ends the wait.
+//! Waits until the lock is acquired, the timeout passes, or a signal arrives.
 
 use super::interrupt::interrupting_signal;
 use super::periods::Periods;
@@ -16,14 +16,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// A wait shorter than this is not worth a word.
+/// The status line appears only after this time.
 pub(super) const MESSAGE_AFTER: Duration = Duration::from_secs(1);
 
-/// What came of the wait.
 #[allow(clippy::large_enum_variant, reason = "there is one in the whole run")]
 pub(crate) enum AcquireOutcome {
     Held(Lock),
-    /// The run that is due had its turn. The next one is due then, by the server's clock.
+    /// The run that is due has already been started. `next` is by the server's clock.
     HadTurn {
         next: SystemTime,
     },
@@ -34,7 +33,7 @@ pub(crate) enum AcquireOutcome {
 /// The lock under which the command runs.
 pub(crate) enum Lock {
     Plain(Guard),
-    /// For the run of a period.
+    /// The lock for a scheduled run of `once`.
     Turn(Turn),
 }
 
@@ -46,7 +45,7 @@ impl Lock {
         }
     }
 
-    /// Since when the run of a period is due.
+    /// When the scheduled run was due.
     pub(crate) fn due(&self) -> Option<SystemTime> {
         match self {
             Self::Plain(_) => None,
@@ -54,9 +53,9 @@ impl Lock {
         }
     }
 
-    /// Gives it back unused. The run of a period is another host's then.
+    /// Releases the lock unused, which leaves a scheduled run to another host.
     pub(crate) fn decline(self) {
-        // What is not given back is free when the lease ends.
+        // If the release fails, the lease expires.
         let _ = match self {
             Self::Plain(guard) => guard.release(),
             Self::Turn(turn) => turn.decline(),
@@ -71,10 +70,14 @@ impl Lock {
     }
 }
 
-/// The lock; or the run that had the turn, and when the next one is due.
+/// The lock, or else the run that was already started and the time of the next.
 type LockOrRun = Result<Lock, (LastRun, SystemTime)>;
 
-fn ask(mutex: &RedisMutex, key: &[u8], schedule: Option<&Schedule>) -> Result<LockOrRun, Error> {
+fn request(
+    mutex: &RedisMutex,
+    key: &[u8],
+    schedule: Option<&Schedule>,
+) -> Result<LockOrRun, Error> {
     let Some(schedule) = schedule else {
         return mutex.acquire(key).map(|guard| Ok(Lock::Plain(guard)));
     };
@@ -84,7 +87,7 @@ fn ask(mutex: &RedisMutex, key: &[u8], schedule: Option<&Schedule>) -> Result<Lo
     })
 }
 
-/// `periods`: only for the run that is due, and only if it had no turn.
+/// With `periods`, acquires the lock only if the run that is due has not been started yet.
 pub(crate) fn acquire(
     args: &RunArgs,
     periods: Option<&Periods<'_>>,
@@ -98,10 +101,10 @@ pub(crate) fn acquire(
     let (key, token) = (args.key.as_bytes(), identity::token());
     let started = Instant::now();
     let interrupted = Rc::new(Cell::new(None));
-    let look = {
+    let is_interrupted = {
         let (signals, interrupted) = (signals.clone(), interrupted.clone());
         let mut line =
-            (!args.quiet).then(|| wait_status::starter(mutex, key, token.clone(), report));
+            (!args.quiet).then(|| wait_status::updater(mutex, key, token.clone(), report));
         move || {
             interrupted.set(interrupting_signal(&signals));
             if let Some(start) = line.take_if(|_| started.elapsed() >= MESSAGE_AFTER) {
@@ -115,7 +118,7 @@ pub(crate) fn acquire(
         None => mutex.clone(),
     };
     let schedule = periods.map(Periods::schedule).transpose()?;
-    let outcome = interruptible(look, || ask(&own, key, schedule.as_ref()));
+    let outcome = interruptible(is_interrupted, || request(&own, key, schedule.as_ref()));
     report.end_waiting();
     match (outcome, interrupted.get()) {
         (Ok(Err((last, next))), _) => {
@@ -138,7 +141,7 @@ pub(crate) fn acquire(
             report.emit(&Event::Acquired { guard: lock.guard(), waited: started.elapsed() });
             Ok(AcquireOutcome::Held(lock))
         }
-        // Both at once: what was asked for last is to end.
+        // The grant and a signal arrived together. The signal wins.
         (Ok(Ok(lock)), Some(number)) => {
             lock.decline();
             report.emit(&Event::Interrupted { number });
@@ -156,8 +159,8 @@ pub(crate) fn acquire(
     }
 }
 
-/// Records the run that is due, and reports periods that went by since the one before. Returns
-/// whether it was recorded already.
+/// Records the run that is due, and warns of periods skipped since the previous run. Returns
+/// whether the run was already recorded.
 fn record(args: &RunArgs, periods: Option<&Periods<'_>>, due: SystemTime, report: &Report) -> bool {
     let Some(periods) = periods else { return false };
     let before = periods.record(due);
@@ -176,8 +179,8 @@ fn record(args: &RunArgs, periods: Option<&Periods<'_>>, due: SystemTime, report
 fn busy(args: &RunArgs, mutex: &RedisMutex, report: &Report) {
     let quiet = args.quiet || args.quiet_busy;
     let asked = !quiet || args.json || args.status_fd.is_some();
-    // Who has it is worth a look, not a failure.
-    let seen = asked.then(|| mutex.inspect(args.key.as_bytes()).ok()).flatten();
-    let holder = seen.as_ref().and_then(held_by);
+    // The holder's name is optional, so errors are ignored.
+    let inspection = asked.then(|| mutex.inspect(args.key.as_bytes()).ok()).flatten();
+    let holder = inspection.as_ref().and_then(held_by);
     report.emit(&Event::Busy { key: &args.key, holder, quiet });
 }

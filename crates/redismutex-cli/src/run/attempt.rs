@@ -21,7 +21,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-/// How long a server may take to be restarted, where the user sets no limit to the wait.
+/// How long to retry connecting if there is no `--wait`.
 const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Attempt<'a> {
     pub(super) args: &'a RunArgs,
@@ -165,9 +165,9 @@ impl<'a> Attempt<'a> {
     }
 }
 
-/// How long it is until then, by the server's clock.
+/// The time left until `then`, by the server's clock.
 fn until(then: SystemTime, args: &RunArgs, mutex: &RedisMutex) -> Duration {
-    let seen = mutex.inspect(args.key.as_bytes());
-    let now = seen.map_or_else(|_| SystemTime::now(), |seen| seen.server_time);
+    let inspection = mutex.inspect(args.key.as_bytes());
+    let now = inspection.map_or_else(|_| SystemTime::now(), |inspection| inspection.server_time);
     then.duration_since(now).unwrap_or_default()
 }

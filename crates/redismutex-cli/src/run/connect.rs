@@ -11,10 +11,9 @@ use redismutex::blocking::{Builder, RedisMutex};
 use std::ffi::OsStr;
 use std::time::{Duration, Instant};
 
-/// A server that cannot be reached is tried again after this time.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The builder of the mutex. Starts the private server of --local.
+/// Also starts the private server of `--local`.
 pub(super) fn builder(args: &RunArgs, program: &OsStr) -> Result<Builder, Failure> {
     let label = args.label.clone().unwrap_or_else(|| identity::label(program));
     let builder =
@@ -25,7 +24,7 @@ pub(super) fn builder(args: &RunArgs, program: &OsStr) -> Result<Builder, Failur
     })
 }
 
-/// Connects. The wait for the lock covers a server that is restarted just now.
+/// Retries transient errors for `timeout`. The time spent counts against the wait for the lock.
 pub(super) fn connect(
     args: &RunArgs,
     builder: &Builder,
@@ -54,8 +53,8 @@ pub(super) fn connect(
     }
 }
 
-/// Whether it may be over soon: a server that is restarted, or a password that was changed on the
-/// server and not yet in its file. Without a limit for the wait, a wrong password is told at once.
+/// A restarting server is transient. So is a password that changed on the server before its file
+/// did, but only with `--wait`: otherwise a wrong password is reported at once.
 fn is_transient(args: &RunArgs, error: &Error) -> bool {
     match error {
         Error::Unavailable { .. } => true,

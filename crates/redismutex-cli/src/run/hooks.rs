@@ -1,5 +1,4 @@
-//! What the user wants to be run beside the command: at its start, and when it has ended well or
-//! badly.
+//! Runs `--on-start`, `--on-success` and `--on-failure`.
 
 use super::guardian::OutputPipes;
 use super::interrupt::interrupting_signal;
@@ -20,33 +19,33 @@ use std::time::{Duration, Instant};
 /// A hook that hangs must not keep a job from ending forever.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The hooks of one run. Without the lock none of them runs, unless the command is missing.
+/// The hooks of one run. No hook runs unless the lock was acquired or the command is missing.
 pub(super) struct Hooks<'a> {
     args: &'a RunArgs,
-    has_begun: Cell<bool>,
-    /// What the command has printed, where the user wants it to be told.
+    has_started: Cell<bool>,
+    /// Set with `--hook-output`.
     captured: Option<OutputCapture>,
 }
 
 impl<'a> Hooks<'a> {
-    /// Also returns where the command is to print, if not where we do.
+    /// With `--hook-output`, also returns the pipes that the command must write to.
     pub(super) fn new(args: &'a RunArgs) -> io::Result<(Self, Option<OutputPipes>)> {
         let (captured, output) = args.hook_output.then(OutputCapture::start).transpose()?.unzip();
-        Ok((Self { args, has_begun: Cell::new(false), captured }, output))
+        Ok((Self { args, has_started: Cell::new(false), captured }, output))
     }
 
-    /// Runs beside the command and holds nothing up.
+    /// Starts `--on-start` in the background.
     pub(super) fn at_start(&self) {
-        self.has_begun.set(true);
+        self.has_started.set(true);
         if let Some(line) = &self.args.on_start {
             self.start(line, None, &[]);
         }
     }
 
-    /// Runs when the lock is given back. Its end is waited for, because a container ends with us:
-    /// until then, or until a signal comes, which ends the hook, too, and is returned.
+    /// Runs the end hook after the release, and waits for it because a container stops when this
+    /// process exits. A signal interrupts the wait, is forwarded to the hook, and is returned.
     pub(super) fn at_end(&self, code: u8, signals: &Signals) -> Option<i32> {
-        // In any case: our end would cut off what the command has printed.
+        // Even without a hook: exiting now would truncate the command's output.
         let captured = self.captured.as_ref().map_or(Ok(Vec::new()), |it| it.end(signals));
         let captured = match captured {
             Ok(captured) => captured,
@@ -55,7 +54,7 @@ impl<'a> Hooks<'a> {
         let line = if code == 0 { &self.args.on_success } else { &self.args.on_failure };
         let cannot_start = matches!(code, exit::NOT_EXECUTABLE | exit::NOT_FOUND);
         self.run(
-            line.as_ref().filter(|_| self.has_begun.get() || cannot_start)?,
+            line.as_ref().filter(|_| self.has_started.get() || cannot_start)?,
             code,
             &captured,
             signals,
@@ -77,7 +76,7 @@ impl<'a> Hooks<'a> {
             None => &Rc::new(Signals::catch_all()?),
         };
         let input = if args.hook_output { format!("{}\n", failure.message) } else { String::new() };
-        let hooks = Self { args, has_begun: Cell::new(false), captured: None };
+        let hooks = Self { args, has_started: Cell::new(false), captured: None };
         hooks.run(line, failure.code, input.as_bytes(), signals).map(exit::of_signal).ok_or(failure)
     }
 
@@ -85,7 +84,7 @@ impl<'a> Hooks<'a> {
         let mut hook = self.start(line, Some(code), input)?;
         let deadline = Instant::now() + HOOK_TIMEOUT;
         loop {
-            // First: it also hears of the end of the hook.
+            // Before `try_wait`, because this call consumes the hook's SIGCHLD.
             if let Some(number) = interrupting_signal(signals) {
                 ProcessSet::of(Process::of(hook.id().cast_signed())).signal_all(number);
                 return Some(number);
@@ -104,7 +103,7 @@ impl<'a> Hooks<'a> {
         }
     }
 
-    /// `input` is short enough for a pipe.
+    /// `input` must fit into the pipe's buffer.
     fn start(&self, line: &OsStr, code: Option<u8>, input: &[u8]) -> Option<Child> {
         let mut command = Command::new("/bin/sh");
         let stdin = if input.is_empty() { Stdio::null() } else { Stdio::piped() };
@@ -113,12 +112,12 @@ impl<'a> Hooks<'a> {
             command.env("REDISMUTEX_EXIT_CODE", code.to_string());
         }
         crate::server::withhold_password(&mut command);
-        // It is to hear signals, which we leave to one thread.
+        // The hook must not inherit this thread's blocked signals.
         let ours = SigSet::thread_get_mask();
         let _ = SigSet::empty().thread_set_mask();
         let mut hook = command.spawn().ok();
         let _ = ours.map(|mask| mask.thread_set_mask());
-        // It need not read it.
+        // The hook may ignore its input.
         let stdin = hook.as_mut().and_then(|hook| hook.stdin.take());
         let _ = stdin.map(|mut stdin| stdin.write_all(input));
         hook

@@ -1,11 +1,11 @@
-//! Signals while there is no command yet, or no more: they end a wait.
+//! Signal handling while no command is running: a signal interrupts the current wait.
 
 use crate::signals::{DefaultAction, Signals, default_action, suspend};
 use nix::libc::SIGCHLD;
 use rustix::process::{WaitOptions, wait};
 use std::time::{Duration, Instant};
 
-/// The signal that ends a wait, if one has come. One that stops a program stops us here.
+/// Returns the first pending signal that is fatal by default. A stop signal suspends this process.
 pub(super) fn interrupting_signal(signals: &Signals) -> Option<i32> {
     let mut interrupting_signal = None;
     for number in signals.pending() {
@@ -19,13 +19,13 @@ pub(super) fn interrupting_signal(signals: &Signals) -> Option<i32> {
     interrupting_signal
 }
 
-/// As the first process of a container, we get every child that lost its parents. Nobody else here
-/// asks about children: how the command ended, the guardian tells.
+/// Reaps all exited children, since PID 1 of a container adopts every orphan. No exit status is
+/// needed here: the guardian reports the command's.
 pub(super) fn reap() {
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }
 
-/// Returns the signal that ended it.
+/// Sleeps for `pause`, or returns the signal that interrupts the sleep.
 pub(super) fn sleep(signals: &Signals, pause: Duration) -> Option<i32> {
     let until = Instant::now() + pause;
     loop {

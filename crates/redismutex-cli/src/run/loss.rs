@@ -1,4 +1,4 @@
-//! Why a lock was lost.
+//! Decides how early to terminate the command, and diagnoses why a lock was lost.
 
 use super::guardian::BootInstant;
 use crate::args::{OnLost, RunArgs};
@@ -10,15 +10,15 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-/// How long the server may take to say who has the lock now.
+/// The timeout for asking the server for the new holder.
 const HOLDER_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The lease ends a little before `--max-hold` does.
 const MAX_HOLD_MARGIN: Duration = Duration::from_millis(100);
-/// The command is told before the end of the lease, by this part of it and no more than that.
+/// The margin is this fraction of the lease, up to `LONGEST_MARGIN`.
 const MARGIN_DIVISOR: u32 = 20;
 const LONGEST_MARGIN: Duration = Duration::from_secs(1);
 
-/// How to react to a loss, and what is known about it.
+/// The `--on-lost` options, and the data needed to explain a loss.
 pub(super) struct LossContext<'a> {
     pub(super) on_lost: OnLost,
     pub(super) kill_after: Duration,
@@ -33,7 +33,7 @@ impl<'a> LossContext<'a> {
         Self { on_lost, kill_after, args, mutex, held_since: Instant::now() }
     }
 
-    /// How long before the end of the lease the command is told.
+    /// How long before the end of the lease the command is signalled.
     pub(super) fn margin(&self) -> Duration {
         let longest = self.args.max_hold.unwrap_or(Duration::MAX).min(self.args.expiry);
         // The TERM of `hold` passes through two processes, the guardian and the holder.
@@ -41,7 +41,7 @@ impl<'a> LossContext<'a> {
         (longest / MARGIN_DIVISOR * hops).min(LONGEST_MARGIN)
     }
 
-    /// How late we look at the lease only if we were stopped.
+    /// A lease check that is this late shows that the process was stopped.
     pub(super) fn stall(&self) -> Duration {
         self.args.expiry / 2
     }
@@ -50,8 +50,8 @@ impl<'a> LossContext<'a> {
         self.held_since.elapsed()
     }
 
-    /// Why it was lost, now that it is. `lease_end`: when it would have ended, as far as we looked.
-    /// `stopped`: we did not look for a long time. `fault`: what the last renewal met.
+    /// Diagnoses a loss. `lease_end` is the last known end of the lease, `stopped` whether this
+    /// process was stalled, and `fault` the error of the last renewal.
     pub(super) fn reason(
         &self,
         lease_end: BootInstant,
@@ -69,23 +69,23 @@ impl<'a> LossContext<'a> {
             return LossReason::NotRenewed(fault);
         }
         let is_early = !lease_end.left().is_zero();
-        match self.look() {
+        match self.query_holder() {
             Some(Ok(holder)) if is_early => LossReason::Taken(holder),
             Some(Err(why)) => LossReason::NotRenewed(Some(why)),
-            // Again, or still not.
+            // The lease ran out, and the server has since recovered or is still silent.
             Some(Ok(_)) | None => LossReason::NotRenewed(None),
         }
     }
 
-    /// Who holds the lock now, or why the server does not tell.
-    fn look(&self) -> Option<Result<Option<String>, String>> {
+    /// Queries the current holder's name. `None` on a timeout.
+    fn query_holder(&self) -> Option<Result<Option<String>, String>> {
         let (mutex, key) = (self.mutex.clone(), self.args.key.as_bytes().to_vec());
         let (sender, answer) = channel();
-        let look = move || {
-            let seen = mutex.inspect(&key).map(|seen| held_by(&seen));
-            let _ = sender.send(seen.map_err(|error: Error| error.to_string()));
+        let query_holder = move || {
+            let inspection = mutex.inspect(&key).map(|inspection| held_by(&inspection));
+            let _ = sender.send(inspection.map_err(|error: Error| error.to_string()));
         };
-        std::thread::Builder::new().name("reason".into()).spawn(look).ok()?;
+        std::thread::Builder::new().name("reason".into()).spawn(query_holder).ok()?;
         answer.recv_timeout(HOLDER_QUERY_TIMEOUT).ok()
     }
 }

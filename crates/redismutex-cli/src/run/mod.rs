@@ -1,7 +1,4 @@
-//! `redismutex run`: acquire, run, release.
-//!
-//! Knows the order of things and what each end means for the exit code. Must not know how a process
-//! is started, watched or signalled.
+//! `redismutex run`, `once` and `lead`: acquire a lock, run a command, release the lock.
 
 mod acquire;
 mod attempt;
@@ -30,19 +27,19 @@ use periods::Periods;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How a run ended, for callers that may begin another.
+/// The result of one attempt. `lead` and `once --repeat` use it to decide whether to continue.
 enum RunOutcome {
-    /// Without a command, with this exit code.
+    /// Exit with this code, without another attempt.
     Exit(u8),
     /// The command ended by itself, with this exit code.
     Ran(u8),
-    /// The run of this period had its turn. The next one is due after this time.
+    /// The run of this period has already been started. The next one is due after this time.
     HadTurn(Duration),
     /// A run of `--repeat --retry` failed with this exit code. It is tried again after this time.
     Retry(u8, Duration),
-    /// The lock was lost, and the command ended for it.
+    /// The lock was lost, so the command was terminated.
     Lost,
-    /// There is no server to be asked.
+    /// The server is unreachable.
     Unavailable,
 }
 
@@ -57,12 +54,12 @@ impl RunOutcome {
     }
 }
 
-/// Does it all, and says how it ended in whichever way was asked for.
+/// `redismutex run`. Returns the exit code.
 pub(crate) fn run(args: &RunArgs) -> u8 {
     run_once(args, None, None).code()
 }
 
-/// `redismutex once`: the same for the run that is due, unless it had its turn.
+/// `redismutex once`. Returns the exit code.
 pub(crate) fn once(args: &OnceArgs) -> u8 {
     match args.schedule().map(|schedule| Periods::new(args, schedule)) {
         Ok(periods) if args.repeat => {
@@ -73,7 +70,7 @@ pub(crate) fn once(args: &OnceArgs) -> u8 {
     }
 }
 
-/// `signals`: where they are caught already.
+/// Makes one attempt and reports its outcome. `signals` is set if the caller already catches them.
 fn run_once(
     args: &RunArgs,
     periods: Option<&Periods<'_>>,

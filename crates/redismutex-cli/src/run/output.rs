@@ -1,5 +1,4 @@
-//! What the command prints, for the hook that tells how it went: it is handed on, and the end of it
-//! is kept.
+//! `--hook-output`: forwards the command's output and keeps its tail for the end hook.
 
 use super::guardian::OutputPipes;
 use super::interrupt::interrupting_signal;
@@ -12,22 +11,21 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
-/// As much as fits into a mail or a request.
+/// Small enough for an email or an HTTP request.
 const TAIL_BYTES: usize = 10_000;
-/// How often to look whether the rest of it is handed on.
+/// How often to check whether all output has been forwarded.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 type Tail = Arc<Mutex<VecDeque<u8>>>;
 
-/// What was printed until now.
 pub(super) struct OutputCapture {
     kept: Tail,
-    /// Open while its bytes are passed on: the command must notice when its reader has gone.
+    /// Weak, so that a pipe closes when forwarding stops and the command gets SIGPIPE.
     pipes: [Weak<PipeReader>; 2],
 }
 
 impl OutputCapture {
-    /// The other ends are the command's.
+    /// Also returns the write ends, for the command.
     pub(super) fn start() -> io::Result<(Self, OutputPipes)> {
         let ((out, their_out), (errors, their_errors)) = (io::pipe()?, io::pipe()?);
         let kept = Tail::default();
@@ -35,7 +33,8 @@ impl OutputCapture {
         Ok((Self { kept, pipes }, OutputPipes { out: their_out, errors: their_errors }))
     }
 
-    /// The end of it, once all is handed on; or the signal that ended the wait for that.
+    /// Waits until all output is forwarded and returns its tail, or the signal that interrupted the
+    /// wait.
     pub(super) fn end(&self, signals: &Signals) -> Result<Vec<u8>, i32> {
         loop {
             if let Some(kept) = self.kept.try_lock().ok().filter(|_| self.is_empty()) {
@@ -54,8 +53,8 @@ impl OutputCapture {
     }
 }
 
-/// Copies until nobody writes any more, or nobody reads what we write: then the command is told as
-/// it would be without us.
+/// Copies on a new thread until EOF or a write error. After an error the pipe is closed, so the
+/// command sees that its reader has gone.
 fn forward(
     from: PipeReader,
     mut to: impl Write + Send + 'static,
@@ -68,7 +67,8 @@ fn forward(
         let mut bytes = [0; 8192];
         loop {
             let _ = poll(&mut [PollFd::new(&*from, PollFlags::IN)], None);
-            // A thread that has the lock and finds the pipe empty knows that all of it was written.
+            // Locked across read and write: with this mutex held, an empty pipe means all is
+            // written.
             let Ok(mut kept) = kept.lock() else { return };
             let count = (&*from).read(&mut bytes).unwrap_or(0);
             let read = &bytes[..count];

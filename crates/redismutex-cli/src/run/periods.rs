@@ -1,4 +1,4 @@
-//! What `once` knows about its runs, from one period to the next.
+//! The schedule of `once`, and its state between periods.
 
 use crate::args::OnceArgs;
 use crate::report::json::unix_ms;
@@ -15,7 +15,7 @@ pub(crate) struct Periods<'a> {
     pub(super) args: &'a OnceArgs,
     schedule: Schedule,
     started: Instant,
-    /// When the latest run was due that this process has started or reported as skipped.
+    /// The due time of the latest run that this process has started or reported as skipped.
     latest: Cell<Option<SystemTime>>,
 }
 
@@ -39,7 +39,7 @@ impl<'a> Periods<'a> {
         self.latest.replace(Some(due))
     }
 
-    /// When the run after the one of `due` is due.
+    /// The next due time after `due`.
     pub(super) fn after(&self, due: SystemTime) -> Option<SystemTime> {
         let next_ms = self.schedule.due_at(unix_ms(due)).ok()?.next_ms;
         UNIX_EPOCH.checked_add(Duration::from_millis(next_ms))

@@ -1,4 +1,4 @@
-//! The command that is to be run: what it is, where it is, what it finds in its environment.
+//! The user's command: its executable, arguments and environment.
 
 use super::acquire::Lock;
 use crate::args::RunArgs;
@@ -14,13 +14,13 @@ const SHELL: &str = "/bin/sh";
 
 /// A program that exists, and its arguments.
 pub(crate) struct Program {
-    /// As the user called it.
+    /// `argv[0]`.
     pub(crate) name: OsString,
     pub(crate) file: PathBuf,
     pub(crate) args: Vec<OsString>,
 }
 
-/// Why a program that exists did not run, with the code that every shell has for that.
+/// Maps a spawn error to the exit code that a shell would use.
 pub(super) fn not_started(name: &OsStr, error: &io::Error) -> Failure {
     let code = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
     Failure::new(code, format!("{}: {error}", text::clean(&name.to_string_lossy())))
@@ -28,19 +28,19 @@ pub(super) fn not_started(name: &OsStr, error: &io::Error) -> Failure {
 
 impl Program {
     pub(crate) fn find(args: &RunArgs) -> Result<Self, Failure> {
-        // Of `run -- -KEY -- CMD`, the parser takes only the first `--` for itself.
+        // In `run -- -KEY -- CMD`, clap consumes only the first `--`.
         let command = args.command.strip_prefix(&["--".into()]).unwrap_or(&args.command);
         let (name, args) = match (&args.shell_command, command.split_first()) {
             (Some(line), _) => (SHELL.into(), vec!["-c".into(), line.clone()]),
             (None, Some((name, rest))) => (name.clone(), rest.to_vec()),
-            (None, None) => return Err(Failure::usage("name a command to be run")),
+            (None, None) => return Err(Failure::usage("no command given")),
         };
         let file = executable::find(&name)?;
         Ok(Self { name, file, args })
     }
 }
 
-/// What the command finds in its environment about the lock and, of `once`, about the run.
+/// The variables that describe the lock, and for `once` the run, to the command.
 pub(super) fn environment(lock: &Lock) -> Vec<(&'static str, OsString)> {
     let guard = lock.guard();
     let key = OsStr::from_bytes(guard.key().as_bytes()).to_owned();
@@ -49,10 +49,10 @@ pub(super) fn environment(lock: &Lock) -> Vec<(&'static str, OsString)> {
         (env::VALUE, guard.value().into()),
         (env::EXPIRES_AT, unix_time(SystemTime::now() + guard.remaining()).into()),
     ];
-    // Shell arithmetic knows no fractions, and only periods like `500ms` need one.
+    // Shell arithmetic has no fractions, and only periods like `500ms` need one.
     let due = lock.due().map(|due| unix_time(due).trim_end_matches(".000").into());
     found.extend(due.map(|due| ("REDISMUTEX_DUE_AT", due)));
-    // Empty, not absent, where the server gives none: an inherited one would be another lock's.
+    // Set even if there is no fence, to hide the inherited fence of an outer lock.
     let fence = guard.fence().map(|fence| fence.0.to_string()).unwrap_or_default();
     found.push((env::FENCE, fence.into()));
     let mut outer = std::env::var_os(env::HELD).unwrap_or_default();
@@ -64,8 +64,7 @@ pub(super) fn environment(lock: &Lock) -> Vec<(&'static str, OsString)> {
     found
 }
 
-/// Unix time with a fraction, the form that shells and all languages can compare with their own
-/// clock.
+/// Unix time in seconds with a fraction, which any language can compare with its own clock.
 fn unix_time(time: SystemTime) -> String {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     format!("{}.{:03}", since.as_secs(), since.subsec_millis())

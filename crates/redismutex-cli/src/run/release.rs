@@ -1,6 +1,4 @@
-//! Giving the lock back when the command has ended, at once or when `--min-hold` ends.
-//!
-//! Knows how long a server may take to answer, and that a signal ends the waiting for it.
+//! Releases the lock after the command has exited, at once or when `--min-hold` ends.
 
 use super::guardian::BootInstant;
 use super::interrupt::interrupting_signal;
@@ -14,26 +12,24 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// How long an answer is waited for: as long as the library waits for that of a release.
+/// The timeout for extending the lease to `--min-hold`. It matches the library's for a release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A signal ends the waiting only after this time: the Ctrl-C that ended the command comes to us,
-/// too, and a server that is there answers sooner.
+/// A signal interrupts the release only after this time. The Ctrl-C that ended the command reaches
+/// this process too, and a healthy server answers sooner.
 const SIGNAL_GRACE: Duration = Duration::from_millis(200);
 
-/// What came of it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReleaseOutcome {
-    /// As it should be.
     Released,
-    /// As well as the server let us.
+    /// The request failed or timed out, so the lease will expire.
     Unconfirmed,
-    /// It was lost before.
+    /// The lock had already been lost.
     Lost,
-    /// A signal ended the waiting: nothing else is to be waited for.
+    /// A signal interrupted the release, so the process should exit without further waiting.
     Interrupted,
 }
 
-/// Gives the lock back, or keeps it for `rest`.
+/// Releases the lock, or lets it expire after `rest`.
 pub(super) fn release(
     guard: Guard,
     rest: Duration,
@@ -54,10 +50,10 @@ pub(super) fn release(
             report.emit(&Event::Released { kept: rest });
             return ReleaseOutcome::Released;
         }
-        // A lease that was ours when the command ended, and ended while nobody answered, was not
-        // lost.
+        // Not a loss if the lease was valid when the command exited, and expired during the
+        // release.
         Err(Error::Lost { loss: why, .. }) if !was_valid || why == redismutex::Loss::TakenAway => {
-            report.emit(&Event::LostLate { reason: loss.reason(lease_end, false, None) });
+            report.emit(&Event::LostBeforeExit { reason: loss.reason(lease_end, false, None) });
             return ReleaseOutcome::Lost;
         }
         Err(Error::Lost { .. } | Error::Interrupted) => wait.why(),
@@ -77,7 +73,7 @@ pub(super) fn release(
     }
 }
 
-/// Notes how the run of a period went. Without that it counts as one whose host died.
+/// Stores the exit code of a scheduled run. Without it, the run counts as one whose host died.
 pub(super) fn record_exit(turn: &Turn, exit_code: u8, signals: &Rc<Signals>, report: &Report) {
     let wait = ResponseWait::new(signals, Duration::MAX);
     let message = match wait.during(|| turn.guard().note_end(exit_code)) {
@@ -85,12 +81,12 @@ pub(super) fn record_exit(turn: &Turn, exit_code: u8, signals: &Rc<Signals>, rep
         Err(Error::Interrupted) => wait.why(),
         Err(error) => error.to_string(),
     };
-    report.emit(&Event::NotNoted { message: &message });
+    report.emit(&Event::NotRecorded { message: &message });
 }
 
-/// Lets the lease last for `rest` yet, and forgets it.
+/// Sets the lease to end after `rest`, and stops renewing it.
 fn keep(mut guard: Guard, rest: Duration, wait: &ResponseWait) -> Result<(), Error> {
-    // Twice: a renewal for the whole expiry that was on its way can come after the first.
+    // Twice, because a full-length renewal that is in flight may arrive after the first request.
     let mut outcome = Ok(());
     for _ in 0..2 {
         outcome = wait.during(|| guard.extend(rest));
@@ -98,12 +94,12 @@ fn keep(mut guard: Guard, rest: Duration, wait: &ResponseWait) -> Result<(), Err
             break;
         }
     }
-    // Whatever came of it: to drop the guard would free the lock before its time.
+    // Even after an error: dropping the guard would release the lock too early.
     guard.leak();
     outcome
 }
 
-/// The waiting for answers.
+/// Limits the wait for the server's responses by a timeout and by signals.
 #[derive(Clone)]
 struct ResponseWait {
     signals: Rc<Signals>,
@@ -117,10 +113,10 @@ impl ResponseWait {
         Self { signals: signals.clone(), began: Instant::now(), limit, signal: Rc::default() }
     }
 
-    /// Asks the server, for as long as the wait may last.
-    fn during<T>(&self, ask: impl FnOnce() -> T) -> T {
+    /// Runs `request`, and interrupts it when the wait is over.
+    fn during<T>(&self, request: impl FnOnce() -> T) -> T {
         let wait = self.clone();
-        interruptible(move || wait.is_over(), ask)
+        interruptible(move || wait.is_over(), request)
     }
 
     fn is_over(&self) -> bool {
@@ -131,7 +127,9 @@ impl ResponseWait {
 
     fn why(&self) -> String {
         match self.signal.get() {
-            Some(number) => format!("{} ended the waiting for an answer", signals::name(number)),
+            Some(number) => {
+                format!("{} interrupted the wait for the server", signals::name(number))
+            }
             None => "the server did not answer in time".to_owned(),
         }
     }

@@ -1,4 +1,4 @@
-//! `redismutex once --repeat`: one period after another, where nothing else starts us.
+//! The commands that run more than once: `once --repeat` and `lead`.
 
 use super::interrupt::sleep;
 use super::periods::Periods;
@@ -10,26 +10,26 @@ use nix::sys::signal::SigSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long to wait for a server that is away; twice as long each time.
+/// The backoff while the server is unreachable. It doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// Ends by a signal, or by a mistake that the next period does not mend.
+/// `once --repeat`. Runs until a signal arrives or an error is permanent.
 pub(super) fn repeat(args: &RunArgs, periods: &Periods<'_>) -> Result<u8, Failure> {
-    // Each run's command gets the mask that our caller wanted it to have.
+    // Restored for each run, so that every command inherits the caller's signal mask.
     let mask = SigSet::thread_get_mask();
     let signals = Rc::new(Signals::catch_all()?);
     let mut backoff = FIRST_PAUSE;
     loop {
         let _ = mask.map(|mask| mask.thread_set_mask());
         let end = run_once(args, Some(periods), Some(&signals));
-        // A command that was asked to end may have ended well.
+        // Checked separately, because a signalled command may still exit with 0.
         if signals.got_termination_signal() {
             return Ok(end.code());
         }
         let pause = match end {
             RunOutcome::Exit(code) => return Ok(code),
-            // Asks when the next run is due.
+            // The next attempt finds out when the next run is due.
             RunOutcome::Ran(_) | RunOutcome::Lost => Duration::ZERO,
             RunOutcome::HadTurn(left) | RunOutcome::Retry(_, left) => left,
             RunOutcome::Unavailable => {
@@ -46,16 +46,17 @@ pub(super) fn repeat(args: &RunArgs, periods: &Periods<'_>) -> Result<u8, Failur
     }
 }
 
-/// Ends with the command, by a signal, or by a mistake that trying again does not mend.
+/// `lead`. Acquires the lock again after each loss, until the command exits, a signal arrives or an
+/// error is permanent.
 pub(crate) fn lead(args: &RunArgs) -> Result<u8, Failure> {
-    // Each term's command gets the mask that our caller wanted it to have.
+    // Restored for each run, so that every command inherits the caller's signal mask.
     let mask = SigSet::thread_get_mask();
     let signals = Rc::new(Signals::catch_all()?);
     let mut pause = FIRST_PAUSE;
     loop {
         let _ = mask.map(|mask| mask.thread_set_mask());
         let end = run_once(args, None, Some(&signals));
-        // It may have lost the lock meanwhile.
+        // Do not start again if the lock was lost while the command was shutting down.
         if signals.is_terminating() {
             return Ok(end.code());
         }

@@ -1,5 +1,5 @@
-//! Watching over the running command, by way of the guardian: its end, signals for it, the loss of
-//! the lock.
+//! The supervisor's event loop: sends renewals, signals and a loss to the guardian until the
+//! command exits.
 
 use super::acquire::Lock;
 use super::guardian::{BootInstant, Guardian, MessageReader, Notice, Request, end_orphans};
@@ -19,22 +19,21 @@ use std::process::ExitStatus;
 use std::thread;
 use std::time::Duration;
 
-/// How it ended.
 pub(super) struct CommandExit {
-    /// `None`: it did not begin, the lock was lost before.
+    /// `None` if the lock was lost before the command could start.
     pub(super) status: Option<ExitStatus>,
-    /// The lock was lost before.
+    /// The lock was lost before the command exited.
     pub(super) lost: bool,
 }
 
-/// What is left of the lease is looked at again after this part of it, so that the guardian hears
-/// of a renewal in time, however late that came.
+/// The lease is checked again after this fraction of its remainder, so that the guardian learns of
+/// even a late renewal in time.
 const LEASE_CHECK_DIVISOR: u32 = 8;
 const SHORTEST_CHECK_INTERVAL: Duration = Duration::from_millis(2);
-/// How soon the thread that waits for a loss notices that the lock was given back.
+/// How soon the thread that waits for a loss notices a release.
 const RELEASE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs the command to its end.
+/// Starts the command and supervises it until it exits.
 pub(super) fn run(
     program: &Program,
     guardian: &Guardian,
@@ -80,14 +79,14 @@ struct Supervisor<'a> {
     hooks: &'a Hooks<'a>,
     report: &'a Report,
     notices: MessageReader,
-    /// As the guardian knows it.
+    /// The value last sent to the guardian.
     lease_end: BootInstant,
     margin: Duration,
     status: Option<ExitStatus>,
     lost: bool,
-    /// We were, for a long time.
+    /// This process was stopped for a large part of the lease.
     stopped: bool,
-    /// A thread waits for the loss.
+    /// The thread of [`Self::watch_lease`] has been started.
     is_watching_lease: bool,
 }
 
@@ -98,8 +97,7 @@ impl Supervisor<'_> {
             self.pass_signals();
             let Some(notices) = self.notices.read() else {
                 end_orphans(self.loss.kill_after);
-                let message =
-                    "the process that watched over the command was killed: the command was ended";
+                let message = "the process that watches the command was killed, so the command was terminated";
                 return Err(Failure::new(OTHER, message));
             };
             for notice in notices {
@@ -110,7 +108,7 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Waits for something to do. Tells the guardian when the lease was renewed.
+    /// Waits for a signal, a notice or the next lease check. Sends a renewed lease to the guardian.
     fn wait(&mut self) {
         if self.lost {
             return self.signals.wait(Some(self.notices.socket()), None);
@@ -128,9 +126,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Has the guardian told of a loss before the lease ends. Not before the first look: a lock is
-    /// lost early by a renewal that is refused, and that comes later. Most commands have ended by
-    /// then.
+    /// Starts a thread that reports an early loss to the guardian. Deferred to the first lease
+    /// check: only a refused renewal loses a lock early, and most commands exit before any renewal.
     fn watch_lease(&mut self) {
         if std::mem::replace(&mut self.is_watching_lease, true) {
             return;
@@ -142,7 +139,7 @@ impl Supervisor<'_> {
                     return;
                 }
             }
-            // An error: then the guardian still knows when the lease ends.
+            // Without the alarm, the guardian still acts when the lease ends.
             let _ = alarm.map(|alarm| alarm());
         };
         let _ = thread::Builder::new().name("lease".into()).spawn(watch);
@@ -161,23 +158,23 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Returns whether that was the last word.
+    /// Returns whether the notice was the last.
     fn handle(&mut self, notice: Notice) -> Result<bool, Failure> {
         match notice {
             Notice::Started => self.hooks.at_start(),
-            Notice::Lost(told) => {
+            Notice::Lost(was_signalled) => {
                 self.lost = true;
                 let (on_lost, reason) = (self.loss.on_lost, self.reason());
-                self.report.emit(&Event::Lost { on_lost, told, reason });
+                self.report.emit(&Event::Lost { on_lost, was_signalled, reason });
             }
             Notice::CheckSignal(number) => {
                 self.pass_signals();
                 self.guardian.send(&[Request::SignalChecked(number)]);
             }
             Notice::Refused(number) => self.report.emit(&Event::Refused { number }),
-            Notice::TooLate => {
+            Notice::LostBeforeStart => {
                 self.lost = true;
-                self.report.emit(&Event::TooLate { reason: self.reason() });
+                self.report.emit(&Event::LostBeforeStart { reason: self.reason() });
                 return Ok(true);
             }
             Notice::Ended(raw) => self.status = Some(ExitStatus::from_raw(raw)),
@@ -202,9 +199,8 @@ fn variable((name, value): (&str, OsString)) -> Request {
     Request::Environment(pair)
 }
 
-/// When the lease ends, as far as the guardian is concerned: a little before, so that it is in time
-/// on a busy machine, too. The clock is read first: should we be stopped in between, the end is
-/// told too early, never too late.
+/// The guardian's deadline: `margin` before the end of the lease, to allow for a busy machine. The
+/// clock is read first, so a pause between the two reads makes the deadline early, never late.
 fn end_of(guard: &Guard, margin: Duration) -> BootInstant {
     let now = BootInstant::now();
     now.after(guard.remaining().saturating_sub(margin))

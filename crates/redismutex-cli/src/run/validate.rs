@@ -21,7 +21,7 @@ pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
     }
     match (args.min_hold, args.max_hold) {
         (Some(least), Some(most)) if least > most => Err(Failure::usage(format!(
-            "--min-hold ({}) is longer than --max-hold ({}): the lock would be free before its time",
+            "--min-hold ({}) is longer than --max-hold ({}): the lock would be released too early",
             text::span(least),
             text::span(most)
         ))),
@@ -43,11 +43,10 @@ pub(super) fn check_min_hold(args: &RunArgs, mutex: &RedisMutex) -> Result<(), F
     }
 }
 
-/// An error where the lock is held by a run that this process is part of: it would wait for its own
-/// end.
+/// Fails if an enclosing `run` or `hold` has the lock, because waiting for it would deadlock.
 pub(crate) fn check_nesting(key: &OsStr, mutex: &RedisMutex) -> Result<(), Failure> {
     let Some(outer) = std::env::var_os(HELD) else { return Ok(()) };
-    // A server that does not answer is the wait's own trouble.
+    // The wait itself reports an unreachable server.
     let Ok(Some(holder)) = mutex.holder(key.as_bytes()) else { return Ok(()) };
     let outer = outer.to_string_lossy();
     if outer.split(' ').all(|value| value != holder.value) {

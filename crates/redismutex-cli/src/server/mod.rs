@@ -1,4 +1,4 @@
-//! Which server, and how to reach it: where a URL may come from, and in which order.
+//! Builds a mutex from the server options: URLs, TLS files and password file.
 
 mod password;
 mod urls;
@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use urls::Urls;
 
-/// The authorities, and our certificate with its key.
+/// The CA certificates, and the client certificate with its key.
 type PemFiles = (Option<Pem>, Option<(Pem, Pem)>);
 
 /// Opens the files once for the process, as they may be pipes.
@@ -33,23 +33,23 @@ fn pem_files(args: &ServerArgs) -> Result<PemFiles, Failure> {
     files.clone().map_err(Failure::usage)
 }
 
-/// `expiry`, or `longest_lease` of the URLs where that is shorter.
+/// Caps `expiry` at the `longest_lease` of the URLs.
 pub(crate) fn allowed(args: &ServerArgs, expiry: Duration) -> Duration {
-    // The URL of the private server says nothing about it, and this must not start that server.
+    // The private server has no such limit, and parsing must not start that server.
     if args.local && args.url.is_empty() {
         return expiry;
     }
-    // What is wrong with the URLs is told when they are used.
+    // Invalid URLs are reported when they are used.
     Urls::of(args).map_or(expiry, |urls| urls.allowed(expiry))
 }
 
-/// How many replicas have to acknowledge a lease, by the URLs.
+/// The lowest `acknowledged_by` of the URLs, or 0.
 pub(crate) fn acknowledged_by(args: &ServerArgs) -> Result<u32, Failure> {
     let urls = Urls::of(args)?;
     Ok(urls.summaries.iter().filter_map(|url| url.deployment.acknowledged_by).min().unwrap_or(0))
 }
 
-/// The builder of a mutex with all options about the server. `expiry`: that of --expiry.
+/// The builder for commands that take a lock with this `--expiry`.
 pub(crate) fn builder(args: &ServerArgs, expiry: Duration) -> Result<Builder, Failure> {
     let urls = Urls::of(args)?;
     let builder = configured(&urls, args)?.expiry(expiry);
@@ -61,33 +61,31 @@ pub(crate) fn builder(args: &ServerArgs, expiry: Duration) -> Result<Builder, Fa
     Ok(builder)
 }
 
-/// The same for commands that look at locks.
+/// The builder for commands that only inspect locks.
 pub(crate) fn inspection_builder(args: &ServerArgs) -> Result<Builder, Failure> {
     configured(&Urls::of(args)?, args)
 }
 
-/// The same for each of several servers that vote.
+/// One builder for each server of a quorum.
 pub(crate) fn voters(args: &ServerArgs) -> Result<Vec<Builder>, Failure> {
     let Urls { origin, urls, .. } = Urls::of(args)?;
     urls.into_iter().map(|url| configured(&Urls::parse(origin, vec![url])?, args)).collect()
 }
 
-/// A mutex that is connected, for commands that only look; or, within seconds, that there is no
-/// answer.
+/// Connects for inspection. Fails within seconds if the server is unreachable.
 pub(crate) fn connect(args: &ServerArgs) -> Result<RedisMutex, Failure> {
     let mutex = inspection_builder(args)?.build()?;
     mutex.servers()?;
     Ok(mutex)
 }
 
-/// A builder that knows the URLs alone.
 fn base_builder(urls: &Urls) -> Builder {
     let mut nodes = urls.urls.iter();
     let first = RedisMutex::builder(nodes.next().cloned().unwrap_or_default());
     nodes.fold(first, Builder::node).expiry(urls.allowed(DEFAULT_EXPIRY))
 }
 
-/// A builder that knows the files of the options, too.
+/// Adds the TLS files and the password file to [`base_builder`].
 fn configured(urls: &Urls, args: &ServerArgs) -> Result<Builder, Failure> {
     let (roots, client) = pem_files(args)?;
     let option = if roots.is_some() { "--ca-file" } else { "--cert-file" };
@@ -99,7 +97,7 @@ fn configured(urls: &Urls, args: &ServerArgs) -> Result<Builder, Failure> {
     }
     let builder = base_builder(urls).tls_pem(roots, client);
     if let Err(error @ Error::Config { .. }) = builder.clone().build() {
-        // An error about a file of ours begins with its option.
+        // An error about a TLS file already begins with the file's option.
         let message = error.to_string();
         return Err(Failure::usage(match message.starts_with("--") {
             true => message,

@@ -16,7 +16,7 @@ use std::sync::{Mutex, Once, PoisonError};
 
 /// The size limit of the file. Access tokens take a few KiB.
 const MAX_BYTES: usize = 64 * 1024;
-/// How long a pipe that gave the password may take to give it again: 200 ms.
+/// How long to wait when a pipe is read again: 200 ms.
 const PIPE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
 /// Makes `builder` log in with the password in `file`.
@@ -66,7 +66,7 @@ fn read(file: &Path) -> io::Result<String> {
     Ok(last.insert(line).clone())
 }
 
-/// What a pipe has now. Most have nothing, which is not waited for.
+/// Reads a pipe again without blocking, as most pipes have no more data.
 fn read_again(file: &Path) -> io::Result<String> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let mut pipe = File::from(rustix::fs::open(file, flags, Mode::empty())?);

@@ -9,19 +9,19 @@ use std::process::Command;
 use std::sync::Once;
 use std::time::Duration;
 
-/// The variable that is ours alone: commands and hooks get it only if it has no password.
-/// REDIS_URL is the command's own as much as ours, and stays.
+/// Commands and hooks inherit this variable only if it has no password. They always inherit
+/// REDIS_URL, which they may need themselves.
 const VARIABLE: &str = "REDISMUTEX_URL";
 const VARIABLES: [&str; 2] = [VARIABLE, "REDIS_URL"];
-/// Takes the place of a REDISMUTEX_URL that was withheld, and has its addresses without the login.
+/// Replaces a withheld REDISMUTEX_URL. Holds its addresses without credentials.
 const WITHHELD: &str = "REDISMUTEX_URL_WITHHELD";
 
 const NO_SERVER: &str = "which server? Choose one:
   --url redis://HOST:6379/0              for this command
   export REDISMUTEX_URL=redis://HOST/0   for all (REDIS_URL is read, too)
-  --local                                a private server on this machine, started if need be";
+  --local                                a private server on this machine, started on demand";
 
-const PASSWORD_SHOWN: &str = "everybody could read the password in --url with ps: put the URL into the variable \
+const PASSWORD_SHOWN: &str = "every user could read the password in --url with ps: put the URL into the variable \
                               REDISMUTEX_URL, which ps does not show and which is kept from the command, or the \
                               password into a file: --password-file";
 
@@ -29,16 +29,16 @@ const URL_WITHHELD: &str = "an outer redismutex withheld REDISMUTEX_URL, because
                             does not name the same server. Take the password out of the URL and give both calls \
                             --password-file, or set REDISMUTEX_URL again for this one";
 
-/// The URLs of the servers to use: one, or several that vote.
+/// The URL of one server, or the URLs of a quorum.
 pub(super) struct Urls {
-    /// The option or variable that they came from.
+    /// The option or variable that supplied the URLs.
     pub(super) origin: &'static str,
     pub(super) urls: Vec<String>,
     pub(super) summaries: Vec<UrlSummary>,
 }
 
 impl Urls {
-    /// What is configured is used or fails: there is no falling back to another server.
+    /// An invalid URL is an error. There is no fallback to the next source.
     pub(super) fn of(args: &ServerArgs) -> Result<Self, Failure> {
         if !args.url.is_empty() {
             let urls = Self::parse("--url", args.url.clone())?;
@@ -89,7 +89,7 @@ impl Urls {
         self.summaries.iter().map(|url| &*url.address).collect::<Vec<_>>().join(" ")
     }
 
-    /// `expiry`, or `longest_lease` where that is shorter.
+    /// Caps `expiry` at `longest_lease`.
     pub(super) fn allowed(&self, expiry: Duration) -> Duration {
         let longest = self.summaries.iter().filter_map(|url| url.deployment.longest_lease);
         longest.fold(expiry, Duration::min).max(SHORTEST_EXPIRY)
@@ -105,21 +105,21 @@ fn warn_of_ignored_variable(local: &Urls) {
     {
         WARNED.call_once(|| {
             local::warn(&format!(
-                "--local ignores {name}: this lock excludes nobody who uses that server. Leave out \
+                "--local ignores {name}: this lock does not exclude the clients of that server. Leave out \
                  --local, or unset the variable"
             ));
         });
     }
 }
 
-/// Keeps a REDISMUTEX_URL with a password from `command`. A redismutex that it runs is told so, or
-/// it would take its locks at the server of REDIS_URL.
+/// Removes a REDISMUTEX_URL with a password from `command`'s environment. Sets [`WITHHELD`], so
+/// that a nested redismutex does not fall back to a different server in REDIS_URL.
 pub(crate) fn withhold_password(command: &mut Command) {
     let addresses = match Urls::of_variable(VARIABLE) {
         None => return,
         Some(Ok(urls)) if !urls.has_password() => return,
         Some(Ok(urls)) => urls.addresses(),
-        // It may have one, too.
+        // An invalid URL may hold a password too.
         Some(Err(_)) => String::new(),
     };
     command.env_remove(VARIABLE).env(WITHHELD, addresses);

@@ -1,4 +1,4 @@
-//! The signals that hardly ever come, where the system cannot queue them: each has a handler.
+//! Uncommon signals on systems without `signalfd`, where each needs a handler.
 
 use signal_hook::consts::{
     SIGABRT, SIGCONT, SIGIO, SIGPROF, SIGSYS, SIGTRAP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG,
@@ -10,5 +10,5 @@ pub(super) const UNCOMMON: [i32; 14] = [
     SIGVTALRM, SIGWINCH, SIGXCPU, SIGXFSZ,
 ];
 
-/// There is nothing to be left to another thread.
+/// With handlers, no thread has to block signals.
 pub(crate) fn block_uncommon() {}

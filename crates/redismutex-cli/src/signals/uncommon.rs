@@ -1,5 +1,5 @@
-//! The signals that hardly ever come, some fifty. A handler for each would cost more than a short
-//! command does, so that Linux is asked to queue them: they are blocked, and read like a file.
+//! Reads some fifty uncommon signals through `signalfd`. Installing a handler for each would take
+//! longer than a short command.
 
 use super::HANDLED;
 use nix::sys::signal::{SigSet, Signal};
@@ -7,7 +7,6 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
-/// What has come of them.
 pub(super) struct SignalQueue(SignalFd);
 
 impl SignalQueue {
@@ -27,14 +26,12 @@ impl SignalQueue {
     }
 }
 
-/// Leaves them to the thread that reads them. For every thread of the program: one that does not
-/// would die of them.
+/// Blocks the uncommon signals. Every thread must call this, or one of them could kill the process.
 pub(crate) fn block_uncommon() {
     let _ = set().thread_block();
 }
 
-/// All that can be caught, but for those that have a handler, those by which the system tells of a
-/// fault of our own, and SIGPIPE, which our own writes cause.
+/// All signals except [`HANDLED`], hardware faults, and SIGPIPE, which this process's writes cause.
 fn set() -> SigSet {
     let mut set = SigSet::all();
     let faults = [Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE, Signal::SIGPIPE];

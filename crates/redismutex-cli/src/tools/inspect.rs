@@ -1,4 +1,4 @@
-//! `redismutex inspect KEY`: all that is known of one lock.
+//! `redismutex inspect KEY`: shows a lock's holder, waiters and last run.
 
 use super::json::JsonRecord;
 use super::output::Stdout;
@@ -13,32 +13,31 @@ use redismutex::Inspection;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
 
-/// Shows who holds the lock and who waits for it, in order.
 pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
-    let seen = connect(&args.server)?.inspect(key)?;
+    let inspection = connect(&args.server)?.inspect(key)?;
     let mut out = Stdout::new();
     if args.json {
-        JsonRecord::inspected(key, &seen).write(&mut out)?;
+        JsonRecord::inspected(key, &inspection).write(&mut out)?;
     } else {
-        write_text(&mut out, key, &seen)?;
+        write_text(&mut out, key, &inspection)?;
     }
     Ok(0)
 }
 
-fn write_text(out: &mut dyn Write, key: &[u8], seen: &Inspection) -> io::Result<()> {
+fn write_text(out: &mut dyn Write, key: &[u8], inspection: &Inspection) -> io::Result<()> {
     let mut lines = vec![("key", key_text(key))];
-    match &seen.holder {
+    match &inspection.holder {
         None => {
             lines.push(("holder", "nobody".to_owned()));
-            if let Some(left) = seen.settles {
+            if let Some(left) = inspection.settles {
                 lines.push(("state", settling(left)));
             }
         }
         Some(holder) => {
             lines.push(("holder", holder_name(holder)));
             if let Some(since) = holder.since {
-                lines.push(("since", format!("{} ago", ago(since, seen.server_time))));
+                lines.push(("since", format!("{} ago", ago(since, inspection.server_time))));
             }
             let lease = holder.remaining.map(|left| format!("{} left", span(left)));
             lines.push(("lease", lease.unwrap_or_else(|| "none: it never ends".to_owned())));
@@ -51,20 +50,20 @@ fn write_text(out: &mut dyn Write, key: &[u8], seen: &Inspection) -> io::Result<
             }
         }
     }
-    lines.push(("waiters", seen.waiting.to_string()));
-    if let Some(run) = &seen.last_run {
-        let began = ago(run.started, seen.server_time);
+    lines.push(("waiters", inspection.waiting.to_string()));
+    if let Some(run) = &inspection.last_run {
+        let began = ago(run.started, inspection.server_time);
         lines.push(("last run", format!("{began} ago by {}", last_run::sentence(run))));
     }
     let lines: Vec<_> = lines.into_iter().map(|(name, text)| vec![name.to_owned(), text]).collect();
     table(out, &lines)?;
 
-    let waiters = seen.waiters.iter().enumerate().map(|(place, waiter)| {
-        let since = format!("for {}", ago(waiter.since, seen.server_time));
+    let waiters = inspection.waiters.iter().enumerate().map(|(place, waiter)| {
+        let since = format!("for {}", ago(waiter.since, inspection.server_time));
         vec![format!("{:>5}.", place + 1), client_name(waiter.label.as_deref(), true), since]
     });
     table(out, &waiters.collect::<Vec<_>>())?;
-    let unlisted = seen.waiting.saturating_sub(seen.waiters.len() as u64);
+    let unlisted = inspection.waiting.saturating_sub(inspection.waiters.len() as u64);
     if unlisted > 0 {
         writeln!(out, "       and {unlisted} more")?;
     }

@@ -1,8 +1,8 @@
-//! What programs read: one object per line. The fields are promised, and `docs/cli.md` lists them.
+//! The output of `--json`: one object per line. The fields are stable, and listed in `docs/cli.md`.
 //!
-//! `event` says what an object is, as in the reports of `run`. Spans of time end in `_ms`;
-//! `server_time_ms` is Unix time by the server's clock. No owner token is in them: that proves
-//! ownership. `age`, `remaining`, `since` and `time` are in seconds, and deprecated.
+//! `event` names the type of an object, as in the reports of `run`. Durations end in `_ms`, and
+//! `server_time_ms` is Unix time by the server's clock. Owner tokens are never included, as they
+//! prove ownership. `age`, `remaining`, `since` and `time` are in seconds, and deprecated.
 
 use super::locks::{LockRow, RunRecord};
 use crate::report::json::{Key, escape_controls, millis, unix_ms, unix_seconds};
@@ -12,7 +12,7 @@ use serde::Serialize;
 use std::io::{self, Write};
 use std::time::Duration;
 
-/// Everything that the commands that look print with `--json`.
+/// One line of `ls`, `inspect` or `doctor` with `--json`.
 #[derive(Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub(super) enum JsonRecord {
@@ -109,9 +109,10 @@ impl JsonRecord {
         Self::Settling { settles_ms: millis(left) }
     }
 
-    pub(super) fn inspected(key: &[u8], seen: &Inspection) -> Self {
-        let since = |since| millis(seen.server_time.duration_since(since).unwrap_or_default());
-        let holder = seen.holder.as_ref().map(|holder| InspectedHolder {
+    pub(super) fn inspected(key: &[u8], inspection: &Inspection) -> Self {
+        let since =
+            |since| millis(inspection.server_time.duration_since(since).unwrap_or_default());
+        let holder = inspection.holder.as_ref().map(|holder| InspectedHolder {
             holder: Holder {
                 label: holder.label.clone(),
                 held_ms: holder.since.map(since),
@@ -121,7 +122,7 @@ impl JsonRecord {
             },
             since: holder.since.map(unix_seconds),
         });
-        let waiters = seen.waiters.iter().map(|waiter| Waiter {
+        let waiters = inspection.waiters.iter().map(|waiter| Waiter {
             label: waiter.label.clone(),
             waited_ms: since(waiter.since),
             polls: waiter.polls,
@@ -130,16 +131,15 @@ impl JsonRecord {
         Self::Inspected {
             key: Key::of(key),
             holder,
-            waiting: seen.waiting,
+            waiting: inspection.waiting,
             waiters: waiters.collect(),
-            last_run: seen.last_run.as_ref().map(last_run::LastRunJson::of),
-            settles_ms: seen.settles.map(millis),
-            server_time_ms: unix_ms(seen.server_time),
-            time: unix_seconds(seen.server_time),
+            last_run: inspection.last_run.as_ref().map(last_run::LastRunJson::of),
+            settles_ms: inspection.settles.map(millis),
+            server_time_ms: unix_ms(inspection.server_time),
+            time: unix_seconds(inspection.server_time),
         }
     }
 
-    /// Writes it on a line of its own.
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "{}", escape_controls(&serde_json::to_string(self)?))
     }

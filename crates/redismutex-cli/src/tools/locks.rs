@@ -1,4 +1,4 @@
-//! Which locks there are, and what each is.
+//! Takes a snapshot of the locks on all servers.
 
 use super::scan::{COMMANDS_PER_BATCH, Server, servers};
 use crate::exit::Failure;
@@ -8,34 +8,32 @@ use redismutex::{Error, Inspection, LastRun};
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-/// The key of a lock that nobody takes.
+/// A key that is never locked, inspected to learn whether the server is settling.
 const PROBE_KEY: &[u8] = b"redismutex:unused";
 
-/// One lock that somebody holds.
+/// A held lock, as `ls`, `top` and the exporter show it.
 #[derive(Clone, Debug)]
 pub(crate) struct LockRow {
-    /// Its key.
     pub(crate) key: Vec<u8>,
-    /// What the holder said of itself.
     pub(crate) label: Option<String>,
     /// How long it has been held; `None` if the holder uses another library.
     pub(crate) age: Option<Duration>,
-    /// What is left of the lease; `None` where it never ends.
+    /// The rest of the lease; `None` if the key has no expiry.
     pub(crate) remaining: Option<Duration>,
     /// The fence; `None` if the holder uses another library.
     pub(crate) fence: Option<u64>,
-    /// How many wait.
+    /// The number of waiters.
     pub(crate) waiting: u64,
-    /// How long the first of them has waited.
+    /// How long the first waiter has waited.
     pub(crate) longest_wait: Option<Duration>,
-    /// The server's clock when it was seen.
+    /// The server's time at the inspection.
     pub(crate) server_time: SystemTime,
 }
 
 impl LockRow {
-    /// `None` where nobody holds it.
-    fn of(key: Vec<u8>, seen: Inspection) -> Option<Self> {
-        let Inspection { holder, waiting, waiters, server_time, .. } = seen;
+    /// `None` if the lock is free.
+    fn of(key: Vec<u8>, inspection: Inspection) -> Option<Self> {
+        let Inspection { holder, waiting, waiters, server_time, .. } = inspection;
         let holder = holder?;
         let ago = |since| server_time.duration_since(since).unwrap_or_default();
         Some(Self {
@@ -50,7 +48,6 @@ impl LockRow {
         })
     }
 
-    /// The holder by its label.
     pub(crate) fn holder(&self) -> String {
         client_name(self.label.as_deref(), self.fence.is_some())
     }
@@ -61,23 +58,22 @@ impl LockRow {
 pub(super) struct RunRecord {
     pub(super) key: Vec<u8>,
     pub(super) last: LastRun,
-    /// The server's clock when it was seen.
+    /// The server's time at the inspection.
     pub(super) server_time: SystemTime,
 }
 
-/// What was seen at one look, by key.
+/// The result of one scan, sorted by key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
-    /// The locks that are held.
     pub(crate) locks: Vec<LockRow>,
-    /// The last runs of `once`, where they were looked for.
+    /// The last runs of `once`. Filled only by [`locks_and_runs`] and its variant.
     pub(super) runs: Vec<RunRecord>,
     /// The server grants no free lock for that long: it may have forgotten grants.
     pub(crate) settles: Option<Duration>,
 }
 
-/// The locks that are held: all that redismutex granted, or, with a pattern, all strings whose key
-/// matches it, so that the locks of plain `SET NX` clients are among them.
+/// The held locks that redismutex granted. With a pattern, all matching string keys instead, which
+/// includes the locks of plain `SET NX` clients.
 pub(crate) fn locks(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Snapshot, Failure> {
     let mut keys = BTreeSet::new();
     for server in servers(mutex)? {
@@ -86,7 +82,7 @@ pub(crate) fn locks(mutex: &RedisMutex, pattern: Option<&[u8]>) -> Result<Snapsh
     Ok(snapshot(mutex, keys)?)
 }
 
-/// The same, and the last runs of `once`.
+/// Like [`locks`], plus the last runs of `once`.
 pub(super) fn locks_and_runs(
     mutex: &RedisMutex,
     pattern: Option<&[u8]>,
@@ -95,7 +91,7 @@ pub(super) fn locks_and_runs(
     failure.map_or(Ok(snapshot), Err)
 }
 
-/// The same of the shards that answer, with the error of one that does not.
+/// Like [`locks_and_runs`], but skips shards that fail and returns one of their errors.
 pub(super) fn reachable_locks_and_runs(
     mutex: &RedisMutex,
     pattern: Option<&[u8]>,
@@ -120,20 +116,23 @@ fn snapshot(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Snapshot, Err
     if all.is_empty() {
         snapshot.settles = settles(mutex);
     }
-    for (key, seen) in all {
-        let server_time = seen.server_time;
-        let run =
-            seen.last_run.clone().map(|last| RunRecord { key: key.clone(), last, server_time });
+    for (key, inspection) in all {
+        let server_time = inspection.server_time;
+        let run = inspection.last_run.clone().map(|last| RunRecord {
+            key: key.clone(),
+            last,
+            server_time,
+        });
         snapshot.runs.extend(run);
-        snapshot.settles = snapshot.settles.max(seen.settles);
-        snapshot.locks.extend(LockRow::of(key, seen));
+        snapshot.settles = snapshot.settles.max(inspection.settles);
+        snapshot.locks.extend(LockRow::of(key, inspection));
     }
     Ok(snapshot)
 }
 
 /// For how long the server grants no free lock.
 pub(super) fn settles(mutex: &RedisMutex) -> Option<Duration> {
-    // Any lock tells it. Not every user may look at this one.
+    // Any key would do. The ACL may forbid this one, so errors are ignored.
     mutex.inspect(PROBE_KEY).ok()?.settles
 }
 
@@ -144,7 +143,7 @@ fn held(server: &Server, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Failure
     }
 }
 
-/// What is known of each key, in order.
+/// Inspects the keys in batches.
 fn inspect(
     mutex: &RedisMutex,
     keys: BTreeSet<Vec<u8>>,
@@ -153,17 +152,17 @@ fn inspect(
     let mut all = Vec::with_capacity(keys.len());
     let mut refused = None;
     for batch in keys.chunks(COMMANDS_PER_BATCH) {
-        for (key, seen) in batch.iter().zip(mutex.inspect_all(batch)?) {
-            match seen {
-                Ok(seen) => all.push((key.clone(), seen)),
-                // One key that holds something else by now, or that this user may not read, hides
-                // no others.
+        for (key, inspection) in batch.iter().zip(mutex.inspect_all(batch)?) {
+            match inspection {
+                Ok(inspection) => all.push((key.clone(), inspection)),
+                // A key that now has another type, or that the ACL forbids, must not hide the other
+                // locks.
                 Err(error @ Error::Config { .. }) => refused = Some(error),
                 Err(error) => return Err(error),
             }
         }
     }
-    // But nothing at all to be seen is not the same as nobody holding a lock.
+    // If every key was refused, an empty list would wrongly suggest that no lock is held.
     if let (true, Some(error)) = (all.is_empty(), refused) {
         return Err(error);
     }

@@ -1,5 +1,4 @@
-//! `redismutex ls`: who holds what, since when, for how long yet, and how many wait; and the last
-//! runs of `once`.
+//! `redismutex ls`: lists the held locks and the last runs of `once`.
 
 use super::json::JsonRecord;
 use super::locks::{LockRow, RunRecord, Snapshot, locks_and_runs, reachable_locks_and_runs};
@@ -19,28 +18,26 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use terminal_size::{Width, terminal_size_of};
 
-/// How often the age of an old list is renewed in its place.
-const AGE_SHOWN_EVERY: Duration = Duration::from_secs(1);
-/// A look may take this long beyond the pause before what is shown counts as old.
+/// How often the age of a stale list is redrawn.
+const AGE_REDRAW_INTERVAL: Duration = Duration::from_secs(1);
+/// The list counts as stale when a refresh is this late.
 const STALE_AFTER: Duration = Duration::from_secs(3);
-/// A label is not cut to fewer columns than this.
+/// Labels and keys are not truncated below these widths.
 const SHORTEST_LABEL: usize = 12;
-/// Nor a key to fewer than this.
 const SHORTEST_KEY: usize = 10;
-/// In a log, the same trouble is worth a new line this often.
+/// Without a terminal, a lasting error is logged again at this interval.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Lists the locks that are held; with `--watch`, again and again.
 pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     if let (Some(_), Some(time)) = (args.watch, args.pattern.as_ref().and_then(|it| it.to_str()))
         && redismutex_core::parse_duration(time).is_ok()
     {
-        // It would watch a lock of this name, and show nothing for ever.
+        // The duration would be taken as a pattern, and the list would stay empty.
         return Err(Failure::usage(format!("--watch {time}: write --watch={time}")));
     }
     let mutex = connect(&args.server)?;
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
-    // What is wrong from the start ends the command; what comes later may pass.
+    // An error in the first scan is fatal. Later errors may be transient.
     let (snapshot, failure) = reachable_locks_and_runs(&mutex, pattern.as_deref())?;
     let in_place = args.watch.is_some() && !args.json && text::is_interactive(&io::stdout());
     let mut list = List { out: Stdout::new(), json: args.json, in_place, last_warning: None };
@@ -55,7 +52,7 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     }
 }
 
-/// Lists again and again where the screen cannot be drawn on.
+/// The fallback of `top` on a dumb terminal.
 #[cfg(feature = "top")]
 pub(super) fn watch_as_text(
     mutex: RedisMutex,
@@ -68,7 +65,7 @@ pub(super) fn watch_as_text(
     watch(mutex, pattern, pause, list, snapshot)
 }
 
-/// Goes on until its reader goes away, even if the server is down.
+/// Runs until standard output is closed, even if the server is down.
 fn watch(
     mutex: RedisMutex,
     pattern: Option<Vec<u8>>,
@@ -80,7 +77,7 @@ fn watch(
     sleep(pause);
     let poller = Poller::start(pause, move || locks_and_runs(&mutex, pattern.as_deref()))?;
     loop {
-        match poller.next_within(AGE_SHOWN_EVERY) {
+        match poller.next_within(AGE_REDRAW_INTERVAL) {
             Some(Ok(fresh)) => {
                 (snapshot, seen, error_text) = (fresh, Instant::now(), None);
                 list.again(&snapshot)?;
@@ -95,13 +92,13 @@ fn watch(
     }
 }
 
-/// Where the locks are listed, and how.
+/// Prints snapshots as a table or as JSON.
 struct List {
     out: Stdout,
     json: bool,
-    /// The list stays where it is, as with watch(1).
+    /// Redraws the screen, like watch(1).
     in_place: bool,
-    /// When trouble was last told in a log.
+    /// When a stale list was last logged.
     last_warning: Option<Instant>,
 }
 
@@ -135,7 +132,7 @@ impl List {
         self.out.flush()
     }
 
-    /// Says that the locks shown are those of `age` ago, and why.
+    /// Reports that the list is `age` old, and why.
     fn show_stale(&mut self, snapshot: &Snapshot, age: Duration, why: &str) -> io::Result<()> {
         let sentence = format!("as of {} ago: {}", text::span(age), text::escaped(why));
         if !self.in_place {
@@ -176,7 +173,7 @@ fn last_runs(runs: &[RunRecord]) -> Vec<[String; 6]> {
             last_run::host(last),
             format!("{} ago", ago(last.started, *server_time)),
             last_run::took(last).map_or_else(dash, text::span),
-            code.unwrap_or_else(|| last_run::without_end(last).to_owned()),
+            code.unwrap_or_else(|| last_run::unfinished_state(last).to_owned()),
             last.tries.to_string(),
         ]
     };
@@ -184,8 +181,7 @@ fn last_runs(runs: &[RunRecord]) -> Vec<[String; 6]> {
     [head].into_iter().chain(runs.iter().map(cells)).collect()
 }
 
-/// On a terminal each line keeps to its width: there the last column is left out, then labels are
-/// cut, and keys last.
+/// Fits the table to the terminal by dropping the last column, then truncating labels, then keys.
 fn write_table(out: &mut dyn Write, lines: Vec<[String; 6]>) -> io::Result<()> {
     let mut lines: Vec<Vec<String>> = lines.into_iter().map(Vec::from).collect();
     if let Some((Width(room), _)) = terminal_size_of(io::stdout()) {
@@ -199,7 +195,6 @@ fn fit_to_width(lines: &mut [Vec<String>], room: usize) {
     if beyond(lines) > 0 {
         lines.iter_mut().for_each(|line| line.truncate(5));
     }
-    // Labels give way before keys do.
     fit(lines, 1, room, SHORTEST_LABEL, text::fit_start);
     fit(lines, 0, room, SHORTEST_KEY, text::fit);
 }

@@ -7,16 +7,16 @@ use clap::Command;
 use clap_mangen::Man;
 use std::io::{self, Write};
 
-/// The variables that are read, and what for.
+/// The ENVIRONMENT section.
 const VARIABLES: &[(&str, &str)] = &[
-    ("REDISMUTEX_URL", "the server, where there is no --url"),
-    ("REDIS_URL", "the server, where there is no REDISMUTEX_URL either"),
+    ("REDISMUTEX_URL", "the server, if there is no --url"),
+    ("REDIS_URL", "the server, if there is no REDISMUTEX_URL either"),
     (
         "REDISMUTEX_URL_WITHHELD",
         "set for commands and hooks instead of a REDISMUTEX_URL with a password; REDIS_URL then \
          counts only if it names the same server",
     ),
-    ("NO_COLOR", "if set, no colours and no line that changes in its place"),
+    ("NO_COLOR", "if set, no colours and no live status line"),
     (
         "REDISMUTEX_LOCAL_DIR",
         "the directory of the private server of --local, instead of /tmp/redismutex-UID",
@@ -25,11 +25,11 @@ const VARIABLES: &[(&str, &str)] = &[
 
 /// Prints a page, or writes all of them into a directory.
 pub(crate) fn run(args: &ManArgs) -> Result<u8, Failure> {
-    let whole = whole();
+    let root = root();
     if let Some(dir) = &args.dir {
         let failed = |error| Failure::new(OTHER, format!("{}: {error}", dir.display()));
         std::fs::create_dir_all(dir).map_err(failed)?;
-        for command in std::iter::once(&whole).chain(shown(&whole)) {
+        for command in std::iter::once(&root).chain(visible_subcommands(&root)) {
             let file = dir.join(format!("{}.1", name(command)));
             std::fs::write(&file, page(command)?)
                 .map_err(|error| Failure::new(OTHER, format!("{}: {error}", file.display())))?;
@@ -37,8 +37,8 @@ pub(crate) fn run(args: &ManArgs) -> Result<u8, Failure> {
         return Ok(0);
     }
     let command = match &args.command {
-        None => &whole,
-        Some(wanted) => shown(&whole)
+        None => &root,
+        Some(wanted) => visible_subcommands(&root)
             .find(|command| command.get_name() == wanted)
             .ok_or_else(|| Failure::usage(format!("there is no command `{wanted}`")))?,
     };
@@ -48,15 +48,15 @@ pub(crate) fn run(args: &ManArgs) -> Result<u8, Failure> {
     Ok(0)
 }
 
-fn whole() -> Command {
-    // Help of our own kind is no page, and the table of exit codes is a section here.
+fn root() -> Command {
+    // clap's `help` subcommand gets no page.
     let mut command = command_line().disable_help_subcommand(true);
     command.build();
     command
 }
 
-fn shown(whole: &Command) -> impl Iterator<Item = &Command> {
-    whole.get_subcommands().filter(|command| !command.is_hide_set())
+fn visible_subcommands(root: &Command) -> impl Iterator<Item = &Command> {
+    root.get_subcommands().filter(|command| !command.is_hide_set())
 }
 
 /// `redismutex`, `redismutex-run`, …: as git names its pages.
@@ -92,7 +92,7 @@ fn section(page: &mut Vec<u8>, title: &str, rows: &[(&str, &str)]) -> io::Result
     Ok(())
 }
 
-/// A dash is a hyphen in roff, unless it is told.
+/// Escapes backslashes and dashes, as roff prints a bare dash as a hyphen.
 fn roff(text: &str) -> String {
     text.replace('\\', "\\e").replace('-', "\\-")
 }

@@ -1,7 +1,4 @@
-//! The subcommands that look at locks, and the one that takes them away.
-//!
-//! Knows what a mutex can be asked and how the answers are shown to people and to programs. Must
-//! not know how the server was chosen, nor anything of `run`.
+//! The subcommands that run no user command: inspection, monitoring, release and documentation.
 
 pub(crate) mod completions;
 pub(crate) mod doctor;

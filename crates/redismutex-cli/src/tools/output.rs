@@ -1,12 +1,9 @@
-//! Standard output and error as these commands need them.
-//!
-//! Knows that a reader may go away. Must not be used by anything that holds a lock: it may end the
-//! process.
+//! Standard output for the inspection commands. Do not use while holding a lock: a write may exit
+//! the process.
 
 use std::io::{self, ErrorKind, Write};
 
-/// Standard output; where nobody reads it any more (`redismutex ls | head -1`), all is said and
-/// done.
+/// Standard output that exits with 0 on a broken pipe, as in `redismutex ls | head -1`.
 pub(super) struct Stdout(io::StdoutLock<'static>);
 
 impl Stdout {

@@ -1,22 +1,21 @@
-//! Looks again and again from a thread of its own: a server that hangs must not make a command deaf
-//! to keys and signals, nor keep it from saying how old its picture is.
+//! Polls the server on a separate thread, so that a hanging server blocks neither keys and signals
+//! nor the warning that the data is stale.
 
 use std::io;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A look that takes long is followed by a pause this many times as long, so that the server has
-/// most of its time for others.
+/// The pause is this multiple of a slow poll's duration, to limit the load on the server.
 const PAUSE_FACTOR: u32 = 3;
 const LONGEST_EXTRA_PAUSE: Duration = Duration::from_secs(2);
 
-/// The pause after a look that took `took`: at least `shortest`.
+/// The pause after a poll that lasted `took`, at least `shortest`.
 pub(super) fn pause_after(took: Duration, shortest: Duration) -> Duration {
     (took * PAUSE_FACTOR).min(LONGEST_EXTRA_PAUSE).max(shortest)
 }
 
-/// The looks, as they come. The thread ends with the first that nobody wants.
+/// Receives the results of the polling thread, which exits after this value is dropped.
 pub(super) struct Poller<T>(Receiver<T>);
 
 impl<T: Send + 'static> Poller<T> {
@@ -25,7 +24,7 @@ impl<T: Send + 'static> Poller<T> {
         pause: Duration,
         mut poll: impl FnMut() -> T + Send + 'static,
     ) -> io::Result<Self> {
-        // One at most waits to be shown: what is older is of no interest.
+        // At most one result is queued, as old results are of no use.
         let (sender, receiver) = sync_channel(1);
         let poll = move || loop {
             let began = Instant::now();
@@ -40,7 +39,7 @@ impl<T: Send + 'static> Poller<T> {
         Ok(Self(receiver))
     }
 
-    /// The next look, if it comes within `limit`.
+    /// The next result, if it arrives within `limit`.
     pub(super) fn next_within(&self, limit: Duration) -> Option<T> {
         self.0.recv_timeout(limit).ok()
     }

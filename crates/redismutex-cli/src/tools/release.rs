@@ -1,4 +1,4 @@
-//! `redismutex release --force KEY`: takes a lock away from its holder. For emergencies.
+//! `redismutex release KEY`. With `--force`, takes a lock away from its holder.
 
 use super::output::Stdout;
 use super::table::key_text;
@@ -10,10 +10,10 @@ use crate::text::holder_name;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 
-/// The answer is no: nobody held it, or the person would rather not.
+/// The lock was free, or the user declined.
 const NOT_RELEASED: u8 = BUSY;
 
-/// Releases the lock, once the person has agreed: of the holder that was shown, and of no other.
+/// With `--force`, releases only the holder that the user has confirmed.
 pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
     if (!args.force || args.value.is_some()) && release_local(key, args.value.as_deref())? {
@@ -40,14 +40,14 @@ pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
             writeln!(out, "{name} stays with {owner}")?;
             return Ok(NOT_RELEASED);
         }
-        // No owner token is empty.
+        // An empty value cannot be an owner token.
         if !holder.value.is_empty() && release_of(&mutex, key, &holder.value)? {
             writeln!(out, "released {name}, held by {owner}")?;
             return Ok(0);
         }
-        // Shown with a substitute for what is no text, it would never be the same.
+        // A value that is not UTF-8 was decoded lossily, so it would never match.
         if holder.value.is_empty() || holder.value.contains(char::REPLACEMENT_CHARACTER) {
-            let message = format!("the value of {name} is no owner token: delete it with DEL");
+            let message = format!("the value of {name} is not an owner token: delete it with DEL");
             return Err(Failure::new(OTHER, message));
         }
         is_first = false;
@@ -61,12 +61,12 @@ fn confirm(name: &str, holder: &str) -> Result<bool, Failure> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return Err(Failure::usage(format!(
-            "{name} is held by {holder}; there is no terminal to ask on: say --yes"
+            "{name} is held by {holder}; there is no terminal for confirmation: use --yes"
         )));
     }
     // Not on standard output, which may go to a file.
     let mut prompt = io::stderr().lock();
-    write!(prompt, "{name} is held by {holder}, who may be at work. Take it away? [y/N] ")?;
+    write!(prompt, "{name} is held by {holder}, which may still be working. Take it away? [y/N] ")?;
     prompt.flush()?;
     let mut answer = String::new();
     stdin.read_line(&mut answer)?;

@@ -1,7 +1,7 @@
-//! The keys of one server's locks, found by SCAN.
+//! Finds the lock keys on one server.
 //!
-//! Knows how the companions of a lock are named. Never says KEYS: that stops the server for all
-//! while it looks. Questions leave in batches, and nothing is asked about a lock that nobody holds.
+//! Uses SCAN, because KEYS would block the server. Commands are pipelined, and free locks are
+//! filtered out before they are inspected.
 
 use crate::exit::{Failure, OTHER};
 use redismutex::blocking::{self, RedisMutex};
@@ -10,34 +10,30 @@ use redismutex_core::protocol::LockKeys;
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher as _;
 
-/// Every record of a last grant, whatever hash tag its key has.
+/// Matches every grant record, whatever its hash tag.
 const GRANTS: &[u8] = b"redismutex:{*:grant";
-/// Those, and every record of a last run of `once`: `:grant` and `:last`.
+/// Matches both `:grant` and `:last`, the record of the last run of `once`.
 const GRANTS_AND_RUNS: &[u8] = b"redismutex:{*[ns]t";
-/// What our companions begin with: they are no locks.
+/// The prefix of companion keys, which are not locks.
 const COMPANION: &[u8] = b"redismutex:{";
-/// How many keys the server looks at in one step of SCAN: enough to be quick, and less than a
-/// millisecond, which nobody else feels.
+/// SCAN's COUNT: large enough to be quick, yet under a millisecond of server time.
 const KEYS_PER_SCAN: &[u8] = b"2000";
 /// Enough for 20 million keys. A larger database gets more steps, by its DBSIZE.
 const MAX_SCAN_STEPS: usize = 10_000;
 const KEYS_PER_EXTRA_STEP: usize = 100;
-/// The memory for the keys that one scan finds, and what each costs beside its bytes.
+/// The memory limit for the keys of one scan, and the overhead counted for each key.
 const MAX_SCAN_MIB: usize = 256;
 const BYTES_PER_KEY: usize = 64;
-/// How many questions leave together.
 pub(super) const COMMANDS_PER_BATCH: usize = 500;
-/// How many keys the first EXISTS covers, and into how many groups one is split where some are
-/// held.
+/// The number of keys in the first EXISTS, and the fan-out when only some keys of a group exist.
 const KEYS_PER_EXISTS: usize = 1000;
 const GROUPS_PER_SPLIT: usize = 32;
-/// A longer value is no owner token but somebody's data, which need not be fetched to know that.
+/// A longer value is application data rather than an owner token, and is not fetched.
 const LONGEST_TOKEN: i64 = 1024;
 
-/// One of the servers that have all locks between them.
+/// A single server, or one shard of a cluster.
 pub(super) struct Server(blocking::Server);
 
-/// All of them.
 pub(super) fn servers(mutex: &RedisMutex) -> Result<Vec<Server>, Error> {
     Ok(mutex.servers()?.into_iter().map(Server).collect())
 }
@@ -53,8 +49,7 @@ impl Server {
         Ok(keys_of_grants(&self.scan(&[b"MATCH", GRANTS])?))
     }
 
-    /// The keys of the locks that are held, and those of `once` whose last run is noted, as far as
-    /// this user may look at them.
+    /// The keys of held locks and of `once` keys with a recorded run, as far as the ACL allows.
     pub(super) fn held_or_ran(&self, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Failure> {
         let (mut keys, records) = match pattern {
             None => {
@@ -62,7 +57,7 @@ impl Server {
                 (self.held(keys_of_grants(&records))?, records)
             }
             Some(pattern) => {
-                // A key with a hash tag stands behind that tag.
+                // The companions of a key that has its own hash tag are named `{tag}:key`.
                 let plain = [b"redismutex:{", pattern, b"}:last"].concat();
                 let tagged = [b"redismutex:{*}:", pattern, b":last"].concat();
                 let mut records = self.scan(&[b"MATCH", &plain])?;
@@ -79,9 +74,8 @@ impl Server {
         Ok(keys)
     }
 
-    /// Those of `keys` that exist and that this user may use: most locks were released long before
-    /// their last grant is forgotten. The server counts for many keys at once, and only a group
-    /// with some is looked at more closely.
+    /// Keeps the keys that exist and that the ACL allows. Most locks are released long before their
+    /// grant record expires, so EXISTS counts whole groups, and only mixed groups are split.
     pub(super) fn held(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Error> {
         let mut groups: Vec<&[Vec<u8>]> = keys.chunks(KEYS_PER_EXISTS).collect();
         let (mut held, mut refused, mut may_count) = (BTreeSet::new(), Vec::new(), false);
@@ -117,7 +111,7 @@ impl Server {
         keys.retain(|key| !key.starts_with(COMPANION));
         let keys: Vec<Vec<u8>> = keys.into_iter().collect();
         let lengths = self.pipeline(&keys, |key| vec![b"STRLEN", key])?;
-        // As above: a user who may ask for no length at all shall see the locks all the same.
+        // As in `held`: a user that may not run STRLEN at all still sees the locks.
         let may_ask = lengths.iter().any(Result::is_ok);
         let is_short = |length| match length {
             Ok(Value::Int(length)) => length <= LONGEST_TOKEN,
@@ -131,7 +125,7 @@ impl Server {
             .collect())
     }
 
-    /// The answers to one question about each of `subjects`, a batch at a time.
+    /// Sends one command for each of `subjects`, in batches, and returns the replies.
     fn pipeline<'a, T>(
         &self,
         subjects: &'a [T],
@@ -144,15 +138,15 @@ impl Server {
         Ok(replies)
     }
 
-    /// The keys of this database that `filter` lets through; SCAN may tell one twice.
+    /// Runs SCAN with the arguments `filter`. The result is a set, as SCAN may repeat a key.
     fn scan(&self, filter: &[&[u8]]) -> Result<BTreeSet<Vec<u8>>, Failure> {
         let (mut keys, mut bytes) = (BTreeSet::new(), 0);
         let (mut cursor, mut cursors) = (b"0".to_vec(), HashSet::new());
         let mut max_steps = MAX_SCAN_STEPS;
         loop {
-            let mut words: Vec<&[u8]> = vec![b"SCAN", &cursor, b"COUNT", KEYS_PER_SCAN];
-            words.extend(filter);
-            let (next, found) = parts(self.0.command(&words)?)?;
+            let mut args: Vec<&[u8]> = vec![b"SCAN", &cursor, b"COUNT", KEYS_PER_SCAN];
+            args.extend(filter);
+            let (next, found) = parts(self.0.command(&args)?)?;
             for key in found {
                 let size = key.len() + BYTES_PER_KEY;
                 bytes += if keys.insert(key) { size } else { 0 };
@@ -186,7 +180,7 @@ fn endless(why: &str) -> Failure {
     Failure::new(OTHER, format!("SCAN does not end: {why}; {remedy}"))
 }
 
-/// The locks' keys, in order: a key with braces sorts elsewhere than its grant record.
+/// The lock keys of these grant records. Sorted again, as a hash tag changes the order.
 fn keys_of_grants(records: &BTreeSet<Vec<u8>>) -> Vec<Vec<u8>> {
     let keys = records.iter().filter_map(|record| LockKeys::key_of_grant_record(record));
     let keys: BTreeSet<Vec<u8>> = keys.map(|key| key.as_bytes().to_vec()).collect();

@@ -1,7 +1,4 @@
-//! What is said of holders and waiters, and tables.
-//!
-//! Knows text only. Keys and labels come from strangers: nothing of them reaches a terminal
-//! uncleaned.
+//! Text tables and their cells.
 
 use crate::text::{clean_key, columns, span};
 use std::io::{self, Write};
@@ -10,7 +7,8 @@ use std::time::{Duration, SystemTime};
 /// Between two columns of a table.
 const GAP: usize = 2;
 
-/// A key as text. One that is cut gets a checksum (FNV-1a), since keys may differ in the cut part.
+/// A sanitised key. A truncated key gets a checksum (FNV-1a), since keys may differ in the cut
+/// part.
 pub(super) fn key_text(key: &[u8]) -> String {
     let shown = clean_key(key);
     if shown.as_bytes() == key || !shown.contains('…') {
@@ -20,12 +18,12 @@ pub(super) fn key_text(key: &[u8]) -> String {
     format!("{shown}#{:08x}", key.iter().fold(0x811c_9dc5, mix))
 }
 
-/// What is left of a lease.
+/// Formats the rest of a lease.
 pub(super) fn left(remaining: Option<Duration>) -> String {
     remaining.map_or_else(|| "forever".to_owned(), span)
 }
 
-/// How long ago, by the server's clock at both ends.
+/// Formats the time between two readings of the server's clock.
 pub(super) fn ago(since: SystemTime, now: SystemTime) -> String {
     span(now.duration_since(since).unwrap_or_default())
 }

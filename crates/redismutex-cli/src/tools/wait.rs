@@ -1,4 +1,4 @@
-//! `redismutex wait KEY`: until nobody holds it. Takes no lock and joins no queue.
+//! `redismutex wait KEY`: waits until the lock is free, without taking it or joining the queue.
 
 use super::poller::Poller;
 use super::table::key_text;
@@ -13,23 +13,22 @@ use redismutex::{Error, Inspection};
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 
-/// How often to look: a person does not see the difference, a server does not feel it.
+/// Fast enough to feel immediate, and a negligible load on the server.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a signal may wait to be seen.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A shorter wait is not worth a line, and the line is renewed this often.
+/// The delay before the status line appears, and between its updates.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 type Sample = Result<Inspection, Error>;
 
-/// Blocks until nobody holds the lock, or the time is up, or a signal comes.
 pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
     let mutex = connect(&args.server)?;
     if args.wait != Some(Duration::ZERO) {
         check_nesting(&args.key, &mutex)?;
     }
     let report = Report::open(false, None, false)?;
-    // From here on a signal must not leave the line behind.
+    // Caught, so that the status line is erased before the exit.
     let signals = Signals::catch()?;
     let key = args.key.as_bytes().to_vec();
     let poller = Poller::start(POLL_INTERVAL, move || mutex.inspect(&key))?;
@@ -47,11 +46,11 @@ fn until_free(
     let name = key_text(args.key.as_bytes());
     let (began, mut last, mut shown) = (Instant::now(), None::<Sample>, None::<Instant>);
     loop {
-        if let Some(number) = signals.ending() {
+        if let Some(number) = signals.first_pending() {
             return Ok(exit::of_signal(number));
         }
         let left = args.wait.map(|wait| wait.saturating_sub(began.elapsed()));
-        // Not before it was looked once, however short the time.
+        // Even a zero timeout waits for the first sample.
         if let Some(sample) = last.take_if(|_| left == Some(Duration::ZERO)) {
             return sample.map(|_| args.conflict_exit_code).map_err(Failure::from);
         }
@@ -62,7 +61,7 @@ fn until_free(
         match sample {
             // A server that settles may have forgotten a holder.
             Some(Ok(Inspection { holder: None, settles: None, .. })) => return Ok(0),
-            // A server that restarts is back soon, as for those who wait to get the lock.
+            // An unreachable server may be restarting, so the wait continues, as in `run`.
             Some(Err(error)) if !matches!(error, Error::Unavailable { .. }) => {
                 return Err(error.into());
             }

@@ -105,7 +105,7 @@ fn command_that_may_not_be_signalled_is_not_called_ended() {
     std::thread::sleep(Duration::from_millis(1500));
     std::fs::write(&go, "").unwrap();
     let said = run.end(None).code(79).stderr_has("another user's");
-    assert!(!said.stderr.contains("was told to end"), "{said:?}");
+    assert!(!said.stderr.contains("was sent SIGTERM"), "{said:?}");
 }
 
 #[test]

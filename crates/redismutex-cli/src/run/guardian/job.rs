@@ -1,4 +1,4 @@
-//! The command at work: its start, its signals, its end.
+//! Starts, signals and reaps the command.
 
 use crate::process::{ProcessSet, group_is_alive, has_procfs, signal_to};
 use crate::signals;
@@ -15,7 +15,7 @@ use std::process::{Command, Stdio};
 #[derive(Default)]
 pub(super) struct JobSpec {
     pub(super) file: OsString,
-    /// As the user called it.
+    /// `argv[0]`.
     pub(super) name: OsString,
     pub(super) args: Vec<OsString>,
     pub(super) environment: Vec<(OsString, OsString)>,
@@ -24,8 +24,8 @@ pub(super) struct JobSpec {
 
 pub(super) struct Job {
     pid: Pid,
-    /// It leads a process group of its own, in which everything is that it has started: only where
-    /// the system does not list processes, and no terminal is there to be shared.
+    /// The command leads its own process group, which then holds its descendants. Used only if
+    /// there is neither a /proc nor a terminal to share.
     leads_group: bool,
     status: Option<i32>,
     processes: ProcessSet,
@@ -42,7 +42,7 @@ impl Job {
             if error.raw_os_error() != Some(ENOEXEC) {
                 return Err(error);
             }
-            // A script without an interpreter line: as every shell has it.
+            // A script without `#!` is run by /bin/sh, as shells do.
             let mut command = Command::new("/bin/sh");
             command.arg(&spec.file).args(&spec.args);
             spawn(&mut command, spec, &input, leads_group)
@@ -51,8 +51,8 @@ impl Job {
         Ok(Self { pid, leads_group, status: None, processes: ProcessSet::default() })
     }
 
-    /// Asks the system about every child that has ended, those included that lost their parents and
-    /// came to us. How the command ended, where it was among them.
+    /// Reaps all exited children, including adopted orphans. Returns the command's wait status if
+    /// the command was among them.
     pub(super) fn reap(&mut self) -> Option<i32> {
         let mut ended = None;
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
@@ -68,51 +68,51 @@ impl Job {
         self.status.is_some()
     }
 
-    /// Whether signals to our group or terminal reach it without us.
+    /// Whether signals to this process group or from the terminal reach the command directly.
     pub(super) fn shares_group(&self) -> bool {
         !self.leads_group
     }
 
-    /// Whether the command has a handler for the signal. Not known: no.
+    /// Whether the command has a handler for the signal. `false` without /proc.
     pub(super) fn catches(&self, number: i32) -> bool {
         signals::mask_of(&self.pid.to_string(), "SigCgt:") >> (number - 1) & 1 == 1
     }
 
-    /// Sends the command alone a signal. An error: it runs as another user.
+    /// Signals only the command. Fails if the command runs as another user.
     pub(super) fn signal(&self, number: i32) -> nix::Result<()> {
-        // Its number may be another's once it has ended.
+        // After the exit, the PID may have been reused.
         if self.has_ended() { Ok(()) } else { signal_to(self.pid, number) }
     }
 
-    /// Notes what is to end with the command. To be called before the signal is sent.
-    pub(super) fn gather(&mut self) {
-        self.processes.join(self.pid);
+    /// Records the command's descendants. Call before sending a termination signal.
+    pub(super) fn record_descendants(&mut self) {
+        self.processes.add_descendants(self.pid);
     }
 
-    /// Sends the command and all that it has started a signal that asks for the end.
-    pub(super) fn end_by(&mut self, number: i32) -> nix::Result<()> {
+    /// Sends a termination signal to the command and its descendants.
+    pub(super) fn signal_tree(&mut self, number: i32) -> nix::Result<()> {
         if self.leads_group {
             return signal_to(Pid::from_raw(-self.pid.as_raw()), number);
         }
-        self.gather();
+        self.record_descendants();
         let sent = self.signal(number);
         self.processes.signal(number);
         sent
     }
 
-    /// Asks the command and its children to end. Stopped processes are woken to hear it.
+    /// Sends SIGTERM, then SIGCONT so that stopped processes handle it.
     pub(super) fn terminate(&mut self) -> nix::Result<()> {
-        let sent = self.end_by(SIGTERM);
-        let _ = self.end_by(SIGCONT);
+        let sent = self.signal_tree(SIGTERM);
+        let _ = self.signal_tree(SIGCONT);
         sent
     }
 
     pub(super) fn kill(&mut self) -> nix::Result<()> {
-        self.end_by(SIGKILL)
+        self.signal_tree(SIGKILL)
     }
 
-    /// Whether anything that was told to end with it is still there after its own end.
-    pub(super) fn left_something(&self) -> bool {
+    /// Whether a recorded descendant is still running.
+    pub(super) fn has_survivors(&self) -> bool {
         if self.leads_group { group_is_alive(self.pid) } else { self.processes.is_alive() }
     }
 }

@@ -1,10 +1,8 @@
-//! The guardian: a small process that runs the command, knows when the lease ends, and ends the
-//! command in time, even if the program that holds the lock is stopped or killed.
+//! The guardian: a small process that runs the command and terminates it before the lease ends.
 //!
-//! Knows how the program starts it and talks to it. Must not know locks.
-//!
-//! The program may be stopped, killed, or stuck; the guardian talks to no server and writes to no
-//! terminal, so that nothing holds it up. It is this very program in another mode: see `watch`.
+//! The supervisor (the `redismutex` process that holds the lock) may be stopped, killed or stuck.
+//! The guardian uses neither a server nor a terminal, so nothing can block it. It is the same
+//! executable with a hidden subcommand: see `monitor`. This file is the supervisor's side.
 
 mod job;
 mod monitor;
@@ -17,7 +15,7 @@ pub(super) use protocol::{BootInstant, MessageReader, Notice, Request};
 use super::program::Program;
 use crate::args::OnLost;
 use crate::exit::{Failure, OTHER};
-use crate::identity::ourselves;
+use crate::identity::current_exe;
 use crate::server;
 use clap::ValueEnum as _;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
@@ -32,7 +30,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 const SUBCOMMAND: &str = "__guard";
-/// What `ps` shows. Without the name of the program in it: `pkill redismutex` is for the program.
+/// The name in `ps`. It omits "redismutex", so that `pkill redismutex` hits only the supervisor.
 const PROCESS_NAME: &str = "lock-guardian";
 /// The guardian reads at once, unless it is stopped.
 const SEND_TIMEOUT: Duration = Duration::from_millis(200);
@@ -44,24 +42,24 @@ pub(super) struct LossPolicy {
     pub(super) kill_after: Duration,
 }
 
-/// Where the command prints, if not where we do.
+/// Replaces the command's standard output and error.
 pub(super) struct OutputPipes {
     pub(super) out: PipeWriter,
     pub(super) errors: PipeWriter,
 }
 
-/// The line to the guardian. When it is dropped, the guardian takes the lock for lost.
+/// The supervisor's handle to the guardian, which treats the closed socket as a lost lock.
 pub(super) struct Guardian {
     socket: UnixStream,
     pid: Option<Pid>,
 }
 
 impl Drop for Guardian {
-    /// Waits for its end: the first process of a container may never reap it.
+    /// Reaps the guardian, because PID 1 of a container may never do so.
     fn drop(&mut self) {
         let _ = self.socket.shutdown(Shutdown::Both);
         let deadline = Instant::now() + SEND_TIMEOUT;
-        // An error: it is gone, and our other thread has asked.
+        // An error means that the guardian has already been reaped.
         while matches!(waitpid(self.pid, WaitOptions::NOHANG), Ok(None))
             && Instant::now() < deadline
         {
@@ -71,18 +69,18 @@ impl Drop for Guardian {
 }
 
 impl Guardian {
-    /// Starts it. The command waits for [`Request::Start`]. To be called before signals are caught:
-    /// the command inherits from the guardian how signals are treated.
+    /// Spawns the guardian, which waits for [`Request::Start`]. Call before catching signals,
+    /// because the command inherits its signal dispositions through the guardian.
     pub(super) fn start(
         program: &Program,
         policy: LossPolicy,
         output: Option<OutputPipes>,
     ) -> Result<Self, Failure> {
-        // Should the guardian be killed, the command becomes our child, and is found.
+        // If the guardian is killed, the command becomes a child of this process and can be found.
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_child_subreaper(true);
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
-        let mut command = Command::new(ourselves()?);
+        let mut command = Command::new(current_exe()?);
         let on_lost = policy.on_lost.to_possible_value().map(|it| it.get_name().to_owned());
         command.arg0(PROCESS_NAME).arg(SUBCOMMAND).arg(on_lost.unwrap_or_default());
         command.arg(policy.kill_after.as_millis().to_string());
@@ -94,39 +92,38 @@ impl Guardian {
         server::withhold_password(&mut command);
         let pid = command.spawn().map_err(failed)?.id();
         send_stdin(&ours).map_err(failed)?;
-        // Not on its command line: `pkill -9 -f job.sh` would kill it, and nobody would end what
-        // the job has started.
-        let words = [program.file.as_os_str(), &program.name].into_iter();
-        let words = words.chain(program.args.iter().map(|arg| arg.as_os_str()));
-        let words: Vec<_> = words.map(|word| Request::Argument(word.to_owned())).collect();
-        protocol::send(&ours, &words);
+        // Sent over the socket. With the command in its `argv`, `pkill -9 -f job.sh` would kill the
+        // guardian too, and leave the job's children running.
+        let args = [program.file.as_os_str(), &program.name].into_iter();
+        let args = args.chain(program.args.iter().map(|arg| arg.as_os_str()));
+        let args: Vec<_> = args.map(|arg| Request::Argument(arg.to_owned())).collect();
+        protocol::send(&ours, &args);
         ours.set_write_timeout(Some(SEND_TIMEOUT)).map_err(failed)?;
         Ok(Self { socket: ours, pid: Pid::from_raw(pid.cast_signed()) })
     }
 
-    /// `false`: it is gone, or stopped.
+    /// Returns `false` if the guardian has exited or is stopped.
     pub(super) fn send(&self, requests: &[Request]) -> bool {
         protocol::send(&self.socket, requests)
     }
 
-    /// What it says.
     pub(super) fn notices(&self) -> Result<MessageReader, Failure> {
         self.socket.try_clone().map(MessageReader::new).map_err(failed)
     }
 
-    /// What tells it of a loss, from any thread.
+    /// Returns a function that reports a loss to the guardian from any thread.
     pub(super) fn alarm(&self) -> Result<impl FnOnce() + Send + 'static, Failure> {
         let (socket, pid) = (self.socket.try_clone().map_err(failed)?, self.pid);
         Ok(move || {
             protocol::send(&socket, &[Request::Lost]);
-            // Should somebody have stopped it.
+            // In case the guardian was stopped.
             let _ = pid.map(|pid| kill_process(pid, Signal::CONT));
         })
     }
 }
 
-/// Our standard input is the command's. The guardian's own is the line to us: it is the one
-/// descriptor that a program is given without being told a number.
+/// Passes standard input on for the command. The guardian's own standard input is the socket,
+/// because that descriptor needs no number to be agreed.
 fn send_stdin(socket: &UnixStream) -> io::Result<()> {
     let input = io::stdin();
     let input = [input.as_fd()];
@@ -137,10 +134,14 @@ fn send_stdin(socket: &UnixStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Ends what a guardian that was killed has left: it is our own child by now.
+/// Terminates the processes that a killed guardian has left to this process, their subreaper.
 pub(super) fn end_orphans(kill_after: Duration) {
     let us = nix::unistd::Pid::this();
-    crate::process::ProcessSet::default().end(kill_after, |processes| processes.join(us), |_| {});
+    crate::process::ProcessSet::default().end(
+        kill_after,
+        |processes| processes.add_descendants(us),
+        |_| {},
+    );
 }
 
 fn failed(error: impl Into<io::Error>) -> Failure {

@@ -1,5 +1,4 @@
-//! The guardian at work: one thread that waits for signals, for the program's words, and for the
-//! clock.
+//! The guardian's event loop: one thread that waits for signals, requests and timers.
 
 use super::job::{Job, JobSpec};
 use super::protocol::{self, BootInstant, MessageReader, Notice, Request};
@@ -24,27 +23,27 @@ use std::os::unix::process::{ExitStatusExt as _, parent_id};
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-/// Watches over a command if this process was started as a guardian; `None`: it was not.
+/// Runs the guardian if this process was started as one, and returns `None` otherwise.
 pub(crate) fn step() -> Option<u8> {
-    let mut words = std::env::args_os().skip(1);
-    if words.next()? != SUBCOMMAND {
+    let mut args = std::env::args_os().skip(1);
+    if args.next()? != SUBCOMMAND {
         return None;
     }
-    let on_lost = OnLost::from_str(words.next()?.to_str()?, false).ok()?;
-    let kill_after = Duration::from_millis(words.next()?.to_str()?.parse().ok()?);
-    // Standard error is the command's: nothing is said here, the program will notice that we are
-    // gone.
+    let on_lost = OnLost::from_str(args.next()?.to_str()?, false).ok()?;
+    let kill_after = Duration::from_millis(args.next()?.to_str()?.parse().ok()?);
+    // Errors are not printed, as standard error belongs to the command. The supervisor notices the
+    // exit.
     Some(monitor(LossPolicy { on_lost, kill_after }).map_or(OTHER, |()| 0))
 }
 
 fn monitor(policy: LossPolicy) -> Result<(), Failure> {
     #[cfg(target_os = "linux")]
     {
-        // What loses its parent becomes our child, and is found.
+        // Orphaned descendants become children of the guardian, so they can be found.
         let _ = nix::sys::prctl::set_child_subreaper(true);
         let _ = nix::sys::prctl::set_name(c"lock-guardian");
     }
-    // The command is to have the mask that its caller wanted it to have; we hear every signal.
+    // Saves the caller's signal mask for the command. The guardian itself unblocks all signals.
     let mask = SigSet::thread_get_mask().map_err(io::Error::from)?;
     let signals = Signals::catch_all()?;
     let supervisor = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -54,7 +53,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
         return Ok(());
     };
     if lease_end.left().is_zero() {
-        protocol::send(supervisor.socket(), &[Notice::TooLate]);
+        protocol::send(supervisor.socket(), &[Notice::LostBeforeStart]);
         return Ok(());
     }
     let before = Instant::now();
@@ -67,7 +66,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
         Ok(job) => {
             protocol::send(supervisor.socket(), &[Notice::Started]);
             let mut monitor = Monitor::new(job, policy, lease_end, supervisor, signals);
-            // It may have come before there was a command to hear it.
+            // These signals may have arrived before the command existed.
             monitor.record_signals(before);
             monitor.run(rest);
         }
@@ -79,7 +78,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The command's standard input, which the program sends us first of all.
+/// Receives the command's standard input, which is the supervisor's first message.
 fn input(supervisor: &UnixStream) -> io::Result<Option<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -89,13 +88,13 @@ fn input(supervisor: &UnixStream) -> io::Result<Option<OwnedFd>> {
         RecvAncillaryMessage::ScmRights(mut sent) => sent.next(),
         _ => None,
     });
-    // Not every system does that while it hands it over; there is one thread yet.
+    // Not every system has `MSG_CMSG_CLOEXEC`. There is no race, as only one thread exists.
     input.as_ref().map(|input| fcntl_setfd(input, FdFlags::CLOEXEC)).transpose()?;
     Ok(input)
 }
 
-/// The end of the lease, once the lock is there, and what was said after that. `None`: the program
-/// ended before. Signals are the program's until then.
+/// Waits for [`Request::Start`]. Returns the end of the lease and the requests that followed, or
+/// `None` if the supervisor exits first. Signals are left to the supervisor until then.
 fn until_start(
     spec: &mut JobSpec,
     signals: &Signals,
@@ -107,7 +106,7 @@ fn until_start(
         let mut requests = supervisor.read::<Request>()?.into_iter();
         while let Some(request) = requests.next() {
             match request {
-                Request::Argument(word) => spec.args.push(word),
+                Request::Argument(arg) => spec.args.push(arg),
                 Request::Environment(pair) => spec.environment.push(variable(&pair)),
                 Request::Start(lease_end) => {
                     let args = spec.args.split_off(spec.args.len().min(2));
@@ -124,12 +123,12 @@ fn until_start(
     }
 }
 
-/// The parts of `NAME=value`.
+/// Splits `NAME=value`.
 fn variable(pair: &OsString) -> (OsString, OsString) {
     let pair = pair.as_bytes();
     let at = pair.iter().position(|byte| *byte == b'=').unwrap_or(pair.len());
-    let word = |bytes: &[u8]| OsString::from_vec(bytes.to_vec());
-    (word(&pair[..at]), word(pair.get(at + 1..).unwrap_or_default()))
+    let arg = |bytes: &[u8]| OsString::from_vec(bytes.to_vec());
+    (arg(&pair[..at]), arg(pair.get(at + 1..).unwrap_or_default()))
 }
 
 struct Monitor {
@@ -141,9 +140,9 @@ struct Monitor {
     is_supervisor_alive: bool,
     lease_end: BootInstant,
     lost: bool,
-    /// The command and its children were told to end.
+    /// The command and its descendants were sent a termination signal.
     is_terminating: bool,
-    /// When to tell what has outlived a command that a signal ended.
+    /// When to terminate the descendants of a command that died of a signal.
     terminate_rest_at: Option<Instant>,
     kill_at: Option<Instant>,
     signal_log: SignalLog,
@@ -178,7 +177,7 @@ impl Monitor {
         self.reap();
         while !self.is_done() {
             self.wait();
-            // Signals come first: one that was sent to all may have ended the command.
+            // Signals come first, because a signal to the whole group may have ended the command.
             self.record_signals(Instant::now());
             self.read_requests();
             self.run_timers();
@@ -187,12 +186,11 @@ impl Monitor {
     }
 
     fn wait(&self) {
-        // The line would always have something to tell once nobody is there.
+        // A closed socket would always poll as readable.
         let socket = self.is_supervisor_alive.then(|| self.supervisor.socket());
         self.signals.wait(socket, self.next_timeout());
     }
 
-    /// Takes in the signals that have come.
     fn record_signals(&mut self, when: Instant) {
         let mut has_ended = false;
         for number in self.signals.pending() {
@@ -207,7 +205,6 @@ impl Monitor {
         }
     }
 
-    /// Takes in what the program says.
     fn read_requests(&mut self) {
         if !self.is_supervisor_alive {
             return;
@@ -215,7 +212,7 @@ impl Monitor {
         match self.supervisor.read() {
             Some(requests) => requests.into_iter().for_each(|request| self.handle(request)),
             None => {
-                // Nobody renews the lease from now on.
+                // The supervisor is gone, so the lease is no longer renewed.
                 self.is_supervisor_alive = false;
                 self.handle_loss();
             }
@@ -223,13 +220,14 @@ impl Monitor {
     }
 
     fn is_done(&self) -> bool {
-        // A command that nobody may end, or that runs on as ordered, needs no guardian without a
-        // program.
+        // Without a supervisor, the guardian exits once it has no termination to follow up: the
+        // command was killed, cannot be signalled, or runs on under `--on-lost warn`.
         let is_left_alone = !self.is_supervisor_alive && self.lost && !self.is_terminating;
-        // A signal that ended the command may have been sent to all that it has started.
+        // The signal that ended the command may have gone to its descendants too: await the
+        // verdict.
         let is_judged = self.signal_log.due().is_none() && self.terminate_rest_at.is_none();
         let is_over = self.job.has_ended() && is_judged;
-        is_left_alone || is_over && !(self.is_terminating && self.job.left_something())
+        is_left_alone || is_over && !(self.is_terminating && self.job.has_survivors())
     }
 
     fn next_timeout(&self) -> Option<Duration> {
@@ -264,18 +262,18 @@ impl Monitor {
             && !self.is_terminating
         {
             self.is_terminating = true;
-            // Who may not be told may not be killed either: the wait for it ends all the same.
+            // Fails for another user's processes. The kill timer still ends the wait for them.
             let _ = self.job.terminate();
         }
         if self.lease_end.left().is_zero() {
             self.handle_loss();
         }
         if self.is_terminating && self.job.has_ended() && self.kill_at.is_none() {
-            // A command that obeyed may have left others behind that did not, or not yet.
+            // The command has exited, but its descendants may still be running.
             self.kill_at = Some(Instant::now() + self.policy.kill_after);
         }
         if self.kill_at.is_some_and(|when| when <= Instant::now()) {
-            // Who refuses a KILL has refused a signal before, and the program knows.
+            // If SIGKILL is refused, so was the earlier signal, which the supervisor has reported.
             let _ = self.kill();
         }
     }
@@ -284,14 +282,14 @@ impl Monitor {
         let Some(status) = self.job.reap() else { return };
         self.emit(Notice::Ended(status));
         let signal = ExitStatus::from_raw(status).signal();
-        // What ignores a key of the terminal in the background may stay.
+        // Background processes that ignore Ctrl-C or Ctrl-\ may keep running.
         if self.lost || signal.is_none_or(|number| matches!(number, SIGINT | SIGQUIT)) {
             return;
         }
-        // A command that was killed could not see to the end of its children. If the signal was
-        // sent to all, they have it, and we are about to hear of it.
-        self.job.gather();
-        if self.job.left_something() {
+        // A killed command could not terminate its children. Wait briefly first: if the signal went
+        // to the whole group, the children have it already.
+        self.job.record_descendants();
+        if self.job.has_survivors() {
             self.terminate_rest_at = Some(Instant::now() + SAME_SIGNAL_WINDOW);
         }
     }
@@ -302,7 +300,7 @@ impl Monitor {
                 return self.emit(Notice::CheckSignal(number));
             }
             Verdict::Ask(number) => return self.signal_log.answer(number),
-            // One that it does not catch would have ended it.
+            // Had the command received a signal that it does not catch, it would have died.
             Verdict::MaybeDelivered(number) if !self.job.catches(number) => (number, 1),
             Verdict::Delivered(number) | Verdict::MaybeDelivered(number)
                 if self.job.shares_group() =>
@@ -313,15 +311,15 @@ impl Monitor {
             Verdict::Forward(number, times) => (number, times),
         };
         let is_ending = signals::TERMINATION_SIGNALS.contains(&number);
-        // It asks for the end, and the end is when nothing works on: the lock is not given back
-        // before. A key of the terminal is meant for the foreground: what ignores it in the
-        // background may stay.
+        // After a termination signal, the lock is kept until all descendants have exited. Ctrl-C
+        // and Ctrl-\ are exceptions, because background processes may ignore them and keep running.
         if is_ending && !(times == 0 && matches!(number, SIGINT | SIGQUIT)) {
             self.is_terminating = true;
-            self.job.gather();
+            self.job.record_descendants();
         }
         for _ in 0..times {
-            let sent = if is_ending { self.job.end_by(number) } else { self.job.signal(number) };
+            let sent =
+                if is_ending { self.job.signal_tree(number) } else { self.job.signal(number) };
             if sent.is_err() {
                 self.is_terminating = false;
                 self.emit(Notice::Refused(number));
@@ -333,7 +331,7 @@ impl Monitor {
         if std::mem::replace(&mut self.lost, true) {
             return;
         }
-        // First the deed, then the word: the lease has ended.
+        // Signals the command before notifying the supervisor, because the lease is ending.
         let done = match self.policy.on_lost {
             OnLost::Term => {
                 self.is_terminating = true;
@@ -348,7 +346,7 @@ impl Monitor {
 
     fn kill(&mut self) -> nix::Result<()> {
         self.kill_at = None;
-        // Killed processes need no waiting.
+        // There is no need to wait for killed processes.
         self.is_terminating = false;
         self.job.kill()
     }

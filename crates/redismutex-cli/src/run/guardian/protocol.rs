@@ -1,6 +1,4 @@
-//! What the program and its guardian say to each other: words that end with a zero byte.
-//!
-//! Knows how they are written. Must not know what comes of them.
+//! The messages between supervisor and guardian: a type byte, a payload and a NUL.
 
 use redismutex_core::Instant;
 use rustix::io::Errno;
@@ -11,8 +9,7 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// A moment on a clock that all processes of the machine share, and that goes on while the machine
-/// sleeps.
+/// An instant on `CLOCK_BOOTTIME`, which all processes share and which runs during suspend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BootInstant(Instant);
 
@@ -25,54 +22,52 @@ impl BootInstant {
         Self(self.0 + span)
     }
 
-    /// What is left until then.
+    /// The time left until this instant.
     pub(crate) fn left(self) -> Duration {
         Self::now().0.until(self.0)
     }
 }
 
-/// What the program tells the guardian.
+/// A message from the supervisor to the guardian.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Request {
-    /// The file to run, then its name as the user called it, then each argument.
+    /// The executable, then `argv[0]`, then each argument.
     Argument(OsString),
     /// `NAME=value`, for the environment of the command.
     Environment(OsString),
-    /// The lock is ours until then: start the command.
+    /// Start the command. The lease lasts until this instant.
     Start(BootInstant),
-    /// The lease was renewed: it lasts until then.
+    /// The lease was renewed until this instant.
     Lease(BootInstant),
-    /// The lock is lost before its time.
+    /// The lock was lost before the end of the lease.
     Lost,
-    /// This signal came to the program.
+    /// The supervisor received this signal.
     Signal(i32),
-    /// The program has looked whether this signal came. If so, it has told before.
+    /// Answers [`Notice::CheckSignal`]. If the supervisor received the signal, `Signal` came first.
     SignalChecked(i32),
 }
 
-/// What the guardian tells the program.
+/// A message from the guardian to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
-    /// The command could not be started: an error of the system.
+    /// The command could not be started, with this `errno`.
     NotStarted(i32),
-    /// The command runs.
     Started,
-    /// The lease had ended when the command was to begin: it did not.
-    TooLate,
-    /// This signal came to the guardian: did it come to the program, too?
+    /// The lease had already ended, so the command was not started.
+    LostBeforeStart,
+    /// The guardian received this signal, and asks whether the supervisor did too.
     CheckSignal(i32),
-    /// It has ended, with this status of the system.
+    /// The command exited with this wait status.
     Ended(i32),
-    /// This signal could not be sent to it: it runs as another user.
+    /// This signal could not be sent, because the command runs as another user.
     Refused(i32),
-    /// The lock is lost, and what was ordered for that is done; `false`: the command runs as
-    /// another user and cannot be told.
+    /// The lock is lost and `--on-lost` was applied. `false` if the command could not be signalled.
     Lost(bool),
-    /// Nothing that was told to end is left. The last word.
+    /// The last message: the command and all signalled descendants have exited.
     Done,
 }
 
-/// A word on the line.
+/// Encodes and decodes a message as a type byte and a payload.
 pub(crate) trait Message: Sized {
     fn write(&self) -> (u8, Vec<u8>);
     fn read(kind: u8, rest: &[u8]) -> Option<Self>;
@@ -110,11 +105,11 @@ impl Message for Notice {
         match self {
             Self::NotStarted(error) => (b'n', number(error)),
             Self::Started => (b's', Vec::new()),
-            Self::TooLate => (b't', Vec::new()),
+            Self::LostBeforeStart => (b't', Vec::new()),
             Self::CheckSignal(signal) => (b'q', number(signal)),
             Self::Ended(status) => (b'e', number(status)),
             Self::Refused(signal) => (b'r', number(signal)),
-            Self::Lost(told) => (b'x', number(told)),
+            Self::Lost(was_signalled) => (b'x', number(was_signalled)),
             Self::Done => (b'd', Vec::new()),
         }
     }
@@ -123,7 +118,7 @@ impl Message for Notice {
         Some(match kind {
             b'n' => Self::NotStarted(parse(rest)?),
             b's' => Self::Started,
-            b't' => Self::TooLate,
+            b't' => Self::LostBeforeStart,
             b'q' => Self::CheckSignal(parse(rest)?),
             b'e' => Self::Ended(parse(rest)?),
             b'r' => Self::Refused(parse(rest)?),
@@ -142,7 +137,7 @@ fn parse<T: std::str::FromStr>(bytes: &[u8]) -> Option<T> {
     OsStr::from_bytes(bytes).to_str()?.parse().ok()
 }
 
-/// Sends words. `false`: the other side is gone, or has not read for a long time.
+/// Returns `false` if the peer has exited or the write timed out.
 pub(crate) fn send<W: Message>(mut socket: &UnixStream, messages: &[W]) -> bool {
     let mut bytes = Vec::new();
     for message in messages {
@@ -154,10 +149,9 @@ pub(crate) fn send<W: Message>(mut socket: &UnixStream, messages: &[W]) -> bool 
     socket.write_all(&bytes).is_ok()
 }
 
-/// The words that come from the other side.
 pub(crate) struct MessageReader {
     socket: UnixStream,
-    /// The beginning of a word whose end has not come yet.
+    /// The bytes of an incomplete message.
     partial: Vec<u8>,
 }
 
@@ -170,7 +164,7 @@ impl MessageReader {
         &self.socket
     }
 
-    /// What has come. `None`: the other side is gone, and has said all.
+    /// Returns the complete messages without blocking, or `None` at EOF.
     pub(crate) fn read<W: Message>(&mut self) -> Option<Vec<W>> {
         let mut bytes = [0; 4096];
         let count = match recv(&self.socket, &mut bytes, RecvFlags::DONTWAIT) {

@@ -1,30 +1,28 @@
-//! Whether a signal that came to us has reached the command as well.
+//! Decides whether a signal has already reached the command, or must be forwarded.
 //!
-//! The program, its guardian and the command are in one process group, and in one control group. A
-//! signal that two of them got was sent to all: by a key of the terminal, by `kill %1`, by
-//! `timeout`, by systemd. One that only one of them got was meant for the command, and is passed
-//! on.
+//! Supervisor, guardian and command share a process group and a cgroup. A signal that both
+//! supervisor and guardian received was a broadcast: from the terminal, `kill %1`, `timeout` or
+//! systemd. A signal that only one of them received is forwarded to the command.
 
 use std::time::{Duration, Instant};
 
-/// How far apart a sender that goes from process to process may reach them.
+/// The longest gap between two deliveries of one broadcast, if the sender signals each PID in turn.
 pub(super) const SAME_SIGNAL_WINDOW: Duration = Duration::from_millis(50);
-/// How often to look whether the program, asked whether it got a signal, can still say so. On a
-/// busy machine it may have had no time yet; one that is stopped does not say it.
+/// How often to check that a queried supervisor can still answer. A busy one is only late, but a
+/// stopped one never answers.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// One that is not stopped and has not said it after this time is stuck.
+/// A running supervisor that has not answered after this time is considered stuck.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// For how long the program may still tell of a signal that was sent to all.
+/// How long after a broadcast the supervisor's report of the same signal counts as a duplicate.
 const LATE_REPORT_WINDOW: Duration = Duration::from_secs(1);
 
-/// Who got a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipient {
     Supervisor,
     Guardian,
 }
 
-/// A signal that came, and how often to whom.
+/// How often each process has received one signal.
 #[derive(Debug)]
 struct SignalCount {
     number: i32,
@@ -34,35 +32,35 @@ struct SignalCount {
     query: Query,
 }
 
-/// Whether the program got what the guardian got.
+/// The state of the query whether the supervisor received the guardian's signal too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Query {
     NotSent,
-    /// To be looked after at this time.
+    /// Unanswered. Check again at this time.
     Sent(Instant),
-    /// It has looked: what it got, it has told before that.
+    /// The supervisor has reported all signals that it received.
     Answered,
 }
 
 /// How to react to a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Ask the program whether it got it, too.
+    /// Ask the supervisor whether it received the signal too.
     Ask(i32),
-    /// The command has got it.
+    /// The command has received the signal directly.
     Delivered(i32),
-    /// It was sent to all while the command began, which may have missed it.
+    /// The signal was broadcast while the command was starting, so the command may have missed it.
     MaybeDelivered(i32),
-    /// Pass it on, this number of times.
+    /// Forward the signal this many times.
     Forward(i32, usize),
 }
 
-/// The signals of the last moment.
+/// Recent signals that await a [`Verdict`].
 #[derive(Debug, Default)]
 pub(super) struct SignalLog {
     open: Vec<SignalCount>,
-    /// What was sent to all, and when. The program may tell late of a second one to itself alone,
-    /// as `timeout` sends it.
+    /// Recent broadcasts. `timeout` also signals the supervisor directly, and that report may be
+    /// late.
     reached: Vec<(i32, Instant)>,
 }
 
@@ -80,7 +78,7 @@ impl SignalLog {
         }
     }
 
-    /// The program has looked whether it got this one.
+    /// Records the supervisor's answer to [`Verdict::Ask`].
     pub(super) fn answer(&mut self, number: i32) {
         for count in self.open.iter_mut().filter(|count| count.number == number) {
             count.query = Query::Answered;
@@ -92,8 +90,8 @@ impl SignalLog {
         self.open.iter().map(SignalCount::due).min()
     }
 
-    /// A signal that is old enough to be judged. `began`: when the command had begun. `can_answer`:
-    /// whether the program is there and not stopped.
+    /// Returns the next verdict that is due. `began` is the command's start time. `can_answer`
+    /// returns whether the supervisor is alive and not stopped.
     pub(super) fn judge(
         &mut self,
         now: Instant,

@@ -1,11 +1,11 @@
 
-# The keys of locks, and the command that is to run under one.
+# Completes lock keys, and the command to run under the lock.
 _redismutex_with_keys() {
     local at command='' current=${COMP_LINE:0:COMP_POINT} key
     for ((at = 1; at < COMP_CWORD; at++)); do
         case ${COMP_WORDS[at]} in
             --)
-                # What follows is another program's.
+                # The remaining words belong to the command.
                 if declare -F _command_offset >/dev/null; then
                     _command_offset $((at + 1))
                 elif ((COMP_CWORD == at + 1)); then
@@ -19,13 +19,13 @@ _redismutex_with_keys() {
     _redismutex "$@"
     current=${current##* }
     [[ $command && $current != -* ]] || return
-    # What is left are the values of an option: neither options nor the names of arguments.
+    # Keeps only option values, not option names or argument placeholders.
     for at in "${!COMPREPLY[@]}"; do
         [[ ${COMPREPLY[at]} == [-\<\[]* ]] && unset "COMPREPLY[at]"
     done
     # In a UTF-8 locale, `read` takes the newline after a stray byte for a part of a character.
     while LC_ALL=C IFS= read -r key; do
-        # Readline takes a colon for the end of a word, so what stands before it is there already.
+        # Readline splits words at a colon, so the part before the colon is already typed.
         [[ $key == "$current"* ]] && COMPREPLY+=("$(printf %q "${key#"${current%"${current##*[:=]}"}"}")")
     done < <(redismutex __keys 2>/dev/null)
 }

@@ -1,5 +1,4 @@
-//! `redismutex completions SHELL`: what the shell is to read, from the same description as
-//! `--help`, and with the keys of the locks that were taken lately.
+//! `redismutex completions SHELL`: clap's completion script, extended to complete lock keys.
 
 use super::output::Stdout;
 use super::scan::servers;
@@ -12,12 +11,11 @@ use std::io::Write as _;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-/// A person who has pressed TAB waits for it.
+/// Short, because the user is waiting after TAB.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Prints the completions.
 pub(crate) fn run(args: &CompletionsArgs) -> Result<u8, Failure> {
-    // By way of memory: the generator panics when its reader has gone away.
+    // Buffered, because the generator panics on a broken pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command_line(), "redismutex", &mut script);
     let mut out = Stdout::new();
@@ -26,7 +24,7 @@ pub(crate) fn run(args: &CompletionsArgs) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// The generated script knows options; what a lock is called only the server knows.
+/// Adds the completion of keys, which queries the server, to the generated script.
 fn with_keys(shell: Shell, script: &str) -> String {
     match shell {
         Shell::Bash => format!("{script}{}", include_str!("keys.bash")),
@@ -38,7 +36,7 @@ fn with_keys(shell: Shell, script: &str) -> String {
                 _ => line.to_owned(),
             };
             let lines: Vec<String> = script.lines().map(asks_keys).collect();
-            // The first line says what it is for, and the last ones call what was defined before.
+            // The function goes after the `#compdef` line and before the last lines, which call it.
             let (head, rest) = lines.split_at(1);
             format!("{}\n{}{}\n", head.concat(), include_str!("keys.zsh"), rest.join("\n"))
         }

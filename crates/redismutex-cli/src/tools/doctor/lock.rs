@@ -1,8 +1,5 @@
-//! Whether this user can acquire, wait for, extend and release a lock here: by doing it, on a key
-//! of its own.
-//!
-//! Knows the public API of the library. What the ACL says is of no interest: what
-//! the server does is.
+//! Checks that this user can acquire, wait for, extend and release a lock, by doing so on a test
+//! key. That is more reliable than reading the ACL.
 
 use super::Finding;
 use super::command;
@@ -13,13 +10,12 @@ use redismutex::{Error, Value};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// What is left behind if we are killed meanwhile is gone after this.
+/// The expiry of the test lock, in case `doctor` is killed.
 pub(super) const EXPIRY: Duration = Duration::from_secs(10);
 /// A hand-off takes a few round trips; a waiter that has to poll asks every half second.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The findings about locks, in the order of a lock's life. `prefix`: what the keys begin with.
-/// `expiry`: of the lock that is taken for it.
+/// Takes a test lock under `prefix` through its whole life cycle.
 pub(super) fn examine(mutex: &RedisMutex, prefix: Option<&[u8]>, expiry: Duration) -> Vec<Finding> {
     let account = match Account::of(mutex, prefix) {
         Ok(account) => account,
@@ -34,27 +30,27 @@ pub(super) fn examine(mutex: &RedisMutex, prefix: Option<&[u8]>, expiry: Duratio
     let mut guard = match mutex.try_acquire(key) {
         Ok(Some(guard)) => guard,
         Ok(None) => {
-            let text = format!("somebody else holds {}: try again", clean_key(key));
+            let text = format!("another client holds {}: try again", clean_key(key));
             return vec![Finding::remedy("acquire", text)];
         }
         Err(error) => return vec![Finding::remedy("acquire", refused(&error, &account, &mutex))],
     };
-    let mut findings = vec![Finding::ok("acquire", "this user may")];
+    let mut findings = vec![Finding::ok("acquire", "allowed for this user")];
     findings.push(scripting(&guard, &account, &mutex));
     findings.push(match guard.extend(expiry) {
-        Ok(()) => Finding::ok("extend", "this user may"),
+        Ok(()) => Finding::ok("extend", "allowed for this user"),
         Err(error) => Finding::remedy("extend", refused(&error, &account, &mutex)),
     });
     let (handed_on, released) = hand_off(&mutex, &account, guard);
     findings.push(handed_on);
     findings.push(released);
     findings.push(listing(&mutex, key));
-    // It would be gone in ten minutes; where it may not be deleted, it goes then.
+    // If DEL is refused, the grant record expires in ten minutes.
     let _ = command(&mutex, &[b"DEL", &account.grant]);
     findings
 }
 
-/// What the user lacks; what the server said where that is not it.
+/// The missing ACL rules if there are any, or else the server's error.
 fn refused(error: &Error, account: &Account, mutex: &RedisMutex) -> String {
     match account.remedy(mutex) {
         Some(remedy) => format!("this user may not do all that a lock needs: {remedy}"),
@@ -63,16 +59,16 @@ fn refused(error: &Error, account: &Account, mutex: &RedisMutex) -> String {
 }
 
 fn scripting(guard: &Guard, account: &Account, mutex: &RedisMutex) -> Finding {
-    // The record of the grant is there only where the companion keys may be used.
+    // The holder has a fence only if this user may write the grant record.
     let holder = mutex.holder(&account.key).ok().flatten();
     let has_queue = holder.is_some_and(|holder| holder.fence.is_some());
     if has_queue {
-        return Finding::ok("scripting", "this user may run scripts: queue and fence are there");
+        return Finding::ok("scripting", "this user may run scripts: the queue and fences work");
     }
     if guard.fence().is_some() {
         let remedy = account.remedy(mutex).unwrap_or_else(|| "the server refuses them".to_owned());
         let text = format!(
-            "this user may not use the keys beside its locks: no queue, waiters poll: {remedy}"
+            "this user may not use the companion keys of its locks: no queue, waiters poll: {remedy}"
         );
         return Finding::warning("scripting", text);
     }
@@ -82,42 +78,41 @@ fn scripting(guard: &Guard, account: &Account, mutex: &RedisMutex) -> Finding {
     Finding::warning("scripting", format!("there is no queue and no fence, waiters poll: {remedy}"))
 }
 
-/// Lets a second one wait and releases: tells how the waiter is told, and whether the release
-/// worked.
+/// Releases the lock to a waiter. Returns the findings on notification and on the release.
 fn hand_off(mutex: &RedisMutex, account: &Account, guard: Guard) -> (Finding, Finding) {
     let (fenced, key) = (guard.fence().is_some(), account.key.as_slice());
     thread::scope(|scope| {
         let waiter = scope.spawn(|| mutex.acquire(key));
         let pushed = fenced.then(|| is_notified(mutex, key)).flatten();
         let released = match guard.release() {
-            Ok(()) => Finding::ok("release", "this user may"),
+            Ok(()) => Finding::ok("release", "allowed for this user"),
             Err(error) => Finding::remedy("release", refused(&error, account, mutex)),
         };
-        let got_it = match waiter.join() {
+        let acquired = match waiter.join() {
             Ok(Ok(second)) => second.release().map_err(|error| error.to_string()),
             Ok(Err(error)) => Err(refused(&error, account, mutex)),
             Err(_) => Err("the waiter crashed".to_owned()),
         };
-        // Nobody listens on this one.
+        // This channel has no subscribers.
         let publishing = command(mutex, &[b"PUBLISH", b"redismutex:doctor", b"-"]);
-        (channels(pushed, got_it, publishing), released)
+        (channels(pushed, acquired, publishing), released)
     })
 }
 
 fn channels(
     pushed: Option<bool>,
-    got_it: Result<(), String>,
+    acquired: Result<(), String>,
     publishing: Result<Value, Error>,
 ) -> Finding {
-    match (got_it, pushed) {
+    match (acquired, pushed) {
         (Err(why), _) => {
             Finding::remedy("channels", format!("a waiter did not get its turn: {why}"))
         }
         (Ok(()), Some(true)) => match publishing {
-            Ok(_) => Finding::ok("channels", "waiters are told at once when it is their turn"),
+            Ok(_) => Finding::ok("channels", "waiters are notified at once when it is their turn"),
             Err(_) => Finding::warning(
                 "channels",
-                "this user may not tell waiters that it is their turn: they poll; \
+                "this user may not notify waiters of their turn: they poll; \
                  give it +publish and &redismutex:*",
             ),
         },
@@ -128,12 +123,12 @@ fn channels(
         ),
         (Ok(()), None) => Finding::warning(
             "channels",
-            "a waiter got its turn; whether it was told or had to poll could not be seen",
+            "a waiter got its turn; whether it was notified or had to poll is unknown",
         ),
     }
 }
 
-/// Whether the first in the queue is told by a message. `None` where the queue cannot be seen.
+/// Whether the first waiter is notified by Pub/Sub. `None` if the queue cannot be inspected.
 fn is_notified(mutex: &RedisMutex, key: &[u8]) -> Option<bool> {
     let began = Instant::now();
     while began.elapsed() < WAIT_TIMEOUT / 2 {

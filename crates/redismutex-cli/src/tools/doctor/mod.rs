@@ -1,6 +1,4 @@
-//! `redismutex doctor`: whether locks work here.
-//!
-//! Knows the order of the checks and how findings are shown. Must not know what is looked at.
+//! `redismutex doctor`: checks whether locks work on this server for this user.
 
 mod commands;
 mod lock;
@@ -20,28 +18,28 @@ use crate::text::clean_key;
 use permissions::prefix_of;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Value};
+use redismutex_core::protocol::settling::ERA;
 use redismutex_core::text::printable;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
-/// A pause that is no longer than this is best waited for.
+/// For a longer settling pause, the finding explains how to end it.
 const LONG_PAUSE: Duration = Duration::from_secs(60);
 
 /// A finding may quote INFO or CONFIG, whose values have any length.
 const MAX_FINDING_BYTES: usize = 1024;
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Level {
-    /// As it should be.
     Ok,
-    /// Locks work, and there is something to know.
+    /// Locks work, with a limitation or a risk.
     Warning,
-    /// Something has to be done before locks can be trusted; the text says what.
+    /// Locks cannot be trusted until the remedy in the text is applied.
     Remedy,
 }
 
-/// What one check found.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
     level: Level,
@@ -62,7 +60,7 @@ impl Finding {
         Self { level: Level::Remedy, check, text: text.into() }
     }
 
-    /// The same of one server among several.
+    /// Prefixes the text with the name of a server.
     fn of(self, name: &str) -> Self {
         Self { text: format!("{name}: {}", self.text), ..self }
     }
@@ -76,38 +74,40 @@ impl Finding {
     }
 }
 
-/// The server grants no free lock for this time. One client with a long expiry makes it long.
+/// The finding for a server that is settling. One client with a long expiry makes the pause long.
 fn pause(left: Duration, address: &str) -> Finding {
     let mut text = settling(left);
-    // Elsewhere another server may have to be asked, or a new pause begins.
+    // With Sentinel or Cluster, the DEL may belong on another server or start a new pause.
     let is_single = !address.contains("+sentinel://") && !address.contains("+cluster://");
     if left > LONG_PAUSE && is_single {
-        text += "; if all who held locks before the restart have ended, end this with \
-                 DEL 'redismutex:{0}:era'";
+        let era = ERA.escape_ascii();
+        text += &format!(
+            "; if all holders from before the restart have exited, end this with DEL '{era}'"
+        );
     }
     Finding::warning("settling", text)
 }
 
-/// Examines user and server; the answer is no if anything needs a remedy.
+/// Exits with 1 if any finding needs a remedy.
 pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let prefix = match &args.pattern {
         Some(pattern) => Some(prefix_of(pattern.as_bytes()).ok_or_else(|| {
             let shown = clean_key(pattern.as_bytes());
-            Failure::usage(format!("'{shown}': say what your keys begin with, as in 'app:*'"))
+            Failure::usage(format!("'{shown}': give the prefix of your keys, as in 'app:*'"))
         })?),
         None => None,
     };
     let mutex = connect(&args.server)?;
     let mut findings = vec![voters::answering(&args.server, &mutex)?];
     match locks(&mutex, None).ok().and_then(|seen| seen.settles) {
-        // It grants no free lock, so there is nothing to be tried.
+        // A settling server grants no locks, so the lock checks are skipped.
         Some(left) => findings.push(pause(left, mutex.address())),
         None => {
             let expiry = allowed(&args.server, lock::EXPIRY);
             findings.extend(lock::examine(&mutex, prefix, expiry));
         }
     }
-    // Each further question would wait for an answer in vain.
+    // If the server is gone, every further check would time out.
     match command(&mutex, &[b"PING"]) {
         Err(error @ Error::Unavailable { .. }) => {
             findings.push(Finding::remedy("server", format!("it stopped answering: {error}")));
@@ -117,7 +117,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
 
     findings.iter_mut().for_each(|it| it.text = printable(&it.text, MAX_FINDING_BYTES));
 
-    // Only now that no lock is held any more: the output may end the process.
+    // Only after the test lock is released, because a broken pipe exits the process.
     let mut out = Stdout::new();
     if args.json {
         for finding in &findings {
@@ -132,7 +132,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     Ok(if needs_remedy { BUSY } else { 0 })
 }
 
-/// One plain command to the server, or to the first of a cluster.
-fn command(mutex: &RedisMutex, words: &[&[u8]]) -> Result<Value, Error> {
-    mutex.servers()?.swap_remove(0).command(words)
+/// Sends one raw command to the server, or to the first node of a cluster.
+fn command(mutex: &RedisMutex, args: &[&[u8]]) -> Result<Value, Error> {
+    mutex.servers()?.swap_remove(0).command(args)
 }

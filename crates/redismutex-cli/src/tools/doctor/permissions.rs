@@ -1,7 +1,7 @@
-//! What a user may do, and the narrowest rules that give it what it lacks for locks.
+//! Finds the narrowest `ACL SETUSER` rules that a user lacks for locks.
 //!
-//! Asks by doing: each command that a lock needs, on keys where it changes nothing. The rules are
-//! those of ACL SETUSER, and open no keys but those that the user has already and their companions.
+//! Each command that a lock needs is tried on keys where it changes nothing. The rules open only
+//! the user's existing keys and their companion keys.
 
 use super::command;
 use crate::identity;
@@ -10,26 +10,25 @@ use redismutex::Value;
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::LockKeys;
 
-/// Where a user's keys end and ours begin, in the key of the lock that is tried.
+/// Follows the user's prefix in the test key.
 const MARK: &str = "doctor:";
-/// What the keys of a user without limits begin with.
+/// The prefix of the test key for a user that may use all keys.
 const ANYWHERE: &[u8] = b"redismutex:";
 
-/// The user that we are, and a lock that it should be able to take.
+/// The current ACL user, and the keys of a test lock that the user should be able to take.
 pub(super) struct Account {
     name: Option<String>,
-    /// Whether the user's keys begin like the one that is tried, or it was only a guess.
+    /// The user's key prefix is unknown, so [`ANYWHERE`] is used.
     is_guess: bool,
-    /// The lock's key.
     pub(super) key: Vec<u8>,
-    /// The record of its last grant.
+    /// The key of the test lock's grant record.
     pub(super) grant: Vec<u8>,
     keys: String,
     companions: String,
 }
 
 impl Account {
-    /// `prefix`: what keys begin with; `None`: as the user's own ACL says, if it may read that.
+    /// Without a `prefix`, takes one from the user's ACL if that is readable.
     pub(super) fn of(mutex: &RedisMutex, prefix: Option<&[u8]>) -> Result<Self, String> {
         let name = command(mutex, &[b"ACL", b"WHOAMI"]).ok().and_then(|reply| text(&reply));
         let prefix = prefix.map(<[u8]>::to_vec).or_else(|| own_prefix(mutex, name.as_deref()));
@@ -50,12 +49,13 @@ impl Account {
         })
     }
 
-    /// What an administrator can do about what this user may not; `None` where it lacks nothing.
+    /// The command that grants the missing permissions. `None` if none are missing.
     pub(super) fn remedy(&self, mutex: &RedisMutex) -> Option<String> {
         let rules = self.missing(mutex);
         if self.is_guess && rules.contains(&self.keys) {
             return Some(
-                "it may not use all keys; say which, as in `redismutex doctor 'app:*'`".into(),
+                "it may not use all keys; give its pattern, as in `redismutex doctor 'app:*'`"
+                    .into(),
             );
         }
         let name = self.name.as_deref().unwrap_or("USER");
@@ -63,8 +63,8 @@ impl Account {
     }
 
     fn missing(&self, mutex: &RedisMutex) -> Vec<String> {
-        // Each of them does nothing to a key that is not there; the lock itself may be held just
-        // now.
+        // The probes do nothing to a missing key. The suffix avoids the test lock, which may be
+        // held.
         let (lock, grant) = ([&self.key, &b"-"[..]].concat(), [&self.grant, &b"-"[..]].concat());
         let (lock, grant) = (lock.as_slice(), grant.as_slice());
         let probes: [&[&[u8]]; 19] = [
@@ -90,16 +90,16 @@ impl Account {
         ];
         let ask = || mutex.servers()?.swap_remove(0).commands(&probes);
         let mut rules = Vec::new();
-        for (words, answer) in probes.iter().zip(ask().unwrap_or_default()) {
+        for (args, answer) in probes.iter().zip(ask().unwrap_or_default()) {
             let Some(error) = answer.err().map(|error| error.to_string()) else { continue };
-            let Some((_, said)) = error.split_once("NOPERM ") else { continue };
-            // Servers word it differently, but all name what it is about.
-            let said = said.split(" (").next().unwrap_or_default();
-            let rule = if said.contains("to run the") {
-                format!("+{}", String::from_utf8_lossy(words[0]).to_lowercase())
-            } else if said.contains("channel") {
+            let Some((_, message)) = error.split_once("NOPERM ") else { continue };
+            // The wording differs between servers, but always names a command, a channel or a key.
+            let message = message.split(" (").next().unwrap_or_default();
+            let rule = if message.contains("to run the") {
+                format!("+{}", String::from_utf8_lossy(args[0]).to_lowercase())
+            } else if message.contains("channel") {
                 "&redismutex:*".to_owned()
-            } else if words[1] == lock {
+            } else if args[1] == lock {
                 self.keys.clone()
             } else {
                 self.companions.clone()
@@ -112,13 +112,13 @@ impl Account {
     }
 }
 
-/// What keys begin with that the user's ACL allows; `None` where that is not told.
+/// A key prefix that the user's ACL allows. `None` if the ACL is unreadable or has none.
 fn own_prefix(mutex: &RedisMutex, name: Option<&str>) -> Option<Vec<u8>> {
     let Ok(Value::List(fields)) = command(mutex, &[b"ACL", b"GETUSER", name?.as_bytes()]) else {
         return None;
     };
     let at = fields.iter().position(|field| text(field).as_deref() == Some("keys"))?;
-    // One text since version 7, a list before.
+    // A string since Redis 7, a list before.
     let patterns = match fields.get(at + 1)? {
         Value::List(patterns) => patterns.iter().filter_map(text).collect::<Vec<_>>().join(" "),
         other => text(other)?,
@@ -131,7 +131,7 @@ fn own_prefix(mutex: &RedisMutex, name: Option<&str>) -> Option<Vec<u8>> {
     prefixes.into_iter().find(|prefix| !prefix.starts_with(ANYWHERE)).map(<[u8]>::to_vec)
 }
 
-/// What all keys that match `pattern` begin with, if that is all it asks for: `app:` of `app:*`.
+/// The literal prefix of a pattern of the form `app:*`. `None` for any other pattern.
 pub(super) fn prefix_of(pattern: &[u8]) -> Option<&[u8]> {
     let prefix = pattern.strip_suffix(b"*")?;
     let is_plain = !prefix.iter().any(|byte| b"*?[]\\%".contains(byte));

@@ -1,7 +1,6 @@
-//! What the server may do to locks: evict them, forget them, lose them to a replica; and its clock.
+//! Checks server settings: eviction, replication, persistence, slot coverage and the clock.
 //!
-//! Knows INFO and CONFIG. A user who may not ask gets a warning: most are not allowed to, and
-//! rightly.
+//! A refused INFO or CONFIG is only a warning, as most users rightly lack these commands.
 
 use super::{Finding, commands};
 use crate::text::span;
@@ -9,10 +8,10 @@ use redismutex::blocking::Server;
 use redismutex::{Error, Value};
 use std::time::{Duration, SystemTime};
 
-/// Two clocks that differ by less agree, for what the wall clock is used here.
+/// A smaller clock offset does not matter for the times that redismutex shows.
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
-/// The findings about the servers, each with its name. What is the same on all is said once.
+/// Checks each named server. A finding that is equal on all servers is reported once.
 pub(super) fn examine(servers: &[(String, Server)], acknowledged_by: u32) -> Vec<Finding> {
     type Check<'a> = &'a dyn Fn(&Server) -> Vec<Finding>;
     let checks: [Check<'_>; 6] = [
@@ -38,16 +37,16 @@ pub(super) fn examine(servers: &[(String, Server)], acknowledged_by: u32) -> Vec
     findings
 }
 
-/// What a server of a cluster calls itself.
+/// The node's own `host:port` in CLUSTER NODES.
 pub(super) fn name_in_cluster(server: &Server) -> Option<String> {
     let Ok(Value::Bytes(nodes)) = server.command(&["CLUSTER", "NODES"]) else { return None };
     let nodes = String::from_utf8_lossy(&nodes).into_owned();
     let mut nodes = nodes.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-    let own = nodes.find(|words| words.get(2).is_some_and(|flags| flags.contains("myself")))?;
+    let own = nodes.find(|fields| fields.get(2).is_some_and(|flags| flags.contains("myself")))?;
     Some(own[1].split('@').next()?.to_owned())
 }
 
-/// Whether every lock of a cluster has a server; `None` where there is no cluster.
+/// Checks that all hash slots are served. `None` if the server is not in a cluster.
 fn slots(server: &Server) -> Option<Finding> {
     const CHECK: &str = "slots";
     const COVERAGE: &str = "cluster-require-full-coverage";
@@ -64,7 +63,7 @@ fn slots(server: &Server) -> Option<Finding> {
                 ),
             )
         }
-        (Some("ok"), ALL) => Finding::ok(CHECK, "the cluster serves all of them"),
+        (Some("ok"), ALL) => Finding::ok(CHECK, "the cluster serves all slots"),
         _ => Finding::remedy(
             CHECK,
             format!(
@@ -85,7 +84,7 @@ fn eviction(server: &Server) -> Finding {
     let policy = policy.or_else(|| configured(server, "maxmemory-policy"));
     let limited = memory.field("maxmemory") != Some("0");
     match (policy.as_deref(), limited) {
-        (None, _) => Finding::warning(CHECK, "the server does not say its maxmemory-policy"),
+        (None, _) => Finding::warning(CHECK, "the server does not report its maxmemory-policy"),
         (Some("noeviction"), _) => Finding::ok(CHECK, "noeviction: no lock is dropped"),
         (Some(policy), false) => Finding::warning(
             CHECK,
@@ -122,7 +121,7 @@ fn replication(server: &Server, acknowledged_by: u32) -> Finding {
             acknowledgement(CHECK, count.parse().unwrap_or(0), acknowledged_by)
         }
         (_, Some("0")) => Finding::ok(CHECK, "no replicas: there is no failover"),
-        // This field is there only where the server asks for replicas.
+        // INFO has this field only if `min-replicas-to-write` is set.
         (_, Some(_)) if info.field("min_slaves_good_slaves").is_some() => Finding::ok(
             CHECK,
             "there are replicas, and a primary that is cut off from them grants no locks",
@@ -133,7 +132,7 @@ fn replication(server: &Server, acknowledged_by: u32) -> Finding {
              while its successor does: CONFIG SET min-replicas-to-write 1, and \
              min-replicas-max-lag 1",
         ),
-        (_, None) => Finding::warning(CHECK, "the server does not say whether it has replicas"),
+        (_, None) => Finding::warning(CHECK, "the server does not report whether it has replicas"),
     }
 }
 
@@ -150,24 +149,27 @@ fn read_only(server: &Server) -> Finding {
         ),
         None => Finding::warning(
             CHECK,
-            "could not be looked at: CONFIG GET does not show replica-read-only, which should be yes",
+            "could not be checked: CONFIG GET does not show replica-read-only, which should be yes",
         ),
     }
 }
 
 /// Whether `needed` replicas and their primary are a majority, and one server may fail.
 fn acknowledgement(check: &'static str, replicas: u32, needed: u32) -> Finding {
-    let said = |what: &str| format!("acknowledged_by={needed} of {replicas} connected: {what}");
+    let message = |what: &str| format!("acknowledged_by={needed} of {replicas} connected: {what}");
     let majority = replicas.div_ceil(2);
     if replicas < needed {
-        Finding::remedy(check, said("no lock is granted; start more replicas"))
+        Finding::remedy(check, message("no lock is granted; start more replicas"))
     } else if needed < majority {
         let what = format!("a failover may grant a lock twice; set acknowledged_by={majority}");
-        Finding::remedy(check, said(&what))
+        Finding::remedy(check, message(&what))
     } else if replicas == needed {
-        Finding::warning(check, said("no lock is granted while any server is down; add a replica"))
+        Finding::warning(
+            check,
+            message("no lock is granted while any server is down; add a replica"),
+        )
     } else {
-        Finding::ok(check, said("a majority of the servers has each lease"))
+        Finding::ok(check, message("a majority of the servers has each lease"))
     }
 }
 
@@ -188,7 +190,7 @@ fn persistence(server: &Server) -> Finding {
              CONFIG SET appendonly yes",
         ),
         None => {
-            Finding::warning(CHECK, "the server does not say whether it has an append-only file")
+            Finding::warning(CHECK, "the server does not report whether it has an append-only file")
         }
     }
 }
@@ -199,30 +201,30 @@ fn clock(server: &Server) -> Finding {
     let time = server.command(&[b"TIME"]);
     let after = SystemTime::now();
     let server = match time {
-        Ok(reply) => moment(&reply),
+        Ok(reply) => parse_time(&reply),
         Err(error) => return Refused::of("TIME", &error).finding(CHECK),
     };
     let Some(server) = server else {
-        return Finding::warning(CHECK, "the server does not tell its time");
+        return Finding::warning(CHECK, "the server does not report its time");
     };
-    // Anywhere between question and answer is right.
+    // Any server time between the request and the response counts as correct.
     let behind = before.duration_since(server).unwrap_or_default();
     let ahead = server.duration_since(after).unwrap_or_default();
     let (off, word) = if behind > ahead { (behind, "behind") } else { (ahead, "ahead of") };
     if off < CLOCK_TOLERANCE {
-        return Finding::ok(CHECK, "the server's agrees with ours");
+        return Finding::ok(CHECK, "the server's clock agrees with this host's");
     }
     Finding::warning(
         CHECK,
         format!(
-            "the server's is {} {word} ours: leases do not depend on it, but times shown and \
+            "the server's clock is {} {word} this host's: leases do not depend on it, but times shown and \
              REDISMUTEX_EXPIRES_AT do; run NTP on both",
             span(off)
         ),
     )
 }
 
-fn moment(reply: &Value) -> Option<SystemTime> {
+fn parse_time(reply: &Value) -> Option<SystemTime> {
     let Value::List(parts) = reply else { return None };
     let number = |part: Option<&Value>| match part {
         Some(Value::Bytes(digits)) => std::str::from_utf8(digits).ok()?.parse::<u64>().ok(),
@@ -233,22 +235,21 @@ fn moment(reply: &Value) -> Option<SystemTime> {
     SystemTime::UNIX_EPOCH.checked_add(since)
 }
 
-/// The server would not tell.
+/// The reason why INFO or TIME gave no result.
 struct Refused(String);
 
 impl Refused {
     fn of(asked: &str, error: &Error) -> Self {
-        let said = error.to_string();
-        // What the library says about missing permissions is meant for locks; this is no more than
-        // a look.
-        if said.contains("NOPERM") {
+        let message = error.to_string();
+        // The library's advice for NOPERM is about locks, and does not apply here.
+        if message.contains("NOPERM") {
             return Self(format!("this user may not run {asked}"));
         }
-        Self(said)
+        Self(message)
     }
 
     fn finding(self, check: &'static str) -> Finding {
-        Finding::warning(check, format!("could not be looked at: {}", self.0))
+        Finding::warning(check, format!("could not be checked: {}", self.0))
     }
 }
 
@@ -259,7 +260,7 @@ impl Info {
     fn section(server: &Server, name: &str) -> Result<Self, Refused> {
         match server.command(&[b"INFO", name.as_bytes()]) {
             Ok(Value::Bytes(text)) => Ok(Self(String::from_utf8_lossy(&text).into_owned())),
-            Ok(_) => Err(Refused("the server's answer is no text".to_owned())),
+            Ok(_) => Err(Refused("the reply is not a string".to_owned())),
             Err(error) => Err(Refused::of("INFO", &error)),
         }
     }
@@ -294,7 +295,7 @@ mod tests {
     #[test]
     fn time_is_read_to_the_microsecond() {
         let reply = Value::List(vec![Value::Bytes(b"5".to_vec()), Value::Bytes(b"7".to_vec())]);
-        let history = moment(&reply).unwrap().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+        let history = parse_time(&reply).unwrap().duration_since(SystemTime::UNIX_EPOCH).unwrap();
         assert_eq!(history, Duration::from_micros(5_000_007));
     }
 }

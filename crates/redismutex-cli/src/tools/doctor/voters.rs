@@ -1,4 +1,4 @@
-//! The servers behind the locks: one, those of a cluster, or several that vote.
+//! Runs the server checks on a single server, on each node of a cluster, or on a quorum.
 
 use super::Finding;
 use super::server::{examine as examine_each, name_in_cluster};
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 const QUORUM: &str = "quorum";
 
-/// That the locks can be reached.
+/// The first finding: the connection works.
 pub(super) fn answering(args: &ServerArgs, mutex: &RedisMutex) -> Result<Finding, Failure> {
     let text = match voters(args)?.len() {
         1 => format!("{} answers", mutex.address()),
@@ -22,7 +22,6 @@ pub(super) fn answering(args: &ServerArgs, mutex: &RedisMutex) -> Result<Finding
     Ok(Finding::ok("server", text))
 }
 
-/// The findings about all of them. `mutex`: what locks on them.
 pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Finding>, Failure> {
     let voters = voters(args)?;
     if voters.len() == 1 {
@@ -40,7 +39,8 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
                     .extend(text.map(|text| Finding::warning(QUORUM, text).of(voter.address())));
             }
             Err(Error::Unavailable { cause, .. }) => {
-                findings.push(Finding::warning(QUORUM, format!("one does not answer: {cause}")));
+                findings
+                    .push(Finding::warning(QUORUM, format!("one server does not answer: {cause}")));
             }
             Err(error) => {
                 findings.push(Finding::warning(QUORUM, error.to_string()).of(voter.address()));
@@ -52,7 +52,7 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
     Ok(findings)
 }
 
-/// The servers that have the locks between them, by name.
+/// The servers of `mutex`, with their names.
 fn named(mutex: &RedisMutex) -> Result<Vec<(String, Server)>, Error> {
     let name = |server: Server| {
         let name = name_in_cluster(&server).unwrap_or_else(|| mutex.address().to_owned());
@@ -61,7 +61,7 @@ fn named(mutex: &RedisMutex) -> Result<Vec<(String, Server)>, Error> {
     Ok(mutex.servers()?.into_iter().map(name).collect())
 }
 
-/// How many of the servers may fail.
+/// Reports how many servers of the quorum may fail.
 fn quorum(addresses: &[String]) -> Finding {
     let hosts: BTreeSet<&str> = addresses.iter().map(|address| host(address)).collect();
     let (count, spare) = (addresses.len(), (addresses.len() - 1) / 2);
@@ -71,7 +71,7 @@ fn quorum(addresses: &[String]) -> Finding {
     }
     if count % 2 == 0 {
         let text = format!(
-            "{count} servers vote, and {spare} may fail: as many as of {}; use an odd number",
+            "{count} servers vote, and {spare} may fail, no more than with {}; use an odd number",
             count - 1
         );
         return Finding::warning(QUORUM, text);

@@ -27,7 +27,7 @@ pub(super) fn register<T>(
     }
 }
 
-/// What stands before the first `:` or `/`.
+/// The part of `key` before the first `:` or `/`.
 pub(super) fn prefix_of(key: &[u8]) -> &[u8] {
     key.split(|byte| matches!(byte, b':' | b'/')).next().unwrap_or(key)
 }

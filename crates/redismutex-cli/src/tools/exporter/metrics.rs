@@ -12,20 +12,19 @@ use prometheus_client::registry::Registry;
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-/// Keys may hold a number for each customer; Prometheus keeps a series for each name that it is
-/// told.
+/// Limits cardinality: keys may contain customer ids, and each label value makes a series.
 const MAX_PREFIXES: usize = 100;
 /// A prefix without locks is reported with zeros for this long, unless its place is needed.
 const IDLE_PREFIX_KEPT: Duration = Duration::from_secs(3600);
 /// At most [`MAX_PREFIXES`] are replaced in this time: keys such as `order-17` would otherwise make
 /// new series with every scan.
 const REPLACEMENT_WINDOW: Duration = Duration::from_secs(600);
-/// The name for all keys beyond those.
+/// The label for all prefixes beyond [`MAX_PREFIXES`].
 const OTHERS: &str = "others";
 
 type Labels = Vec<(&'static str, String)>;
 
-/// What is told of all locks whose keys begin alike.
+/// The totals of all locks with one key prefix.
 #[derive(Default)]
 struct PrefixStats {
     held: u64,
@@ -43,12 +42,12 @@ struct PrefixStats {
 pub(super) enum Status {
     #[default]
     Down,
-    /// It does, and no scan has finished since it was down.
+    /// The server answers, but no scan has finished since it was down.
     Scanning,
     Scanned,
 }
 
-/// The numbers of the last look, and hand-offs since the first.
+/// The gauges from the last scan, and the hand-offs counted since the first.
 #[derive(Default)]
 pub(super) struct Metrics {
     pub(super) status: Status,
@@ -61,7 +60,6 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    /// Takes in one look.
     pub(super) fn update(&mut self, snapshot: &Snapshot, now: Instant) {
         self.status = Status::Scanned;
         self.runs.update(&snapshot.runs);
@@ -116,13 +114,13 @@ impl Metrics {
         true
     }
 
-    /// All of it, as Prometheus reads it.
+    /// Encodes all metrics in the OpenMetrics text format.
     pub(super) fn text(&self) -> String {
         let mut registry = Registry::with_prefix("redismutex");
         let up = Gauge::<i64>::default();
         up.set((self.status != Status::Down).into());
         registry.register("up", "Whether the server of the locks answers", up);
-        // What was true when the server last answered is not told as if it were now.
+        // Stale gauges are omitted.
         if self.status == Status::Scanned {
             self.gauges(&mut registry);
             self.runs.register(&mut registry);
@@ -131,7 +129,7 @@ impl Metrics {
         for (prefix, group) in &self.groups {
             hand_offs.get_or_create(&vec![("prefix", prefix.clone())]).inc_by(group.hand_offs);
         }
-        let help = "Hand-offs that were seen: at most one for each lock and look";
+        let help = "Hand-offs that were seen: at most one for each lock and scan";
         registry.register("hand_offs", help, hand_offs);
         let mut text = String::new();
         // Writing into memory does not fail.

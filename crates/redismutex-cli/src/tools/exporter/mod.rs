@@ -32,7 +32,7 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     let listener = TcpListener::bind(args.listen).map_err(cannot_listen)?;
     // Does not connect: a server that is down is reported as `up 0`.
     let mutex = inspection_builder(&args.server)?.build()?;
-    // The first process of a container is ended by no signal that it does not catch.
+    // As PID 1 of a container, the process would ignore signals without a handler.
     for signal in [SIGINT, SIGTERM] {
         register_conditional_shutdown(signal, 0, Arc::new(AtomicBool::new(true)))?;
     }

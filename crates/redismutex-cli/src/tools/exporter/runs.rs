@@ -28,7 +28,7 @@ pub(super) struct Runs {
 }
 
 impl Runs {
-    /// Takes in all runs that the server has a record of.
+    /// `runs` must be all runs that the server has a record of.
     pub(super) fn update(&mut self, runs: &[RunRecord]) {
         let mut sizes = HashMap::<_, usize>::new();
         runs.iter().for_each(|run| *sizes.entry(prefix_of(&run.key)).or_default() += 1);

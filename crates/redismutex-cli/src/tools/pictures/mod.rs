@@ -1,8 +1,6 @@
-//! `redismutex __pictures DIR`: the pictures of the documentation, drawn by the code that draws the
-//! screen.
+//! `redismutex __pictures DIR`: renders docs/images with the code that draws the screen.
 //!
-//! Knows a made-up day at work, the same each time, so that a picture changes only when the program
-//! does.
+//! The example data is fixed, so an image changes only when the program does.
 
 mod svg;
 
@@ -19,7 +17,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 const WIDTH: u16 = 112;
 
-/// Draws all of them.
 pub(crate) fn run(args: &PicturesArgs) -> Result<u8, Failure> {
     for (name, title, buffer) in
         [("top.svg", "redismutex top", top()?), ("wait.svg", "a deployment waits its turn", wait())]
@@ -31,7 +28,7 @@ pub(crate) fn run(args: &PicturesArgs) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// Key, holder, lease left and full in seconds, waiters, hand-offs in the last ten seconds.
+/// Key, holder, remaining and full lease in seconds, waiters, hand-offs in the last ten seconds.
 const EXAMPLE_LOCKS: [(&str, &str, f64, f64, u64, u64); 8] = [
     ("cron/backup", "db-1:811 pg_dump", 24.6, 30.0, 0, 0),
     ("cron/mail-digest", "web-2:20144 digest", 21.2, 30.0, 1, 0),
@@ -47,11 +44,11 @@ fn top() -> Result<Buffer, Failure> {
     let mut state = State::new("redis://locks.internal:6379/0".into());
     let begin = Instant::now();
     // Enough samples to see every hand-off of the busiest lock.
-    let looks = 2 * (EXAMPLE_LOCKS.iter().map(|day| day.5).max().unwrap_or_default() + 1);
-    for look in 0..=looks {
-        let left = looks - look;
-        let rows = EXAMPLE_LOCKS.iter().map(|day| row(day, left)).collect();
-        let at = begin + Duration::from_secs(10).mul_f64(look as f64 / looks as f64);
+    let samples = 2 * (EXAMPLE_LOCKS.iter().map(|lock| lock.5).max().unwrap_or_default() + 1);
+    for sample in 0..=samples {
+        let left = samples - sample;
+        let rows = EXAMPLE_LOCKS.iter().map(|lock| row(lock, left)).collect();
+        let at = begin + Duration::from_secs(10).mul_f64(sample as f64 / samples as f64);
         state.update(Ok(rows), at);
     }
     let mut terminal = Terminal::new(TestBackend::new(WIDTH, EXAMPLE_LOCKS.len() as u16 + 5))
@@ -62,19 +59,19 @@ fn top() -> Result<Buffer, Failure> {
     Ok(terminal.backend().buffer().clone())
 }
 
-/// One lock, `looks` before the picture; the last hand-off is no later than one look before it.
-fn row(day: &(&str, &str, f64, f64, u64, u64), looks: u64) -> LockRow {
-    let (key, label, left, full, waiting, hand_offs) = *day;
+/// The lock as of `samples` samples before the image. The last sample has no hand-off.
+fn row(lock: &(&str, &str, f64, f64, u64, u64), samples: u64) -> LockRow {
+    let (key, label, left, full, waiting, hand_offs) = *lock;
     let age = Duration::from_secs_f64(full - left);
     LockRow {
         key: key.into(),
         label: Some(label.into()),
         age: Some(age),
-        // Full a look earlier, so that the bar knows what a full lease is.
-        remaining: Some(Duration::from_secs_f64(if looks == 0 { left } else { full })),
+        // Earlier samples have a full lease, which sets the scale of the bar.
+        remaining: Some(Duration::from_secs_f64(if samples == 0 { left } else { full })),
         fence: Some(
             1_790_000_000_000_000 + 7_919_000 * (waiting + key.len() as u64)
-                - looks.saturating_sub(1).min(hand_offs),
+                - samples.saturating_sub(1).min(hand_offs),
         ),
         waiting,
         longest_wait: None,

@@ -1,6 +1,4 @@
-//! A screen of cells as SVG.
-//!
-//! Knows cells and colours. Must not know what they show.
+//! Renders a terminal buffer as SVG.
 
 use ratatui::buffer::{Buffer, Cell};
 use ratatui::style::{Color, Modifier};
@@ -12,7 +10,7 @@ const MARGIN: u32 = 14;
 const BACKGROUND: &str = "#16181d";
 const FOREGROUND: &str = "#d8dee9";
 
-/// The picture of `buffer`, with `title` for readers who cannot see it.
+/// `title` is the text for screen readers.
 pub(super) fn of(buffer: &Buffer, title: &str) -> String {
     let (columns, rows) = (u32::from(buffer.area.width), u32::from(buffer.area.height));
     let (width, height) = (columns * CELL.0 + 2 * MARGIN, rows * CELL.1 + 2 * MARGIN);
@@ -26,7 +24,7 @@ pub(super) fn of(buffer: &Buffer, title: &str) -> String {
     for y in 0..buffer.area.height {
         let cells: Vec<&Cell> = (0..buffer.area.width).map(|x| &buffer[(x, y)]).collect();
         let mut x = 0;
-        // What looks the same is written as one piece.
+        // Adjacent cells with the same style become one element.
         for run in cells.chunk_by(|a, b| (a.fg, a.bg, a.modifier) == (b.fg, b.bg, b.modifier)) {
             piece(&mut svg, run, x, u32::from(y));
             x += run.len() as u32;
@@ -65,7 +63,7 @@ fn piece(svg: &mut String, run: &[&Cell], x: u32, y: u32) {
 }
 
 fn escaped(text: &str) -> String {
-    // Spaces would be drawn together by viewers that do not know xml:space.
+    // Viewers that ignore `xml:space` would collapse ordinary spaces.
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace(' ', "\u{a0}")
 }
 

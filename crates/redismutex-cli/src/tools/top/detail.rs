@@ -1,4 +1,4 @@
-//! One lock, drawn in full: holder, lease, waiters in order, and who had it before.
+//! The detail view of one lock: holder, lease, waiters and former holders.
 
 use super::history::LockHistory;
 use super::state::{Detail, LockView, State};
@@ -13,7 +13,6 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::Paragraph;
 use std::time::Instant;
 
-/// Draws the lock that is opened.
 pub(super) fn draw(frame: &mut Frame<'_>, state: &mut State, area: Rect) {
     let Some((detail, shown, history)) = state.opened() else { return };
     let mut lines = holder(detail, shown);
@@ -50,24 +49,24 @@ fn holder(detail: &Detail, shown: Option<&LockView>) -> Vec<Line<'static>> {
     lines
 }
 
-/// The last run, where the key is one of `once`.
+/// The last run, for a key of `once`.
 fn last(detail: &Detail) -> Option<Line<'static>> {
-    let seen = detail.seen.as_ref()?;
-    let run = seen.last_run.as_ref()?;
-    let began = ago(run.started, seen.server_time);
+    let inspection = detail.seen.as_ref()?;
+    let run = inspection.last_run.as_ref()?;
+    let began = ago(run.started, inspection.server_time);
     Some(Line::from(format!("{:<9}{began} ago by {}", "last run", last_run::sentence(run))))
 }
 
 fn waiters(detail: &Detail) -> Vec<Line<'static>> {
-    let Some(seen) = &detail.seen else { return Vec::new() };
-    let mut lines = section(format!("{} in line", seen.waiting));
-    lines.extend(seen.waiters.iter().enumerate().map(|(place, waiter)| {
+    let Some(inspection) = &detail.seen else { return Vec::new() };
+    let mut lines = section(format!("{} in line", inspection.waiting));
+    lines.extend(inspection.waiters.iter().enumerate().map(|(place, waiter)| {
         let name = client_name(waiter.label.as_deref(), true);
         let polls = if waiter.polls { ", polls" } else { "" };
-        let since = ago(waiter.since, seen.server_time);
+        let since = ago(waiter.since, inspection.server_time);
         Line::from(format!("{:>4}. {name}, for {since}{polls}", place + 1))
     }));
-    let unlisted = seen.waiting.saturating_sub(seen.waiters.len() as u64);
+    let unlisted = inspection.waiting.saturating_sub(inspection.waiters.len() as u64);
     if unlisted > 0 {
         lines.push(Line::from(format!("      and {unlisted} more")));
     }
@@ -76,7 +75,7 @@ fn waiters(detail: &Detail) -> Vec<Line<'static>> {
 
 fn hand_offs(history: Option<&LockHistory>, now: Instant) -> Vec<Line<'static>> {
     let history = history.map(|history| &history.history).into_iter().flatten();
-    let mut lines = section("had it before, as far as it was seen".to_owned());
+    let mut lines = section("former holders".to_owned());
     let empty = lines.len();
     lines.extend(history.map(|former| {
         let held = former.held.map(|held| format!(" for {}", span(held))).unwrap_or_default();
@@ -84,7 +83,7 @@ fn hand_offs(history: Option<&LockHistory>, now: Instant) -> Vec<Line<'static>> 
         Line::from(format!("      {},{held} until {until} ago", former.holder))
     }));
     if lines.len() == empty {
-        lines.push(Line::from("      nobody since top was started".fg(Color::DarkGray)));
+        lines.push(Line::from("      none since top was started".fg(Color::DarkGray)));
     }
     lines
 }

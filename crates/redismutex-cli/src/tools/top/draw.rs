@@ -1,7 +1,4 @@
-//! The picture of the view.
-//!
-//! Knows colours and columns, and says nothing by colour alone. Draws on whatever ratatui gives it:
-//! a terminal, or the buffer of a test.
+//! Draws the screen of `top`. No information is conveyed by colour alone.
 
 use super::detail;
 use super::state::{LockView, Sort, State};
@@ -25,17 +22,16 @@ const HELP: [(&str, &str); 10] = [
     ("Space", "pause"),
     ("?  F1", "this help"),
     ("q  F10", "quit"),
-    ("≥", "at least: more hand-offs than looks"),
+    ("≥", "at least: more hand-offs than samples"),
 ];
 
-/// What is told of each lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Column {
     Key,
     Holder,
-    /// What is left of the lease, with a bar.
+    /// The remaining lease as a bar.
     Lease,
-    /// The same as a number.
+    /// The remaining lease as a number.
     Left,
     Waiters,
     HandOffs,
@@ -43,7 +39,7 @@ enum Column {
 }
 
 impl Column {
-    /// What there is room for. The key always comes first.
+    /// The columns that fit into `width`. The key always comes first.
     fn for_width(width: u16) -> &'static [Self] {
         use Column::{Fence, HandOffs, Holder, Key, Lease, Left, Waiters};
         match width {
@@ -66,7 +62,7 @@ impl Column {
         }
     }
 
-    /// The width of a column that has the same for all locks.
+    /// The fixed width, or 0 for a column that depends on its content.
     fn width(self) -> u16 {
         match self {
             Self::Key | Self::Holder => 0,
@@ -79,7 +75,6 @@ impl Column {
     }
 }
 
-/// Draws the whole screen.
 pub(crate) fn draw(frame: &mut Frame<'_>, state: &mut State) {
     let [head, body, foot] =
         Layout::vertical([Constraint::Length(2), Constraint::Min(1), Constraint::Length(1)])
@@ -132,7 +127,7 @@ fn locks(frame: &mut Frame<'_>, state: &mut State, area: Rect) {
     let head = Row::new(kinds.iter().map(title)).style(head);
     let fixed: u16 = kinds.iter().map(|kind| kind.width() + 1).sum();
     let room = area.width.saturating_sub(fixed + columns(MARK) as u16);
-    let (key, holder) = shares(&state.shown, room.into(), kinds.contains(&Column::Holder));
+    let (key, holder) = text_widths(&state.shown, room.into(), kinds.contains(&Column::Holder));
     let cells = |shown| Row::new(kinds.iter().map(move |kind| cell(*kind, shown, key, holder)));
     let rows: Vec<Row<'_>> = state.shown.iter().map(cells).collect();
     let widths = kinds.iter().map(|kind| match kind {
@@ -141,7 +136,7 @@ fn locks(frame: &mut Frame<'_>, state: &mut State, area: Rect) {
         other => Constraint::Length(other.width()),
     });
     let empty = rows.is_empty();
-    // Colours may be switched off: the mark is there, too.
+    // The `>` marks the selection even if colours are off.
     let table = Table::new(rows, widths)
         .header(head)
         .highlight_symbol(MARK)
@@ -155,8 +150,8 @@ fn locks(frame: &mut Frame<'_>, state: &mut State, area: Rect) {
     }
 }
 
-/// The widths for keys and holders in this much room: keys get what they need, but for a third.
-fn shares(shown: &[LockView], room: usize, with_holder: bool) -> (usize, usize) {
+/// Splits `room` between keys and holders. Keys come first, but holders may claim up to a third.
+fn text_widths(shown: &[LockView], room: usize, with_holder: bool) -> (usize, usize) {
     if !with_holder {
         return (room, 0);
     }
@@ -194,7 +189,7 @@ fn footer(state: &State) -> Line<'static> {
     if state.typing {
         return Line::from(vec!["/".fg(Color::Cyan), state.filter.clone().into(), "▏".into()]);
     }
-    // The last ones are cut off where there is no room.
+    // A narrow terminal cuts off the last entries.
     let keys = [
         ("F10", "Quit"),
         ("F1", "Help"),

@@ -1,6 +1,4 @@
-//! What is known of a lock from earlier looks: its rate of hand-offs, and who had it before.
-//!
-//! Knows no terminal and no server: looks and moments come in as arguments.
+//! Derives a lock's hand-off rate and former holders from successive samples.
 
 use crate::tools::locks::LockRow;
 use std::collections::VecDeque;
@@ -8,34 +6,32 @@ use std::time::{Duration, Instant};
 
 /// Hand-offs are counted over this time.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
-/// What was not seen for this long is forgotten.
+/// A lock that was not seen for this long is forgotten.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 /// The most former holders that are remembered for a lock.
 const LONGEST_HISTORY: usize = 50;
 
-/// One lock's past.
 pub(super) struct LockHistory {
     /// The present holder, as it was last seen.
     row: LockRow,
-    /// The longest lease seen under this fence: what a full one must at least be.
+    /// The longest lease seen under this fence, which estimates the full lease.
     longest: Duration,
     /// When the fence was seen to change.
     changes: VecDeque<Instant>,
-    /// When it was looked, from the second look on.
+    /// The times of the samples, except the first.
     samples: VecDeque<Instant>,
     first: Instant,
     last: Instant,
-    /// Who had it before, the latest first.
+    /// The most recent holder comes first.
     pub(super) history: VecDeque<FormerHolder>,
 }
 
-/// Somebody who had the lock.
 #[derive(Clone, Debug)]
 pub(super) struct FormerHolder {
     pub(super) holder: String,
-    /// How long it had the lock when it was last seen with it.
+    /// The time held at the last sample with this holder.
     pub(super) held: Option<Duration>,
-    /// When the next one was seen.
+    /// When the next holder was first seen.
     pub(super) until: Instant,
 }
 
@@ -46,7 +42,6 @@ impl LockHistory {
         Self { row, longest, changes, samples, first: now, last: now, history }
     }
 
-    /// Takes in one more look.
     pub(super) fn update(&mut self, row: &LockRow, now: Instant) {
         self.last = now;
         if self.first < now {
@@ -71,21 +66,21 @@ impl LockHistory {
         }
     }
 
-    /// What is left of the lease, of 1; `None` where it never ends.
+    /// The remaining fraction of the lease; `None` if the key has no expiry.
     pub(super) fn lease(&self) -> Option<f64> {
         let left = self.row.remaining?.as_secs_f64();
         Some(left / self.longest.as_secs_f64().max(0.001))
     }
 
-    /// Per second, as far as they were seen.
+    /// The observed hand-offs per second.
     pub(super) fn hand_offs(&self) -> f64 {
         let seen_for = self.last.saturating_duration_since(self.first);
         self.changes.len() as f64
             / seen_for.clamp(Duration::from_secs(1), RATE_WINDOW).as_secs_f64()
     }
 
-    /// Whether there may be more of them: between two looks one at most is seen, so a lock that has
-    /// changed hands at most looks has probably done so more than once between some.
+    /// Whether the real rate is probably higher. A sample shows at most one hand-off, so some were
+    /// likely missed if most samples show one.
     pub(super) fn is_lower_bound(&self) -> bool {
         self.changes.len() * 2 > self.samples.len()
     }

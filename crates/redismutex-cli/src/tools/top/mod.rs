@@ -1,7 +1,4 @@
-//! `redismutex top`: the locks, live, on the whole screen.
-//!
-//! Knows the terminal and the order of events. Must not know how the view is drawn or what it
-//! remembers.
+//! `redismutex top`: a live full-screen view of the locks.
 
 mod detail;
 mod draw;
@@ -32,18 +29,17 @@ use std::time::{Duration, Instant};
 
 /// How long a key press or a sample may wait to be seen.
 const EVENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often the age of an old picture is renewed.
-const AGE_SHOWN_EVERY: Duration = Duration::from_secs(1);
-/// How often the locks are listed where the screen cannot be drawn on.
+/// How often the age of stale data is redrawn.
+const AGE_REDRAW_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest refresh interval on a dumb terminal.
 const PLAIN_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The key of the lock that is looked at more closely.
+/// The key of the lock in the detail view, shared with the polling thread.
 type OpenedKey = Arc<Mutex<Option<Vec<u8>>>>;
 
-/// What the thread that looks has seen: the locks, and the one that is opened.
+/// One poll: all locks, and the inspection for the detail view.
 type Sample = (Result<Snapshot, String>, Option<(Vec<u8>, Inspection)>);
 
-/// Shows the view until it is left.
 pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         return Err(Failure::usage("top needs a terminal: `redismutex ls --watch` does not"));
@@ -57,7 +53,7 @@ pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
     let opened = OpenedKey::default();
     let poller = Poller::start(args.delay, sampler(mutex, pattern, opened.clone()))?;
     let shutdown = ShutdownWatcher::watch()?;
-    // Restores the terminal when it panics, too.
+    // Also installs a panic hook that restores the terminal.
     let mut terminal = ratatui::try_init()?;
     let shown = show(&mut terminal, state, &poller, &opened, &shutdown);
     ratatui::restore();
@@ -92,7 +88,7 @@ fn show(
     shutdown: &ShutdownWatcher,
 ) -> io::Result<()> {
     let mut drawn = None::<Instant>;
-    // A signal would leave the terminal as it is now: it ends the loop instead.
+    // A signal ends the loop, so that the terminal is restored.
     while !state.should_quit && shutdown.signal().is_none() {
         while let Some((seen, detail)) = poller.next_within(Duration::ZERO) {
             state.settles = seen.as_ref().ok().and_then(|seen| seen.settles);
@@ -102,7 +98,7 @@ fn show(
             }
             drawn = None;
         }
-        if drawn.is_none_or(|when| when.elapsed() >= AGE_SHOWN_EVERY) {
+        if drawn.is_none_or(|when| when.elapsed() >= AGE_REDRAW_INTERVAL) {
             state.now = Instant::now();
             terminal.draw(|frame| draw(frame, &mut state))?;
             drawn = Some(state.now);
@@ -116,7 +112,7 @@ fn show(
         }
         let key = state.detail.as_ref().map(|detail| detail.key.clone());
         *opened.lock().unwrap_or_else(PoisonError::into_inner) = key;
-        // A press or another size of the window: both change the picture.
+        // Both a key press and a resize need a redraw.
         drawn = None;
     }
     Ok(())

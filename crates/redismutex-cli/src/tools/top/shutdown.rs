@@ -1,6 +1,4 @@
-//! Ends the view by a signal, and with its terminal, whatever the thread that draws is doing:
-//! reading from a terminal that is gone never returns, and writing to one that takes nothing may
-//! not either.
+//! Exits `top` on a signal or a hang-up, even if the drawing thread is blocked on the terminal.
 
 use crate::exit::of_signal;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -15,14 +13,14 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// How long the view may take to give the terminal back by itself.
+/// How long the drawing thread gets to restore the terminal before the exit is forced.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The signal that asked for the end, once there was one.
+/// Holds the termination signal that arrived, or 0.
 pub(super) struct ShutdownWatcher(Arc<AtomicI32>);
 
 impl ShutdownWatcher {
-    /// Watches the signals and the terminal from now on.
+    /// Starts the threads that watch for signals and for a hang-up.
     pub(super) fn watch() -> io::Result<Self> {
         let asked = Arc::new(AtomicI32::new(0));
         let mut signals = Signals::new(crate::signals::TERMINATION_SIGNALS)?;
@@ -43,7 +41,6 @@ impl ShutdownWatcher {
         Ok(Self(asked))
     }
 
-    /// The signal that asked for the end.
     pub(super) fn signal(&self) -> Option<i32> {
         Some(self.0.load(Ordering::Relaxed)).filter(|signal| *signal != 0)
     }
@@ -52,7 +49,7 @@ impl ShutdownWatcher {
 /// Returns when the other end of the terminal on standard input is closed.
 fn wait_until_gone() {
     let terminal = io::stdin();
-    // Asked for nothing, poll still tells of an end.
+    // `poll` reports a hang-up even if no events are requested.
     let mut polled = [PollFd::new(terminal.as_fd(), PollFlags::empty())];
     while !matches!(poll(&mut polled, PollTimeout::NONE), Ok(1..)) {}
 }

@@ -1,6 +1,4 @@
-//! What the view remembers from one look to the next, and what the keys do to it.
-//!
-//! Knows no terminal and no server: samples, moments and keys come in as arguments.
+//! The state of `top`, updated by samples and key presses. It does no I/O.
 
 use super::history::LockHistory;
 use crate::tools::locks::LockRow;
@@ -11,13 +9,13 @@ use redismutex::Inspection;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// A picture that is older than this is said to be so.
+/// Older data is marked as stale.
 const STALE_AFTER: Duration = Duration::from_secs(3);
 
-/// One look: the locks, or why there was nothing to see.
+/// The locks of one poll, or its error message.
 pub(crate) type Sample = Result<Vec<LockRow>, String>;
 
-/// By what the locks are sorted, in the order in which `s` goes through them.
+/// The sort orders, in the sequence in which `s` cycles through them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sort {
     Key,
@@ -37,21 +35,21 @@ impl Sort {
     }
 }
 
-/// One lock as it is shown.
+/// A lock with its display texts and derived figures.
 #[derive(Clone, Debug)]
 pub(super) struct LockView {
     pub(super) key: String,
     pub(super) holder: String,
     pub(super) row: LockRow,
-    /// What is left of the lease, of 1; `None` where it never ends.
+    /// The remaining fraction of the lease; `None` if the key has no expiry.
     pub(super) lease: Option<f64>,
-    /// Per second, as far as they were seen.
+    /// The observed hand-offs per second.
     pub(super) hand_offs: f64,
-    /// There may be more of them: between two looks one at most is seen.
+    /// See [`LockHistory::is_lower_bound`].
     pub(super) is_lower_bound: bool,
 }
 
-/// One lock, looked at more closely.
+/// The state of the detail view.
 pub(super) struct Detail {
     pub(super) key: Vec<u8>,
     /// `None` until the first answer.
@@ -59,7 +57,6 @@ pub(super) struct Detail {
     pub(super) scrolled_lines: u16,
 }
 
-/// The view.
 pub(crate) struct State {
     pub(super) address: String,
     pub(super) shown: Vec<LockView>,
@@ -76,7 +73,6 @@ pub(crate) struct State {
     pub(super) now: Instant,
     /// When the locks were last seen.
     seen: Option<Instant>,
-    /// Whether the person has had enough.
     pub(crate) should_quit: bool,
     all: Vec<LockView>,
     history: HashMap<Vec<u8>, LockHistory>,
@@ -104,7 +100,6 @@ impl State {
         }
     }
 
-    /// Takes in one look.
     pub(crate) fn update(&mut self, sample: Sample, now: Instant) {
         if self.paused {
             return;
@@ -117,20 +112,19 @@ impl State {
                 self.all = rows.into_iter().map(|row| self.remember(row, now)).collect();
                 self.history.retain(|_, history| history.is_fresh(now));
             }
-            // The last look stays on the screen, with the reason why it is old.
+            // The previous sample stays on the screen, with the error.
             Err(why) => self.error_text = Some(why),
         }
         self.arrange();
     }
 
-    /// Takes in the closer look at the lock that is opened.
     pub(super) fn update_detail(&mut self, key: &[u8], seen: Inspection) {
         if let Some(detail) = self.detail.as_mut().filter(|it| it.key == key && !self.paused) {
             detail.seen = Some(seen);
         }
     }
 
-    /// How old the picture is, where that is worth a word.
+    /// The age of the data, if it is stale.
     pub(super) fn age(&self) -> Option<Duration> {
         let age = self.now.saturating_duration_since(self.seen?);
         (self.error_text.is_some() || age > STALE_AFTER).then_some(age)
@@ -152,21 +146,21 @@ impl State {
         }
     }
 
-    /// What is known of the lock that is opened.
+    /// The data for the detail view, if that is open.
     pub(super) fn opened(&self) -> Option<(&Detail, Option<&LockView>, Option<&LockHistory>)> {
         let detail = self.detail.as_ref()?;
         let shown = self.all.iter().find(|shown| shown.row.key == detail.key);
         Some((detail, shown, self.history.get(&detail.key)))
     }
 
-    /// Sorts and filters anew.
+    /// Applies the filter and the sort order.
     fn arrange(&mut self) {
         let selected = self.selected().map(|shown| shown.row.key.clone());
         let wanted = self.filter.to_lowercase();
         let has = |text: &str| text.to_lowercase().contains(&wanted);
         self.shown =
             self.all.iter().filter(|it| has(&it.key) || has(&it.holder)).cloned().collect();
-        // Stable: what is equal stays in the order of its keys.
+        // The sort is stable, so ties stay in key order.
         self.shown.sort_by(|a, b| match self.sort {
             Sort::Key => a.row.key.cmp(&b.row.key),
             Sort::Waiters => b.row.waiting.cmp(&a.row.waiting),
@@ -177,7 +171,7 @@ impl State {
             }
             Sort::HandOffs => b.hand_offs.total_cmp(&a.hand_offs),
         });
-        // The bar stays on its lock, wherever that has gone.
+        // The selection follows its lock to the new position.
         let place = selected.and_then(|key| self.shown.iter().position(|it| it.row.key == key));
         let last = self.shown.len().checked_sub(1);
         let place = place.or(self.table.selected()).unwrap_or_default();
@@ -188,7 +182,7 @@ impl State {
         self.shown.get(self.table.selected()?)
     }
 
-    /// Does what the key says.
+    /// Handles a key press.
     pub(crate) fn key(&mut self, key: KeyEvent) {
         if key.modifiers.contains(KeyModifiers::CONTROL) {
             self.should_quit |= key.code == KeyCode::Char('c');

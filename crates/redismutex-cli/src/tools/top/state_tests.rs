@@ -214,7 +214,7 @@ fn an_old_picture_says_its_age() {
 fn an_opened_lock_tells_who_had_it_before() {
     let (mut state, now) = view();
     state.key(KeyEvent::from(KeyCode::Enter));
-    assert!(drawn(&mut state).contains("nobody since top was started"));
+    assert!(drawn(&mut state).contains("none since top was started"));
     let mut next = row("build", 5, 0, 30);
     next.label = Some("web-2:8 next.sh".into());
     state.update(Ok(vec![next]), now + Duration::from_secs(1));

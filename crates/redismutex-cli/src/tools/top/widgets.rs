@@ -8,7 +8,7 @@ use ratatui::text::{Line, Span};
 /// How many cells the bar of a lease has, with its brackets and the time left.
 pub(super) const BAR: usize = 20;
 
-/// Colour by name at the end of a text: reads in the order in which it is seen.
+/// Lets a text be coloured with `text.fg(color)`.
 pub(super) trait Coloured {
     fn fg(self, color: Color) -> Span<'static>;
 }
@@ -22,14 +22,14 @@ impl<T: Into<String>> Coloured for T {
 /// `[||||||     12s]`, as htop draws its meters.
 pub(super) fn bar(shown: &LockView) -> Line<'static> {
     let Some(share) = shown.lease else {
-        // Nobody gets this lock if its holder dies.
+        // Red, because this lock stays held if its holder dies.
         return Line::from("forever".fg(Color::Red));
     };
     let left = shown.row.remaining.map(span).unwrap_or_default();
     let inner = BAR - 2;
     let full = ((share.clamp(0.0, 1.0) * inner as f64).round() as usize).min(inner);
     let mut cells: Vec<char> = (0..inner).map(|at| if at < full { '|' } else { ' ' }).collect();
-    // The time stands at the right end, over the bar where that reaches so far.
+    // The time is right-aligned and overwrites the bar.
     let start = inner.saturating_sub(left.chars().count());
     for (cell, character) in cells.iter_mut().skip(start).zip(left.chars()) {
         *cell = character;
@@ -44,8 +44,8 @@ pub(super) fn bar(shown: &LockView) -> Line<'static> {
     ])
 }
 
-/// A holder that lives renews at a third of its lease: half gone is late, little left is about to
-/// be lost.
+/// A healthy holder renews after a third of its lease. Below half the renewal is late, and below a
+/// fifth the lock is about to be lost.
 fn colour(share: f64) -> Color {
     match share {
         share if share > 0.5 => Color::Green,
