@@ -43,7 +43,6 @@ const TABLE: &[(&str, &str)] = &[
     ("other", "the command's own exit code"),
 ];
 
-/// The table as `--help` prints it.
 pub(crate) fn table() -> String {
     let mut text = String::from("Exit codes:\n");
     for (code, meaning) in TABLE {
@@ -52,7 +51,6 @@ pub(crate) fn table() -> String {
     text
 }
 
-/// The table as the man page prints it.
 pub(crate) fn rows() -> &'static [(&'static str, &'static str)] {
     TABLE
 }

@@ -182,14 +182,12 @@ pub(crate) fn group_is_alive(group: Pid) -> bool {
     killpg(group, None).is_ok()
 }
 
-/// Every running process.
 pub(crate) fn all() -> Vec<ProcessStat> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     numbers.filter_map(stat_of).collect()
 }
 
-/// Every running process of a session.
 pub(crate) fn of_session(session: Pid) -> impl Iterator<Item = Process> {
     all().into_iter().filter(move |it| it.session == session.as_raw()).map(|it| it.process)
 }

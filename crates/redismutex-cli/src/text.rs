@@ -50,7 +50,6 @@ pub(crate) fn escaped(text: &str) -> String {
     printable(text, usize::MAX)
 }
 
-/// How many columns `text` takes on a terminal.
 pub(crate) fn columns(text: &str) -> usize {
     text.width()
 }

@@ -110,7 +110,6 @@ pub(crate) fn of(command: &str) -> &'static [Example] {
     EXAMPLES.iter().find(|(name, _)| *name == command).map_or(&[], |(_, examples)| examples)
 }
 
-/// Formats the examples for `--help`.
 pub(super) fn help(command: &str) -> String {
     let lines = of(command).iter().map(|(line, what)| format!("  {line}\n      {what}\n"));
     format!("Examples:\n{}", lines.collect::<String>())

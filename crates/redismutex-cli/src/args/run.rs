@@ -120,7 +120,6 @@ pub(crate) struct BusyArgs {
 }
 
 impl BusyArgs {
-    /// How long to wait for the lock.
     pub(crate) fn timeout(&self) -> Duration {
         // Five years stand in for "no limit".
         let wait = if self.nonblock { Duration::ZERO } else { self.wait.unwrap_or(LONGEST / 2) };

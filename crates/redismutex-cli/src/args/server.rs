@@ -31,7 +31,6 @@ pub(crate) struct ServerArgs {
 }
 
 impl ServerArgs {
-    /// The files that are read for a connection.
     pub(crate) fn files(&self) -> impl Iterator<Item = &std::path::Path> {
         let files = [&self.password_file, &self.ca_file, &self.cert_file, &self.key_file];
         files.into_iter().flatten().map(PathBuf::as_path)

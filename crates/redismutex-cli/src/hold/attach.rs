@@ -23,7 +23,6 @@ const ACCEPTED: &str = "ok\n";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const LONGEST_REQUEST: u64 = 256;
 
-/// The shells that the holder watches.
 #[derive(Default)]
 pub(super) struct WatchedShells {
     pub(super) shells: Vec<Shell>,

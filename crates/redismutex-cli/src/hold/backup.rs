@@ -11,7 +11,6 @@ use crate::signals::Signals;
 use std::io::{self, Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
-/// The hidden subcommand.
 pub(super) const BACKUP: &str = "__backup";
 
 /// The holder's handle. Dropping it kills the backup and leaves the shells alone.

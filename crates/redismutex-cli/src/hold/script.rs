@@ -4,7 +4,6 @@ use super::attach::{ATTACH, SOCKET};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-/// A line that sets a variable.
 pub(super) fn export(name: &str, value: &[u8]) -> Vec<u8> {
     [b"export ", name.as_bytes(), b"=", &quote(value), b"\n"].concat()
 }

@@ -14,75 +14,40 @@ use std::process::ExitStatus;
 use std::time::{Duration, SystemTime};
 
 pub(crate) enum Event<'a> {
-    Acquired {
-        guard: &'a Guard,
-        waited: Duration,
-    },
-    Busy {
-        key: &'a OsStr,
-        holder: Option<String>,
-        quiet: bool,
-    },
+    /// The lock was granted after `waited`.
+    Acquired { guard: &'a Guard, waited: Duration },
+    /// The wait timed out, or `--nonblock` found the lock held.
+    Busy { key: &'a OsStr, holder: Option<String>, quiet: bool },
     /// The run that is due has already been started, on this host or another.
-    HadTurn {
-        key: &'a OsStr,
-        last: &'a LastRun,
-        next: SystemTime,
-        quiet: bool,
-    },
+    HadTurn { key: &'a OsStr, last: &'a LastRun, next: SystemTime, quiet: bool },
     /// No host started the run in time.
-    Missed {
-        key: &'a OsStr,
-        due: SystemTime,
-        next: SystemTime,
-        quiet: bool,
-    },
+    Missed { key: &'a OsStr, due: SystemTime, next: SystemTime, quiet: bool },
     /// A run of `once --repeat` failed.
-    RunFailed {
-        key: &'a OsStr,
-        exit_code: u8,
-    },
-    Warning {
-        message: &'a str,
-    },
-    Interrupted {
-        number: i32,
-    },
-    Lost {
-        on_lost: OnLost,
-        was_signalled: bool,
-        reason: LossReason,
-    },
+    RunFailed { key: &'a OsStr, exit_code: u8 },
+    /// A problem that does not stop the run.
+    Warning { message: &'a str },
+    /// This signal ended the wait for the lock.
+    Interrupted { number: i32 },
+    /// The lock was lost while the command was running.
+    Lost { on_lost: OnLost, was_signalled: bool, reason: LossReason },
     /// The lock was lost before the command started.
-    LostBeforeStart {
-        reason: LossReason,
-    },
+    LostBeforeStart { reason: LossReason },
     /// The loss was noticed only after the command had exited.
-    LostBeforeExit {
-        reason: LossReason,
-    },
-    Refused {
-        number: i32,
-    },
-    Exited {
-        status: ExitStatus,
-    },
-    Released {
-        kept: Duration,
-    },
-    NotReleased {
-        message: &'a str,
-    },
+    LostBeforeExit { reason: LossReason },
+    /// This signal could not be forwarded to the command.
+    Refused { number: i32 },
+    /// The command has exited.
+    Exited { status: ExitStatus },
+    /// The lock is free now, or after `kept` with `--min-hold`.
+    Released { kept: Duration },
+    /// The release failed, so the lease will expire.
+    NotReleased { message: &'a str },
     /// The exit code of a scheduled run could not be stored on the server.
-    NotRecorded {
-        message: &'a str,
-    },
-    Failed {
-        message: &'a str,
-    },
-    Done {
-        exit_code: u8,
-    },
+    NotRecorded { message: &'a str },
+    /// An error ended the attempt.
+    Failed { message: &'a str },
+    /// The last event of an attempt.
+    Done { exit_code: u8 },
 }
 
 impl Event<'_> {

@@ -48,7 +48,6 @@ pub(crate) fn host(run: &LastRun) -> String {
     run.label.as_deref().map_or_else(|| "an unlabelled host".to_owned(), text::clean)
 }
 
-/// How long the run took, if it has ended.
 pub(crate) fn took(run: &LastRun) -> Option<Duration> {
     Some(run.ended?.duration_since(run.started).unwrap_or_default())
 }

@@ -181,7 +181,6 @@ impl State {
     }
 }
 
-/// The width of the terminal.
 fn columns() -> usize {
     let size = rustix::termios::tcgetwinsize(io::stderr()).ok();
     size.map(|size| size.ws_col.into()).filter(|columns| *columns > 0).unwrap_or(80)

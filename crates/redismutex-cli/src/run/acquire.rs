@@ -30,7 +30,6 @@ pub(crate) enum AcquireOutcome {
     Interrupted(i32),
 }
 
-/// The lock under which the command runs.
 pub(crate) enum Lock {
     Plain(Guard),
     /// The lock for a scheduled run of `once`.

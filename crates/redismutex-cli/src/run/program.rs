@@ -12,7 +12,6 @@ use std::time::SystemTime;
 
 const SHELL: &str = "/bin/sh";
 
-/// A program that exists, and its arguments.
 pub(crate) struct Program {
     /// `argv[0]`.
     pub(crate) name: OsString,

@@ -11,7 +11,6 @@ use std::os::unix::ffi::OsStrExt as _;
 /// Linux allows 128 KiB for a variable, with its name and the final NUL.
 const LONGEST_KEY: usize = 128 * 1024 - "REDISMUTEX_KEY=\0".len();
 
-/// Refuses contradicting options before the command runs.
 pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
     if args.key.len() > LONGEST_KEY {
         return Err(Failure::usage(format!(

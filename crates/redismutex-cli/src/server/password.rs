@@ -19,7 +19,6 @@ const MAX_BYTES: usize = 64 * 1024;
 /// How long to wait when a pipe is read again: 200 ms.
 const PIPE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
-/// Makes `builder` log in with the password in `file`.
 pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failure> {
     let name = describe_file("--password-file", file);
     let content = peek(file).map_err(|error| Failure::usage(format!("{name}: {error}")))?;

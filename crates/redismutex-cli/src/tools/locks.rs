@@ -22,7 +22,6 @@ pub(crate) struct LockRow {
     pub(crate) remaining: Option<Duration>,
     /// The fence; `None` if the holder uses another library.
     pub(crate) fence: Option<u64>,
-    /// The number of waiters.
     pub(crate) waiting: u64,
     /// How long the first waiter has waited.
     pub(crate) longest_wait: Option<Duration>,
@@ -143,7 +142,6 @@ fn held(server: &Server, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Failure
     }
 }
 
-/// Inspects the keys in batches.
 fn inspect(
     mutex: &RedisMutex,
     keys: BTreeSet<Vec<u8>>,

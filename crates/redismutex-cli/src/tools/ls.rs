@@ -148,7 +148,6 @@ impl List {
     }
 }
 
-/// A line for each lock.
 fn locks(rows: &[LockRow]) -> Vec<[String; 6]> {
     let cells = |row: &LockRow| {
         [
@@ -164,7 +163,6 @@ fn locks(rows: &[LockRow]) -> Vec<[String; 6]> {
     [head].into_iter().chain(rows.iter().map(cells)).collect()
 }
 
-/// A line for the last run of each key of `once`.
 fn last_runs(runs: &[RunRecord]) -> Vec<[String; 6]> {
     let cells = |RunRecord { key, last, server_time }: &RunRecord| {
         let code = last.exit_code.map(|code| code.to_string());

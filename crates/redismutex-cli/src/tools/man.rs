@@ -23,7 +23,6 @@ const VARIABLES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Prints a page, or writes all of them into a directory.
 pub(crate) fn run(args: &ManArgs) -> Result<u8, Failure> {
     let root = root();
     if let Some(dir) = &args.dir {

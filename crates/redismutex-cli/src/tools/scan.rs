@@ -39,7 +39,6 @@ pub(super) fn servers(mutex: &RedisMutex) -> Result<Vec<Server>, Error> {
 }
 
 impl Server {
-    /// Whether the server answers SCAN.
     pub(super) fn probe(&self) -> Result<(), Failure> {
         parts(self.0.command(&["SCAN", "0", "COUNT", "1"])?).map(drop)
     }

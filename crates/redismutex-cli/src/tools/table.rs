@@ -4,7 +4,6 @@ use crate::text::{clean_key, columns, span};
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
-/// Between two columns of a table.
 const GAP: usize = 2;
 
 /// A sanitised key. A truncated key gets a checksum (FNV-1a), since keys may differ in the cut
@@ -18,7 +17,6 @@ pub(super) fn key_text(key: &[u8]) -> String {
     format!("{shown}#{:08x}", key.iter().fold(0x811c_9dc5, mix))
 }
 
-/// Formats the rest of a lease.
 pub(super) fn left(remaining: Option<Duration>) -> String {
     remaining.map_or_else(|| "forever".to_owned(), span)
 }
@@ -28,7 +26,6 @@ pub(super) fn ago(since: SystemTime, now: SystemTime) -> String {
     span(now.duration_since(since).unwrap_or_default())
 }
 
-/// How many columns of a terminal [`table`] takes.
 pub(super) fn table_width(rows: &[Vec<String>]) -> usize {
     widths(rows).iter().map(|width| width + GAP).sum::<usize>().saturating_sub(GAP)
 }

@@ -11,7 +11,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
-/// The command to run.
 #[derive(Default)]
 pub(super) struct JobSpec {
     pub(super) file: OsString,

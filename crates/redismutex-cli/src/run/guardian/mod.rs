@@ -35,7 +35,6 @@ const PROCESS_NAME: &str = "lock-guardian";
 /// The guardian reads at once, unless it is stopped.
 const SEND_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// What to do when the lock is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LossPolicy {
     pub(super) on_lost: OnLost,

@@ -123,7 +123,6 @@ fn until_start(
     }
 }
 
-/// Splits `NAME=value`.
 fn variable(pair: &OsString) -> (OsString, OsString) {
     let pair = pair.as_bytes();
     let at = pair.iter().position(|byte| *byte == b'=').unwrap_or(pair.len());

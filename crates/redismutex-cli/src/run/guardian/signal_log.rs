@@ -42,7 +42,6 @@ enum Query {
     Answered,
 }
 
-/// How to react to a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// Ask the supervisor whether it received the signal too.
@@ -85,7 +84,6 @@ impl SignalLog {
         }
     }
 
-    /// When the next verdict is due.
     pub(super) fn due(&self) -> Option<Instant> {
         self.open.iter().map(SignalCount::due).min()
     }

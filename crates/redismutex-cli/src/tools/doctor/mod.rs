@@ -29,7 +29,6 @@ const LONG_PAUSE: Duration = Duration::from_secs(60);
 /// A finding may quote INFO or CONFIG, whose values have any length.
 const MAX_FINDING_BYTES: usize = 1024;
 
-/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Level {
     Ok,
@@ -39,7 +38,6 @@ pub(super) enum Level {
     Remedy,
 }
 
-/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
     level: Level,

@@ -253,7 +253,6 @@ impl Refused {
     }
 }
 
-/// One section of INFO.
 struct Info(String);
 
 impl Info {

@@ -52,7 +52,6 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
     Ok(findings)
 }
 
-/// The servers of `mutex`, with their names.
 fn named(mutex: &RedisMutex) -> Result<Vec<(String, Server)>, Error> {
     let name = |server: Server| {
         let name = name_in_cluster(&server).unwrap_or_else(|| mutex.address().to_owned());

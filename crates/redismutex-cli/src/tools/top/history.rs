@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// A lock that was not seen for this long is forgotten.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-/// The most former holders that are remembered for a lock.
 const LONGEST_HISTORY: usize = 50;
 
 pub(super) struct LockHistory {

@@ -49,7 +49,6 @@ pub(super) struct LockView {
     pub(super) is_lower_bound: bool,
 }
 
-/// The state of the detail view.
 pub(super) struct Detail {
     pub(super) key: Vec<u8>,
     /// `None` until the first answer.
@@ -153,7 +152,6 @@ impl State {
         Some((detail, shown, self.history.get(&detail.key)))
     }
 
-    /// Applies the filter and the sort order.
     fn arrange(&mut self) {
         let selected = self.selected().map(|shown| shown.row.key.clone());
         let wanted = self.filter.to_lowercase();
@@ -182,7 +180,6 @@ impl State {
         self.shown.get(self.table.selected()?)
     }
 
-    /// Handles a key press.
     pub(crate) fn key(&mut self, key: KeyEvent) {
         if key.modifiers.contains(KeyModifiers::CONTROL) {
             self.should_quit |= key.code == KeyCode::Char('c');
