@@ -98,5 +98,11 @@ fn check_file(file: &Path, text: &str) -> usize {
     for (line, module) in &upward {
         eprintln!("{shown}:{line}: imports `{module}` from a layer above: move what it needs down");
     }
-    machine.len() + urls.len() + wide.len() + upward.len()
+    let is_engine = file.starts_with("crates/redismutex-core/src/engine")
+        && !file.to_string_lossy().ends_with("_tests.rs");
+    let details = if is_engine { layers::protocol_details(text) } else { Vec::new() };
+    for (line, name) in &details {
+        eprintln!("{shown}:{line}: the engine names `{name}`: use the request's effect or verdict");
+    }
+    machine.len() + urls.len() + wide.len() + upward.len() + details.len()
 }

@@ -8,7 +8,7 @@ use redis::{Connection, Pipeline};
 use redismutex_bench::floor::compare_and_delete;
 use redismutex_bench::rounds::{Compared, median};
 use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, settle};
-use redismutex_core::protocol::{Command, LockKeys, Request, Script, waiter_entry};
+use redismutex_core::protocol::{Command, Gate, LockKeys, Request, Script, waiter_entry};
 use redismutex_testkit::{Flavor, Server};
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,8 +148,8 @@ impl Bench {
         self.measure(10_000, |pipeline, number| {
             let release = Command::Release { token: token(number), entry: None };
             for (script, command) in [
-                (Script::AcquireSettling, self.acquire(number, false)),
-                (Script::ReleaseSettling, release),
+                (Script::Acquire(Gate::Server), self.acquire(number, false)),
+                (Script::Release(Gate::Server), release),
             ] {
                 Self::call(pipeline, script, &Request { keys: self.keys.clone(), command });
             }

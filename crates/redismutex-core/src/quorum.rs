@@ -6,7 +6,7 @@
 use crate::Instant;
 use crate::machine::Response;
 use crate::protocol::{
-    AcquireReply, Busy, Command, Fault, FaultKind, OwnerReply, Request, Value, settling,
+    AcquireReply, Busy, Effect, Fault, FaultKind, OwnerReply, Request, Value, settling,
 };
 
 /// A server's answer to one request.
@@ -38,11 +38,13 @@ enum Kind {
 impl Ballot {
     /// A round about `request` among `voters` servers.
     pub fn new(request: &Request, voters: usize, begun: Instant) -> Self {
-        let kind = match request.command {
-            Command::Acquire { giver: None, .. } => Kind::Acquire,
-            Command::Acquire { .. } => Kind::Adopt,
-            Command::Inspect { .. } => Kind::Inspect,
-            _ => Kind::Owner,
+        let kind = match request.effect() {
+            Effect::Takes if request.is_adoption() => Kind::Adopt,
+            Effect::Takes => Kind::Acquire,
+            Effect::Lengthens | Effect::Replaces | Effect::Releases | Effect::Records => {
+                Kind::Owner
+            }
+            Effect::Reads => Kind::Inspect,
         };
         Self { kind, voters, begun, votes: Vec::with_capacity(voters) }
     }
@@ -125,7 +127,7 @@ impl Ballot {
             Kind::Owner => Value::Int(1),
             // The greatest: it grows as long as the servers' clocks differ by less than the time
             // between two grants.
-            _ => {
+            Kind::Acquire | Kind::Adopt | Kind::Inspect => {
                 fences.max().map_or(Value::Bytes(b"OK".to_vec()), |fence| Value::Int(fence as i64))
             }
         };
@@ -136,7 +138,9 @@ impl Ballot {
     fn refused(&self) -> Response {
         let reply = match self.kind {
             Kind::Owner => Value::Int(0),
-            _ => Value::List([0, -1, 0, 1].map(Value::Int).into()),
+            Kind::Acquire | Kind::Adopt | Kind::Inspect => {
+                Value::List([0, -1, 0, 1].map(Value::Int).into())
+            }
         };
         self.answered(self.begun, Ok(reply))
     }
@@ -211,7 +215,7 @@ pub(crate) fn too_few<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::LockKeys;
+    use crate::protocol::{Command, LockKeys};
 
     const START: Instant = Instant(1_000);
 

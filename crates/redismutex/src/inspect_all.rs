@@ -6,7 +6,7 @@ use crate::runtime::os::OsEnv;
 use crate::{Error, Inspection};
 use redismutex_core::engine::{Connection as _, Env as _, Lane, Servers};
 use redismutex_core::machine::{REPLY_TIMEOUT, Response};
-use redismutex_core::protocol::{Command, Inspection as Inspected, Key, Request, Script};
+use redismutex_core::protocol::{Command, Gate, Inspection as Inspected, Key, Request, Script};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
     }
     for connection in connections(servers) {
         // Preloading avoids sending the script with every request. A refusal is harmless.
-        drop(connection.command(&["SCRIPT", "LOAD", Script::Inspect.source()]));
+        drop(connection.command(&["SCRIPT", "LOAD", Script::Inspect(Gate::Off).source()]));
     }
     let until = servers.env().now() + REPLY_TIMEOUT;
     let request = |key: &K| {

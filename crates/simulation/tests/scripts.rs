@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 use redismutex_core::protocol::{
-    AcquireReply, Batch, Command, LockKeys, Push, Request, Script, Value, waiter_entry,
+    AcquireReply, Batch, Command, Gate, LockKeys, Push, Request, Script, Value, waiter_entry,
 };
 use redismutex_testkit::{Replication, Reply, Simulated};
 use std::sync::Arc;
@@ -266,7 +266,12 @@ fn batch_does_what_its_requests_do_one_by_one() {
                 Command::Acquire { token, expiry, label, entry, window, ticket: 0, giver: None };
             alone.keys = locks[lock].clone();
             expected.push(AcquireReply::parse(&alone.run(command.clone())));
-            assert!(batch.add(Script::Acquire, &Request { keys: alone.keys.clone(), command }));
+            assert!(
+                batch.add(
+                    Script::Acquire(Gate::Off),
+                    &Request { keys: alone.keys.clone(), command }
+                )
+            );
         }
         let script = together.machine.load(Batch::source());
         let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();

@@ -1,4 +1,5 @@
-//! Import direction inside the library: public API → runtime → net → sys.
+//! Import direction inside the library (public API → runtime → net → sys), and the boundary between
+//! the engine and the protocol.
 //!
 //! Between crates the compiler checks it, and the core's `clippy.toml` keeps sockets, threads and
 //! clocks out of the core.
@@ -27,14 +28,35 @@ pub(crate) fn upward(file: &Path, text: &str) -> Vec<(usize, String)> {
     lines.filter(|(_, module)| height(module).unwrap_or(LAYERS.len()) > own).collect()
 }
 
+/// The lines of an engine file that name a command, a script or a raw integer reply, with the name.
+/// The engine has to use `Request::effect` and `Request::verdict`, which cover every kind of lock.
+pub(crate) fn protocol_details(text: &str) -> Vec<(usize, &'static str)> {
+    let names = |line: &str, name: &str| {
+        let mut starts = line.match_indices(name).map(|(at, _)| at);
+        starts.any(|at| !line[..at].ends_with(char::is_alphanumeric))
+    };
+    let before_tests = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let lines = before_tests.lines().zip(1..);
+    let detail =
+        |line| ["Command::", "Script::", "Value::Int"].into_iter().find(|it| names(line, it));
+    lines.filter_map(|(line, at)| Some((at, detail(line)?))).collect()
+}
+
 fn height(module: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| *layer == module)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::upward;
+    use super::{protocol_details, upward};
     use std::path::Path;
+
+    #[test]
+    fn engine_names_no_command_outside_its_tests() {
+        let text = "RawCommand::from(x);\nCommand::Renew { .. } => {}\nvalue == Value::Int(0)\n\
+                    #[cfg(test)]\nmod tests {\nScript::Renew";
+        assert_eq!(protocol_details(text), [(2, "Command::"), (3, "Value::Int")]);
+    }
 
     #[test]
     fn imports_go_down_only() {

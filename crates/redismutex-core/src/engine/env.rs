@@ -50,7 +50,7 @@ pub trait Env: Clone + 'static {
     /// Sleeps.
     fn sleep_until(&self, when: Instant) -> Self::Sleep;
     /// Connects and logs in. Outside of a cluster, no connection to a replica is a success.
-    fn dial(&self, opening: ConnectOptions) -> Self::Dial;
+    fn dial(&self, options: ConnectOptions) -> Self::Dial;
     /// What an attempt to connect is waiting for, for messages: "the credentials". Empty: not
     /// known.
     fn step(_dial: &Self::Dial) -> String {
@@ -113,7 +113,7 @@ pub trait Connection: 'static {
         ServerFacts::default()
     }
     /// Asks by a script.
-    fn call(&self, script: Script, request: &Request, how: CallMode) -> Reply;
+    fn call(&self, script: Script, request: &Request, mode: CallMode) -> Reply;
     /// Sends plain commands in one piece.
     fn send(&self, commands: &[RawCommand]) -> Vec<Reply>;
     /// Subscribes; the reply comes when messages do.

@@ -239,7 +239,7 @@ fn commands(request: &Request) -> VecDeque<Task> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::LockKeys;
+    use crate::protocol::{Gate, LockKeys};
 
     fn exchange(known: &Arc<KnownDialect>) -> Exchange {
         let command = Command::Release { token: "me".into(), entry: None };
@@ -282,7 +282,7 @@ mod tests {
         let known = Arc::default();
         let mut first = exchange(&known);
         first.answered(refusal("ERR unknown command 'EVALSHA'"));
-        let in_full = Task::Run { script: Script::Release, in_full: true };
+        let in_full = Task::Run { script: Script::Release(Gate::Off), in_full: true };
         assert_eq!(first.step(), Some(&in_full));
         first.answered(Ok(Value::Int(1)));
         assert_eq!(exchange(&known).step(), Some(&in_full));

@@ -1,6 +1,6 @@
 use super::*;
 use crate::machine::Subscription;
-use crate::protocol::Script;
+use crate::protocol::{Gate, Script};
 use crate::{Fence, Settings};
 
 const START: Instant = Instant(1_000_000_000);
@@ -104,7 +104,7 @@ fn adoption_never_takes_a_lock_anew() {
     let settings = Settings::default();
     let mut adoption = Acquisition::adopt(b"key", "giver", "me", &settings, true, START).unwrap();
     let Ok(Step::Ask(request)) = adoption.step(START, true) else { panic!("no request") };
-    assert_eq!(request.script(), Script::Adopt);
+    assert_eq!(request.script(), Script::Adopt(Gate::Off));
     adoption.answered(START, BUSY);
     assert!(matches!(adoption.step(START, true), Err(Error::Lost { .. })));
 }

@@ -1,20 +1,16 @@
 //! Several acquires in one script call, which costs the server about half as much for each.
 
-use super::lua::{Gate, assemble};
-use super::request::FENCE_RETENTION;
-use super::settling::ERA;
-use super::{Arg, Command, Fault, FaultKind, LockKeys, Request, Script, Value};
-use std::sync::LazyLock;
+use super::arg::FENCE_RETENTION;
+use super::keys::ERA;
+use super::kinds::mutex::ACQUIRE_BATCH;
+use super::{Arg, Command, Fault, FaultKind, Gate, LockKeys, Request, Script, Value};
 use std::time::Duration;
 
 /// The server serves no other client during a call: this many locks take about 0.3 ms.
 const MAX_LOCKS: usize = 64;
 
-/// It checks the history once for all locks, so the `acquire.lua` in it has no gate.
-static SOURCE: LazyLock<String> =
-    LazyLock::new(|| assemble(include_str!("../mutex/acquire_batch.lua"), Gate::Off));
-static DIGEST: LazyLock<String> =
-    LazyLock::new(|| sha1_smol::Sha1::from(&*SOURCE).digest().to_string());
+/// The batch script checks the era record once for all locks, so its `acquire.lua` has no gate.
+const INNER_GATE: Gate = Gate::Off;
 
 /// First tries with the same settings.
 ///
@@ -35,8 +31,9 @@ struct Terms<'a> {
 /// The terms and the owner token of a request that a batch can carry.
 fn first_try(script: Script, request: &Request) -> Option<(Terms<'_>, &str)> {
     let has_gate = match script {
-        Script::Acquire => false,
-        Script::AcquireSettling => true,
+        Script::Acquire(Gate::Off) => false,
+        Script::Acquire(Gate::Server) => true,
+        // Any other script is sent by itself, with its own gate.
         _ => return None,
     };
     let Command::Acquire { token, expiry, label, entry, window: Duration::ZERO, ticket: 0, .. } =
@@ -51,12 +48,12 @@ fn first_try(script: Script, request: &Request) -> Option<(Terms<'_>, &str)> {
 impl Batch {
     /// The script in full.
     pub fn source() -> &'static str {
-        &SOURCE
+        ACQUIRE_BATCH.source(INNER_GATE)
     }
 
     /// The digest by which a server knows the script.
     pub fn digest() -> &'static str {
-        &DIGEST
+        ACQUIRE_BATCH.digest(INNER_GATE)
     }
 
     /// Adds a request, if it fits with the others. Returns whether it did.

@@ -11,6 +11,10 @@ const LONGEST_KEY_BYTES: usize = 512 * 1024;
 /// Errors and log lines show this much of a key.
 const LONGEST_SHOWN_KEY_BYTES: usize = 512;
 
+/// The key of a server's era record: its replication id and failover pause. In a cluster each slot
+/// has its own ([`era_of`]).
+pub const ERA: &[u8] = b"redismutex:{0}:era";
+
 /// The name of one lock: the bytes of the user's key, verbatim.
 ///
 /// Displays as text (bytes that are not UTF-8 are shown as the replacement character).

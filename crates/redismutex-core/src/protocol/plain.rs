@@ -4,12 +4,10 @@
 //! by asking for the commands, never by version: Valkey has DELIFEQ, Redis has DELEX, and both
 //! grow.
 
-use super::request::whole_millis;
+pub use super::arg::RawCommand;
+pub(crate) use super::arg::{millis, words};
 use super::{Command, Fault, FaultKind, Request, Script, Value};
 use std::time::Duration;
-
-/// A plain command: its words.
-pub type RawCommand = Vec<Vec<u8>>;
 
 /// The way in which requests are carried to a server. Each is for users and servers that refuse the
 /// one before.
@@ -178,14 +176,6 @@ fn no_compare_and_set(fault: Fault) -> Fault {
         },
         _ => fault,
     }
-}
-
-pub(crate) fn words(words: &[&[u8]]) -> RawCommand {
-    words.iter().map(|word| word.to_vec()).collect()
-}
-
-pub(crate) fn millis(duration: Duration) -> Vec<u8> {
-    whole_millis(duration).to_string().into_bytes()
 }
 
 #[cfg(test)]

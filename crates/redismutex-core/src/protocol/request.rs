@@ -1,14 +1,17 @@
-//! What is asked of a server.
+//! Requests about a lock. Each `match` here is exhaustive, so a new command does not compile until
+//! its kind, script, effect and verdict are stated.
 
-use super::keys::LockKeys;
-use super::settling::ERA;
-use super::{Due, Script};
+use super::arg::{Arg, Args};
+use super::effect::{Effect, Kind, Verdict};
+use super::keys::{ERA, LockKeys};
+use super::kinds::mutex::reply::{AcquireReply, OwnerReply};
+use super::kinds::once::Due;
+use super::kinds::{mutex, once};
+use super::lua::Gate;
+use super::script::Script;
+use super::value::Value;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// How long the last fence outlives its lease: longer than any step a server clock is likely to
-/// take.
-pub(super) const FENCE_RETENTION: Duration = Duration::from_secs(600);
 
 /// One request about one lock.
 #[derive(Clone, Debug)]
@@ -86,182 +89,154 @@ pub enum Command {
 }
 
 impl Request {
-    /// The script that does it.
+    /// The kind of lock that the request belongs to.
+    pub fn kind(&self) -> Kind {
+        match self.command {
+            Command::Acquire { .. }
+            | Command::Renew { .. }
+            | Command::Extend { .. }
+            | Command::Release { .. }
+            | Command::Inspect { .. } => mutex::KIND,
+            Command::OnceBegin { .. } | Command::OnceEnd { .. } => once::KIND,
+        }
+    }
+
+    /// The script that executes the request, without a gate.
     pub fn script(&self) -> Script {
         match self.command {
-            Command::Acquire { giver: Some(_), .. } => Script::Adopt,
-            Command::Acquire { .. } => Script::Acquire,
+            Command::Acquire { giver: Some(_), .. } => Script::Adopt(Gate::Off),
+            Command::Acquire { .. } => Script::Acquire(Gate::Off),
             Command::Renew { .. } => Script::Renew,
             Command::Extend { .. } => Script::Extend,
-            Command::Release { .. } => Script::Release,
-            Command::Inspect { .. } => Script::Inspect,
+            Command::Release { .. } => Script::Release(Gate::Off),
+            Command::Inspect { .. } => Script::Inspect(Gate::Off),
             Command::OnceBegin { .. } => Script::OnceBegin,
             Command::OnceEnd { .. } => Script::OnceEnd,
         }
     }
 
-    /// Whether there is no other way than its own script.
+    /// The effect of the request on the lock.
+    pub fn effect(&self) -> Effect {
+        match self.command {
+            Command::Acquire { .. } => Effect::Takes,
+            Command::Renew { .. } => Effect::Lengthens,
+            Command::Extend { .. } => Effect::Replaces,
+            Command::Release { .. } => Effect::Releases,
+            Command::Inspect { .. } => Effect::Reads,
+            Command::OnceBegin { .. } | Command::OnceEnd { .. } => Effect::Records,
+        }
+    }
+
+    /// The outcome of the request according to `reply`.
+    pub fn verdict(&self, reply: &Value) -> Verdict {
+        match self.command {
+            Command::Acquire { .. } => AcquireReply::verdict(reply),
+            Command::Renew { .. }
+            | Command::Extend { .. }
+            | Command::Release { .. }
+            | Command::OnceEnd { .. } => OwnerReply::verdict(reply),
+            Command::Inspect { .. } => Verdict::Data,
+            Command::OnceBegin { .. } => once::begin_verdict(reply),
+        }
+    }
+
+    /// The owner token and the length of the lease, if the request starts or changes a lease.
+    pub(crate) fn lease(&self) -> Option<(&Arc<str>, Duration)> {
+        match &self.command {
+            Command::Acquire { token, expiry, .. }
+            | Command::Renew { token, expiry }
+            | Command::Extend { token, expiry } => Some((token, *expiry)),
+            Command::Release { .. }
+            | Command::Inspect { .. }
+            | Command::OnceBegin { .. }
+            | Command::OnceEnd { .. } => None,
+        }
+    }
+
+    /// Whether the request takes over a lock that its holder has given away.
+    pub(crate) fn is_adoption(&self) -> bool {
+        matches!(self.command, Command::Acquire { giver: Some(_), .. })
+    }
+
+    /// Makes a release also refuse a restore of the same grant that arrives later.
+    pub(crate) fn refuse_late_restore(&mut self) {
+        if let Command::Release { entry, .. } = &mut self.command {
+            entry.get_or_insert_default();
+        }
+    }
+
+    /// Whether the request has no fallback for a server that refuses its script.
     pub fn needs_its_script(&self) -> bool {
-        matches!(self.command, Command::OnceBegin { .. } | Command::OnceEnd { .. })
+        !self.kind().has_plain_fallback
     }
 
-    /// Whether it may bring another process a message, which should leave before our own reply
-    /// does.
+    /// Whether the script may publish a grant to another process. That message should leave the
+    /// server before the reply does.
     pub fn may_wake_another(&self) -> bool {
-        matches!(self.command, Command::Release { .. })
+        self.effect() == Effect::Releases
     }
 
-    /// KEYS of a script that does this request.
+    /// KEYS for executing the request with `script`.
     pub fn keys_of(&self, script: Script) -> impl ExactSizeIterator<Item = &[u8]> {
         let keys = &*self.keys;
         let (lock, queue, seen) = (keys.lock.as_bytes(), keys.queue(), keys.seen());
         let (grant, last) = (keys.grant(), keys.last());
-        let all = [lock, queue, seen, grant, last, lock];
+        let era = match script.gate() {
+            Gate::Off => None,
+            Gate::Server => Some(ERA),
+            Gate::Slot => Some(keys.era()),
+        };
+        let all = [lock, queue, seen, grant, last, era.unwrap_or_default()];
         let (keys, count) = match script {
             Script::LockOnly => (all, 1),
             Script::Renew => ([lock, grant, lock, lock, lock, lock], 2),
             Script::OnceBegin | Script::OnceEnd => ([lock, last, lock, lock, lock, lock], 2),
-            Script::Inspect => (all, 5),
-            Script::InspectSettling => ([lock, queue, seen, grant, last, ERA], 6),
-            Script::InspectInSlot => ([lock, queue, seen, grant, last, keys.era()], 6),
-            Script::AcquireSettling | Script::ReleaseSettling | Script::AdoptSettling => {
-                ([lock, queue, seen, grant, ERA, keys.shown()], 6)
-            }
-            Script::AcquireInSlot | Script::ReleaseInSlot | Script::AdoptInSlot => {
-                ([lock, queue, seen, grant, keys.era(), keys.shown()], 6)
-            }
-            _ => (all, 4),
+            Script::Extend => (all, 4),
+            Script::Inspect(_) => (all, 5 + usize::from(era.is_some())),
+            Script::Acquire(_) | Script::Adopt(_) | Script::Release(_) => match era {
+                Some(era) => ([lock, queue, seen, grant, era, keys.shown()], 6),
+                None => (all, 4),
+            },
         };
         keys.into_iter().take(count)
     }
 
-    /// ARGV of a script that does this request.
+    /// ARGV for executing the request with `script`.
     pub fn args_of(&self, script: Script) -> impl ExactSizeIterator<Item = Arg<'_>> {
-        let (args, count) = match script {
-            Script::LockOnly => self.lock_only_args(),
-            _ => self.own_args(),
-        };
-        args.into_iter().take(count)
+        if script == Script::LockOnly { self.lock_only_args() } else { self.args() }.into_values()
     }
 
-    fn own_args(&self) -> ([Arg<'_>; 7], usize) {
-        let none = Arg::Bytes(b"");
+    fn args(&self) -> Args<'_> {
         match &self.command {
             Command::Acquire { token, expiry, label, entry, window, ticket, giver } => {
-                let (fifth, count) = match (giver, entry) {
-                    (Some(giver), _) => (giver.as_bytes(), 5),
-                    (None, Some(entry)) if window.is_zero() && *ticket == 0 => (&**entry, 5),
-                    (None, Some(entry)) => (&**entry, 7),
-                    (None, None) => (&b""[..], 4),
-                };
-                let args = [
-                    Arg::Bytes(token.as_bytes()),
-                    Arg::Millis(*expiry),
-                    Arg::Owner { token, label },
-                    Arg::Millis(*expiry + FENCE_RETENTION),
-                    Arg::Bytes(fifth),
-                    Arg::Millis(*window),
-                    Arg::Number(*ticket),
-                ];
-                (args, count)
+                let (entry, giver) = (entry.as_deref(), giver.as_deref());
+                mutex::acquire_args(token, *expiry, label, entry, *window, *ticket, giver)
             }
             Command::Renew { token, expiry } | Command::Extend { token, expiry } => {
-                let (length, kept) = (Arg::Millis(*expiry), Arg::Millis(*expiry + FENCE_RETENTION));
-                ([Arg::Bytes(token.as_bytes()), length, kept, none, none, none, none], 3)
+                mutex::lease_args(token, *expiry)
             }
-            Command::Release { token, entry } => {
-                let waiter = Arg::Bytes(entry.as_deref().unwrap_or_default());
-                let count = if entry.is_some() { 2 } else { 1 };
-                ([Arg::Bytes(token.as_bytes()), waiter, none, none, none, none, none], count)
+            Command::Release { token, entry } => mutex::release_args(token, entry.as_deref()),
+            Command::Inspect { most } => Args::new(&[Arg::Number(*most as u64)]),
+            Command::OnceBegin { token, label, due, tries } => {
+                once::begin_args(token, label, *due, *tries)
             }
-            Command::Inspect { most } => {
-                ([Arg::Number(*most as u64), none, none, none, none, none, none], 1)
-            }
-            Command::OnceBegin { token, label, due, tries } => (
-                [
-                    Arg::Bytes(token.as_bytes()),
-                    Arg::Number(due.since_ms),
-                    Arg::Number(due.next_ms),
-                    Arg::Number((*tries).into()),
-                    Arg::Millis(due.kept()),
-                    Arg::Owner { token, label },
-                    none,
-                ],
-                6,
-            ),
-            Command::OnceEnd { token, exit_code } => {
-                let code = exit_code.map_or(none, |code| Arg::Number(code.into()));
-                ([Arg::Bytes(token.as_bytes()), code, none, none, none, none, none], 2)
-            }
+            Command::OnceEnd { token, exit_code } => once::end_args(token, *exit_code),
         }
     }
 
-    fn lock_only_args(&self) -> ([Arg<'_>; 7], usize) {
-        let none = Arg::Bytes(b"");
-        let (verb, token, expiry): (&[u8], &str, Duration) = match &self.command {
-            Command::Acquire { token, expiry, giver: Some(_), .. } => (b"adopt", token, *expiry),
-            Command::Acquire { token, expiry, .. } => (b"acquire", token, *expiry),
-            Command::Renew { token, expiry } => (b"renew", token, *expiry),
-            Command::Extend { token, expiry } => (b"extend", token, *expiry),
-            Command::Release { token, .. } => (b"release", token, Duration::ZERO),
+    fn lock_only_args(&self) -> Args<'_> {
+        let args = mutex::lock_only_args;
+        match &self.command {
+            Command::Acquire { token, expiry, giver: Some(giver), .. } => {
+                args("adopt", token, *expiry, giver)
+            }
+            Command::Acquire { token, expiry, .. } => args("acquire", token, *expiry, ""),
+            Command::Renew { token, expiry } => args("renew", token, *expiry, ""),
+            Command::Extend { token, expiry } => args("extend", token, *expiry, ""),
+            Command::Release { token, .. } => args("release", token, Duration::ZERO, ""),
             Command::Inspect { .. } | Command::OnceBegin { .. } | Command::OnceEnd { .. } => {
-                (b"inspect", "", Duration::ZERO)
-            }
-        };
-        let giver = match &self.command {
-            Command::Acquire { giver: Some(giver), .. } => Arg::Bytes(giver.as_bytes()),
-            _ => none,
-        };
-        let token = Arg::Bytes(token.as_bytes());
-        ([Arg::Bytes(verb), token, Arg::Millis(expiry), giver, none, none, none], 4)
-    }
-}
-
-/// One argument, written out only where it is sent: a request is made for every lock.
-#[derive(Clone, Copy, Debug)]
-pub enum Arg<'a> {
-    /// As it is.
-    Bytes(&'a [u8]),
-    /// As decimal digits.
-    Number(u64),
-    /// Whole milliseconds, rounded up: a lease is never shorter than was asked for.
-    Millis(Duration),
-    /// What follows the fence in a grant record: ` <length of token> <token><label>`.
-    Owner {
-        /// The owner token.
-        token: &'a str,
-        /// Who asks.
-        label: &'a str,
-    },
-}
-
-/// Rounded up, whatever is left: a server that was told of less than a lease lasts would be told
-/// again and again.
-pub(super) fn whole_millis(duration: Duration) -> u128 {
-    duration.as_nanos().div_ceil(1_000_000)
-}
-
-impl Arg<'_> {
-    /// Calls `put` with the pieces that the argument consists of.
-    pub fn pieces(&self, put: impl FnOnce(&[&[u8]])) {
-        let mut digits = itoa::Buffer::new();
-        match *self {
-            Self::Bytes(bytes) => put(&[bytes]),
-            Self::Number(number) => put(&[digits.format(number).as_bytes()]),
-            Self::Millis(duration) => {
-                put(&[digits.format(whole_millis(duration)).as_bytes()]);
-            }
-            Self::Owner { token, label } => {
-                let length = digits.format(token.len()).as_bytes();
-                put(&[b" ", length, b" ", token.as_bytes(), label.as_bytes()]);
+                args("inspect", "", Duration::ZERO, "")
             }
         }
-    }
-
-    /// The argument in one piece.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        self.pieces(|pieces| bytes = pieces.concat());
-        bytes
     }
 }

@@ -1,105 +1,95 @@
-//! The scripts, by what they do.
+//! The scripts that execute requests.
 
-use super::lua::{Gate, assemble};
-use std::sync::OnceLock;
+use super::kinds::{mutex, once};
+use super::lua::{Gate, LuaFile};
 
-/// A script.
+/// A Lua script. Scripts that may grant a lock or report the failover pause have a [`Gate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Script {
-    /// Take the lock, or wait in the queue.
-    Acquire,
-    /// Keep a lease alive: only ever lengthens it.
+    /// Takes the lock, or joins the queue.
+    Acquire(Gate),
+    /// Takes over a lock that its holder gave away.
+    Adopt(Gate),
+    /// Releases the lock to the next waiter, or leaves the queue.
+    Release(Gate),
+    /// Reads the holder and the waiters.
+    Inspect(Gate),
+    /// Lengthens a lease.
     Renew,
-    /// Give a lease another length.
+    /// Replaces the length of a lease.
     Extend,
-    /// Give the lock back, or give up waiting.
-    Release,
-    /// Take over a lock that its holder gave away.
-    Adopt,
-    /// Look at a lock.
-    Inspect,
-    /// Begin the run that is due, if nobody has.
-    OnceBegin,
-    /// Note how a run ended.
-    OnceEnd,
-    /// All that locks need with the lock's key alone, where the companions cannot be touched.
+    /// Any mutex operation on the lock key alone, if the companion keys are not accessible.
     LockOnly,
-    /// [`Acquire`](Self::Acquire) from a server that may have forgotten grants.
-    AcquireSettling,
-    /// [`Release`](Self::Release) at a server that may have forgotten grants.
-    ReleaseSettling,
-    /// [`Adopt`](Self::Adopt) at a server that may have forgotten grants.
-    AdoptSettling,
-    /// [`AcquireSettling`](Self::AcquireSettling) in a cluster: each slot may have forgotten
-    /// grants.
-    AcquireInSlot,
-    /// [`ReleaseSettling`](Self::ReleaseSettling) in a cluster.
-    ReleaseInSlot,
-    /// [`AdoptSettling`](Self::AdoptSettling) in a cluster.
-    AdoptInSlot,
-    /// [`Inspect`](Self::Inspect) at a server that may have forgotten grants.
-    InspectSettling,
-    /// [`InspectSettling`](Self::InspectSettling) in a cluster.
-    InspectInSlot,
+    /// Begins the run that is due, unless that run has already begun.
+    OnceBegin,
+    /// Records the result of a run.
+    OnceEnd,
 }
 
 impl Script {
-    /// All scripts.
+    /// Every script, with every gate.
     pub const ALL: [Self; 17] = [
-        Self::Acquire,
+        Self::Acquire(Gate::Off),
+        Self::Acquire(Gate::Server),
+        Self::Acquire(Gate::Slot),
+        Self::Adopt(Gate::Off),
+        Self::Adopt(Gate::Server),
+        Self::Adopt(Gate::Slot),
+        Self::Release(Gate::Off),
+        Self::Release(Gate::Server),
+        Self::Release(Gate::Slot),
+        Self::Inspect(Gate::Off),
+        Self::Inspect(Gate::Server),
+        Self::Inspect(Gate::Slot),
         Self::Renew,
         Self::Extend,
-        Self::Release,
-        Self::Adopt,
-        Self::Inspect,
+        Self::LockOnly,
         Self::OnceBegin,
         Self::OnceEnd,
-        Self::LockOnly,
-        Self::AcquireSettling,
-        Self::ReleaseSettling,
-        Self::AdoptSettling,
-        Self::AcquireInSlot,
-        Self::ReleaseInSlot,
-        Self::AdoptInSlot,
-        Self::InspectSettling,
-        Self::InspectInSlot,
     ];
 
-    /// The script in full.
-    pub fn source(self) -> &'static str {
-        static SOURCES: [OnceLock<String>; Script::ALL.len()] =
-            [const { OnceLock::new() }; Script::ALL.len()];
-        let (file, gate) = match self {
-            Self::Acquire => (include_str!("../mutex/acquire.lua"), Gate::Off),
-            Self::AcquireSettling | Self::AcquireInSlot => {
-                (include_str!("../mutex/acquire.lua"), Gate::On)
-            }
-            Self::Release => (include_str!("../mutex/release.lua"), Gate::Off),
-            Self::ReleaseSettling | Self::ReleaseInSlot => {
-                (include_str!("../mutex/release.lua"), Gate::On)
-            }
-            Self::Adopt => (include_str!("../mutex/adopt.lua"), Gate::Off),
-            Self::AdoptSettling | Self::AdoptInSlot => {
-                (include_str!("../mutex/adopt.lua"), Gate::On)
-            }
-            Self::Extend => (include_str!("../mutex/extend.lua"), Gate::Off),
-            Self::Renew => (include_str!("../mutex/renew.lua"), Gate::Off),
-            Self::Inspect | Self::InspectSettling | Self::InspectInSlot => {
-                (include_str!("../mutex/inspect.lua"), Gate::Off)
-            }
-            Self::OnceBegin => (include_str!("../mutex/once_begin.lua"), Gate::Off),
-            Self::OnceEnd => (include_str!("../mutex/once_end.lua"), Gate::Off),
-            Self::LockOnly => (include_str!("../mutex/lock_only.lua"), Gate::Off),
-        };
-        SOURCES[self as usize].get_or_init(|| assemble(file, gate))
+    /// This script for a server that may have forgotten grants.
+    pub(crate) fn with_gate(self, gate: Gate) -> Self {
+        match self {
+            Self::Acquire(_) => Self::Acquire(gate),
+            Self::Adopt(_) => Self::Adopt(gate),
+            Self::Release(_) => Self::Release(gate),
+            Self::Inspect(_) => Self::Inspect(gate),
+            // These scripts grant nothing.
+            Self::Renew | Self::Extend | Self::OnceBegin | Self::OnceEnd => self,
+            // Cannot read the era record. In a moving slot the engine verifies the grant instead.
+            Self::LockOnly => self,
+        }
     }
 
-    /// The digest by which a server knows the script.
+    pub(crate) fn gate(self) -> Gate {
+        self.file().1
+    }
+
+    /// The Lua source, for EVAL.
+    pub fn source(self) -> &'static str {
+        let (file, gate) = self.file();
+        file.source(gate)
+    }
+
+    /// The SHA-1 digest, for EVALSHA.
     pub fn digest(self) -> &'static str {
-        static DIGESTS: [OnceLock<String>; Script::ALL.len()] =
-            [const { OnceLock::new() }; Script::ALL.len()];
-        DIGESTS[self as usize]
-            .get_or_init(|| sha1_smol::Sha1::from(self.source()).digest().to_string())
+        let (file, gate) = self.file();
+        file.digest(gate)
+    }
+
+    fn file(self) -> (&'static LuaFile, Gate) {
+        match self {
+            Self::Acquire(gate) => (&mutex::ACQUIRE, gate),
+            Self::Adopt(gate) => (&mutex::ADOPT, gate),
+            Self::Release(gate) => (&mutex::RELEASE, gate),
+            Self::Inspect(gate) => (&mutex::INSPECT, gate),
+            Self::Renew => (&mutex::RENEW, Gate::Off),
+            Self::Extend => (&mutex::EXTEND, Gate::Off),
+            Self::LockOnly => (&mutex::LOCK_ONLY, Gate::Off),
+            Self::OnceBegin => (&once::BEGIN, Gate::Off),
+            Self::OnceEnd => (&once::END, Gate::Off),
+        }
     }
 }
 
@@ -121,6 +111,13 @@ mod tests {
             let source = script.source();
             let documents = ["KEYS", "ARGV[1]", "-- returns"].iter().all(|it| source.contains(it));
             assert!(documents, "{script:?}");
+        }
+    }
+
+    #[test]
+    fn every_placeholder_is_replaced() {
+        for script in Script::ALL {
+            assert!(!script.source().contains("'$"), "{script:?}");
         }
     }
 

@@ -1,6 +1,8 @@
 //! One value of a server's reply, as the rules see it.
 
-/// One value of a server's reply. Errors are [`Fault`](super::Fault)s.
+use super::fault::{Fault, FaultKind};
+
+/// One value of a server's reply. Errors are [`Fault`]s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// No value.
@@ -43,4 +45,26 @@ impl Value {
             _ => None,
         }
     }
+}
+
+pub(super) fn text(bytes: &[u8]) -> Option<&str> {
+    std::str::from_utf8(bytes).ok()
+}
+
+pub(super) fn number(word: &[u8]) -> Option<u64> {
+    text(word)?.parse().ok()
+}
+
+/// Names the kind of the reply only: there may be an owner token in it.
+pub(super) fn nonsense(asked: &str, value: &Value) -> Fault {
+    let shown = match value {
+        Value::Nil => "nothing".to_owned(),
+        Value::Int(number) => format!("the number {number}"),
+        Value::Bytes(text) => format!("a text of {} bytes", text.len()),
+        Value::List(values) => format!("a list of {} values", values.len()),
+    };
+    Fault::new(
+        FaultKind::Nonsense,
+        format!("unexpected reply to {asked}: {shown} (is there a proxy in front of the server?)"),
+    )
 }

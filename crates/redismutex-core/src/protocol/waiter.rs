@@ -1,7 +1,7 @@
 //! A waiter's entry in the queue, the message that brings it the lock, the record of a grant.
 
-use super::plain::{RawCommand, words};
-use super::request::FENCE_RETENTION;
+use super::arg::{FENCE_RETENTION, RawCommand, words};
+use super::value::{number, text};
 use super::{LockKeys, Value};
 use crate::Fence;
 use std::time::Duration;
@@ -155,14 +155,6 @@ impl GrantRecord {
             label: String::from_utf8_lossy(label).into_owned(),
         })
     }
-}
-
-pub(super) fn text(bytes: &[u8]) -> Option<&str> {
-    std::str::from_utf8(bytes).ok()
-}
-
-pub(super) fn number(word: &[u8]) -> Option<u64> {
-    text(word)?.parse().ok()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::scripts::{
     settles, shows,
 };
 use redismutex_core::protocol::era_of;
-use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, Settling, Vote, settle};
+use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, EraState, Settling, Vote, settle};
 use redismutex_testkit::server::Profile;
 use redismutex_testkit::{Flavor, Reply, Server};
 use std::time::{Duration, Instant};
@@ -280,6 +280,12 @@ fn slot_settles_with_its_server_unless_it_came_from_one_that_had_not() {
         let [left, longest] = [left, longest].map(|it| it.int().unwrap() as u64);
         let [left, longest] = [left, longest].map(Duration::from_millis);
         let [history, since, state] = [history, since, state].map(|it| it.text().unwrap());
+        let state = match &*state {
+            "0" => EraState::Unconfirmed,
+            "1" => EraState::Paused,
+            "2" => EraState::Pristine,
+            other => panic!("unknown era state {other}"),
+        };
         Settling { history, left, longest, since, state }
     };
     let [home, used, unused, moved, moved_early, confirmed] = [1, 2, 3, 4, 8, 7];

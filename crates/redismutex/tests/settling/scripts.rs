@@ -2,7 +2,7 @@
 
 use redismutex_core::Fence;
 use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, Grant, Vote, restore, settle};
-use redismutex_core::protocol::{Command, LockKeys, Request, Script, waiter_entry};
+use redismutex_core::protocol::{Command, Gate, LockKeys, Request, Script, waiter_entry};
 use redismutex_testkit::{Reply, Server};
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,12 +60,12 @@ pub(crate) fn acquiring(token: &str) -> Vec<Vec<u8>> {
         ticket: 0,
         giver: None,
     };
-    words(Script::AcquireSettling, command)
+    words(Script::Acquire(Gate::Server), command)
 }
 
 pub(crate) fn release(server: &Server, token: &str) -> Option<i64> {
     let command = Command::Release { token: token.into(), entry: None };
-    server.admin().cmd(&words(Script::ReleaseSettling, command)).int()
+    server.admin().cmd(&words(Script::Release(Gate::Server), command)).int()
 }
 
 pub(crate) fn granted(reply: &Reply) -> u64 {

@@ -85,8 +85,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "pause begins before replicas confirm the history",
         Failovers,
-        "since, state = now_us, '0'",
-        "since, state = now_us, '1'",
+        "since, state = now_us, UNCONFIRMED",
+        "since, state = now_us, PAUSED",
     ),
     script(
         "holder is not restored",
@@ -136,7 +136,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "slot without a record has forgotten nothing",
         Slots,
         "since, state = server_since, server_state",
-        "since, state = server_since, '2'",
+        "since, state = server_since, PRISTINE",
     ),
     script(
         "server heeds only those who come first",
@@ -147,7 +147,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "slot does not settle with its server",
         Slots,
-        "if is_open and is_slot and server_state == '1' and since <= server_since then",
+        "if is_open and is_slot and server_state == PAUSED and since <= server_since then",
         "if false then",
     ),
     script("server forgets its pause when it gets a slot", Slots, "ARGV[4] == 'shard'", "false"),
@@ -174,7 +174,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "slot leaves its pause behind when it moves",
         Slots,
-        " and (state == '2' or now_us - since > 2000 * longest)",
+        " and (state == PRISTINE or now_us - since > 2000 * longest)",
         "",
     ),
     script(

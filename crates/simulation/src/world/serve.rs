@@ -9,7 +9,7 @@ use crate::world::server::{Refusal, Server};
 use crate::world::slots::is_sharded;
 use crate::world::trace::describe;
 use crate::world::{Event, Observer, World};
-use redismutex_core::protocol::Script;
+use redismutex_core::protocol::{Gate, Script};
 use redismutex_testkit::Published;
 use std::sync::Arc;
 
@@ -67,7 +67,8 @@ impl World {
             }
             Upstream::Open { channels, loads_scripts } => {
                 if loads_scripts {
-                    let common = [Script::Acquire, Script::Renew, Script::Release];
+                    let common =
+                        [Script::Acquire(Gate::Off), Script::Renew, Script::Release(Gate::Off)];
                     self.server_of(wire).known.extend(common);
                 }
                 let is_here = |channel: &Arc<str>| self.moved(wire, channel.as_bytes()).is_none();

@@ -40,21 +40,21 @@ impl Acknowledgements {
         connection: &impl Connection,
         next: u64,
         replicas: u32,
-        patience: Duration,
+        timeout: Duration,
         now: Instant,
     ) -> Arc<ReplicaCheck> {
         let last = &mut lock(&self.last)[lane as usize];
         let covers =
             |it: &&Arc<ReplicaCheck>| it.connection == connection.id() && it.number >= next;
-        if let Some(question) = last.as_ref().filter(covers) {
-            return question.clone();
+        if let Some(check) = last.as_ref().filter(covers) {
+            return check.clone();
         }
         // Counted first: what is written from now on may come after the question.
         let number = self.asked.fetch_add(1, Ordering::SeqCst);
-        let replies = connection.send(&Acknowledged::ask(replicas, patience)).into_iter();
+        let replies = connection.send(&Acknowledged::ask(replicas, timeout)).into_iter();
         let replies = replies.map(|reply| SharedReply::new(reply, now)).collect();
-        let question = ReplicaCheck { number, connection: connection.id(), replies };
-        last.insert(Arc::new(question)).clone()
+        let check = ReplicaCheck { number, connection: connection.id(), replies };
+        last.insert(Arc::new(check)).clone()
     }
 }
 

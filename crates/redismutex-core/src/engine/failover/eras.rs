@@ -8,7 +8,7 @@ use crate::engine::sync::lock;
 use crate::engine::{Connection, Lane, ServerFacts};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::settling::{self, Confirmed, EraScope, Settling};
-use crate::protocol::{Command, LockKeys, Request, slot_of};
+use crate::protocol::{Effect, LockKeys, Request, slot_of};
 use crate::{ConnectionId, Deployment, Instant};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -84,7 +84,7 @@ struct OnConnection {
     of_server: Option<(u16, Arc<Settling>)>,
     eras: BTreeMap<u16, Era>,
     /// The questions on their way, by the slot of the era record, with their arguments.
-    questions: HashMap<u16, (RawCommand, Arc<SharedReply>)>,
+    pending: HashMap<u16, (RawCommand, Arc<SharedReply>)>,
 }
 
 impl Known {
@@ -111,7 +111,7 @@ impl Known {
 #[derive(Clone)]
 pub(crate) struct Era {
     /// `None`: nothing, but it grants. The history is empty where this user may not ask for it.
-    pub(crate) said: Option<Arc<Settling>>,
+    pub(crate) report: Option<Arc<Settling>>,
     /// This user may not even touch the era record.
     pub(crate) is_refused: bool,
     /// It did not settle then.
@@ -125,12 +125,12 @@ impl Era {
     /// The server has named no history. The scripts ask for one if they need it.
     fn unknown(now: Instant) -> Self {
         let (asked, answered, settles_until) = (now, now, now);
-        Self { said: None, is_refused: false, was_open: true, settles_until, asked, answered }
+        Self { report: None, is_refused: false, was_open: true, settles_until, asked, answered }
     }
 
     /// Whether the server will name no history: it refuses INFO inside scripts, or the era record.
-    pub(crate) fn is_blind(&self) -> bool {
-        self.is_refused || self.said.as_ref().is_some_and(|said| said.history.is_empty())
+    pub(crate) fn lacks_history(&self) -> bool {
+        self.is_refused || self.report.as_ref().is_some_and(|report| report.history.is_empty())
     }
 
     pub(crate) fn is_fresh(&self, now: Instant) -> bool {
@@ -138,11 +138,11 @@ impl Era {
     }
 
     fn longest(&self) -> Duration {
-        self.said.as_ref().map_or(Duration::MAX, |said| said.longest)
+        self.report.as_ref().map_or(Duration::MAX, |report| report.longest)
     }
 
     fn is_unconfirmed(&self) -> bool {
-        self.said.as_ref().is_some_and(|said| said.is_unconfirmed())
+        self.report.as_ref().is_some_and(|report| report.is_unconfirmed())
     }
 }
 
@@ -187,7 +187,7 @@ impl Eras {
     }
 
     /// What the era record of the server itself is about.
-    pub(crate) fn about(&self) -> EraScope<'static> {
+    pub(crate) fn scope(&self) -> EraScope<'static> {
         if self.kind == Kind::Replaced { EraScope::Service } else { EraScope::Server }
     }
 
@@ -214,7 +214,7 @@ impl Eras {
     }
 
     /// Returns true once: the caller then warns that the server's history is not known.
-    pub(crate) fn is_to_warn(&self) -> bool {
+    pub(crate) fn should_warn(&self) -> bool {
         !self.has_warned.swap(true, Ordering::Relaxed)
     }
 
@@ -241,7 +241,9 @@ impl Eras {
     pub(crate) fn check_expiry(&self, expiry: Duration) -> Result<(), String> {
         match self.kind {
             Kind::Restarted => Ok(()),
-            _ => deployment::check_expiry(expiry, self.longest),
+            Kind::Replaced | Kind::Slots | Kind::Votes => {
+                deployment::check_expiry(expiry, self.longest)
+            }
         }
     }
 
@@ -283,28 +285,26 @@ impl Eras {
 
     /// The longest lease that the server has to wait for, if it includes the lease of this request.
     pub(crate) fn longest(&self, request: &Request) -> Duration {
-        match request.command {
-            Command::Acquire { expiry, .. }
-            | Command::Renew { expiry, .. }
-            | Command::Extend { expiry, .. } => match self.kind {
-                Kind::Restarted => self.longest.max(deployment::announced(expiry)),
-                _ => self.longest.max(expiry),
-            },
-            _ => self.longest,
+        match request.lease() {
+            None => self.longest,
+            Some((_, expiry)) if self.kind == Kind::Restarted => {
+                self.longest.max(deployment::announced(expiry))
+            }
+            Some((_, expiry)) => self.longest.max(expiry),
         }
     }
 
     /// Whether the server has to be asked before this request. A release need not wait for that,
     /// nor an acquire in one of a cluster's many slots: the scripts look themselves.
-    pub(crate) fn is_to_ask(&self, era: Option<&Era>, request: &Request, now: Instant) -> bool {
-        let is_unknown = match request.command {
+    pub(crate) fn should_ask(&self, era: Option<&Era>, request: &Request, now: Instant) -> bool {
+        let is_unknown = match request.effect() {
             // What replicas acknowledge counts only with the history that the lock was granted in.
             // Nobody would wait for the end of an unusually long lease that is not announced.
-            Command::Acquire { .. } => {
+            Effect::Takes => {
                 !self.is_by_slot() || self.replicas > 0 || self.longest > DEFAULT_LONGEST_LEASE
             }
-            Command::Renew { .. } | Command::Extend { .. } => true,
-            _ => return false,
+            Effect::Lengthens | Effect::Replaces => true,
+            Effect::Releases | Effect::Records | Effect::Reads => return false,
         };
         era.map_or(is_unknown, |era| {
             let is_old = era.asked + HISTORY_CHECK_INTERVAL <= now;
@@ -320,22 +320,22 @@ impl Eras {
         lane: Lane,
         connection: &impl Connection,
         slot: u16,
-        words: RawCommand,
+        command: RawCommand,
         now: Instant,
     ) -> Option<Arc<SharedReply>> {
         let mut known = lock(&self.known);
-        let questions = &mut known.on(lane, connection.id()).questions;
+        let pending = &mut known.on(lane, connection.id()).pending;
         // Without the script.
-        let args = words.get(2..)?;
-        if let Some((same, reply)) = questions.get(&slot)
+        let args = command.get(2..)?;
+        if let Some((same, reply)) = pending.get(&slot)
             && same == args
             && !reply.is_there()
         {
             return Some(reply.clone());
         }
         let args = args.to_vec();
-        let reply = SharedReply::new(connection.send(&[words]).pop()?, now);
-        questions.insert(slot, (args, reply.clone()));
+        let reply = SharedReply::new(connection.send(&[command]).pop()?, now);
+        pending.insert(slot, (args, reply.clone()));
         Some(reply)
     }
 
@@ -355,14 +355,14 @@ impl Eras {
     }
 
     /// The last history that was met; empty: none.
-    pub(crate) fn last(&self, slot: u16) -> Arc<str> {
+    pub(crate) fn last_history(&self, slot: u16) -> Arc<str> {
         let run_before = lock(&self.known).run_before.clone();
         run_before.or_else(|| lock(&self.histories).get(&slot).cloned()).unwrap_or_default()
     }
 
     /// What the server last said of itself on this connection, if another slot's era record spoke
     /// for it then.
-    pub(crate) fn of_server(
+    pub(crate) fn former_home(
         &self,
         lane: Lane,
         connection: ConnectionId,
@@ -370,57 +370,57 @@ impl Eras {
     ) -> Option<Arc<Settling>> {
         let known = lock(&self.known);
         let on = Some(known.lane(lane)).filter(|on| on.id == Some(connection))?;
-        let (_, said) = on.of_server.as_ref().filter(|(former, _)| *former != slot)?;
-        Some(said.clone())
+        let (_, report) = on.of_server.as_ref().filter(|(former, _)| *former != slot)?;
+        Some(report.clone())
     }
 
-    /// The server has said which history it is in; `None`: it refuses to. `is_of_server`: that was
+    /// The server has said which history it is in; `None`: it refuses to. `is_home`: that was
     /// about itself, rather than one slot.
     pub(crate) fn learn(
         &self,
         lane: Lane,
         connection: ConnectionId,
-        (slot, is_of_server): (u16, bool),
+        (slot, is_home): (u16, bool),
         asked: Instant,
         now: Instant,
-        said: Option<Settling>,
+        report: Option<Settling>,
     ) {
-        if let Some(Settling { history, .. }) = &said
+        if let Some(Settling { history, .. }) = &report
             && !history.is_empty()
         {
             lock(&self.histories).insert(slot, history.as_str().into());
         }
         // A holder that shows itself for a little too long does no harm.
-        let left = said.as_ref().map_or(Duration::ZERO, |said| said.left);
+        let left = report.as_ref().map_or(Duration::ZERO, |report| report.left);
         let (settles_until, was_open) = (now + left, left.is_zero());
-        let is_refused = said.is_none();
-        let said = said.map(Arc::new);
-        let of_server = said.clone().filter(|said| is_of_server && !said.history.is_empty());
-        let era = Era { said, is_refused, was_open, settles_until, asked, answered: now };
+        let is_refused = report.is_none();
+        let report = report.map(Arc::new);
+        let of_server = report.clone().filter(|report| is_home && !report.history.is_empty());
+        let era = Era { report, is_refused, was_open, settles_until, asked, answered: now };
         // Somebody with a longer lease may have it settle for longer than it has said.
         self.may_settle.store(!was_open, Ordering::Relaxed);
         let mut known = lock(&self.known);
-        if is_of_server {
+        if is_home {
             known.run_before = None;
         }
         let on = known.on(lane, connection);
         on.has_asked = true;
-        on.of_server = of_server.map(|said| (slot, said)).or(on.of_server.take());
-        on.questions.remove(&slot);
+        on.of_server = of_server.map(|report| (slot, report)).or(on.of_server.take());
+        on.pending.remove(&slot);
         on.eras.insert(slot, era);
     }
 
     /// The server has granted a lock though nobody asked it first, so it does not settle.
-    pub(crate) fn grants(&self, lane: Lane, connection: ConnectionId, slot: u16, now: Instant) {
+    pub(crate) fn on_grant(&self, lane: Lane, connection: ConnectionId, slot: u16, now: Instant) {
         lock(&self.known).on(lane, connection).eras.entry(slot).or_insert(Era::unknown(now));
     }
 
     /// The slot that spoke for the server has moved away: the slot of each lock speaks for itself.
-    pub(crate) fn moved(&self, lane: Lane, connection: ConnectionId, slot: u16, now: Instant) {
+    pub(crate) fn home_moved(&self, lane: Lane, connection: ConnectionId, slot: u16, now: Instant) {
         let mut known = lock(&self.known);
         let on = known.on(lane, connection);
         on.has_asked = true;
-        on.questions.remove(&slot);
+        on.pending.remove(&slot);
         on.eras.insert(slot, Era::unknown(now));
     }
 }

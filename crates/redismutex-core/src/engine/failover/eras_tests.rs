@@ -1,8 +1,14 @@
 use super::*;
 
-fn said(left: Duration) -> Settling {
+fn report(left: Duration) -> Settling {
     let [history, since] = ["a1", "1"].map(str::to_owned);
-    Settling { history, left, longest: DEFAULT_LONGEST_LEASE, since, state: "1".into() }
+    Settling {
+        history,
+        left,
+        longest: DEFAULT_LONGEST_LEASE,
+        since,
+        state: settling::EraState::Paused,
+    }
 }
 
 /// The background may just have sent what brings a lock back after its release.
@@ -10,8 +16,9 @@ fn said(left: Duration) -> Settling {
 fn server_has_settled_only_once_no_connection_says_otherwise() {
     let eras = Eras::of_primary(Deployment::default());
     let (now, second) = (Instant(5_000_000_000), Duration::from_secs(1));
-    let learn =
-        |lane, id, left| eras.learn(lane, ConnectionId(id), (0, true), now, now, Some(said(left)));
+    let learn = |lane, id, left| {
+        eras.learn(lane, ConnectionId(id), (0, true), now, now, Some(report(left)))
+    };
     let has_settled = |id, now| eras.has_settled(Lane::Callers, ConnectionId(id), 0, now);
     assert!(!has_settled(1, now), "nobody has asked");
     learn(Lane::Callers, 1, Duration::ZERO);

@@ -1,5 +1,16 @@
-//! Servers that may have lost grants in a failover or a restart.
+//! Safety on servers that may have forgotten grants in a failover or a restart.
+//!
+//! A server's *history* is its replication id. In a new history the server *settles*: it pauses all
+//! grants of free locks until the longest lease has ended, while valid holders *restore* their
+//! locks. The *era record* on the server stores the history and the pause. In a cluster each slot
+//! has an era record, and the record of a server's *home slot* describes the server itself.
 
-pub(super) mod acknowledgements;
+mod acknowledgements;
+pub(super) mod attempt;
+pub(super) mod checks;
 pub(super) mod eras;
+pub(super) mod history;
+pub(super) mod moving;
+pub(super) mod phase;
+mod replicas;
 pub(super) mod restore_claim;

@@ -1,4 +1,5 @@
 //! Locks on several independent servers that vote.
 
 pub(super) mod same_server;
+pub(super) mod votes;
 pub(super) mod waiting;

@@ -1,142 +1,106 @@
-//! One request, from its making to its reply.
-//!
-//! While this object lives, it knows whether the request was written, and to which connection.
+//! One request to one server: connecting, writing, and waiting for the reply.
 
-mod acknowledged;
-mod advance;
-mod history;
-mod moving;
 mod replied;
 
-use crate::engine::failover::acknowledgements::ReplicaCheck;
+use crate::engine::failover::attempt::Attempt as _;
+use crate::engine::failover::checks::FailoverChecks;
+use crate::engine::failover::phase::{self, Preflight, Step};
 use crate::engine::failover::restore_claim::RestoreClaim;
-use crate::engine::quorum::same_server::Voter;
-use crate::engine::shared_reply::{Read, SharedReply};
-use crate::engine::transport::node::Connecting;
+use crate::engine::failover::{history, moving};
+use crate::engine::shared_reply::SharedReply;
+use crate::engine::transport::node::{Connected, Connecting};
 use crate::engine::transport::route::{Route, Seeds};
-use crate::engine::{CallMode, Connection, Env, Lane, Node, Reply};
+use crate::engine::transport::target::Target;
+use crate::engine::{CallMode, Connection, Env, Lane, Reply};
 use crate::machine::Response;
-use crate::protocol::plain::{Dialect, RawCommand};
-use crate::protocol::{Command, Fault, Request, Value};
+use crate::protocol::plain::RawCommand;
+use crate::protocol::{Effect, Fault, Gate, Request, Value};
 use crate::{ConnectionId, Instant};
-use acknowledged::WritePoint;
+use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// A request follows at most this many redirects.
-const MAX_REDIRECTS: u32 = 5;
-/// A request asks a server at most this many times whether it may have forgotten grants.
-const MAX_HISTORY_REQUESTS: u32 = 5;
-
-/// One request on its way.
+/// The future of one server's response to one request. Tracks whether the request was written, and
+/// to which connection.
 pub struct Exchange<E: Env> {
-    route: Route<E>,
-    node: Arc<Node<E>>,
-    lane: Lane,
-    request: Request,
-    /// After this the reply no longer matters.
-    until: Instant,
+    target: Target<E>,
+    failover: FailoverChecks,
     phase: Phase<E>,
-    dialect: Dialect,
-    /// Why the server refused the previous dialect.
-    refused: Option<Fault>,
-    /// Why the server refused EVALSHA.
-    digest_refused: Option<Fault>,
-    sent: Instant,
-    /// The connection that it was written to.
-    written_on: Option<ConnectionId>,
-    /// A batch may carry the request, and leave it undecided.
-    may_be_batched: bool,
-    redirects: u32,
-    /// The next server is to be asked for a slot that it is about to get.
-    asking: bool,
-    /// Whether the request should still be written. If not, it only opens the connection.
-    is_wanted: bool,
+    deadline: Instant,
     sleep: Option<E::Sleep>,
-    /// The server wanted another login once.
-    has_logged_in_anew: bool,
-    /// The holder whose lock a server may have forgotten.
-    holder: Option<RestoreClaim>,
-    /// How often the server was asked for its history.
-    settlings: u32,
-    /// The server is to be asked for its history before anything else.
-    must_settle: bool,
-    /// The server seems to have forgotten the lock: it is restored once.
-    is_missing: bool,
-    /// The server's number, if it votes with others.
-    voter: Option<usize>,
-    /// Where replicas have to acknowledge what the server says.
-    written_in: Option<WritePoint>,
+    written_on: Option<ConnectionId>,
+    /// The server's refusal of EVALSHA.
+    digest_refused: Option<Fault>,
+    /// The request may be part of a batch, whose reply may leave it undecided.
+    may_be_batched: bool,
+    /// If false, the exchange only opens the connection, and writes nothing more.
+    is_wanted: bool,
+    has_reauthenticated: bool,
 }
 
 enum Phase<E: Env> {
-    /// Looking for any server of a cluster that answers.
+    /// Connecting to any seed of a cluster.
     Seeking(Box<Seeds<E>>),
     Connecting(Connecting<E>),
-    /// By a script.
+    /// Waiting for the reply to a script.
     Called(Arc<E::Connection>, Reply),
-    /// By plain commands.
+    /// Waiting for the replies to plain commands; the last field collects them.
     Sent(Arc<E::Connection>, Vec<Reply>, Vec<Result<Value, Fault>>),
-    /// Finding out whether the plain commands of this dialect are allowed.
+    /// Testing whether the delete command of the dialect is allowed.
     Probing(Arc<E::Connection>, Reply),
-    /// Asking for the history of the server, or that of a slot.
-    Settling(Arc<E::Connection>, Arc<SharedReply>, u16),
-    /// Finding out whether enough replicas follow a server that is to settle.
-    Confirming(Arc<E::Connection>, Arc<ReplicaCheck>, u16),
-    /// Finding out whether enough replicas have what the server has just promised.
-    Acknowledging(Arc<E::Connection>, Arc<ReplicaCheck>, Response),
-    /// Asking for the history of the server, on which this reply from a moving slot depends.
-    Verifying(Arc<E::Connection>, Arc<SharedReply>, Option<u16>, Read),
-    /// Showing the holder to the server before its release.
-    Showing(Arc<E::Connection>, Reply),
-    /// Finding out which servers have which slots, before going on at the one that was named, if
-    /// one was.
+    /// Waiting for CLUSTER SLOTS. The address is that of a MOVED redirect, or empty.
     Mapping(Arc<E::Connection>, Arc<SharedReply>, String),
+    Failover(Arc<E::Connection>, phase::Phase),
 }
 
 impl<E: Env> Exchange<E> {
-    /// Sends `request` as soon as it is polled, and waits for the reply until `until`.
+    /// Sends `request` at the first poll, and waits for the reply until `deadline`.
     pub(crate) fn new(
         route: &Route<E>,
         lane: Lane,
         request: Request,
         now: Instant,
-        until: Instant,
+        deadline: Instant,
     ) -> Self {
         let node = route.node(&request.keys);
         Self {
-            route: route.clone(),
             phase: match route.seeds(lane) {
                 Some(seeds) => Phase::Seeking(Box::new(seeds)),
                 None => Phase::Connecting(node.connection(lane)),
             },
-            dialect: node.dialect(&request.keys.lock),
-            sent: now,
-            node,
-            lane,
-            request,
-            until,
-            refused: None,
-            digest_refused: None,
-            written_on: None,
-            may_be_batched: false,
-            redirects: 0,
-            asking: false,
-            is_wanted: true,
+            target: Target {
+                dialect: node.dialect(&request.keys.lock),
+                request,
+                route: route.clone(),
+                node,
+                lane,
+                refused: None,
+                redirects: 0,
+                asking: false,
+                sent: now,
+            },
+            failover: FailoverChecks::default(),
+            deadline,
             sleep: None,
-            has_logged_in_anew: false,
-            holder: None,
-            settlings: 0,
-            must_settle: false,
-            is_missing: false,
-            voter: None,
-            written_in: None,
+            written_on: None,
+            digest_refused: None,
+            may_be_batched: false,
+            is_wanted: true,
+            has_reauthenticated: false,
         }
     }
 
-    /// The same as one vote among several.
-    pub(crate) fn of_voter(self, number: usize) -> Self {
-        Self { voter: Some(number), ..self }
+    /// Marks the exchange as the vote of the server with this index in a quorum.
+    pub(crate) fn of_voter(mut self, index: usize) -> Self {
+        self.failover.voter = Some(index);
+        self
+    }
+
+    /// Allows the exchange to restore the holder's lock on a server that has forgotten it.
+    pub(crate) fn allow_restore(&mut self, holder: RestoreClaim) {
+        self.failover.holder = Some(holder);
     }
 
     /// The connection that the request was written to.
@@ -144,138 +108,246 @@ impl<E: Env> Exchange<E> {
         self.written_on
     }
 
+    /// When the request was written.
+    pub fn sent(&self) -> Instant {
+        self.target.sent
+    }
+
+    /// Whether the script can reach the lock's queue, which is impossible in a moving slot.
+    pub(crate) fn has_queue(&self) -> bool {
+        self.target.dialect.has_queue()
+    }
+
     /// The other servers have decided. A request that takes the lock or shortens its lease is no
     /// longer written: it could arrive after the release.
     pub(crate) fn outvoted(&mut self) {
-        if let Some((token, length)) = self.cuts() {
-            if let Some(connection) = self.written_on {
-                self.node.outvoted.add(token, length, connection, self.sent);
-            }
+        let Target { request, node, dialect, sent, .. } = &self.target;
+        let may_shorten = match request.effect() {
+            Effect::Replaces => true,
+            Effect::Lengthens => dialect.replaces_leases(),
+            Effect::Takes | Effect::Releases | Effect::Records | Effect::Reads => false,
+        };
+        if may_shorten
+            && let (Some((token, length)), Some(connection)) = (request.lease(), self.written_on)
+        {
+            node.outvoted.add(token, length, connection, *sent);
+        }
+        if may_shorten || request.effect() == Effect::Takes {
             self.is_wanted = false;
-        } else if matches!(self.request.command, Command::Acquire { .. }) {
-            self.is_wanted = false;
         }
     }
 
-    /// The owner token and the new length, where this replaces the length of a lease.
-    fn cuts(&self) -> Option<(&Arc<str>, Duration)> {
-        match &self.request.command {
-            Command::Extend { token, expiry } => Some((token, *expiry)),
-            Command::Renew { token, expiry } if self.dialect.replaces_leases() => {
-                Some((token, *expiry))
-            }
-            _ => None,
-        }
-    }
-
-    /// Whether an earlier extension may still shorten the lease that this server has just
-    /// confirmed.
-    fn may_be_cut(&self, connection: ConnectionId) -> bool {
-        match &self.request.command {
-            Command::Extend { token, expiry } | Command::Renew { token, expiry } => {
-                let now = self.node.env().now();
-                self.node.outvoted.may_cut(token, *expiry, connection, self.sent, now)
-            }
-            _ => false,
-        }
-    }
-
-    /// Whether its script can reach the lock's queue. In a moving slot it cannot.
-    pub(crate) fn has_queue(&self) -> bool {
-        self.dialect.has_queue()
-    }
-
-    /// When it was written.
-    pub fn sent(&self) -> Instant {
-        self.sent
-    }
-
-    /// The connection that is to bring a reply.
+    /// The connection that the current phase reads from.
     fn connection(&self) -> Option<&Arc<E::Connection>> {
         match &self.phase {
             Phase::Seeking(_) | Phase::Connecting(_) => None,
             Phase::Called(connection, _)
             | Phase::Sent(connection, ..)
             | Phase::Probing(connection, _)
-            | Phase::Settling(connection, ..)
-            | Phase::Verifying(connection, ..)
-            | Phase::Confirming(connection, ..)
-            | Phase::Acknowledging(connection, ..)
-            | Phase::Showing(connection, _)
-            | Phase::Mapping(connection, ..) => Some(connection),
+            | Phase::Mapping(connection, ..)
+            | Phase::Failover(connection, _) => Some(connection),
         }
     }
 
-    /// The connection that is to bring the next reply, and since when. Replies come in this order.
+    /// The connection of the awaited reply, and when its command was written. Replies on one
+    /// connection arrive in that order.
     pub(crate) fn awaits(&self) -> Option<(ConnectionId, Instant)> {
         match &self.phase {
             Phase::Called(connection, _)
             | Phase::Sent(connection, ..)
-            | Phase::Showing(connection, _) => Some((connection.id(), self.sent)),
-            Phase::Settling(connection, reply, _) => Some((connection.id(), reply.sent)),
-            // What the others wait for was written later than the request.
+            | Phase::Failover(connection, phase::Phase::Restoring(_)) => {
+                Some((connection.id(), self.target.sent))
+            }
+            Phase::Failover(connection, phase::Phase::Settling(reply, _)) => {
+                Some((connection.id(), reply.sent))
+            }
+            // The commands of the other phases were written later than `sent`.
             _ => None,
         }
     }
 
-    /// The server that has answered, and over which connection.
-    pub(crate) fn answered_by(&self) -> Option<Voter<E>> {
-        Some((self.node.clone(), self.connection()?.clone()))
+    /// The server that has replied, and the connection to it.
+    pub(crate) fn answered_by(&self) -> Option<Connected<E>> {
+        Some((self.target.node.clone(), self.connection()?.clone()))
     }
 
-    /// Gives the connection up if it is silent: no reply for `patience`, to this or to another
-    /// request.
-    pub(crate) fn suspect(&self, patience: Duration) {
+    /// Closes the connection if no request on it has had a reply for `timeout`.
+    pub(crate) fn suspect(&self, timeout: Duration) {
         let Some(connection) = self.connection() else { return };
-        self.node.suspect(connection, self.sent, patience);
+        self.target.node.suspect(connection, self.target.sent, timeout);
     }
 
-    /// The request is made for a holder, who may show itself to a server that has forgotten it.
-    pub(crate) fn show(&mut self, holder: RestoreClaim) {
-        self.holder = Some(holder);
-    }
-
-    fn write(&mut self, connection: Arc<E::Connection>, in_full: bool) {
-        if !self.is_wanted {
-            // It ends there: by now it could cut a longer lease, or take a lock that is released.
-            self.phase = Phase::Connecting(self.node.connection(self.lane));
-            return;
-        }
-        self.sent = self.node.env().now();
-        let id = connection.id();
-        let in_full = in_full || self.digest_refused.is_some() || self.node.needs_source();
-        self.phase = match self.instead(&connection, in_full) {
-            Some(phase) => phase,
-            None => self.write_request(connection, in_full),
+    /// Waits for the end of the current phase. `None`: another phase follows.
+    fn advance(&mut self, cx: &mut Context<'_>) -> Poll<Option<Response>> {
+        let target = &mut self.target;
+        let (connection, step) = match &mut self.phase {
+            Phase::Seeking(seeds) => {
+                let connection = ready!(seeds.poll_next(cx)).map(|(node, connection)| {
+                    target.node = node;
+                    connection
+                });
+                return Poll::Ready(self.connected(connection));
+            }
+            Phase::Connecting(connecting) => {
+                let connection = ready!(Pin::new(connecting).poll(cx));
+                return Poll::Ready(self.connected(connection));
+            }
+            Phase::Called(connection, reply) => {
+                let (reply, read) = ready!(Pin::new(reply).poll(cx));
+                (connection.clone(), moving::verify(target, &**connection, reply, read))
+            }
+            Phase::Sent(connection, replies, done) => {
+                let mut read = Instant(0);
+                while done.len() < replies.len() {
+                    let next = ready!(Pin::new(&mut replies[done.len()]).poll(cx));
+                    done.push(next.0);
+                    read = next.1;
+                }
+                let mut done = std::mem::take(done);
+                if target.asking {
+                    done = done.into_iter().skip(1).step_by(2).collect();
+                }
+                (connection.clone(), Step::Reply(target.dialect.reply(&target.request, done), read))
+            }
+            Phase::Probing(connection, reply) => {
+                let (reply, _) = ready!(Pin::new(reply).poll(cx));
+                let connection = connection.clone();
+                match reply {
+                    Ok(_) => (connection, Step::Write),
+                    Err(fault) if fault.may_pass() => (connection, Step::Fail(fault)),
+                    Err(fault) => return Poll::Ready(self.try_next_dialect(connection, fault)),
+                }
+            }
+            Phase::Mapping(_, reply, address) => {
+                let read = ready!(reply.poll(cx));
+                if reply.is_first_use() {
+                    target.route.learn(&target.node, &read.0);
+                }
+                target.node = match address.is_empty() {
+                    true => target.route.node(&target.request.keys),
+                    false => target.route.owner(&target.request.keys, &target.node, address),
+                };
+                return Poll::Ready(self.reconnect());
+            }
+            Phase::Failover(connection, phase) => {
+                let step = ready!(self.failover.poll(target, &**connection, phase, cx));
+                (connection.clone(), step)
+            }
         };
-        self.written_in = self.written_in(id);
+        Poll::Ready(self.take_step(connection, step))
+    }
+
+    fn take_step(&mut self, connection: Arc<E::Connection>, step: Step) -> Option<Response> {
+        match step {
+            Step::Wait(phase) => self.enter(Phase::Failover(connection, phase)),
+            Step::Write => self.write(connection, false),
+            Step::Reply(Ok(value), read) => self.on_value(connection, value, read),
+            Step::Reply(Err(fault), _) => self.on_fault(connection, fault),
+            Step::Fail(fault) => Some(self.fail(fault)),
+            Step::Finish(response) => Some(response),
+        }
+    }
+
+    fn enter(&mut self, phase: Phase<E>) -> Option<Response> {
+        self.phase = phase;
+        None
+    }
+
+    fn reconnect(&mut self) -> Option<Response> {
+        self.enter(Phase::Connecting(self.target.node.connection(self.target.lane)))
+    }
+
+    fn connected(&mut self, connection: Result<Arc<E::Connection>, Fault>) -> Option<Response> {
+        match connection {
+            Ok(_) if !self.is_wanted => Some(self.unwanted()),
+            Ok(connection) => {
+                // A new connection resets the node's dialect: the server may allow scripts again.
+                let target = &mut self.target;
+                if target.refused.is_none() && !target.asking {
+                    target.dialect = target.node.dialect(&target.request.keys.lock);
+                }
+                self.write(connection, false)
+            }
+            Err(fault) => Some(self.fail(fault)),
+        }
+    }
+
+    /// Writes the request or its preflight command. `in_full`: use EVAL instead of EVALSHA.
+    fn write(&mut self, connection: Arc<E::Connection>, in_full: bool) -> Option<Response> {
+        if !self.is_wanted {
+            // `connected` ends the exchange. A write could now shorten a longer lease, or take a
+            // lock that has been released.
+            return self.reconnect();
+        }
+        self.target.sent = self.target.now();
+        let id = connection.id();
+        let in_full = in_full || self.digest_refused.is_some() || self.target.node.needs_source();
+        let phase = match self.failover.preflight(&mut self.target, &connection, in_full) {
+            None => self.write_request(connection, in_full),
+            Some(Preflight::SlotMap(reply)) => Phase::Mapping(connection, reply, String::new()),
+            Some(Preflight::Check(phase)) => Phase::Failover(connection, phase),
+            Some(Preflight::RestoreInstead(reply)) => {
+                self.written_on = Some(id);
+                Phase::Called(connection, reply)
+            }
+            Some(Preflight::RestoreFirst(reply)) => {
+                self.written_on = Some(id);
+                Phase::Failover(connection, phase::Phase::Restoring(reply))
+            }
+        };
+        self.failover.on_written(&self.target, id);
+        self.enter(phase)
     }
 
     fn write_request(&mut self, connection: Arc<E::Connection>, in_full: bool) -> Phase<E> {
-        let is_first = self.written_on.replace(connection.id()).is_none();
-        match self.script(connection.id()) {
-            Some(script) => {
-                self.tell_of_showing(script, connection.id());
-                let how = match self.request.command {
-                    _ if self.asking => CallMode::Asking,
-                    _ if in_full => CallMode::InFull,
-                    Command::Acquire { .. } if is_first => CallMode::MayBatch,
-                    _ => CallMode::ByDigest,
-                };
-                self.may_be_batched = how == CallMode::MayBatch;
-                let reply = connection.call(script, &self.request, how);
-                Phase::Called(connection, reply)
+        let (target, id) = (&mut self.target, connection.id());
+        let is_first = self.written_on.replace(id).is_none();
+        let Some(script) = target.dialect.script(&target.request) else {
+            let mut commands = target.dialect.commands(&target.request);
+            if target.asking {
+                // ASKING applies to one command only.
+                let asking = || RawCommand::from([b"ASKING".to_vec()]);
+                commands = commands.into_iter().flat_map(|it| [asking(), it]).collect();
             }
-            None => {
-                let mut commands = self.dialect.commands(&self.request);
-                if self.asking {
-                    // It lets one command through.
-                    let asking = || RawCommand::from([b"ASKING".to_vec()]);
-                    commands = commands.into_iter().flat_map(|it| [asking(), it]).collect();
-                }
-                let replies = connection.send(&commands);
-                Phase::Sent(connection, replies, Vec::new())
+            let replies = connection.send(&commands);
+            return Phase::Sent(connection, replies, Vec::new());
+        };
+        let (gate, effect) = (history::gate(target, id), target.request.effect());
+        if effect == Effect::Releases && gate != Gate::Off && !history::has_settled(target, id) {
+            target.request.refuse_late_restore();
+        }
+        let mode = if target.asking {
+            CallMode::Asking
+        } else if in_full {
+            CallMode::InFull
+        } else if is_first && effect == Effect::Takes {
+            CallMode::MayBatch
+        } else {
+            CallMode::ByDigest
+        };
+        self.may_be_batched = mode == CallMode::MayBatch;
+        let reply = connection.call(script.with_gate(gate), &target.request, mode);
+        Phase::Called(connection, reply)
+    }
+}
+
+impl<E: Env> Future for Exchange<E> {
+    type Output = Response;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response> {
+        let this = self.get_mut();
+        while let Poll::Ready(response) = this.advance(cx) {
+            if let Some(response) = response {
+                return Poll::Ready(response);
             }
         }
+        let (env, deadline) = (this.target.node.env(), this.deadline);
+        env.waits_for(this.connection().map(|connection| connection.id()));
+        if deadline == Instant::NEVER {
+            return Poll::Pending;
+        }
+        let sleep = this.sleep.get_or_insert_with(|| env.sleep_until(deadline));
+        ready!(Pin::new(sleep).poll(cx));
+        Poll::Ready(this.timed_out())
     }
 }

@@ -4,3 +4,4 @@ pub(super) mod exchange;
 mod late_extensions;
 pub(super) mod node;
 pub(super) mod route;
+mod target;

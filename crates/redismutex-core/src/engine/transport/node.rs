@@ -9,7 +9,7 @@ use crate::engine::transport::late_extensions::LateExtensions;
 use crate::engine::{Connection, Env, Event, EventKind, Inbox, Lane};
 use crate::machine::Subscription;
 use crate::protocol::plain::Dialect;
-use crate::protocol::{Fault, Key, LockKeys};
+use crate::protocol::{Fault, Key};
 use crate::{ConnectionId, Instant};
 pub(crate) use connecting::Connecting;
 use connecting::Dial;
@@ -25,7 +25,10 @@ const SILENT_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How many locks to remember whose companion keys this user may not access. Forgetting one costs a
 /// refused request.
-const MAX_LOCKS_ALONE: usize = 10_000;
+const MAX_LOCK_ONLY_KEYS: usize = 10_000;
+
+/// A server and an open connection to it.
+pub(crate) type Connected<E> = (Arc<Node<E>>, Arc<<E as Env>::Connection>);
 
 /// One server that grants locks.
 pub struct Node<E: Env> {
@@ -50,7 +53,7 @@ struct State<E: Env> {
     /// Plain commands were used that replace the length of a lease, and may be again.
     has_replaced_leases: bool,
     /// Locks whose companions this user may not touch, though it may touch those of others.
-    alone: HashSet<Key>,
+    lock_only: HashSet<Key>,
     /// When the last attempt of either lane began, or is to begin.
     last_dial: Instant,
     /// A login has succeeded, so one that fails now may pass.
@@ -125,7 +128,7 @@ impl<E: Env> Node<E> {
             channels: BTreeSet::new(),
             dialect: Dialect::default(),
             has_replaced_leases: false,
-            alone: HashSet::new(),
+            lock_only: HashSet::new(),
             last_dial: Instant(0),
             has_connected: false,
             down_since: None,
@@ -173,7 +176,7 @@ impl<E: Env> Node<E> {
     pub(crate) fn dialect(&self, key: &Key) -> Dialect {
         let state = lock(&self.state);
         match state.dialect {
-            Dialect::Scripts if !state.alone.is_empty() && state.alone.contains(key) => {
+            Dialect::Scripts if !state.lock_only.is_empty() && state.lock_only.contains(key) => {
                 Dialect::LockOnly
             }
             dialect => dialect,
@@ -187,16 +190,16 @@ impl<E: Env> Node<E> {
 
     /// Requests about a lock succeed in another way than before: said once, with what the server
     /// refused.
-    pub(crate) fn adopt(&self, dialect: Dialect, key: &Key, refused: &Fault) {
+    pub(crate) fn adopt_dialect(&self, dialect: Dialect, key: &Key, refused: &Fault) {
         let is_news = {
             let mut state = lock(&self.state);
             state.has_replaced_leases |= dialect.replaces_leases();
             // Scripts as such are allowed.
             if dialect == Dialect::LockOnly && &*refused.code == "NOPERM" {
-                if state.alone.len() == MAX_LOCKS_ALONE {
-                    state.alone.clear();
+                if state.lock_only.len() == MAX_LOCK_ONLY_KEYS {
+                    state.lock_only.clear();
                 }
-                state.alone.insert(key.clone()) && state.alone.len() == 1
+                state.lock_only.insert(key.clone()) && state.lock_only.len() == 1
             } else {
                 std::mem::replace(&mut state.dialect, dialect) != dialect
             }
@@ -231,7 +234,7 @@ impl<E: Env> Node<E> {
     }
 
     /// A request succeeded.
-    pub(crate) fn works(&self) {
+    pub(crate) fn request_succeeded(&self) {
         if self.dials.load(Ordering::Relaxed) != 0 {
             self.dials.store(0, Ordering::Relaxed);
         }
@@ -279,13 +282,13 @@ impl<E: Env> Node<E> {
     }
 
     /// A request over `connection` had no reply since `sent`.
-    pub(crate) fn suspect(&self, connection: &E::Connection, sent: Instant, patience: Duration) {
+    pub(crate) fn suspect(&self, connection: &E::Connection, sent: Instant, timeout: Duration) {
         let (now, last_reply) = (self.env.now(), connection.last_reply());
         if last_reply > sent {
             return;
         }
         let since = self.silent_since(connection.id(), sent, last_reply);
-        if since + patience.min(SILENT_CONNECTION_TIMEOUT) <= now {
+        if since + timeout.min(SILENT_CONNECTION_TIMEOUT) <= now {
             connection.close(&format!("no reply for {:?}", since.until(now)));
         }
     }
@@ -351,11 +354,6 @@ impl<E: Env> Drop for Node<E> {
     fn drop(&mut self) {
         self.leave("it is no longer used");
     }
-}
-
-/// The channel of a process: one for all of its waiters, or one for each slot of a cluster.
-pub(crate) fn channel_of(keys: &LockKeys, process: &str, is_sharded: bool) -> Arc<str> {
-    if is_sharded { keys.sharded_channel(process) } else { format!("redismutex:{process}") }.into()
 }
 
 #[cfg(test)]

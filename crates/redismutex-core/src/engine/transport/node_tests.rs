@@ -1,5 +1,6 @@
 use super::*;
 use crate::engine::test_env::TestEnv;
+use crate::protocol::LockKeys;
 use std::future::Future as _;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
@@ -69,7 +70,7 @@ fn caller_connects_soon_however_often_the_server_cuts() {
                 missing_since = missing_since.filter(|_| polled.is_pending());
             }
         }
-        node.works();
+        node.request_succeeded();
     }
 }
 

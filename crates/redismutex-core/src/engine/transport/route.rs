@@ -7,14 +7,17 @@ use crate::deployment::check_expiry;
 use crate::engine::failover::eras::{Eras, Histories};
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
-use crate::engine::transport::node::channel_of;
 use crate::engine::{Env, Inbox, Lane, Node};
+use crate::machine::Subscription;
 use crate::protocol::{Fault, LockKeys, Value};
 use crate::{ConnectionId, Deployment, Instant};
 pub(crate) use seeds::Seeds;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
+
+/// A request or a subscription follows at most this many redirects.
+pub(super) const MAX_REDIRECTS: u32 = 5;
 
 /// The way to the server of a lock.
 pub enum Route<E: Env> {
@@ -65,7 +68,7 @@ struct State<E: Env> {
     /// When somebody last asked for them.
     asked_for_slots: Option<Instant>,
     /// The last question for them, and the connection that is to bring the reply.
-    question: Option<(ConnectionId, Arc<SharedReply>)>,
+    pending_slots: Option<(ConnectionId, Arc<SharedReply>)>,
 }
 
 impl<E: Env> Route<E> {
@@ -102,7 +105,7 @@ impl<E: Env> Route<E> {
             targets: BTreeSet::new(),
             next_seed: 0,
             asked_for_slots: None,
-            question: None,
+            pending_slots: None,
         });
         let histories = Histories::default();
         Self::Cluster(Arc::new(Cluster { seeds, inbox, deployment, histories, state }))
@@ -131,13 +134,8 @@ impl<E: Env> Route<E> {
         has_choice.then(|| Seeds::new(cluster, lane))
     }
 
-    /// The slot whose era record speaks for a server of a cluster. All clients choose the same, and
-    /// few moves of slots change it: it is none of the first or the last.
-    pub(crate) fn home(&self, node: &Arc<Node<E>>) -> Option<u16> {
-        self.ranked_slots(node).next()
-    }
-
-    /// The slots of a server, in the order in which they are chosen to speak for it.
+    /// A server's slots, in the order in which all clients choose its home slot. The order is
+    /// scattered, so that moving the first or last slots of a range rarely changes the home slot.
     pub(crate) fn ranked_slots(&self, node: &Arc<Node<E>>) -> impl Iterator<Item = u16> {
         let owned = match self {
             Self::Server(_) => BTreeMap::new(),
@@ -194,7 +192,7 @@ impl<E: Env> Route<E> {
     }
 
     /// Whether a redirected request should ask for all slots.
-    pub(crate) fn is_to_learn(&self, now: Instant) -> bool {
+    pub(crate) fn should_reload(&self, now: Instant) -> bool {
         let Self::Cluster(cluster) = self else { return false };
         let mut state = lock(&cluster.state);
         let is_time =
@@ -216,7 +214,35 @@ impl<E: Env> Route<E> {
 
     /// This process's channel for a lock.
     pub(crate) fn channel(&self, keys: &LockKeys, process: &str) -> Arc<str> {
-        channel_of(keys, process, matches!(self, Self::Cluster(_)))
+        match self {
+            Self::Server(_) => format!("redismutex:{process}").into(),
+            Self::Cluster(_) => keys.sharded_channel(process).into(),
+        }
+    }
+
+    /// Subscribes `process` to its channel at the server of a lock.
+    pub(crate) async fn subscribe(
+        &self,
+        keys: &LockKeys,
+        process: &str,
+    ) -> Result<Subscription, Fault> {
+        let mut redirects = 0;
+        loop {
+            let node = self.node(keys);
+            let outcome = node.subscribe(&keys.lock, self.channel(keys, process)).await;
+            match &outcome {
+                Err(fault) if &*fault.code == "MOVED" && redirects < MAX_REDIRECTS => {
+                    let Some(address) = self.redirect(fault) else { return outcome };
+                    self.owner(keys, &node, &address);
+                    redirects += 1;
+                }
+                Err(fault) if fault.code.is_empty() => {
+                    self.unreachable(keys, &node);
+                    return outcome;
+                }
+                _ => return outcome,
+            }
+        }
     }
 
     /// The address in a redirect.
@@ -230,26 +256,26 @@ impl<E: Env> Route<E> {
 
     /// The server to which a slot is moving. It is kept, with its connections and what is known of
     /// its restarts, though the slot map may not name it yet.
-    pub(crate) fn target(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
-        let node = self.at(near, address);
+    pub(crate) fn migration_target(&self, origin: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
+        let node = self.at(origin, address);
         if let Self::Cluster(cluster) = self {
             lock(&cluster.state).targets.insert(node.env().address());
         }
         node
     }
 
-    fn at(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
+    fn at(&self, origin: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
         match self {
             Self::Server(node) => node.clone(),
-            Self::Cluster(cluster) => cluster.at(near, address),
+            Self::Cluster(cluster) => cluster.at(origin, address),
         }
     }
 
-    /// Takes in a reply to CLUSTER SLOTS that came from `near`.
-    pub(crate) fn learn(&self, near: &Arc<Node<E>>, reply: &Result<Value, Fault>) {
+    /// Takes in a reply to CLUSTER SLOTS that came from `origin`.
+    pub(crate) fn learn(&self, origin: &Arc<Node<E>>, reply: &Result<Value, Fault>) {
         let Self::Cluster(cluster) = self else { return };
         match reply {
-            Ok(reply) => cluster.learn(near, reply),
+            Ok(reply) => cluster.learn(origin, reply),
             Err(fault) if fault.is_about_the_way() => lock(&cluster.state).is_partial = false,
             Err(_) => {}
         }
@@ -259,20 +285,20 @@ impl<E: Env> Route<E> {
     pub(crate) fn owner(
         &self,
         keys: &LockKeys,
-        near: &Arc<Node<E>>,
+        origin: &Arc<Node<E>>,
         address: &str,
     ) -> Arc<Node<E>> {
         if let Self::Cluster(cluster) = self {
             // A redirect to the unknown endpoint `?` has no host, but the slot map may have one.
             if address.starts_with("?:") {
                 let mapped = cluster.node(keys.slot());
-                if !Arc::ptr_eq(&mapped, near) {
+                if !Arc::ptr_eq(&mapped, origin) {
                     return mapped;
                 }
             }
-            cluster.set_owner(keys.slot(), near, address);
+            cluster.set_owner(keys.slot(), origin, address);
         }
-        self.at(near, address)
+        self.at(origin, address)
     }
 
     /// The owner of the lock's slot does not answer: the next request asks another server for the

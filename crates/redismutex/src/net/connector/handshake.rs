@@ -4,7 +4,7 @@ use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
 use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
 use redismutex_core::protocol::settling::{self, ERA, info_field};
-use redismutex_core::protocol::{Fault, FaultKind, Script, Value};
+use redismutex_core::protocol::{Fault, FaultKind, Gate, Script, Value};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -53,7 +53,7 @@ pub(crate) async fn run(
     let client = may_batch.then(|| connection.command(&["CLIENT", "INFO"]));
     if options.lane == Lane::Callers {
         // Preloading saves a `NOSCRIPT` round trip at first use. A refusal is harmless.
-        for script in [Script::Acquire, Script::Renew, Script::Release] {
+        for script in [Script::Acquire(Gate::Off), Script::Renew, Script::Release(Gate::Off)] {
             connection.send_unread(&["SCRIPT", "LOAD", script.source()]);
         }
     }

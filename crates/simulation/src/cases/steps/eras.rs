@@ -3,7 +3,7 @@
 use super::{Case, LONGEST, Steps};
 use crate::time::{MILLISECOND, SECOND, ms, nanos};
 use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, settle};
-use redismutex_core::protocol::{Script, era_of, slot_of};
+use redismutex_core::protocol::{Gate, Script, era_of, slot_of};
 use redismutex_testkit::Replication;
 
 pub(super) const CASES: &[(&str, Case)] = &[
@@ -61,7 +61,7 @@ fn settles_in_slot_that_moved(steps: &mut Steps) -> bool {
     steps.server.machine.set_replication(Replication::default());
     drop(steps.server.machine.command(&[b"DEL", ERA]));
     steps.settles_slot("");
-    steps.acquires_by(Script::AcquireInSlot, None, "next").is_none()
+    steps.acquires_by(Script::Acquire(Gate::Slot), None, "next").is_none()
 }
 
 /// A server restarts empty, and then receives a new home slot.

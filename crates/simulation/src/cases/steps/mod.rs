@@ -18,7 +18,7 @@ use redismutex_core::protocol::plain::RawCommand;
 use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, Grant, Settling, Vote};
 use redismutex_core::protocol::settling::{restore, settle};
 use redismutex_core::protocol::{
-    AcquireReply, Command, LockKeys, Request, Script, Value, era_of, waiter_entry,
+    AcquireReply, Command, Gate, LockKeys, Request, Script, Value, era_of, waiter_entry,
 };
 use redismutex_testkit::{Replication, Rng};
 use std::sync::Arc;
@@ -101,7 +101,7 @@ impl Steps {
 
     /// Returns the fence if the lock is granted. Otherwise the token joins the queue.
     fn acquires(&mut self, token: &str) -> Option<Fence> {
-        self.acquires_by(Script::AcquireSettling, None, token)
+        self.acquires_by(Script::Acquire(Gate::Server), None, token)
     }
 
     /// With a `giver`, adopts the lock of that owner token.
@@ -121,7 +121,7 @@ impl Steps {
         // A restore of this token may be in flight.
         let entry = Some(Arc::default());
         let command = Command::Release { token: token.into(), entry };
-        self.run(Script::ReleaseSettling, command) == Some(Value::Int(1))
+        self.run(Script::Release(Gate::Server), command) == Some(Value::Int(1))
     }
 
     /// Runs the settle script for a client that last saw the replication id `known`. Returns the
@@ -205,7 +205,7 @@ fn waits_before_it_is_adopted(steps: &mut Steps) -> bool {
     steps.begins();
     steps.fails_over();
     steps.settles("", Confirmed::NotNeeded);
-    steps.acquires_by(Script::AdoptSettling, Some("first"), "second").is_none()
+    steps.acquires_by(Script::Adopt(Gate::Server), Some("first"), "second").is_none()
 }
 
 fn stays_released(steps: &mut Steps) -> bool {
@@ -270,7 +270,7 @@ fn settles_in_slot(steps: &mut Steps) -> bool {
     steps.forgets();
     steps.settles_slot("");
     steps.settles_slot(&known);
-    steps.acquires_by(Script::AcquireInSlot, None, "next").is_none()
+    steps.acquires_by(Script::Acquire(Gate::Slot), None, "next").is_none()
 }
 
 fn settles_for_longest_lease(steps: &mut Steps) -> bool {

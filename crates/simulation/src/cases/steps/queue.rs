@@ -3,7 +3,7 @@
 use super::{Case, LONGEST, Steps};
 use crate::world::message::Call;
 use redismutex_core::engine::CallMode;
-use redismutex_core::protocol::{AcquireReply, Busy, Command, Request, Script, waiter_entry};
+use redismutex_core::protocol::{AcquireReply, Busy, Command, Gate, Request, Script, waiter_entry};
 use std::time::Duration;
 
 pub(super) const CASES: &[(&str, Case)] = &[
@@ -31,7 +31,12 @@ fn waits(
         giver: None,
     };
     let request = Request { keys: steps.keys.clone(), command };
-    AcquireReply::parse(&steps.ask(&Call::Script { script: Script::Acquire, mode, request })?).ok()
+    AcquireReply::parse(&steps.ask(&Call::Script {
+        script: Script::Acquire(Gate::Off),
+        mode,
+        request,
+    })?)
+    .ok()
 }
 
 fn watches_behind_one_process(steps: &mut Steps) -> bool {

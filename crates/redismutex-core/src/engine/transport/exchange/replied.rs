@@ -1,198 +1,195 @@
-//! What follows from a reply, or from its absence.
+//! Handles a reply, a fault or a timeout: retries, redirects and fallback dialects. A result of
+//! `None` means that the exchange continues.
 
-use super::{Exchange, MAX_HISTORY_REQUESTS, MAX_REDIRECTS, Phase};
-use crate::Instant;
-use crate::engine::failover::restore_claim::RestoreClaim;
+use super::{Exchange, Phase};
+use crate::engine::failover::attempt::Attempt as _;
+use crate::engine::failover::history;
+use crate::engine::transport::route::MAX_REDIRECTS;
+use crate::engine::transport::target::Target;
 use crate::engine::{Connection, Env};
 use crate::machine::Response;
 use crate::protocol::plain::Dialect;
-use crate::protocol::{Command, Fault, FaultKind, Value};
+use crate::protocol::{Effect, Fault, FaultKind, Value, Verdict};
+use crate::{ConnectionId, Instant};
 use std::sync::Arc;
 use std::time::Duration;
 
 impl<E: Env> Exchange<E> {
-    /// What follows from a reply: `None`, the exchange goes on.
-    pub(super) fn replied(
+    pub(super) fn on_value(
         &mut self,
-        connection: &Arc<E::Connection>,
-        reply: Result<Value, Fault>,
+        connection: Arc<E::Connection>,
+        value: Value,
         read: Instant,
     ) -> Option<Response> {
-        let may_be_batched = std::mem::take(&mut self.may_be_batched);
-        let fault = match reply {
-            Ok(Value::Nil) if may_be_batched => {
-                self.write(connection.clone(), false);
-                return None;
-            }
-            Ok(value) => {
-                self.node.works();
-                self.report_fallbacks(connection);
-                if value == Value::Int(0) && self.may_be_forgotten() {
-                    self.write(connection.clone(), false);
-                    return None;
-                }
-                if value == Value::Int(1) && matches!(self.request.command, Command::Release { .. })
-                {
-                    self.wake_waiters_of_moving_slot();
-                }
-                if let Some(refused) = self.refused.take()
-                    && !matches!(self.request.command, Command::Inspect { .. })
-                {
-                    self.node.adopt(self.dialect, &self.request.keys.lock, &refused);
-                }
-                if let (Some(voter), Some(RestoreClaim { lease, .. })) = (self.voter, &self.holder)
-                {
-                    lease.missing_votes.answered(voter, value != Value::Int(0), lease.deadline());
-                }
-                let id = connection.id();
-                self.was_granted(id, &value);
-                let reply = match self.may_be_cut(id) && value != Value::Int(0) {
-                    true => Err(Fault::unknown("an earlier extension may still shorten the lease")),
-                    false => Ok(value),
-                };
-                let answered = Response { sent: self.sent, read, connection: Some(id), reply };
-                let Some(question) = self.question(connection, &answered) else {
-                    return Some(answered);
-                };
-                self.phase = Phase::Acknowledging(connection.clone(), question, answered);
-                return None;
-            }
-            Err(fault) => fault,
+        // A batch has left the request undecided.
+        if std::mem::take(&mut self.may_be_batched) && value == Value::Nil {
+            return self.write(connection, false);
+        }
+        self.target.node.request_succeeded();
+        self.report_fallbacks(&connection);
+        let target = &mut self.target;
+        let (effect, verdict) = (target.request.effect(), target.request.verdict(&value));
+        if verdict == Verdict::NotOurs && self.failover.retries_not_ours(target) {
+            return self.write(connection, false);
+        }
+        if (effect, verdict) == (Effect::Releases, Verdict::Done) {
+            target.wake_waiters_of_moving_slot();
+        }
+        if let Some(refused) = target.refused.take()
+            && effect != Effect::Reads
+        {
+            target.node.adopt_dialect(target.dialect, &target.request.keys.lock, &refused);
+        }
+        let id = connection.id();
+        self.failover.on_verdict(target, id, verdict);
+        let reply = match self.may_be_shortened(id) && verdict != Verdict::NotOurs {
+            true => Err(Fault::unknown("an earlier extension may still shorten the lease")),
+            false => Ok(value),
         };
+        let response = Response { sent: self.target.sent, read, connection: Some(id), reply };
+        let step = self.failover.acknowledge(&self.target, &*connection, verdict, response);
+        self.take_step(connection, step)
+    }
+
+    /// Whether an earlier extension may still shorten the lease that the server has just confirmed.
+    fn may_be_shortened(&self, connection: ConnectionId) -> bool {
+        let Target { request, node, sent, .. } = &self.target;
+        match request.effect() {
+            Effect::Lengthens | Effect::Replaces => {
+                request.lease().is_some_and(|(token, length)| {
+                    node.outvoted.may_cut(token, length, connection, *sent, node.env().now())
+                })
+            }
+            Effect::Takes | Effect::Releases | Effect::Records | Effect::Reads => false,
+        }
+    }
+
+    /// Warns of the features that a successful request had to do without.
+    fn report_fallbacks(&mut self, connection: &E::Connection) {
+        let Target { request, node, dialect, .. } = &self.target;
+        if let Some(refused) = self.digest_refused.take()
+            && dialect.script(request).is_some()
+        {
+            node.adopt_source(&request.keys.lock, refused);
+        }
+        // The other dialects have a warning of their own.
+        if connection.server().is_none()
+            && *dialect == Dialect::Scripts
+            && request.effect() == Effect::Takes
+        {
+            let why = Fault::not_sent("INFO is refused, or names no run_id");
+            history::warn_unknown(&self.target, why);
+        }
+    }
+
+    pub(super) fn on_fault(
+        &mut self,
+        connection: Arc<E::Connection>,
+        fault: Fault,
+    ) -> Option<Response> {
+        self.may_be_batched = false;
         if !self.is_wanted {
             return Some(self.unwanted());
         }
+        if self.digest_refused.is_none() && fault.refuses_digests() {
+            self.digest_refused = Some(fault);
+            return self.write(connection, true);
+        }
+        if &*fault.code == "NOSCRIPT" {
+            return self.write(connection, true);
+        }
+        let target = &mut self.target;
+        if self.failover.retries_fault(target, connection.id(), &fault) {
+            return self.write(connection, false);
+        }
+        let has_fallback = target.request.kind().has_plain_fallback;
         match &*fault.code {
-            _ if self.digest_refused.is_none() && fault.refuses_digests() => {
-                self.digest_refused = Some(fault);
-                self.write(connection.clone(), true);
-                return None;
-            }
-            "NOSCRIPT" => {
-                self.write(connection.clone(), true);
-                return None;
-            }
-            code if (code == "SETTLING" && self.settlings < MAX_HISTORY_REQUESTS)
-                || self.is_to_ask_first(connection.id(), &fault) =>
-            {
-                self.must_settle = true;
-                self.write(connection.clone(), false);
-                return None;
-            }
-            // The slot is moving, and the keys are not all at one place. Redis 6.2 says ASK to
-            // that, though the lock may still be here: it alone decides where to go.
+            // The slot is moving, and its keys are on two servers. Redis 6.2 replies ASK even if
+            // the lock key is still here, so retry with the lock key alone.
             "TRYAGAIN" | "ASK"
-                if self.dialect == Dialect::Scripts
-                    && !self.asking
-                    && !self.request.needs_its_script() =>
+                if target.dialect == Dialect::Scripts && !target.asking && has_fallback =>
             {
-                self.dialect = Dialect::LockOnly;
-                self.write(connection.clone(), false);
-                return None;
+                target.dialect = Dialect::LockOnly;
+                return self.write(connection, false);
             }
-            // The login has ended, as that by a token does: a new connection asks for another one.
-            "NOAUTH" if !std::mem::replace(&mut self.has_logged_in_anew, true) => {
+            // The login has expired, as a token does. A new connection fetches new credentials.
+            "NOAUTH" if !std::mem::replace(&mut self.has_reauthenticated, true) => {
                 connection.close("the server no longer knows our login");
-                self.phase = Phase::Connecting(self.node.connection(self.lane));
-                return None;
+                return self.reconnect();
             }
-            "MOVED" | "ASK" if self.redirects < MAX_REDIRECTS => {
-                if let Some(phase) = self.redirected(connection, &fault) {
-                    self.redirects += 1;
-                    self.phase = phase;
-                    return None;
+            "MOVED" | "ASK" if target.redirects < MAX_REDIRECTS => {
+                if let Some(phase) = self.redirected(&connection, &fault) {
+                    self.target.redirects += 1;
+                    return self.enter(phase);
                 }
             }
             _ => {}
         }
-        let fault = self.left(fault);
-        if fault.is_about_the_way() && !self.request.needs_its_script() {
+        let fault = self.target.leave_if_replica(fault);
+        if fault.is_about_the_way() && has_fallback {
             return self.try_next_dialect(connection, fault);
         }
-        Some(self.fault(fault))
-    }
-
-    /// A request succeeded: reports what it had to do without.
-    fn report_fallbacks(&mut self, connection: &E::Connection) {
-        if let Some(refused) = self.digest_refused.take()
-            && self.dialect.script(&self.request).is_some()
-        {
-            self.node.adopt_source(&self.request.keys.lock, refused);
-        }
-        // The other dialects have a warning of their own.
-        if connection.server().is_none()
-            && self.dialect == Dialect::Scripts
-            && matches!(self.request.command, Command::Acquire { .. })
-        {
-            self.warn_of_unknown_history(Fault::not_sent("INFO is refused, or names no run_id"));
-        }
+        Some(self.fail(fault))
     }
 
     fn redirected(&mut self, connection: &Arc<E::Connection>, fault: &Fault) -> Option<Phase<E>> {
-        let address = self.route.redirect(fault)?;
-        self.asking = &*fault.code == "ASK";
-        if self.asking {
-            self.node = self.route.target(&self.node, &address);
-        } else if self.route.is_to_learn(self.node.env().now()) {
-            let reply = self.route.ask_for_slots(&**connection)?;
+        let Target { request, route, node, lane, asking, .. } = &mut self.target;
+        let address = route.redirect(fault)?;
+        *asking = &*fault.code == "ASK";
+        if *asking {
+            *node = route.migration_target(node, &address);
+        } else if route.should_reload(node.env().now()) {
+            let reply = route.ask_for_slots(connection)?;
             return Some(Phase::Mapping(connection.clone(), reply, address));
         } else {
-            self.node = self.route.owner(&self.request.keys, &self.node, &address);
+            *node = route.owner(&request.keys, node, &address);
         }
-        Some(Phase::Connecting(self.node.connection(self.lane)))
+        Some(Phase::Connecting(node.connection(*lane)))
     }
 
     pub(super) fn try_next_dialect(
         &mut self,
-        connection: &Arc<E::Connection>,
+        connection: Arc<E::Connection>,
         fault: Fault,
     ) -> Option<Response> {
-        let refused = self.refused.get_or_insert(fault).clone();
-        let Some(next) = self.dialect.next() else {
-            return Some(self.fault(refused));
-        };
-        self.dialect = next;
-        // A look takes nothing that would have to be released.
-        let takes_nothing = matches!(self.request.command, Command::Inspect { .. });
-        if takes_nothing || next.script(&self.request).is_some() {
-            self.write(connection.clone(), false);
-        } else {
-            let reply = connection.send(&[next.probe(&self.request)]).pop()?;
-            self.phase = Phase::Probing(connection.clone(), reply);
+        let Target { request, dialect, refused, .. } = &mut self.target;
+        let refused = refused.get_or_insert(fault).clone();
+        let Some(next) = dialect.next() else { return Some(self.fail(refused)) };
+        *dialect = next;
+        // A read takes nothing that would have to be released, so it needs no probe.
+        if request.effect() == Effect::Reads || next.script(request).is_some() {
+            return self.write(connection, false);
         }
-        None
+        let reply = connection.send(&[next.probe(request)]).pop()?;
+        self.enter(Phase::Probing(connection, reply))
     }
 
     pub(super) fn unwanted(&self) -> Response {
-        self.fault(Fault::not_sent("it was decided without this server"))
+        self.fail(Fault::not_sent("the vote was decided without this server"))
     }
 
-    pub(super) fn fault(&self, fault: Fault) -> Response {
-        let now = self.node.env().now();
+    pub(super) fn fail(&self, fault: Fault) -> Response {
+        let Target { request, route, node, sent, .. } = &self.target;
+        let now = node.env().now();
         let is_silent = matches!(fault.kind, FaultKind::NotSent | FaultKind::Unknown);
         if self.is_wanted && (is_silent || &*fault.code == "CLUSTERDOWN") {
-            // Another server may know who has the slot now.
-            self.route.unreachable(&self.request.keys, &self.node);
+            // Another server may know the slot's new owner.
+            route.unreachable(&request.keys, node);
         }
-        Response::fault(self.sent, now, self.written_on, fault)
+        Response::fault(*sent, now, self.written_on, fault)
     }
 
     pub(crate) fn timed_out(&self) -> Response {
-        let address = self.node.env().address();
-        self.fault(match self.phase {
-            Phase::Seeking(_) | Phase::Connecting(_) if self.written_on.is_none() => {
-                let step = self.node.connecting_step(self.lane);
-                let step = if step.is_empty() { step } else { format!(": {step} took too long") };
-                Fault::not_sent(format!("no connection to {address} in time{step}"))
-            }
-            _ if self.written_on.is_none() => {
-                self.suspect(Duration::MAX);
-                Fault::not_sent(format!("no reply from {address} in time"))
-            }
-            _ => {
-                self.suspect(Duration::MAX);
-                Fault::unknown(format!("no reply from {address} in time"))
-            }
+        let address = self.target.address();
+        self.suspect(Duration::MAX);
+        self.fail(if self.written_on.is_some() {
+            Fault::unknown(format!("no reply from {address} in time"))
+        } else if self.connection().is_some() {
+            Fault::not_sent(format!("no reply from {address} in time"))
+        } else {
+            let step = self.target.node.connecting_step(self.target.lane);
+            let step = if step.is_empty() { step } else { format!(": {step} took too long") };
+            Fault::not_sent(format!("no connection to {address} in time{step}"))
         })
     }
 }

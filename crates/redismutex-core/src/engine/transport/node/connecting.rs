@@ -112,14 +112,14 @@ impl<E: Env> Node<E> {
             Lane::Callers => state.channels.iter().cloned().collect(),
             Lane::Background => Vec::new(),
         };
-        let opening = ConnectOptions {
+        let options = ConnectOptions {
             lane,
             channels,
             inbox: self.inbox.clone(),
             takes_messages: state.takes_messages,
             is_repeated,
         };
-        state.lane(lane).dial = Some(Dial::Connecting(self.env.dial(opening)));
+        state.lane(lane).dial = Some(Dial::Connecting(self.env.dial(options)));
     }
 
     /// An attempt has ended. The connection of the other lane is given back where it is at another
@@ -148,7 +148,7 @@ impl<E: Env> Node<E> {
                 state.takes_messages = connection.takes_messages();
                 // The server may allow now what it refused before.
                 state.dialect = Dialect::default();
-                state.alone.clear();
+                state.lock_only.clear();
                 let other = match lane {
                     Lane::Callers => &mut state.background.connection,
                     Lane::Background => &mut state.callers.connection,

@@ -52,7 +52,7 @@ impl<E: Env> Cluster<E> {
 
     pub(super) fn ask_for_slots(&self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
         let mut state = lock(&self.state);
-        if let Some((at, reply)) = &state.question
+        if let Some((at, reply)) = &state.pending_slots
             && *at == connection.id()
             && !reply.is_there()
         {
@@ -60,7 +60,7 @@ impl<E: Env> Cluster<E> {
         }
         let words = RawCommand::from([b"CLUSTER".to_vec(), b"SLOTS".to_vec()]);
         let reply = SharedReply::new(connection.send(&[words]).pop()?, self.seeds[0].now());
-        state.question = Some((connection.id(), reply.clone()));
+        state.pending_slots = Some((connection.id(), reply.clone()));
         Some(reply)
     }
 
@@ -103,12 +103,12 @@ impl<E: Env> Cluster<E> {
         state.nodes.entry(env.address()).or_insert_with(new).clone()
     }
 
-    pub(super) fn at(&self, near: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
-        self.known(&mut lock(&self.state), near.env().at(address))
+    pub(super) fn at(&self, origin: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
+        self.known(&mut lock(&self.state), origin.env().at(address))
     }
 
-    pub(super) fn set_owner(&self, slot: u16, near: &Arc<Node<E>>, address: &str) {
-        let address = near.env().at(address).address();
+    pub(super) fn set_owner(&self, slot: u16, origin: &Arc<Node<E>>, address: &str) {
+        let address = origin.env().at(address).address();
         let mut state = lock(&self.state);
         let known = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
         let Some((first, (last, before))) = known.map(|(first, it)| (*first, it.clone())) else {
@@ -131,11 +131,11 @@ impl<E: Env> Cluster<E> {
         }
     }
 
-    pub(super) fn learn(&self, near: &Arc<Node<E>>, reply: &Value) {
+    pub(super) fn learn(&self, origin: &Arc<Node<E>>, reply: &Value) {
         let Some(ranges) = reply.list() else { return };
         let range = |range: &Value| {
             let [first, last, primary, ..] = range.list()? else { return None };
-            let env = near.env().at(&address_of(primary)?);
+            let env = origin.env().at(&address_of(primary)?);
             Some((first.count()?.try_into().ok()?, last.count()?.try_into().ok()?, env))
         };
         let ranges: Vec<(u16, u16, E)> = ranges.iter().filter_map(range).collect();

@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use crate::engine::sync::lock;
-use crate::engine::transport::node::Connecting;
+use crate::engine::transport::node::{Connected, Connecting};
 use crate::engine::{Env, Lane, Node};
 use crate::protocol::Fault;
 use std::ops::Range;
@@ -13,8 +13,6 @@ use std::time::Duration;
 
 /// If a seed has not answered after this time, the next one is tried beside it.
 const NEXT_SEED_DELAY: Duration = Duration::from_millis(250);
-
-type Connected<E> = (Arc<Node<E>>, Arc<<E as Env>::Connection>);
 
 /// One attempt for each seed, beginning with the one that answered last.
 pub(crate) struct Seeds<E: Env> {

@@ -1,8 +1,7 @@
 -- hand_to.lua: gives the lock to `waiter`, which was just taken out of the queue. Defines `handed`,
 -- its token; nil if the waiter is dead. All checks come before the first write and the message.
 
-local lease, kept, length, channel, id, named =
-  string.match(waiter, '^(%d+) (%d+) (%d+) (%S+) (%d+) (.*)')
+local lease, kept, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
 local window, handed = channel and string.match(channel, '^-(%d+)'), nil
 if window then
   -- No message reaches it: the lock is kept for it while it counts as alive, and its next poll

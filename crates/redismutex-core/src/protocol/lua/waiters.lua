@@ -7,5 +7,6 @@ end
 
 -- The channel of a waiter's process; of one that polls "-<window ms>".
 local function channel_of(waiter)
-  return string.match(waiter, '^%d+ %d+ %d+ (%S+)')
+  local _, _, _, channel = string.match(waiter, '$QUEUE_ENTRY')
+  return channel
 end

@@ -1,8 +1,8 @@
 //! What a server's reply means.
 
-use super::waiter::{GrantRecord, Waiter};
-use super::{Fault, FaultKind, LastRun, Value, settling};
 use crate::Fence;
+use crate::protocol::value::nonsense;
+use crate::protocol::{Fault, GrantRecord, LastRun, Value, Verdict, Waiter, settling};
 use std::time::Duration;
 
 /// The reply to an acquire.
@@ -46,9 +46,12 @@ impl AcquireReply {
         Self::read(value).ok_or_else(|| nonsense("acquire", value))
     }
 
-    /// Whether this reply to an acquire grants the lock.
-    pub(crate) fn is_grant(value: &Value) -> bool {
-        matches!(Self::read(value), Some(Self::Granted(_)))
+    pub(crate) fn verdict(value: &Value) -> Verdict {
+        match Self::read(value) {
+            Some(Self::Granted(_)) => Verdict::Granted,
+            Some(Self::Busy(_)) => Verdict::Busy,
+            None => Verdict::Unexpected,
+        }
     }
 
     fn read(value: &Value) -> Option<Self> {
@@ -101,6 +104,14 @@ impl OwnerReply {
             Some(1) => Ok(Self::Done),
             Some(0) => Ok(Self::NotOurs),
             _ => Err(nonsense("renew, extend or release", value)),
+        }
+    }
+
+    pub(crate) fn verdict(value: &Value) -> Verdict {
+        match Self::parse(value) {
+            Ok(Self::Done) => Verdict::Done,
+            Ok(Self::NotOurs) => Verdict::NotOurs,
+            Err(_) => Verdict::Unexpected,
         }
     }
 }
@@ -158,18 +169,4 @@ impl Inspection {
             token,
         })
     }
-}
-
-/// Names the kind of the reply only: there may be an owner token in it.
-pub(super) fn nonsense(asked: &str, value: &Value) -> Fault {
-    let shown = match value {
-        Value::Nil => "nothing".to_owned(),
-        Value::Int(number) => format!("the number {number}"),
-        Value::Bytes(text) => format!("a text of {} bytes", text.len()),
-        Value::List(values) => format!("a list of {} values", values.len()),
-    };
-    Fault::new(
-        FaultKind::Nonsense,
-        format!("unexpected reply to {asked}: {shown} (is there a proxy in front of the server?)"),
-    )
 }

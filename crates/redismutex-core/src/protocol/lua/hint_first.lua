@@ -13,7 +13,7 @@ local function hint_first(left, led)
     -- In a slot that moves, a queue that was emptied just now is the new owner's to look at.
     if waiters.err then return end
     for _, waiter in ipairs(waiters) do
-      local length, channel, id, start = string.match(waiter, '^%d+ %d+ (%d+) (%S+) (%d+) ()')
+      local _, _, length, channel, id, start = string.match(waiter, '$QUEUE_ENTRY()')
       if channel and channel ~= told then
         local token = string.sub(waiter, start, start + length - 1)
         local message = id .. ' 0 0 ' .. left .. ' ' .. length .. ' ' .. token .. lock

@@ -2,6 +2,6 @@
 -- The other waiters do not know that they lost their place: every process gets a hint to ask again.
 
 -- In a cluster each slot has channels of its own.
-local slot = string.match(me, '^%d+ %d+ %d+ (redismutex:{%d+}:)')
+local slot = string.match(channel_of(me) or '', '^redismutex:{%d+}:')
 local channels = pcall('PUBSUB', slot and 'SHARDCHANNELS' or 'CHANNELS', (slot or 'redismutex:') .. '*')
 for _, channel in ipairs(channels) do publish(channel, '0 0 0 0 0 ' .. lock) end

@@ -65,7 +65,7 @@ if settles then
     local last = pcall('GET', grant)
     local fence, start = string.match(type(last) == 'string' and last or '', '^(%d+) %d+ ()')
     if fence and string.sub(last, start, start + #holder - 1) == holder then
-      call('SET', grant, fence .. ' 0 ', 'PX', '600000')
+      call('SET', grant, fence .. ' 0 ', 'PX', '$FENCE_RETENTION_MS')
     end
   end
   if is_ours or rank == 0 then hint_first(settles) end

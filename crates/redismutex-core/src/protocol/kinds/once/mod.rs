@@ -1,13 +1,41 @@
 //! Exactly one run in each period: when it is due, and what is noted about it.
 
-use super::reply::nonsense;
-use super::waiter::{number, text};
-use super::{Fault, Value};
 use crate::deployment::LONGEST;
+use crate::protocol::arg::{Arg, Args};
+use crate::protocol::lua::LuaFile;
+use crate::protocol::value::{nonsense, number, text};
+use crate::protocol::{Fault, Kind, Value, Verdict};
 use std::time::Duration;
 
 /// How long the last run is remembered beyond two periods.
 const EXTRA_RETENTION: Duration = Duration::from_secs(24 * 3600);
+
+pub(crate) const KIND: Kind = Kind { has_plain_fallback: false, restore_ends_pause: false };
+
+pub(crate) static BEGIN: LuaFile = LuaFile::new(include_str!("once_begin.lua"));
+pub(crate) static END: LuaFile = LuaFile::new(include_str!("once_end.lua"));
+
+pub(crate) fn begin_args<'a>(token: &'a str, label: &'a str, due: Due, tries: u32) -> Args<'a> {
+    Args::new(&[
+        Arg::Bytes(token.as_bytes()),
+        Arg::Number(due.since_ms),
+        Arg::Number(due.next_ms),
+        Arg::Number(tries.into()),
+        Arg::Millis(due.retention()),
+        Arg::Owner { token, label },
+    ])
+}
+
+pub(crate) fn end_args(token: &str, exit_code: Option<u8>) -> Args<'_> {
+    let code = exit_code.map_or(Arg::Bytes(b""), |code| Arg::Number(code.into()));
+    Args::new(&[Arg::Bytes(token.as_bytes()), code])
+}
+
+/// Only the reply [`Turn::Run`] follows a write.
+pub(crate) fn begin_verdict(reply: &Value) -> Verdict {
+    let turn = reply.list().and_then(|values| values.first()?.bytes());
+    if turn == Some(b"run") { Verdict::Done } else { Verdict::Data }
+}
 
 /// From when until when a run is due, by the server's clock, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,7 +55,7 @@ impl Due {
     }
 
     /// How long the server remembers the run. After the last time of a calendar there is no next.
-    pub(super) fn kept(&self) -> Duration {
+    fn retention(&self) -> Duration {
         let period = Duration::from_millis(self.next_ms.saturating_sub(self.since_ms));
         period.min(LONGEST) * 2 + EXTRA_RETENTION
     }

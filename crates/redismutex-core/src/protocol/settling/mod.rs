@@ -1,22 +1,27 @@
 //! Requests to a server that may have forgotten grants, after a failover or a restart without the
 //! latest data.
 
-use super::lua::{Gate, assemble};
-use super::plain::RawCommand;
-use super::request::{Arg, FENCE_RETENTION};
+use super::arg::{Arg, FENCE_RETENTION, RawCommand, words};
+pub use super::keys::ERA;
+use super::lua::{Gate, LuaFile};
 use super::{Fault, FaultKind, LockKeys, Value, era_of};
 use crate::Fence;
-use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
-/// Where a server's era record stands: which history it is in, and since when. In a cluster each
-/// slot has one of its own ([`era_of`]).
-pub const ERA: &[u8] = b"redismutex:{0}:era";
+static SETTLE: LuaFile = LuaFile::new(include_str!("settle.lua"));
+static RESTORE: LuaFile = LuaFile::new(include_str!("restore.lua"));
 
-static SETTLE: LazyLock<String> =
-    LazyLock::new(|| assemble(include_str!("../mutex/settle.lua"), Gate::Off));
-static RESTORE: LazyLock<String> =
-    LazyLock::new(|| assemble(include_str!("../mutex/restore.lua"), Gate::On));
+/// The state field of an era record. The value of each variant is its digit in the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum EraState {
+    /// The pause cannot begin until enough replicas follow the server.
+    Unconfirmed = b'0',
+    /// The pause has begun, and may be over.
+    Paused = b'1',
+    /// No client knew an earlier history, so no grant is known to be lost and there is no pause.
+    Pristine = b'2',
+}
 
 /// Whether replicas have to follow a server before its history counts.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +46,7 @@ pub enum EraScope<'a> {
     /// A slot of a server that said this of itself.
     Slot(&'a Settling),
     /// The same of the slot that speaks for the server from now on.
-    Speaker(&'a Settling),
+    NewHome(&'a Settling),
 }
 
 /// Asks the server which history it is in, and has it begin to settle where that is new. `known`:
@@ -51,7 +56,7 @@ pub fn settle(
     longest: Duration,
     known: &str,
     confirmed: Confirmed<'_>,
-    about: EraScope<'_>,
+    scope: EraScope<'_>,
 ) -> RawCommand {
     let confirmed = match confirmed {
         Confirmed::NotNeeded => "-",
@@ -59,7 +64,7 @@ pub fn settle(
         Confirmed::By(history) => history,
     };
     let mut args = vec![Arg::Millis(longest).to_bytes(), known.into(), confirmed.into()];
-    match about {
+    match scope {
         EraScope::Server => {}
         EraScope::Service => args.push(b"service".to_vec()),
         EraScope::Shard(slots) => {
@@ -67,14 +72,14 @@ pub fn settle(
             args.extend([b"shard".to_vec(), records.join(&b' ')]);
         }
         EraScope::Slot(Settling { history, since, state, .. })
-        | EraScope::Speaker(Settling { history, since, state, .. }) => {
-            args.extend([history, since, state].map(|it| it.as_bytes().to_vec()));
+        | EraScope::NewHome(Settling { history, since, state, .. }) => {
+            args.extend(words(&[history.as_bytes(), since.as_bytes(), &[*state as u8]]));
         }
     }
-    if let EraScope::Speaker(_) = about {
+    if let EraScope::NewHome(_) = scope {
         args.push(b"1".to_vec());
     }
-    script(&SETTLE, (!era.is_empty()).then_some(era).as_slice(), args)
+    script("EVAL", SETTLE.source(Gate::Off), (!era.is_empty()).then_some(era).as_slice(), args)
 }
 
 /// What a server said of its history.
@@ -89,7 +94,7 @@ pub struct Settling {
     /// Since when it is in this history, by its own clock, as it writes that.
     pub since: String,
     /// As it stands in the era record.
-    pub state: String,
+    pub state: EraState,
 }
 
 /// What a server said when it was asked who has what was written to it.
@@ -103,11 +108,11 @@ pub struct Acknowledged {
 
 impl Acknowledged {
     /// Asks how many replicas have what was written over this connection, waiting for `replicas` of
-    /// them until `patience` is over, and then whether the server still is the primary that it was:
+    /// them until `timeout` is over, and then whether the server still is the primary that it was:
     /// WAIT counts also for what a failover has undone.
-    pub fn ask(replicas: u32, patience: Duration) -> [RawCommand; 2] {
-        let patience = Arg::Millis(patience.max(Duration::from_millis(1))).to_bytes();
-        let wait = [b"WAIT".to_vec(), replicas.to_string().into(), patience];
+    pub fn ask(replicas: u32, timeout: Duration) -> [RawCommand; 2] {
+        let timeout = Arg::Millis(timeout.max(Duration::from_millis(1))).to_bytes();
+        let wait = [b"WAIT".to_vec(), replicas.to_string().into(), timeout];
         [wait.into(), [b"INFO".to_vec(), b"replication".to_vec()].into()]
     }
 
@@ -138,7 +143,7 @@ pub fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
 impl Settling {
     /// Whether enough replicas have to confirm the history before the server begins to settle.
     pub fn is_unconfirmed(&self) -> bool {
-        self.state == "0"
+        self.state == EraState::Unconfirmed
     }
 
     /// Reads the reply to [`settle`].
@@ -146,7 +151,9 @@ impl Settling {
         let [history, left, longest, since, state] = value.list()? else { return None };
         let text = |value: &Value| String::from_utf8(value.bytes()?.to_vec()).ok();
         let [left, longest] = [left, longest].map(|it| it.count().map(Duration::from_millis));
-        let (history, since, state) = (text(history)?, text(since)?, text(state)?);
+        let (history, since) = (text(history)?, text(since)?);
+        let states = [EraState::Unconfirmed, EraState::Paused, EraState::Pristine];
+        let state = states.into_iter().find(|it| state.bytes() == Some(&[*it as u8]))?;
         Some(Self { history, left: left?, longest: longest?, since, state })
     }
 }
@@ -201,19 +208,15 @@ pub fn restore(
         Arg::Number(vote as u64),
     ];
     let args = args.iter().map(Arg::to_bytes).collect();
-    if in_full {
-        return script(&RESTORE, &names, args);
+    match in_full {
+        true => script("EVAL", RESTORE.source(Gate::Off), &names, args),
+        false => script("EVALSHA", RESTORE.digest(Gate::Off), &names, args),
     }
-    static DIGEST: OnceLock<String> = OnceLock::new();
-    let digest = DIGEST.get_or_init(|| sha1_smol::Sha1::from(&*RESTORE).digest().to_string());
-    let mut words = script(digest, &names, args);
-    words[0] = b"EVALSHA".to_vec();
-    words
 }
 
 /// Makes the script of [`restore`] known to a server.
 pub fn load() -> RawCommand {
-    [&b"SCRIPT"[..], b"LOAD", RESTORE.as_bytes()].map(<[u8]>::to_vec).into()
+    words(&[b"SCRIPT", b"LOAD", RESTORE.source(Gate::Off).as_bytes()])
 }
 
 /// A lease does not count, for a failover may undo it.
@@ -233,8 +236,8 @@ pub fn unconfirmed(replicas: u64, needed: u32) -> Fault {
     Fault { kind: FaultKind::Refusing, code: "SETTLING".into(), message }
 }
 
-fn script(source: &str, keys: &[&[u8]], args: Vec<Vec<u8>>) -> RawCommand {
-    let mut words = vec![b"EVAL".to_vec(), source.into(), keys.len().to_string().into()];
+fn script(command: &str, script: &str, keys: &[&[u8]], args: Vec<Vec<u8>>) -> RawCommand {
+    let mut words = vec![command.into(), script.into(), keys.len().to_string().into()];
     words.extend(keys.iter().map(|key| key.to_vec()));
     words.extend(args);
     words

@@ -19,6 +19,8 @@
 -- that was not used for so long has nothing to wait for.
 local SLOT_KEPT_MS = 3600000
 local KEPT_MS = 2592000000
+-- The states of an era record (see era.lua).
+local UNCONFIRMED, PAUSED, PRISTINE = '0', '1', '2'
 
 local call, pcall = redis.call, redis.pcall
 --#include role.lua
@@ -36,7 +38,7 @@ if since and known == history and since > now_us then since = now_us end
 local function left() return math.max(0, math.floor((since - now_us) / 1000) + longest + 1) end
 -- Without INFO only a pause that other clients have recorded is known.
 if not history then
-  return { '', state == '1' and since <= now_us and left() or 0, longest, '0', '2' }
+  return { '', state == PAUSED and since <= now_us and left() or 0, longest, '0', PRISTINE }
 end
 
 -- The latest instant at which the server can have started: its uptime is rounded, and perhaps up.
@@ -67,12 +69,13 @@ elseif ARGV[4] == 'shard' and known ~= history and ARGV[2] ~= history then
   -- other slots cannot be declared; a server that refuses them counts as one without such records.
   for key in string.gmatch(ARGV[5], '%S+') do
     local other, other_since, _, other_state = read(key)
-    local counts = other_state == '1' or (other_state == '2' and ARGV[2] == '' and not needs_replicas)
+    local counts = other_state == PAUSED
+      or (other_state == PRISTINE and ARGV[2] == '' and not needs_replicas)
     if other == history and counts and other_since <= now_us then
       server_since, server_state = other_since, other_state
-      if other_state == '1' then break end
+      if other_state == PAUSED then break end
     elseif other and other ~= history then
-      local began = other_state == '2' and '' or other_state == '1' and other_since or now_us
+      local began = other_state == PRISTINE and '' or other_state == PAUSED and other_since or now_us
       if began >= (earlier_since or '') then earlier_since = began end
     end
   end
@@ -80,30 +83,31 @@ end
 
 local is_slot = server_state ~= nil
 if known == history then
-  local is_open = state == '0' or (state == '2' and left() > 0)
+  local is_open = state == UNCONFIRMED or (state == PRISTINE and left() > 0)
   -- A pause of the server that began before the slot came says nothing of the slot.
-  if is_open and is_slot and server_state == '1' and since <= server_since then
-    since, state = server_since, '1'
-  elseif state == '0' then
+  if is_open and is_slot and server_state == PAUSED and since <= server_since then
+    since, state = server_since, PAUSED
+  elseif state == UNCONFIRMED then
     -- Until enough replicas follow this server, the one before it may still have leases
     -- acknowledged.
-    if not needs_replicas or ARGV[3] == history then since, state = now_us, '1' end
+    if not needs_replicas or ARGV[3] == history then since, state = now_us, PAUSED end
   elseif is_open and needs_replicas then
-    state = '0'
+    state = UNCONFIRMED
   elseif is_open and ARGV[2] ~= '' and ARGV[2] ~= history then
-    since, state = now_us, '1'
+    since, state = now_us, PAUSED
   end
 elseif is_slot and (not known or string.find(info, 'master_replid2:' .. known, 1, true)) then
   -- It was here before the server's last failover, or was not used for long: it stands as the
   -- server does.
   since, state = server_since, server_state
-elseif is_slot and state ~= '0' and (state == '2' or now_us - since > 2000 * longest) then
+elseif is_slot and state ~= UNCONFIRMED and (state == PRISTINE or now_us - since > 2000 * longest) then
   -- It came with all its locks from a server that had settled. That one has another clock, so twice
   -- the time has to be over. Or this server has restarted with old data: it stands as the server
   -- does, and waits for all that was granted before the start.
-  since, state = server_state == '2' and started() or server_since, server_state == '0' and '0' or '1'
+  since = server_state == PRISTINE and started() or server_since
+  state = server_state == UNCONFIRMED and UNCONFIRMED or PAUSED
 elseif needs_replicas then
-  since, state = now_us, '0'
+  since, state = now_us, UNCONFIRMED
 else
   -- Without any record there is nothing to forget, but for somebody who was here before, or where
   -- the server has taken over from another one, of whose last writes it may not have heard.
@@ -111,17 +115,17 @@ else
   local may_forget = earlier_since or known or ARGV[2] ~= '' or string.find(before, '[^0]')
   local start = began_with_restart() and started() or now_us
   -- The slot has come from a server that had not settled, or the data was lost while this one ran.
-  if is_slot or ARGV[2] == history or state == '0' then start = now_us end
+  if is_slot or ARGV[2] == history or state == UNCONFIRMED then start = now_us end
   -- A pause that goes on here under another name.
-  if state == '1' and since > start then start = since end
+  if state == PAUSED and since > start then start = since end
   if earlier_since and earlier_since > start then start = earlier_since end
-  since, state = start, may_forget and '1' or '2'
+  since, state = start, may_forget and PAUSED or PRISTINE
 end
 
 local over = since
-if state == '0' then
+if state == UNCONFIRMED then
   over = string.rep('9', 16)
-elseif state == '1' then
+elseif state == PAUSED then
   over = string.format('%.0f', since + (longest + 1) * 1000)
 end
 -- Always a write, once a day by every client.
@@ -133,4 +137,5 @@ if KEYS[1] then
   call('PEXPIRE', KEYS[1], kept)
   call('SET', KEYS[1], record, 'PX', kept)
 end
-return { history, state == '2' and 0 or state == '0' and longest or left(), longest, since, state }
+local pause = state == PRISTINE and 0 or state == UNCONFIRMED and longest or left()
+return { history, pause, longest, since, state }

@@ -45,7 +45,7 @@ else
   -- A lock that is kept for a waiter until its next poll has no holder.
   local function is_kept()
     for _, waiter in ipairs(call('ZRANGE', seen, '0', '-1')) do
-      local size, from = string.match(waiter, '^%d+ %d+ (%d+) %S+ %d+ ()')
+      local _, _, size, _, _, from = string.match(waiter, '$QUEUE_ENTRY()')
       if size and string.sub(waiter, from, from + size - 1) == holder then return true end
     end
     return false
@@ -61,7 +61,7 @@ else
   call('SET', grant, string.format('%.0f', math.max(fence, tonumber(ARGV[5]))) .. ARGV[3], 'PX', ARGV[4])
   -- As far as the server knows, the holder may still wait.
   for _, waiter in ipairs(call('ZRANGE', queue, '0', '99')) do
-    local size, from = string.match(waiter, '^%d+ %d+ (%d+) %S+ %d+ ()')
+    local _, _, size, _, _, from = string.match(waiter, '$QUEUE_ENTRY()')
     if size and string.sub(waiter, from, from + size - 1) == ARGV[1] then
       call('ZREM', queue, waiter)
       call('ZREM', seen, waiter)

@@ -1,0 +1,48 @@
+//! The interface through which the failover checks see the transport.
+
+use crate::Instant;
+use crate::engine::failover::eras::Eras;
+use crate::engine::shared_reply::SharedReply;
+use crate::engine::{Connection, Lane};
+use crate::protocol::{Fault, Request};
+use std::sync::Arc;
+
+/// A request and the server that it is currently sent to.
+pub(crate) trait Attempt {
+    type Connection: Connection;
+
+    fn request(&self) -> &Request;
+    fn lane(&self) -> Lane;
+    /// When the request, or its preflight command, was last written.
+    fn sent(&self) -> Instant;
+    fn now(&self) -> Instant;
+    fn address(&self) -> String;
+    /// `None`: failover protection is off for this server.
+    fn eras(&self) -> Option<&Eras>;
+    /// Whether the request's script can access the era record.
+    fn can_read_era(&self) -> bool;
+    /// Whether the request takes a lock in a cluster slot that is being migrated.
+    fn takes_in_moving_slot(&self) -> bool;
+    /// The server's cluster slots, in the order in which clients choose the home slot.
+    fn ranked_slots(&self) -> impl Iterator<Item = u16>;
+    /// Sends CLUSTER SLOTS if the slot map is incomplete: the home slot depends on all slots.
+    fn complete_slot_map(&mut self, connection: &Self::Connection) -> Option<Arc<SharedReply>>;
+    /// Sends CLUSTER SLOTS unless the slot map was just loaded.
+    fn refresh_slot_map(&mut self, connection: &Self::Connection) -> Option<Arc<SharedReply>>;
+    /// Closes the connections to a server that has become a replica.
+    fn leave_replica(&self);
+    /// Warns of the `cost` of a refused command.
+    fn degraded(&self, cost: &str, refused: Fault);
+
+    fn home_slot(&self) -> Option<u16> {
+        self.ranked_slots().next()
+    }
+
+    /// Closes the server's connections if `fault` shows a demotion. Returns `fault`.
+    fn leave_if_replica(&self, fault: Fault) -> Fault {
+        if fault.is_of_a_replica() {
+            self.leave_replica();
+        }
+        fault
+    }
+}

@@ -1,0 +1,328 @@
+//! The failover state of one request: the checks before it is written, and after its reply.
+
+use crate::engine::Connection;
+use crate::engine::failover::attempt::Attempt;
+use crate::engine::failover::eras::Era;
+use crate::engine::failover::history::{self, suspect_eras};
+use crate::engine::failover::phase::{Phase, Preflight, Step};
+use crate::engine::failover::restore_claim::RestoreClaim;
+use crate::engine::failover::{moving, replicas};
+use crate::lease::length_for;
+use crate::machine::Response;
+use crate::protocol::settling::{self, Acknowledged, Grant, Vote, unacknowledged, unconfirmed};
+use crate::protocol::{Effect, Fault, FaultKind, Value, Verdict, era_of};
+use crate::{ConnectionId, Instant};
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+/// A request asks a server for its history at most this many times.
+const MAX_HISTORY_REQUESTS: u32 = 5;
+
+/// The failover state of one request to one server.
+#[derive(Default)]
+pub(crate) struct FailoverChecks {
+    /// The holder whose lock may be restored.
+    pub(crate) holder: Option<RestoreClaim>,
+    /// The server's index in a quorum.
+    pub(crate) voter: Option<usize>,
+    history_requests: u32,
+    /// The next preflight has to ask for the history.
+    needs_history: bool,
+    /// The server seems to have forgotten the lock. A request restores the lock only once.
+    is_missing: bool,
+    /// `None` unless replicas have to acknowledge writes.
+    write_point: Option<WritePoint>,
+}
+
+/// The state at the moment when the request was written.
+struct WritePoint {
+    /// The sequence number of the first WAIT that covers the write.
+    first_wait: u64,
+    era: Option<Era>,
+}
+
+impl FailoverChecks {
+    /// Sends the command that has to precede or replace the request, if there is one. `in_full`:
+    /// use EVAL instead of EVALSHA.
+    pub(crate) fn preflight<A: Attempt>(
+        &mut self,
+        attempt: &mut A,
+        connection: &A::Connection,
+        in_full: bool,
+    ) -> Option<Preflight> {
+        if history::is_first_acquire(attempt, connection.id()) {
+            if let Some(reply) = attempt.complete_slot_map(connection) {
+                return Some(Preflight::SlotMap(reply));
+            }
+            let settle = |home| history::settle(attempt, connection, home, None);
+            if let Some(phase) = attempt.home_slot().and_then(settle) {
+                return Some(Preflight::Check(phase));
+            }
+        }
+        if attempt.takes_in_moving_slot() {
+            // Slots move in series, so both servers may have new home slots by now.
+            return attempt.refresh_slot_map(connection).map(Preflight::SlotMap);
+        }
+        let (eras, now) = (suspect_eras(attempt)?, attempt.sent());
+        let era = history::era(attempt, connection.id());
+        // A holder needs the era to decide whether to restore its lock, even before a release.
+        let is_first = era.is_none() && self.holder.is_some();
+        if self.needs_history || is_first || eras.should_ask(era.as_ref(), attempt.request(), now) {
+            return self.ask_for_history(attempt, connection);
+        }
+        let lacks_vote = self.voter.is_some() && self.is_missing;
+        let era = era.filter(|era| now < era.settles_until || lacks_vote)?;
+        self.restore(attempt, connection, &era.report?.history, in_full)
+    }
+
+    /// Asks for the history of the server and, in a cluster, then for that of the lock's slot.
+    fn ask_for_history<A: Attempt>(
+        &mut self,
+        attempt: &mut A,
+        connection: &A::Connection,
+    ) -> Option<Preflight> {
+        if let Some(reply) = attempt.complete_slot_map(connection) {
+            return Some(Preflight::SlotMap(reply));
+        }
+        let eras = suspect_eras(attempt)?;
+        let slot = eras.slot(&attempt.request().keys);
+        let home = attempt.home_slot().filter(|home| *home != slot);
+        let server = home.and_then(|home| eras.on(attempt.lane(), connection.id(), home));
+        let asked = match (home, server.filter(|era| era.is_fresh(attempt.sent()))) {
+            (Some(home), None) => home,
+            _ => slot,
+        };
+        if asked == slot {
+            self.needs_history = false;
+            self.history_requests += 1;
+        }
+        history::settle(attempt, connection, asked, None).map(Preflight::Check)
+    }
+
+    /// Sends `restore.lua` if the request belongs to a valid holder and needs a restore.
+    fn restore(
+        &mut self,
+        attempt: &impl Attempt,
+        connection: &impl Connection,
+        history: &str,
+        in_full: bool,
+    ) -> Option<Preflight> {
+        let (request, now) = (attempt.request(), attempt.sent());
+        let lease = &self.holder.as_ref().filter(|holder| holder.is_valid(now))?.lease;
+        let (keys, token, label) = (&lease.keys, &lease.token, &lease.label);
+        let grant = Grant { keys, token, label, fence: lease.fence? };
+        let record = era_of(attempt.eras()?.slot(keys));
+        // The holder relies on this much time: an earlier renewal may have been longer.
+        let left = length_for(now.until(lease.deadline()));
+        let vote = self.voter.map_or(Vote::Sole, |it| lease.missing_votes.of(it, lease.deadline()));
+        let restore = |expiry| {
+            let command = settling::restore(&record, grant, expiry, history, vote, in_full);
+            connection.send(&[command]).pop()
+        };
+        let expiry = request.lease().map(|(_, expiry)| expiry);
+        match request.effect() {
+            Effect::Lengthens => restore(expiry?.max(left)).map(Preflight::RestoreInstead),
+            Effect::Replaces if self.is_missing => restore(expiry?).map(Preflight::RestoreInstead),
+            // Without a restore, the release could not hand the lock on during the pause.
+            Effect::Releases if !self.is_missing && request.kind().restore_ends_pause => {
+                let reply = restore(left)?;
+                self.is_missing = true;
+                Some(Preflight::RestoreFirst(reply))
+            }
+            Effect::Takes
+            | Effect::Replaces
+            | Effect::Releases
+            | Effect::Records
+            | Effect::Reads => None,
+        }
+    }
+
+    /// Call this after the request or its preflight command has been written.
+    pub(crate) fn on_written(&mut self, attempt: &impl Attempt, connection: ConnectionId) {
+        self.write_point = attempt.eras().filter(|eras| eras.replicas > 0).map(|eras| WritePoint {
+            first_wait: eras.acknowledgements.next(),
+            era: history::era(attempt, connection),
+        });
+    }
+
+    /// Whether to ask for the history and retry after [`Verdict::NotOurs`], because the server may
+    /// have forgotten the lock.
+    pub(crate) fn retries_not_ours(&mut self, attempt: &impl Attempt) -> bool {
+        let is_valid = self.holder.as_ref().is_some_and(|holder| holder.is_valid(attempt.now()));
+        if suspect_eras(attempt).is_none() || !is_valid || self.is_missing {
+            return false;
+        }
+        self.needs_history = match attempt.request().effect() {
+            Effect::Lengthens | Effect::Replaces => {
+                self.is_missing = true;
+                self.history_requests < MAX_HISTORY_REQUESTS
+            }
+            // No restore was sent. Ask for the history, unless this release has already asked.
+            Effect::Releases => self.history_requests == 0,
+            Effect::Takes | Effect::Records | Effect::Reads => false,
+        };
+        self.needs_history
+    }
+
+    /// Whether to ask for the history and retry after `fault`: the gate has demanded that, or the
+    /// refusal of a gated script may concern only the era record.
+    pub(crate) fn retries_fault(
+        &mut self,
+        attempt: &impl Attempt,
+        connection: ConnectionId,
+        fault: &Fault,
+    ) -> bool {
+        let may_concern_era = || {
+            let is_unknown = history::era(attempt, connection).is_none();
+            suspect_eras(attempt).is_some() && is_unknown && fault.is_about_the_way()
+        };
+        let retries = self.history_requests < MAX_HISTORY_REQUESTS
+            && (&*fault.code == "SETTLING" || may_concern_era());
+        self.needs_history |= retries;
+        retries
+    }
+
+    /// Records the final verdict of the server.
+    pub(crate) fn on_verdict(
+        &self,
+        attempt: &impl Attempt,
+        connection: ConnectionId,
+        verdict: Verdict,
+    ) {
+        if let (Some(voter), Some(RestoreClaim { lease, .. })) = (self.voter, &self.holder) {
+            lease.missing_votes.answered(voter, verdict != Verdict::NotOurs, lease.deadline());
+        }
+        // A grant has passed the gate, so the slot is not paused. A busy reply proves nothing.
+        if verdict == Verdict::Granted
+            && let Some(eras) = suspect_eras(attempt).filter(|eras| eras.is_by_slot())
+        {
+            let slot = eras.slot(&attempt.request().keys);
+            eras.on_grant(attempt.lane(), connection, slot, attempt.now());
+        }
+    }
+
+    /// Finishes with `response`, or first waits for replicas to acknowledge the write.
+    pub(crate) fn acknowledge(
+        &self,
+        attempt: &impl Attempt,
+        connection: &impl Connection,
+        verdict: Verdict,
+        response: Response,
+    ) -> Step {
+        if let (Some(eras), Some(written)) = (attempt.eras(), &self.write_point)
+            && response.reply.is_ok()
+            && replicas::needs_acknowledgement(attempt.request().effect(), verdict)
+        {
+            let check = replicas::wait(attempt, connection, eras, written.first_wait);
+            return Step::Wait(Phase::Acknowledging(check, response));
+        }
+        Step::Finish(response)
+    }
+
+    /// Waits for the end of `phase`.
+    pub(crate) fn poll(
+        &mut self,
+        attempt: &impl Attempt,
+        connection: &impl Connection,
+        phase: &mut Phase,
+        cx: &mut Context<'_>,
+    ) -> Poll<Step> {
+        Poll::Ready(match phase {
+            Phase::Settling(reply, slot) => {
+                let (reply, read) = (*ready!(reply.poll(cx))).clone();
+                match history::learn(attempt, connection, *slot, reply) {
+                    Ok(()) => replicas::confirm(attempt, connection, *slot)
+                        .map_or(Step::Write, Step::Wait),
+                    Err(fault) => Step::Reply(Err(fault), read),
+                }
+            }
+            Phase::Confirming(check, slot) => {
+                self.on_confirmed(attempt, connection, *slot, ready!(check.poll(cx)))
+            }
+            Phase::Acknowledging(check, response) => {
+                self.on_acknowledged(attempt, ready!(check.poll(cx)), response.clone())
+            }
+            Phase::Verifying(settle_reply, home, reply) => {
+                let settle_reply = ready!(settle_reply.poll(cx)).0.clone();
+                moving::on_verified(attempt, connection, *home, reply, settle_reply)
+            }
+            Phase::Restoring(reply) => {
+                let (reply, read) = ready!(Pin::new(reply).poll(cx));
+                self.on_restore_reply(attempt, reply, read)
+            }
+        })
+    }
+
+    fn on_confirmed(
+        &mut self,
+        attempt: &impl Attempt,
+        connection: &impl Connection,
+        slot: u16,
+        outcome: Result<Acknowledged, Fault>,
+    ) -> Step {
+        let needed = attempt.eras().map_or(0, |eras| eras.replicas);
+        self.history_requests += 1;
+        let may_ask = self.history_requests <= MAX_HISTORY_REQUESTS;
+        let fault = match outcome {
+            Ok(it) if it.replicas >= needed.into() && may_ask => {
+                // The script compares the confirmed history with the server's current one.
+                let settling = history::settle(attempt, connection, slot, Some(&it.history));
+                return settling.map_or(Step::Write, Step::Wait);
+            }
+            Ok(it) => unconfirmed(it.replicas, needed),
+            Err(fault) => replicas::wait_failed(fault),
+        };
+        match attempt.request().effect() {
+            Effect::Takes | Effect::Lengthens | Effect::Replaces => Step::Fail(fault),
+            Effect::Releases | Effect::Records | Effect::Reads => Step::Write,
+        }
+    }
+
+    fn on_acknowledged(
+        &mut self,
+        attempt: &impl Attempt,
+        outcome: Result<Acknowledged, Fault>,
+        response: Response,
+    ) -> Step {
+        let needed = attempt.eras().map_or(0, |eras| eras.replicas);
+        let era = self.write_point.as_ref().and_then(|written| written.era.clone());
+        // If scripts cannot read the history, only the role and the replicas are checked.
+        let has_history =
+            suspect_eras(attempt).is_some() && !era.as_ref().is_some_and(Era::lacks_history);
+        let before = era.and_then(|era| era.report);
+        let fault = match outcome {
+            Ok(it) if it.history.is_empty() => {
+                attempt.leave_replica();
+                Fault::unknown("the server became a replica before the lease was acknowledged")
+            }
+            Ok(it) if has_history && before.is_none_or(|before| before.history != it.history) => {
+                // The server was demoted and promoted again, and may have lost the write.
+                if self.history_requests < MAX_HISTORY_REQUESTS {
+                    self.needs_history = true;
+                    return Step::Write;
+                }
+                Fault::unknown("the server has another history each time that it is asked")
+            }
+            Ok(it) if it.replicas < needed.into() => unacknowledged(it.replicas, needed),
+            Ok(_) => return Step::Finish(response),
+            Err(fault) => replicas::wait_failed(fault),
+        };
+        Step::Finish(Response { reply: Err(fault), ..response })
+    }
+
+    /// Continues a release after the reply to its restore.
+    fn on_restore_reply(
+        &mut self,
+        attempt: &impl Attempt,
+        reply: Result<Value, Fault>,
+        read: Instant,
+    ) -> Step {
+        let Err(fault) = reply else { return Step::Write };
+        if fault.kind == FaultKind::NoScript || fault.is_redirect() || fault.refuses_digests() {
+            self.is_missing = false;
+            return Step::Reply(Err(fault), read);
+        }
+        Step::Fail(attempt.leave_if_replica(fault))
+    }
+}

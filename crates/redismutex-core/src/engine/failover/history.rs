@@ -1,0 +1,140 @@
+//! Asks a server for its history with `settle.lua`, and chooses the gate of a script from it.
+
+use crate::ConnectionId;
+use crate::engine::Connection;
+use crate::engine::failover::attempt::Attempt;
+use crate::engine::failover::eras::{Era, Eras};
+use crate::engine::failover::phase::Phase;
+use crate::engine::shared_reply::SharedReply;
+use crate::protocol::settling::{self, EraScope, Settling};
+use crate::protocol::{Effect, Fault, Gate, Value, era_of};
+use std::sync::Arc;
+
+/// How many slots are searched for the server's record if its home slot has none. The former home
+/// slot is among them unless the server has about 30 times as many slots as before.
+const FORMER_HOME_SLOTS: usize = 64;
+
+/// The server's eras, if the server may have forgotten grants and the script can check that.
+pub(super) fn suspect_eras(attempt: &impl Attempt) -> Option<&Eras> {
+    attempt.eras().filter(|eras| attempt.can_read_era() && eras.is_suspect())
+}
+
+/// The era of the request's lock, as the server reported it on this connection.
+pub(super) fn era(attempt: &impl Attempt, connection: ConnectionId) -> Option<Era> {
+    let eras = suspect_eras(attempt)?;
+    eras.on(attempt.lane(), connection, eras.slot(&attempt.request().keys))
+}
+
+/// The gate for the request's script on this connection.
+pub(crate) fn gate(attempt: &impl Attempt, connection: ConnectionId) -> Gate {
+    match suspect_eras(attempt) {
+        None => Gate::Off,
+        Some(_) if era(attempt, connection).is_some_and(|era| era.is_refused) => Gate::Off,
+        Some(eras) if eras.is_by_slot() => Gate::Slot,
+        Some(_) => Gate::Server,
+    }
+}
+
+/// Whether the pause is known to be over, so that no restore can be in flight.
+pub(crate) fn has_settled(attempt: &impl Attempt, connection: ConnectionId) -> bool {
+    suspect_eras(attempt).is_some_and(|eras| {
+        let slot = eras.slot(&attempt.request().keys);
+        eras.has_settled(attempt.lane(), connection, slot, attempt.sent())
+    })
+}
+
+/// Whether the request takes the first lock over a connection to a cluster node. The scripts check
+/// the slot's era record, but a restart without data leaves no record: only a client that knew the
+/// earlier history can then start the pause.
+pub(super) fn is_first_acquire(attempt: &impl Attempt, connection: ConnectionId) -> bool {
+    attempt.request().effect() == Effect::Takes
+        && suspect_eras(attempt)
+            .is_some_and(|eras| eras.is_by_slot() && !eras.has_asked_on(attempt.lane(), connection))
+}
+
+/// Sends `settle.lua` for `slot`, and waits for the reply. See [`send_settle`].
+pub(super) fn settle(
+    attempt: &impl Attempt,
+    connection: &impl Connection,
+    slot: u16,
+    confirmed: Option<&str>,
+) -> Option<Phase> {
+    Some(Phase::Settling(send_settle(attempt, connection, slot, confirmed)?, slot))
+}
+
+/// Sends `settle.lua` for `slot`. `confirmed`: the history that enough replicas follow.
+pub(super) fn send_settle(
+    attempt: &impl Attempt,
+    connection: &impl Connection,
+    slot: u16,
+    confirmed: Option<&str>,
+) -> Option<Arc<SharedReply>> {
+    let (eras, lane) = (attempt.eras()?, attempt.lane());
+    let home = attempt.home_slot().filter(|home| *home != slot);
+    let server = home.and_then(|home| eras.on(lane, connection.id(), home));
+    let report = server.and_then(|era| era.report).filter(|report| !report.history.is_empty());
+    // After slots have moved, a new home slot inherits the state of the former one.
+    let former = eras.former_home(lane, connection.id(), slot);
+    let others: Vec<_>;
+    let (scope, known) = match (&report, &former) {
+        (Some(server), _) => (EraScope::Slot(server), "".into()),
+        (None, Some(server)) => (EraScope::NewHome(server), "".into()),
+        (None, None) if eras.is_by_slot() => {
+            others = attempt.ranked_slots().take(FORMER_HOME_SLOTS).collect();
+            (EraScope::Shard(&others), eras.last_history(slot))
+        }
+        (None, None) => (eras.scope(), eras.last_history(slot)),
+    };
+    let confirmed = eras.confirmed(confirmed);
+    let longest = eras.longest(attempt.request());
+    let command = settling::settle(&era_of(slot), longest, &known, confirmed, scope);
+    eras.ask(lane, connection, slot, command, attempt.sent())
+}
+
+/// Stores the reply of `settle.lua` for `slot`.
+///
+/// # Errors
+/// The server gave no reply, or does not grant locks.
+pub(super) fn learn(
+    attempt: &impl Attempt,
+    connection: &impl Connection,
+    slot: u16,
+    reply: Result<Value, Fault>,
+) -> Result<(), Fault> {
+    let Some(eras) = attempt.eras() else { return Ok(()) };
+    let (lane, id) = (attempt.lane(), connection.id());
+    let is_own = slot == eras.slot(&attempt.request().keys);
+    let report = match reply {
+        Ok(value) => Settling::parse(&value),
+        Err(fault) if fault.is_redirect() && !is_own => {
+            eras.home_moved(lane, id, slot, attempt.now());
+            return Ok(());
+        }
+        Err(fault) if !fault.is_about_the_way() => return Err(fault),
+        Err(fault) => {
+            warn_unknown(attempt, fault.at("the script that reads redismutex:{0}:era"));
+            None
+        }
+    };
+    if report.as_ref().is_none_or(|report| report.history.is_empty()) {
+        let why = "INFO replication is refused inside scripts, or names no master_replid";
+        warn_unknown(attempt, Fault::not_sent(why));
+    }
+    let now = attempt.now();
+    if report.as_ref().is_some_and(|report| !report.left.is_zero())
+        && eras.on(lane, id, slot).is_none()
+    {
+        // Every holder is about to restore its lock. A refusal of SCRIPT LOAD is harmless.
+        drop(connection.send(&[settling::load()]));
+    }
+    let is_home = attempt.home_slot().is_none_or(|home| home == slot);
+    eras.learn(lane, id, (slot, is_home), attempt.sent(), now, report);
+    Ok(())
+}
+
+/// Warns, once for each server, that clients cannot detect forgotten grants.
+pub(crate) fn warn_unknown(attempt: &impl Attempt, why: Fault) {
+    if attempt.eras().is_some_and(Eras::should_warn) {
+        attempt.degraded("after a failover or a restart a lock may be granted twice", why);
+    }
+}

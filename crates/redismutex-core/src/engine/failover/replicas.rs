@@ -1,0 +1,64 @@
+//! When a request has to wait for replicas (`acknowledged_by`), and for how long.
+
+use crate::engine::Connection;
+use crate::engine::failover::acknowledgements::ReplicaCheck;
+use crate::engine::failover::attempt::Attempt;
+use crate::engine::failover::eras::Eras;
+use crate::engine::failover::phase::Phase;
+use crate::protocol::{Effect, Fault, FaultKind, Verdict};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The timeout of WAIT is the length of the lease divided by this.
+const WAIT_TIMEOUT_DIVISOR: u32 = 10;
+/// Shorter than an acquire waits for a reply, so that the error can name the missing replicas.
+const MAX_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The lease that determines the timeout for a request without a lease.
+const ASSUMED_LEASE: Duration = Duration::from_secs(1);
+
+/// Whether the caller will rely on a write that a failover could undo.
+pub(super) fn needs_acknowledgement(effect: Effect, verdict: Verdict) -> bool {
+    match effect {
+        Effect::Takes => verdict == Verdict::Granted,
+        Effect::Lengthens | Effect::Replaces | Effect::Records => match verdict {
+            Verdict::Granted | Verdict::Done | Verdict::Unexpected => true,
+            Verdict::Busy | Verdict::NotOurs | Verdict::Data => false,
+        },
+        Effect::Releases | Effect::Reads => false,
+    }
+}
+
+/// Sends WAIT, or shares a WAIT whose sequence number is at least `first_wait`.
+pub(super) fn wait(
+    attempt: &impl Attempt,
+    connection: &impl Connection,
+    eras: &Eras,
+    first_wait: u64,
+) -> Arc<ReplicaCheck> {
+    let lease = attempt.request().lease().map_or(ASSUMED_LEASE, |(_, expiry)| expiry);
+    let timeout = (lease / WAIT_TIMEOUT_DIVISOR).min(MAX_WAIT_TIMEOUT);
+    let (lane, sent) = (attempt.lane(), attempt.sent());
+    eras.acknowledgements.ask(lane, connection, first_wait, eras.replicas, timeout, sent)
+}
+
+/// Counts the replicas if the era record of `slot` is still unconfirmed.
+pub(super) fn confirm(
+    attempt: &impl Attempt,
+    connection: &impl Connection,
+    slot: u16,
+) -> Option<Phase> {
+    let eras = attempt.eras().filter(|eras| eras.replicas > 0)?;
+    let report = eras.on(attempt.lane(), connection.id(), slot)?.report?;
+    report.is_unconfirmed().then(|| {
+        Phase::Confirming(wait(attempt, connection, eras, eras.acknowledgements.next()), slot)
+    })
+}
+
+/// The request's fault after WAIT or INFO has failed with `fault`.
+pub(super) fn wait_failed(fault: Fault) -> Fault {
+    match fault.kind {
+        // The request itself was executed.
+        FaultKind::NotSent => Fault { kind: FaultKind::Unknown, ..fault },
+        _ => fault.at("acknowledged_by needs WAIT and INFO"),
+    }
+}

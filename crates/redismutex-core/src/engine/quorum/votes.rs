@@ -1,0 +1,132 @@
+//! Sends one request to every server of a quorum, and collects the votes.
+
+use crate::Instant;
+use crate::engine::quorum::same_server::find_duplicate;
+use crate::engine::transport::exchange::Exchange;
+use crate::engine::transport::node::Connected;
+use crate::engine::transport::route::Route;
+use crate::engine::{Env, Lane};
+use crate::machine::Response;
+use crate::protocol::{Effect, Fault, Request};
+use crate::quorum::Ballot;
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// If a majority has answered and its votes are split, the other servers get twice the time that
+/// this took, and at least this.
+const MIN_SPLIT_VOTE_TIMEOUT: Duration = Duration::from_millis(10);
+
+/// One request in flight to every server of a quorum.
+pub struct Votes<E: Env> {
+    pub(crate) pending: Vec<Exchange<E>>,
+    /// The servers that have voted. `None`: duplicate servers do not matter.
+    voted: Option<Vec<Connected<E>>>,
+    ballot: Ballot,
+    /// Failed requests that a server may still execute.
+    in_doubt: Vec<Exchange<E>>,
+    /// Whether any finished or detached request was written.
+    was_written: bool,
+    begun: Instant,
+    env: E,
+    /// Ends the wait for the remaining servers after a split vote.
+    split_timeout: Option<E::Sleep>,
+}
+
+impl<E: Env> Votes<E> {
+    pub(crate) fn new(
+        voters: &[Route<E>],
+        lane: Lane,
+        request: &Request,
+        now: Instant,
+        deadline: Instant,
+    ) -> Self {
+        let exchange = |(index, route)| {
+            Exchange::new(route, lane, request.clone(), now, deadline).of_voter(index)
+        };
+        Self {
+            pending: voters.iter().enumerate().map(exchange).collect(),
+            // A server that is reached under two names executes one release only.
+            voted: (request.effect() != Effect::Releases).then(Vec::new),
+            ballot: Ballot::new(request, voters.len(), now),
+            in_doubt: Vec::new(),
+            was_written: false,
+            begun: now,
+            env: voters[0].env().clone(),
+            split_timeout: None,
+        }
+    }
+
+    /// Whether the request may have reached any server.
+    pub(crate) fn was_written(&self) -> bool {
+        self.was_written || self.unanswered().any(|it| it.written_on().is_some())
+    }
+
+    /// A server that is reached in two ways has one vote.
+    fn counted_once(&mut self, vote: &Exchange<E>, response: Response) -> Response {
+        // If one name does not answer, the other one may still vote.
+        let Some(voted) = self.voted.as_mut().filter(|_| response.reply.is_ok()) else {
+            return response;
+        };
+        voted.extend(vote.answered_by());
+        match find_duplicate(voted) {
+            Some(fault) => {
+                voted.pop();
+                Response { reply: Err(fault), ..response }
+            }
+            None => response,
+        }
+    }
+
+    /// All that may have been written and were not answered.
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = &Exchange<E>> {
+        self.pending.iter().chain(&self.in_doubt)
+    }
+
+    /// `detach` takes over each request that is still in flight at the decision, with the time at
+    /// which the vote began.
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        detach: impl Fn(Exchange<E>, Instant),
+    ) -> Poll<Response> {
+        let (mut decided, mut index) = (None, 0);
+        // All are polled, even after the decision, so that every server gets the request.
+        while index < self.pending.len() {
+            match Pin::new(&mut self.pending[index]).poll(cx) {
+                Poll::Pending => index += 1,
+                Poll::Ready(response) => {
+                    let vote = self.pending.remove(index);
+                    self.was_written |= vote.written_on().is_some();
+                    let may_come_late = response.reply.as_ref().is_err_and(Fault::may_have_run);
+                    if decided.is_none() {
+                        let response = self.counted_once(&vote, response);
+                        decided = self.ballot.count(response);
+                    }
+                    if may_come_late {
+                        self.in_doubt.push(vote);
+                    }
+                }
+            }
+        }
+        if decided.is_none() && self.ballot.is_split() {
+            let now = self.env.now();
+            let until = now + (self.begun.until(now) * 2).max(MIN_SPLIT_VOTE_TIMEOUT);
+            let split_timeout =
+                self.split_timeout.get_or_insert_with(|| self.env.sleep_until(until));
+            decided = Pin::new(split_timeout).poll(cx).is_ready().then(|| self.ballot.close());
+        }
+        let Some(decided) = decided else { return Poll::Pending };
+        // The other requests go on, so that as many servers as possible have the lock.
+        for mut rest in std::mem::take(&mut self.pending) {
+            self.was_written |= rest.written_on().is_some();
+            rest.outvoted();
+            detach(rest, self.begun);
+        }
+        if decided.reply.is_ok() {
+            self.in_doubt.drain(..).for_each(|mut late| late.outvoted());
+        }
+        Poll::Ready(decided)
+    }
+}

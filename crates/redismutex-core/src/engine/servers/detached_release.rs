@@ -1,0 +1,62 @@
+//! Releases that no caller waits for, such as that of a dropped guard.
+
+use super::Servers;
+use super::dispatch::Detached;
+use crate::Instant;
+use crate::engine::transport::route::Route;
+use crate::engine::{Connection as _, Env, Event, EventKind, Lane};
+use crate::machine::{LossReason, PendingRelease, Response};
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+
+impl<E: Env> Servers<E> {
+    /// Sends a release and does not wait for the reply. With an open connection, the request is
+    /// written when this returns.
+    pub fn give_back(&self, mut pending: PendingRelease) {
+        let background = &self.inbox.background;
+        let now = self.env.now();
+        let is_connected =
+            |route: &Route<E>| route.node(&pending.keys).current(Lane::Callers).is_some();
+        if !self.voters.iter().any(is_connected) {
+            return background.give_back(pending, now);
+        }
+        let mut ask = self.ask(Lane::Callers, pending.request(), Instant::NEVER);
+        let polled = Pin::new(&mut ask).poll(&mut Context::from_waker(Waker::noop()));
+        // Before this process can take the lock again.
+        self.release_channel().announce_pending(&mut pending);
+        // Nobody may get round to it: the process may be about to end.
+        let open = |route: &Route<E>| route.node(&pending.keys).current(Lane::Callers);
+        self.voters.iter().filter_map(open).for_each(|connection| connection.write_now());
+        match polled {
+            Poll::Ready(answered) => {
+                self.tell_end(&mut pending, &answered);
+                if let Some(when) = pending.answered(now, &answered) {
+                    background.give_back(pending, when);
+                }
+            }
+            Poll::Pending => {
+                let is_awaited = self.is_quorum() && pending.guard.is_some();
+                let release = Some((background.owe(), pending));
+                self.handover.push(Detached { ask, release }, now);
+                if is_awaited {
+                    // A server may have to be told once more, and others know of it already.
+                    background.look_now();
+                }
+            }
+        }
+    }
+
+    /// Tells how the lock of a dropped guard ended, at the first answer to its release.
+    pub(crate) fn tell_end(&self, pending: &mut PendingRelease, answered: &Response) {
+        let Some(guard) = pending.guard.take() else { return };
+        let what = match &answered.reply {
+            Err(fault) => EventKind::NotReleased(fault.clone()),
+            Ok(_) if pending.was_taken_away(&guard, answered) => {
+                EventKind::Lost { reason: LossReason::TakenAway, fence: guard.fence }
+            }
+            Ok(_) => EventKind::Released,
+        };
+        self.env.report(Event { key: pending.keys.lock.clone(), label: guard.label, what });
+    }
+}

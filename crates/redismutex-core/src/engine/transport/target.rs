@@ -1,0 +1,117 @@
+//! Where and in which dialect a request is currently sent.
+
+use crate::Instant;
+use crate::engine::failover::attempt::Attempt;
+use crate::engine::failover::eras::Eras;
+use crate::engine::shared_reply::SharedReply;
+use crate::engine::transport::node::Node;
+use crate::engine::transport::route::{MAX_REDIRECTS, Route};
+use crate::engine::{Connection, Env, Lane};
+use crate::protocol::plain::Dialect;
+use crate::protocol::{Effect, Fault, Push, Request};
+use std::sync::Arc;
+
+/// A request with its current server and dialect. Redirects and refusals change both.
+pub(super) struct Target<E: Env> {
+    pub(super) request: Request,
+    pub(super) route: Route<E>,
+    pub(super) node: Arc<Node<E>>,
+    pub(super) lane: Lane,
+    pub(super) dialect: Dialect,
+    /// The refusal that led to a fallback dialect.
+    pub(super) refused: Option<Fault>,
+    pub(super) redirects: u32,
+    /// The last redirect was ASK, so ASKING precedes the request.
+    pub(super) asking: bool,
+    pub(super) sent: Instant,
+}
+
+impl<E: Env> Target<E> {
+    /// Whether the lock key is used alone because of a slot migration, not because of an ACL.
+    fn is_slot_moving(&self) -> bool {
+        let keys = &self.request.keys;
+        self.dialect == Dialect::LockOnly
+            && self.refused.is_none()
+            && self.route.node(keys).dialect(&keys.lock) == Dialect::Scripts
+    }
+
+    /// A release in a moving slot cannot reach the queue. Without a hint, waiters that queued
+    /// before the migration would sleep until the end of the lease.
+    pub(super) fn wake_waiters_of_moving_slot(&self) {
+        // Waiters subscribe at the owner of the slot, even if the lock key has already moved.
+        if self.is_slot_moving()
+            && let Some(connection) = self.route.node(&self.request.keys).current(self.lane)
+        {
+            drop(connection.send(&[Push::hint_all(&self.request.keys)]));
+        }
+    }
+
+    fn load_slot_map(&mut self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
+        self.redirects += 1;
+        self.route.ask_for_slots(connection)
+    }
+}
+
+impl<E: Env> Attempt for Target<E> {
+    type Connection = E::Connection;
+
+    fn request(&self) -> &Request {
+        &self.request
+    }
+
+    fn lane(&self) -> Lane {
+        self.lane
+    }
+
+    fn sent(&self) -> Instant {
+        self.sent
+    }
+
+    fn now(&self) -> Instant {
+        self.node.env().now()
+    }
+
+    fn address(&self) -> String {
+        self.node.env().address()
+    }
+
+    fn eras(&self) -> Option<&Eras> {
+        self.node.eras()
+    }
+
+    fn can_read_era(&self) -> bool {
+        self.dialect == Dialect::Scripts && !self.asking
+    }
+
+    fn takes_in_moving_slot(&self) -> bool {
+        self.request.effect() == Effect::Takes
+            && matches!(self.route, Route::Cluster(_))
+            && self.is_slot_moving()
+    }
+
+    fn ranked_slots(&self) -> impl Iterator<Item = u16> {
+        self.route.ranked_slots(&self.node)
+    }
+
+    fn complete_slot_map(&mut self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
+        if self.route.is_mapped() || self.redirects >= MAX_REDIRECTS {
+            return None;
+        }
+        self.load_slot_map(connection)
+    }
+
+    fn refresh_slot_map(&mut self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
+        if self.redirects > 0 || (self.route.is_mapped() && !self.route.should_reload(self.sent)) {
+            return None;
+        }
+        self.load_slot_map(connection)
+    }
+
+    fn leave_replica(&self) {
+        self.node.leave("its server is a replica now");
+    }
+
+    fn degraded(&self, cost: &str, refused: Fault) {
+        self.node.degraded(&self.request.keys.lock, cost, refused);
+    }
+}

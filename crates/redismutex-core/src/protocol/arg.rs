@@ -1,0 +1,84 @@
+//! The arguments of scripts and commands.
+
+use std::time::Duration;
+
+/// How long the last fence outlives its lease: longer than any likely step of a server clock.
+pub(super) const FENCE_RETENTION: Duration = Duration::from_secs(600);
+
+/// A Redis command as its name and arguments.
+pub type RawCommand = Vec<Vec<u8>>;
+
+/// ARGV of a script, on the stack.
+pub(crate) struct Args<'a> {
+    values: [Arg<'a>; 7],
+    count: usize,
+}
+
+impl<'a> Args<'a> {
+    pub(super) fn new(args: &[Arg<'a>]) -> Self {
+        let mut values = [Arg::Bytes(b""); 7];
+        values[..args.len()].copy_from_slice(args);
+        Self { values, count: args.len() }
+    }
+
+    pub(super) fn into_values(self) -> impl ExactSizeIterator<Item = Arg<'a>> {
+        self.values.into_iter().take(self.count)
+    }
+}
+
+/// One argument, written out only where it is sent: a request is made for every lock.
+#[derive(Clone, Copy, Debug)]
+pub enum Arg<'a> {
+    /// As it is.
+    Bytes(&'a [u8]),
+    /// As decimal digits.
+    Number(u64),
+    /// Whole milliseconds, rounded up: a lease is never shorter than was asked for.
+    Millis(Duration),
+    /// What follows the fence in a grant record: ` <length of token> <token><label>`.
+    Owner {
+        /// The owner token.
+        token: &'a str,
+        /// Who asks.
+        label: &'a str,
+    },
+}
+
+/// Rounded up, whatever is left: a server that was told of less than a lease lasts would be told
+/// again and again.
+pub(super) fn whole_millis(duration: Duration) -> u128 {
+    duration.as_nanos().div_ceil(1_000_000)
+}
+
+impl Arg<'_> {
+    /// Calls `put` with the pieces that the argument consists of.
+    pub fn pieces(&self, put: impl FnOnce(&[&[u8]])) {
+        let mut digits = itoa::Buffer::new();
+        match *self {
+            Self::Bytes(bytes) => put(&[bytes]),
+            Self::Number(number) => put(&[digits.format(number).as_bytes()]),
+            Self::Millis(duration) => {
+                put(&[digits.format(whole_millis(duration)).as_bytes()]);
+            }
+            Self::Owner { token, label } => {
+                let length = digits.format(token.len()).as_bytes();
+                put(&[b" ", length, b" ", token.as_bytes(), label.as_bytes()]);
+            }
+        }
+    }
+
+    /// The argument in one piece.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.pieces(|pieces| bytes = pieces.concat());
+        bytes
+    }
+}
+
+pub(crate) fn words(words: &[&[u8]]) -> RawCommand {
+    words.iter().map(|word| word.to_vec()).collect()
+}
+
+pub(crate) fn millis(duration: Duration) -> Vec<u8> {
+    whole_millis(duration).to_string().into_bytes()
+}

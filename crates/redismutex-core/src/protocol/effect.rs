@@ -1,0 +1,46 @@
+//! The description of a request and its reply that the engine works with, for any kind of lock.
+
+/// The effect of a request on a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// May grant the lock and start a lease.
+    Takes,
+    /// Lengthens a lease, and never shortens it.
+    Lengthens,
+    /// Replaces the length of a lease, possibly with a shorter one.
+    Replaces,
+    /// Releases the lock, or leaves the queue.
+    Releases,
+    /// Writes a record beside the lock, and leaves the lease unchanged.
+    Records,
+    /// Changes nothing.
+    Reads,
+}
+
+/// The outcome of a request, parsed from its reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The lock was granted.
+    Granted,
+    /// The lock was not granted.
+    Busy,
+    /// The owner token matched, and the change was made.
+    Done,
+    /// The owner token did not match.
+    NotOurs,
+    /// The request changed nothing; the caller parses the reply.
+    Data,
+    /// The script never returns such a reply, so the request may or may not have had its effect.
+    Unexpected,
+}
+
+/// The properties in which kinds of lock differ, as far as the engine is concerned.
+#[derive(Clone, Copy, Debug)]
+pub struct Kind {
+    /// Requests also work with the lock key alone, or without scripts: see
+    /// [`Dialect`](super::plain::Dialect).
+    pub has_plain_fallback: bool,
+    /// One restored holder proves that the lock has no other holder, which ends the failover pause
+    /// for that lock.
+    pub restore_ends_pause: bool,
+}
