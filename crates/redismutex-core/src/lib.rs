@@ -4,12 +4,12 @@
 //! for its simulation, and for drivers that run the same lock over a client of their own.
 //!
 //! - [`external`]: the lock over a client of your own. Begin here.
-//! - [`protocol`]: what is said to a server and what its replies mean.
-//! - [`machine`]: what to do next, as functions of times and replies.
+//! - [`protocol`]: requests to a server, and the meaning of its replies.
+//! - [`machine`]: state machines that decide the next step from times and replies.
 //! - [`engine`]: the loops around the machines, generic over [`engine::Env`].
 //!
-//! What `redismutex` re-exports is as stable as that crate. The rest may change with every release:
-//! depend on one exact version.
+//! Items that `redismutex` re-exports are as stable as that crate. The rest may change with every
+//! release: depend on one exact version.
 
 mod connection_id;
 mod deployment;

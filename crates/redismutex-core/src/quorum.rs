@@ -9,7 +9,6 @@ use crate::protocol::{
     AcquireReply, Busy, Effect, Fault, FaultKind, OwnerReply, Request, Value, settling,
 };
 
-/// A server's answer to one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Vote {
     Granted,
@@ -17,7 +16,7 @@ enum Vote {
     Fault,
 }
 
-/// The votes of one round, and what they say together.
+/// Counts the votes of one round, and combines them into one response.
 #[derive(Debug)]
 pub struct Ballot {
     kind: Kind,
@@ -29,14 +28,14 @@ pub struct Ballot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Acquire,
-    /// Takes over a lock that somebody else stands for.
+    /// Takes over a lock that its holder has given away.
     Adopt,
     Owner,
     Inspect,
 }
 
 impl Ballot {
-    /// A round about `request` among `voters` servers.
+    /// Starts a round for `request` among `voters` servers.
     pub fn new(request: &Request, voters: usize, begun: Instant) -> Self {
         let kind = match request.effect() {
             Effect::Takes if request.is_adoption() => Kind::Adopt,
@@ -49,27 +48,27 @@ impl Ballot {
         Self { kind, voters, begun, votes: Vec::with_capacity(voters) }
     }
 
-    /// Whether a majority has answered an acquire, but too few of them granted it. There is no
-    /// point in waiting for the others: they may be down, and the grants block other clients
-    /// meanwhile.
+    /// Whether a majority has answered an acquire, but too few servers granted it. Waiting for the
+    /// remaining servers is pointless: they may be down, and the partial grants block other
+    /// clients.
     pub(crate) fn is_split(&self) -> bool {
         let voted = self.votes.iter().filter(|(vote, _)| *vote != Vote::Fault).count();
         self.is_split_by(voted)
     }
 
-    /// Nobody else is after a lock that is handed over: a server that does not answer may have it.
+    /// An adoption has no rival and is never split: a silent server may have granted it.
     fn is_split_by(&self, voted: usize) -> bool {
         self.kind == Kind::Acquire && voted > self.voters / 2
     }
 
-    /// What a split vote says when nobody else is waited for.
+    /// The response of a split vote when the wait for the remaining servers ends.
     pub(crate) fn close(&self) -> Response {
         self.refused()
     }
 
-    /// Takes in one server's answer. `Some`: the round is decided, and this is what it says.
+    /// Counts one server's response. Returns the combined response once the round is decided.
     pub fn count(&mut self, mut answered: Response) -> Option<Response> {
-        // It may have forgotten whom it granted the lock: that is no vote.
+        // A server in its failover pause may have forgotten a grant, so it has no vote.
         if matches!(self.kind, Kind::Acquire | Kind::Adopt)
             && let Some(Ok(reply)) = answered.reply.as_ref().ok().map(AcquireReply::parse)
             && let AcquireReply::Busy(Busy { settles: Some(left), .. }) = reply
@@ -125,7 +124,7 @@ impl Ballot {
         let fences = granted.iter().filter_map(|it| it.reply.as_ref().ok()?.count());
         let reply = match self.kind {
             Kind::Owner => Value::Int(1),
-            // The greatest: it grows as long as the servers' clocks differ by less than the time
+            // The greatest fence grows as long as the servers' clocks differ by less than the time
             // between two grants.
             Kind::Acquire | Kind::Adopt | Kind::Inspect => {
                 fences.max().map_or(Value::Bytes(b"OK".to_vec()), |fence| Value::Int(fence as i64))
@@ -134,7 +133,7 @@ impl Ballot {
         self.answered(granted[quorum - 1].sent, Ok(reply))
     }
 
-    /// Nobody knows how long the others hold it: waiters poll.
+    /// The reply has no remaining lease, so waiters poll.
     fn refused(&self) -> Response {
         let reply = match self.kind {
             Kind::Owner => Value::Int(0),
@@ -153,7 +152,7 @@ impl Ballot {
         // The most important kind first: something may have been executed, then a retry may help.
         let kinds = [FaultKind::Unknown, FaultKind::Refusing, FaultKind::NotSent];
         let kind = kinds.into_iter().find(|kind| faults.iter().any(|fault| fault.kind == *kind));
-        // Asked again, those that have done it, or are about to, say that the lock is not ours.
+        // A retry would get "not ours" from the servers that execute this request.
         let may_be_done =
             self.votes.len() < voters || self.votes.iter().any(|(vote, _)| *vote == Vote::Granted);
         let is_in_doubt = matches!(self.kind, Kind::Owner | Kind::Adopt) && may_be_done;
@@ -171,14 +170,14 @@ impl Ballot {
                 );
                 Fault { code: "SETTLING".into(), ..Fault::new(kind, message) }
             }
-            // All of them refuse for good, and the first speaks for all.
+            // All faults are permanent: report the first.
             (None, Some(first)) => (*first).clone(),
             (kind, _) => Fault::new(kind.unwrap_or(FaultKind::Unknown), message),
         };
         self.answered(self.begun, Err(fault))
     }
 
-    /// The most frequent answer.
+    /// The reply to an inspect with the most frequent owner token.
     fn most_common(&self) -> Response {
         let shows = |it: &Response| {
             let token = it.reply.as_ref().ok().and_then(|reply| reply.list()?.get(1).cloned());
@@ -198,7 +197,7 @@ impl Ballot {
     }
 }
 
-/// Why there is no majority: only `count` servers `did` what was asked.
+/// The message for a missing majority: only `count` servers `did` what was requested.
 pub(crate) fn too_few<'a>(
     count: usize,
     voters: usize,
@@ -206,7 +205,7 @@ pub(crate) fn too_few<'a>(
     faults: impl Iterator<Item = &'a Fault>,
 ) -> String {
     let mut says: Vec<_> = faults.map(|fault| &*fault.message).collect();
-    // Sorted, so that the message does not depend on who failed first.
+    // Sorted, so that the message does not depend on the order of the failures.
     says.sort_unstable();
     let (needed, says) = (voters / 2 + 1, says.join("; "));
     format!("{count} of {voters} servers {did}, {needed} are needed: {says}")
@@ -234,7 +233,7 @@ mod tests {
         Response { sent: Instant(sent), read: Instant(sent), connection: None, reply }
     }
 
-    /// What the votes say together: the first decision, if there is one.
+    /// The first decision that the votes lead to, if any.
     fn verdict(voters: usize, votes: &[Vote]) -> Option<Vote> {
         let mut ballot = ballot(voters);
         let decided = votes.iter().find_map(|vote| ballot.count(answer(*vote, 1_000)))?;
@@ -257,7 +256,7 @@ mod tests {
         assert_eq!(verdict(3, &[Fault, Fault]), Some(Fault));
     }
 
-    /// Asked again, the first server says that the lock is not ours.
+    /// A retry would get "not ours" from the first server.
     #[test]
     fn release_that_one_server_has_done_may_have_run() {
         let mut ballot = ballot(3);
@@ -268,7 +267,7 @@ mod tests {
         assert!(decided.reply.unwrap_err().may_have_run());
     }
 
-    /// The first server is about to do it, too.
+    /// The silent server may be about to execute the release.
     #[test]
     fn release_that_a_server_has_not_answered_may_have_run() {
         let mut ballot = ballot(3);
@@ -278,7 +277,7 @@ mod tests {
         assert!(decided.reply.unwrap_err().may_have_run());
     }
 
-    /// A round to acquire the lock; from `giver`, where that has it.
+    /// A round for an acquire, or for an adoption from `giver`.
     fn acquire(giver: Option<&str>) -> Ballot {
         let keys = LockKeys::of(b"key").unwrap().into();
         let command = Command::Acquire {
@@ -293,7 +292,7 @@ mod tests {
         Ballot::new(&Request { keys, command }, 3, START)
     }
 
-    /// Given up too early, it would be released where it was taken over already.
+    /// An adoption that gave up early would release the lock on the servers that had granted it.
     #[test]
     fn lock_that_is_handed_over_waits_for_every_vote() {
         let busy = Response { reply: Ok(Value::Bytes(b"-1".to_vec())), ..answer(Vote::Refused, 1) };

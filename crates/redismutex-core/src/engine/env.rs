@@ -1,4 +1,4 @@
-//! What the engine needs from its environment.
+//! The clock, timers and connections that the engine needs from its environment.
 
 use super::Event;
 use super::lease::Lease;
@@ -11,7 +11,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Which of a node's two connections.
+/// One of the two connections to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     /// For callers and for messages.
@@ -20,17 +20,18 @@ pub enum Lane {
     Background,
 }
 
-/// What a connection is opened for.
+/// The options for opening a connection.
 pub struct ConnectOptions {
-    /// Which of the node's connections it will be.
+    /// The lane of the new connection.
     pub lane: Lane,
-    /// The channels to subscribe to before anybody uses it.
+    /// The channels to subscribe to before the connection is used.
     pub channels: Vec<Arc<str>>,
-    /// Where messages go, and the news that the connection has ended.
+    /// Receives pushed messages, and the notice that the connection has closed.
     pub inbox: Arc<Inbox>,
-    /// The last connection took messages: no simpler greeting is to be tried.
+    /// The previous connection supported push messages, so the handshake must not fall back to a
+    /// simpler one.
     pub takes_messages: bool,
-    /// The last attempt came to nothing, or to a connection that soon ended.
+    /// The previous attempt failed, or its connection closed soon.
     pub is_repeated: bool,
 }
 
@@ -38,28 +39,27 @@ pub struct ConnectOptions {
 pub trait Env: Clone + 'static {
     /// A connection to the server.
     type Connection: Connection;
-    /// An attempt to connect. Dropped, it leaves nothing behind.
+    /// An attempt to connect. Dropping the future cancels the attempt.
     type Dial: Future<Output = Result<Arc<Self::Connection>, Fault>> + Unpin;
-    /// Ends at its instant.
+    /// A timer.
     type Sleep: Future<Output = ()> + Unpin;
-    /// Sees to it that [`Lease::expire`] is called at the deadline, until it is dropped.
+    /// A timer that calls [`Lease::expire`] at the deadline, unless it is dropped first.
     type Watch;
 
-    /// The time, on a clock that never steps and goes on in suspend.
+    /// The time on a monotonic clock that keeps running during suspend.
     fn now(&self) -> Instant;
-    /// Sleeps.
+    /// A future that completes at `when`.
     fn sleep_until(&self, when: Instant) -> Self::Sleep;
-    /// Connects and logs in. Outside of a cluster, no connection to a replica is a success.
+    /// Connects and authenticates. Outside a cluster, a connection to a replica is an error.
     fn dial(&self, options: ConnectOptions) -> Self::Dial;
-    /// What an attempt to connect is waiting for, for messages: "the credentials". Empty: not
-    /// known.
+    /// The step that a connection attempt waits for, such as "the credentials"; empty if unknown.
     fn step(_dial: &Self::Dial) -> String {
         String::new()
     }
-    /// The future that is being polled waits for something that this connection brings; `None`: for
-    /// something else. For threads that read while they wait.
+    /// Announces the connection that the current future waits for, so that a blocked thread can
+    /// read it. `None`: the future waits for something else.
     fn waits_for(&self, _connection: Option<ConnectionId>) {}
-    /// The future that is being polled is about to use this connection. For runtimes that read it.
+    /// Announces that the current future will use this connection, so that its runtime can read it.
     fn uses(&self, _connection: &Arc<Self::Connection>) {}
     /// Watches the deadline of a lease.
     fn watch(&self, lease: &Arc<Lease>) -> Self::Watch;
@@ -73,27 +73,27 @@ pub trait Env: Clone + 'static {
     fn at(&self, address: &str) -> Self;
 }
 
-/// What a server said of itself when a connection was opened.
+/// The server's state according to the handshake.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ServerFacts {
     /// `uptime_in_seconds`, which may be up to a second too long or too short.
     pub uptime: Option<Duration>,
-    /// It answered LOADING.
+    /// The server answered LOADING.
     pub is_loading: bool,
-    /// It has `replica-read-only no`: after a demotion it would still accept writes.
+    /// The server has `replica-read-only no`, so it would accept writes after a demotion.
     pub writes_as_replica: bool,
 }
 
-/// How a script is named to a server.
+/// The command that calls a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallMode {
-    /// By its digest.
+    /// EVALSHA.
     ByDigest,
-    /// By its digest, or as part of a [`Batch`](crate::protocol::Batch): the connection chooses.
+    /// EVALSHA, or part of a [`Batch`](crate::protocol::Batch): the connection chooses.
     MayBatch,
-    /// With its source.
+    /// EVAL.
     InFull,
-    /// With its source, after ASKING: the server is about to get the slot.
+    /// ASKING and EVAL, for a server that is importing the slot.
     Asking,
 }
 
@@ -102,36 +102,38 @@ pub enum CallMode {
 pub trait Connection: 'static {
     /// The id of this connection.
     fn id(&self) -> ConnectionId;
-    /// The run of the server at the other end, where it says so.
+    /// The server's `run_id`, if INFO reports one.
     fn server(&self) -> Option<&str>;
-    /// Whether the server settled when the connection was opened, or was to be asked for that.
+    /// Whether the handshake found the server in its failover pause, or restarted with an old era
+    /// record.
     fn settles(&self) -> bool {
         false
     }
-    /// What the server said of itself when the connection was opened.
+    /// The server's state according to the handshake.
     fn facts(&self) -> ServerFacts {
         ServerFacts::default()
     }
-    /// Asks by a script.
+    /// Executes `request` with `script`.
     fn call(&self, script: Script, request: &Request, mode: CallMode) -> Reply;
-    /// Sends plain commands in one piece.
+    /// Sends plain commands as one pipeline.
     fn send(&self, commands: &[RawCommand]) -> Vec<Reply>;
-    /// Subscribes; the reply comes when messages do.
+    /// Subscribes to `channel`. The reply arrives once the subscription is active.
     fn subscribe(&self, channel: &str) -> Reply;
-    /// Whether messages on the channel come in.
+    /// Whether the subscription to `channel` is active.
     fn is_subscribed(&self, channel: &str) -> bool;
-    /// Whether messages can come in at all.
+    /// Whether the connection supports push messages.
     fn takes_messages(&self) -> bool;
-    /// Whether it has ended.
+    /// Whether the connection has closed.
     fn is_closed(&self) -> bool;
-    /// Closes it. Every request without a reply fails with
+    /// Closes the connection. Every request without a reply fails with
     /// [`FaultKind::Unknown`](crate::protocol::FaultKind::Unknown).
     fn close(&self, why: &str);
-    /// When a reply was last read. A message does not show that requests arrive.
+    /// When a reply was last read. Push messages do not count: they do not prove that requests
+    /// arrive.
     fn last_reply(&self) -> Instant;
     /// Reads without blocking, for a connection that is read only while a thread waits, or whose
     /// runtime may be busy.
     fn read_if_idle(&self);
-    /// Writes at once what was to leave together with more.
+    /// Flushes buffered requests.
     fn write_now(&self) {}
 }

@@ -1,4 +1,5 @@
-//! The loops around the machines: they do what the machines say and report back how it went.
+//! Drives the state machines of [`machine`](crate::machine): executes their steps and feeds back
+//! the results.
 //!
 //! Everything is generic over [`Env`], which provides the clock, the timer and the connections. The
 //! library runs the engine over sockets; the simulation runs the same engine in virtual time. The

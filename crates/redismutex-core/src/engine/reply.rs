@@ -1,4 +1,4 @@
-//! The place of one reply: filled by the reader of the connection, emptied by the caller.
+//! A one-shot channel for a reply, from the connection's reader to the caller.
 
 use crate::Instant;
 use crate::engine::sync::{lock, wake};
@@ -16,14 +16,14 @@ enum State {
     Taken,
 }
 
-/// Where a connection puts a reply.
+/// The sending half of a [`Reply`].
 pub struct ReplySlot(Arc<Mutex<State>>);
 
 /// A future of the reply. If it is dropped, the reply is discarded.
 pub struct Reply(Arc<Mutex<State>>);
 
 impl Reply {
-    /// A reply to come, and the place to put it.
+    /// A pending reply and the slot that completes it.
     pub fn new() -> (ReplySlot, Self) {
         let state = Arc::new(Mutex::new(State::Missing(None)));
         (ReplySlot(state.clone()), Self(state))
@@ -34,14 +34,14 @@ impl Reply {
         Self(Arc::new(Mutex::new(State::Filled((reply, now)))))
     }
 
-    /// Whether the reply is there.
+    /// Whether the reply has arrived.
     pub fn is_there(&self) -> bool {
         matches!(&*lock(&self.0), State::Filled(_))
     }
 }
 
 impl ReplySlot {
-    /// The reply was read at that instant, or it is known since then that there will be none.
+    /// Completes the reply. `read`: when it was read, or when the connection failed.
     pub fn fill(self, reply: Result<Value, Fault>, read: Instant) {
         let before = std::mem::replace(&mut *lock(&self.0), State::Filled((reply, read)));
         if let State::Missing(Some(waker)) = before {

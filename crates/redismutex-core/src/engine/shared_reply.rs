@@ -1,4 +1,4 @@
-//! One reply for all who want to know the same at the same time.
+//! A reply that concurrent requests share, so that the command is sent only once.
 
 use crate::Instant;
 use crate::engine::reply::Reply;
@@ -18,9 +18,8 @@ enum State {
     Read(Read),
 }
 
-/// A reply that several wait for.
 pub(crate) struct SharedReply {
-    /// When the question was written.
+    /// When the command was written.
     pub(crate) sent: Instant,
     state: Mutex<State>,
     wakers: Arc<Wakers>,
@@ -33,8 +32,7 @@ impl SharedReply {
         Arc::new(Self { sent, state, wakers, was_used: AtomicBool::new(false) })
     }
 
-    /// Whether the reply is there. It may be older than the last one that somebody has read who
-    /// asks only now.
+    /// Whether the reply has arrived. Such a reply may be stale for a new caller.
     pub(crate) fn is_there(&self) -> bool {
         match &*lock(&self.state) {
             State::Missing(reply) => reply.is_there(),
@@ -42,7 +40,7 @@ impl SharedReply {
         }
     }
 
-    /// Whether this is the first who uses the reply, for what has to be done only once.
+    /// Returns true for the first caller only, which then processes the reply for all.
     pub(crate) fn is_first_use(&self) -> bool {
         !self.was_used.swap(true, Ordering::Relaxed)
     }

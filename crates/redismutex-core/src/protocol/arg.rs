@@ -26,26 +26,26 @@ impl<'a> Args<'a> {
     }
 }
 
-/// One argument, written out only where it is sent: a request is made for every lock.
+/// One script argument. Formatted only when it is sent, which saves an allocation for each request.
 #[derive(Clone, Copy, Debug)]
 pub enum Arg<'a> {
-    /// As it is.
+    /// Raw bytes.
     Bytes(&'a [u8]),
-    /// As decimal digits.
+    /// A decimal number.
     Number(u64),
     /// Whole milliseconds, rounded up: a lease is never shorter than was asked for.
     Millis(Duration),
-    /// What follows the fence in a grant record: ` <length of token> <token><label>`.
+    /// The part of a grant record after the fence: ` <length of token> <token><label>`.
     Owner {
         /// The owner token.
         token: &'a str,
-        /// Who asks.
+        /// The holder's label.
         label: &'a str,
     },
 }
 
-/// Rounded up, whatever is left: a server that was told of less than a lease lasts would be told
-/// again and again.
+/// Rounds up. Otherwise the server would never learn the full length of a lease, and the client
+/// would announce it forever.
 pub(super) fn whole_millis(duration: Duration) -> u128 {
     duration.as_nanos().div_ceil(1_000_000)
 }

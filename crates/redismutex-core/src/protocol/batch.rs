@@ -12,13 +12,13 @@ const MAX_LOCKS: usize = 64;
 /// The batch script checks the era record once for all locks, so its `acquire.lua` has no gate.
 const INNER_GATE: Gate = Gate::Off;
 
-/// First tries with the same settings.
+/// First acquire attempts with the same settings.
 ///
 /// Only for a server that has all keys: a proxy may route the whole call by its first key.
 #[derive(Debug, Default)]
 pub struct Batch(Vec<(Script, Request)>);
 
-/// What all requests of a batch have in common.
+/// The settings that all requests of a batch share.
 #[derive(PartialEq, Eq)]
 struct Terms<'a> {
     has_gate: bool,
@@ -46,17 +46,18 @@ fn first_try(script: Script, request: &Request) -> Option<(Terms<'_>, &str)> {
 }
 
 impl Batch {
-    /// The script in full.
+    /// The Lua source, for EVAL.
     pub fn source() -> &'static str {
         ACQUIRE_BATCH.source(INNER_GATE)
     }
 
-    /// The digest by which a server knows the script.
+    /// The SHA-1 digest, for EVALSHA.
     pub fn digest() -> &'static str {
         ACQUIRE_BATCH.digest(INNER_GATE)
     }
 
-    /// Adds a request, if it fits with the others. Returns whether it did.
+    /// Adds a request if it has the batch's settings and there is room. Returns whether it was
+    /// added.
     pub fn add(&mut self, script: Script, request: &Request) -> bool {
         let Some((terms, _)) = first_try(script, request) else { return false };
         let fits = self.first_tries().next().is_none_or(|(common, _)| common == terms);
@@ -102,8 +103,8 @@ impl Batch {
         common.into_iter().chain(entries).collect()
     }
 
-    /// The reply to each request, in order and without end. [`Value::Nil`]: the request has to be
-    /// sent by itself, because of a server's error that may concern another lock.
+    /// An endless iterator over the replies to the requests, in order. [`Value::Nil`]: send the
+    /// request by itself, because the server's error may concern another lock.
     pub fn replies(reply: &Result<Value, Fault>) -> impl Iterator<Item = Result<Value, Fault>> {
         let parts = reply.as_ref().ok().and_then(Value::list).unwrap_or_default();
         let common = parts.first().and_then(Value::int).map_or(Value::Nil, Value::Int);

@@ -1,5 +1,5 @@
-//! Faults: a server gave no vote. Classified by the code that begins an error. Only the choice of
-//! a fallback reads the text: `ERR` stands for both missing commands and failures that pass.
+//! Failures of a request, classified by the error's code. Only the choice of a fallback reads the
+//! text, because `ERR` covers both unknown commands and transient failures.
 
 use crate::text::printable;
 use std::fmt;
@@ -29,20 +29,20 @@ const REFUSALS: [&str; 17] = [
     "invalid",
     "syntax",
 ];
-/// Words of failures that pass, whatever else the error says.
+/// Words that mark a failure as transient, whatever else the error says.
 const PASSING: [&str; 7] =
     ["timeout", "timed out", "killed", "try again", "too many", "exceeded", "max number"];
 
-/// What a fault tells about the request that met it.
+/// The class of a fault: whether the request was executed, and whether a retry can help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
     /// The request was never written.
     NotSent,
     /// The request was written and no reply came: it may have been executed, or may be later.
     Unknown,
-    /// The server would not execute it now, and may later.
+    /// The server refuses the request for now.
     Refusing,
-    /// The server will not execute it for this user: a matter of configuration.
+    /// The server's ACL or login denies the request.
     Denied,
     /// The configuration cannot work: the message says what to change.
     Misconfigured,
@@ -50,23 +50,23 @@ pub enum FaultKind {
     WrongType,
     /// The server does not have the script.
     NoScript,
-    /// The server did not understand the request, or we did not understand the reply.
+    /// The server did not understand the request, or the reply is malformed.
     Nonsense,
 }
 
-/// A server gave no vote, and why.
+/// The failure of a request to one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// What it tells about the request.
+    /// The class of the fault.
     pub kind: FaultKind,
-    /// The first word of the server's error, such as `READONLY`; empty where no server spoke.
+    /// The first word of the server's error, such as `READONLY`; empty for a local fault.
     pub code: Box<str>,
-    /// What the server or the system said, with the remedy where there is one.
+    /// The error text, with a remedy if one is known.
     pub message: String,
 }
 
 impl Fault {
-    /// A fault that no server told.
+    /// A local fault, without an error code.
     pub fn new(kind: FaultKind, message: impl Into<String>) -> Self {
         Self { kind, code: "".into(), message: printable(&message.into(), MAX_MESSAGE_BYTES) }
     }
@@ -76,7 +76,7 @@ impl Fault {
         Self::new(FaultKind::NotSent, why)
     }
 
-    /// The request was written, and nobody knows what became of it.
+    /// The request was written, and its outcome is unknown.
     pub fn unknown(why: impl Into<String>) -> Self {
         Self::new(FaultKind::Unknown, why)
     }
@@ -107,28 +107,28 @@ impl Fault {
         Self { kind, code: code.as_str().into(), message: format!("{code} {detail}{remedy}") }
     }
 
-    /// The same fault with words in front that say where it was met.
+    /// Prefixes the message with the place where the fault occurred.
     pub fn at(self, place: impl fmt::Display) -> Self {
         let place = printable(&place.to_string(), MAX_SERVER_ERROR_BYTES);
         Self { message: format!("{place}: {}", self.message), ..self }
     }
 
-    /// Whether the same request may meet a better answer later.
+    /// Whether the fault is transient, so that a retry may succeed.
     pub fn may_pass(&self) -> bool {
         matches!(self.kind, FaultKind::NotSent | FaultKind::Unknown | FaultKind::Refusing)
     }
 
-    /// Whether a release that met this is worth another attempt in the background.
+    /// Whether a release that failed with this fault is worth retrying in the background.
     pub fn is_worth_another_try(&self) -> bool {
         self.may_pass() || matches!(self.kind, FaultKind::NoScript | FaultKind::Denied)
     }
 
-    /// Whether the server is not, or no longer, the one that grants locks.
+    /// Whether the server is a replica.
     pub fn is_of_a_replica(&self) -> bool {
         matches!(&*self.code, "READONLY" | "MASTERDOWN")
     }
 
-    /// Whether the slot of the request is at another server, or on its way there.
+    /// Whether the request's slot has moved, or is being migrated.
     pub(crate) fn is_redirect(&self) -> bool {
         matches!(&*self.code, "MOVED" | "ASK" | "TRYAGAIN")
     }
@@ -138,7 +138,7 @@ impl Fault {
         self.kind == FaultKind::Unknown
     }
 
-    /// Whether the server refuses whatever this user asks for.
+    /// Whether authentication failed, so that the server refuses every command.
     pub fn is_of_the_login(&self) -> bool {
         matches!(&*self.code, "NOAUTH" | "WRONGPASS" | "DENIED")
     }
@@ -180,9 +180,9 @@ impl fmt::Display for Fault {
 
 impl std::error::Error for Fault {}
 
-/// Code and detail of an error that a command met inside a script. Before version 7, Redis wraps it
-/// in the place, as in `@user_script: 24: -OOM command not allowed`, with or without `ERR Error
-/// running script` before it.
+/// The code and detail of a command's error inside a script. Before version 7, Redis prefixes the
+/// location, as in `@user_script: 24: -OOM command not allowed`, with or without `ERR Error running
+/// script`.
 fn met_in_script(error: &str) -> Option<(&str, &str)> {
     if !error.starts_with("@user_script:") && !error.starts_with("ERR Error running script") {
         return None;
@@ -193,7 +193,7 @@ fn met_in_script(error: &str) -> Option<(&str, &str)> {
     error.split_once(' ')
 }
 
-/// What the user can do about it, where the server does not say.
+/// A remedy for the user, if the server's error names none.
 fn remedy(code: &str, detail: &str) -> Option<&'static str> {
     Some(match code {
         "NOPERM" if detail.contains("permissions to access") && detail.contains(" key") => {

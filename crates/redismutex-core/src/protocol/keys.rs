@@ -29,12 +29,12 @@ pub const ERA: &[u8] = b"redismutex:{0}:era";
 pub struct Key(Arc<[u8]>);
 
 impl Key {
-    /// The key of these bytes.
+    /// Copies `bytes` into a key.
     pub fn new(bytes: &[u8]) -> Self {
         Self(bytes.into())
     }
 
-    /// The key as it stands in Redis.
+    /// The key as it is stored in Redis.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -77,20 +77,20 @@ impl PartialEq<&str> for Key {
 pub struct LockKeys {
     /// The user's key, verbatim: where the lock record lives.
     pub lock: Key,
-    /// The names of the companions, one after the other.
+    /// The names of the companion keys, concatenated.
     companions: Box<[u8]>,
     /// Where `seen`, `grant`, `last` and `shown` begin in `companions`.
     seen_at: usize,
     grant_at: usize,
     last_at: usize,
     shown_at: usize,
-    /// Both are made where they are asked for: in a cluster.
+    /// `slot` and `era` are computed on first use, because only a cluster needs them.
     slot: OnceLock<u16>,
     era: OnceLock<Box<[u8]>>,
 }
 
 impl LockKeys {
-    /// The names for `key`, or a sentence that says why it cannot name a lock.
+    /// The names for `key`, or an error message if it cannot name a lock.
     pub fn of(key: &[u8]) -> Result<Self, String> {
         if key.is_empty() {
             return Err("the key is empty: name the thing to be locked".into());
@@ -128,7 +128,7 @@ impl LockKeys {
         &self.companions[..self.seen_at]
     }
 
-    /// The sorted set of waiters that poll, by the time until which each counts as alive.
+    /// The sorted set of polling waiters, scored by the time until which each counts as alive.
     pub fn seen(&self) -> &[u8] {
         &self.companions[self.seen_at..self.grant_at]
     }
@@ -143,17 +143,17 @@ impl LockKeys {
         &self.companions[self.last_at..self.shown_at]
     }
 
-    /// The history of the server in which a holder has shown itself.
+    /// The record of the failover pause in which a holder has restored this lock.
     pub fn shown(&self) -> &[u8] {
         &self.companions[self.shown_at..]
     }
 
-    /// The era record of its slot, in a cluster.
+    /// The era record of the lock's cluster slot.
     pub fn era(&self) -> &[u8] {
         self.era.get_or_init(|| era_of(self.slot()).into())
     }
 
-    /// The slot of a cluster that all of them share.
+    /// The cluster slot of the lock and its companion keys.
     pub fn slot(&self) -> u16 {
         *self.slot.get_or_init(|| slot_of(self.lock.as_bytes()))
     }
@@ -163,7 +163,7 @@ impl LockKeys {
         format!("redismutex:{{{}}}:{process}", number_in_slot(self.slot()))
     }
 
-    /// The lock's key, of the name of its grant record.
+    /// Recovers a lock's key from the name of its grant record.
     pub fn key_of_grant_record(name: &[u8]) -> Option<Key> {
         let inner = name.strip_prefix(b"redismutex:{")?.strip_suffix(b":grant")?;
         let end = inner.iter().position(|byte| *byte == b'}')?;
@@ -176,21 +176,22 @@ impl LockKeys {
     }
 }
 
-/// The era record of a slot: since when its server is in which history.
+/// The key of a cluster slot's era record.
 pub fn era_of(slot: u16) -> Vec<u8> {
-    // Outside of a cluster only this slot is used: it must not cost the table of all slots.
+    // Outside a cluster only this slot is used, and must not build the table of all slots.
     let number = if slot == hashed_slot(b"0") { 0 } else { number_in_slot(slot) };
     ["redismutex:{", itoa::Buffer::new().format(number), "}:era"].concat().into()
 }
 
-/// What a companion's name begins with. [`LockKeys::key_of_grant_record`] is the way back.
+/// The prefix of a lock's companion keys. [`LockKeys::key_of_grant_record`] is the inverse.
 fn stem(key: &[u8]) -> Vec<u8> {
     match hash_tag(key) {
         // The key chooses its slot by a tag: the same tag first, then the key in full.
         Some(tag) => [b"redismutex:{", tag, b"}:", key, b":"].concat(),
-        // The whole key is hashed, and can stand as a tag.
+        // The whole key is hashed, and can serve as a hash tag.
         None if !key.contains(&b'}') => [b"redismutex:{", key, b"}:"].concat(),
-        // The whole key is hashed, but would end a tag early: the smallest number in the same slot.
+        // The whole key is hashed, but its `}` would end a tag early: use a number in the same
+        // slot.
         None => {
             let number = number_in_slot(hashed_slot(key)).to_string();
             [b"redismutex:{", number.as_bytes(), b"}:", key, b":"].concat()
@@ -198,8 +199,7 @@ fn stem(key: &[u8]) -> Vec<u8> {
     }
 }
 
-/// What Redis Cluster hashes instead of the whole key: what stands between the first `{` and the
-/// next `}`, unless that is nothing.
+/// The hash tag of a key: the text between the first `{` and the next `}`, unless that is empty.
 /// <https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/>
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let open = key.iter().position(|byte| *byte == b'{')?;
@@ -218,8 +218,8 @@ fn hashed_slot(hashed: &[u8]) -> u16 {
     crc16(hashed) % SLOTS
 }
 
-/// The smallest number whose text lies in a slot. All are found at the first need, in a few
-/// milliseconds.
+/// The smallest number whose decimal text hashes to `slot`. The first call builds a table for all
+/// slots, in a few milliseconds.
 fn number_in_slot(slot: u16) -> u32 {
     static NUMBERS: OnceLock<Box<[u32]>> = OnceLock::new();
     let numbers = NUMBERS.get_or_init(|| {

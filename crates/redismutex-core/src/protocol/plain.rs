@@ -1,16 +1,15 @@
-//! How a request is carried to a server: by scripts, or by plain commands where scripts are denied.
+//! Fallbacks for servers and users that may not run the full scripts.
 //!
-//! Without scripts there is no queue and no fence: waiters poll, and the fence is `None`. Found out
-//! by asking for the commands, never by version: Valkey has DELIFEQ, Redis has DELEX, and both
-//! grow.
+//! Without scripts there is no queue and no fence: waiters poll, and the fence is `None`. Support
+//! is detected by trying the commands, never by version: Valkey has DELIFEQ, Redis has DELEX, and
+//! either may add the other.
 
 pub use super::arg::RawCommand;
 pub(crate) use super::arg::{millis, words};
 use super::{Command, Fault, FaultKind, Request, Script, Value};
 use std::time::Duration;
 
-/// The way in which requests are carried to a server. Each is for users and servers that refuse the
-/// one before.
+/// The commands that execute a request. Each dialect is the fallback for the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
     /// Scripts that touch the lock and its companions.
@@ -38,7 +37,7 @@ impl Dialect {
         }
     }
 
-    /// What users lose in this dialect, which the server's `refusal` has led to.
+    /// The features that this dialect lacks, for a warning. `refusal` caused the fallback.
     pub(crate) fn cost(self, refusal: &Fault) -> &'static str {
         match self {
             Self::Scripts => "",
@@ -50,18 +49,18 @@ impl Dialect {
         }
     }
 
-    /// Whether waiters stand in a queue.
+    /// Whether waiters are queued on the server.
     pub fn has_queue(self) -> bool {
         self == Self::Scripts
     }
 
-    /// Whether an acquire and a renewal give a lease their own length, also where more is left.
-    /// Scripts only lengthen it.
+    /// Whether an acquire or a renewal overwrites the length of a lease, even with a shorter one.
+    /// Scripts only lengthen a lease.
     pub fn replaces_leases(self) -> bool {
         matches!(self, Self::DelIfEq | Self::DelEx)
     }
 
-    /// The script for a request; `None` where it is done by [`commands`](Self::commands).
+    /// The script for a request; `None` if [`commands`](Self::commands) execute it.
     pub fn script(self, request: &Request) -> Option<Script> {
         match self {
             _ if request.needs_its_script() => Some(request.script()),
@@ -71,26 +70,25 @@ impl Dialect {
         }
     }
 
-    /// Proves that this user may release before anything is taken: deletes by a token that is
-    /// nobody's.
+    /// A delete with an unused token, which tests the permission to release before a lock is taken.
     pub fn probe(self, request: &Request) -> RawCommand {
         self.delete(request, NOBODY)
     }
 
-    /// The request as plain commands, sent in one piece. [`reply`](Self::reply) makes one reply of
-    /// theirs.
+    /// The request as one pipeline of plain commands. [`reply`](Self::reply) combines their
+    /// replies.
     pub fn commands(self, request: &Request) -> Vec<RawCommand> {
         let lock = request.keys.lock.as_bytes();
         match &request.command {
             Command::Acquire { token, expiry, giver: Some(giver), .. } => vec![
                 compare_and_set(lock, giver, token, *expiry),
-                // Where the reply to an earlier request was lost.
+                // In case the reply to an earlier attempt was lost.
                 compare_and_set(lock, token, token, *expiry),
                 words(&[b"PTTL", lock]),
             ],
             Command::Acquire { token, expiry, .. } => vec![
                 words(&[b"SET", lock, token.as_bytes(), b"NX", b"GET", b"PX", &millis(*expiry)]),
-                // Where the record was ours already, this makes it last; else it does nothing.
+                // Renews the lock if it was already ours, and otherwise does nothing.
                 compare_and_set(lock, token, token, *expiry),
                 words(&[b"PTTL", lock]),
             ],
@@ -103,7 +101,7 @@ impl Dialect {
         }
     }
 
-    /// One reply of the replies to [`commands`](Self::commands), in the shape that the scripts
+    /// Combines the replies to [`commands`](Self::commands) into the reply that a script would
     /// give.
     ///
     /// # Errors
@@ -159,7 +157,7 @@ impl Dialect {
     }
 }
 
-/// Replaces the owner token `before` by `token`, if it stands there.
+/// Sets the lock to `token` if its value is `before`.
 fn compare_and_set(lock: &[u8], before: &str, token: &str, expiry: Duration) -> RawCommand {
     let [before, token] = [before, token].map(str::as_bytes);
     words(&[b"SET", lock, token, b"IFEQ", before, b"PX", &millis(expiry)])
@@ -187,7 +185,7 @@ mod tests {
         Request { keys: LockKeys::of(b"key").unwrap().into(), command }
     }
 
-    /// Else the server never hears of the whole lease, and is asked for ever.
+    /// Otherwise the server never learns the full lease, and is asked forever.
     #[test]
     fn one_nanosecond_too_many_is_rounded_up() {
         assert_eq!(millis(Duration::from_millis(1387)), b"1387");

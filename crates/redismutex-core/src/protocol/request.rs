@@ -18,11 +18,11 @@ use std::time::Duration;
 pub struct Request {
     /// The lock's key and its companions.
     pub keys: Arc<LockKeys>,
-    /// What is asked.
+    /// The operation.
     pub command: Command,
 }
 
-/// What is asked about a lock.
+/// An operation on a lock.
 #[derive(Clone, Debug)]
 pub enum Command {
     /// Take the lock, or wait for it.
@@ -31,59 +31,59 @@ pub enum Command {
         token: Arc<str>,
         /// How long the lease is to last.
         expiry: Duration,
-        /// Who asks, for people.
+        /// A description of the client, for people.
         label: Arc<str>,
         /// The entry in the queue; `None`: do not queue.
         entry: Option<Arc<[u8]>>,
-        /// How long a waiter that polls counts as alive; zero for one that is reached by messages.
+        /// How long a polling waiter counts as alive; zero for a subscribed waiter.
         window: Duration,
         /// The server's time at which this waiter first queued; 0: it has not queued before.
         ticket: u64,
-        /// The owner token under which the lock stands, where it is to be taken over.
+        /// The current owner token of a lock that is to be adopted.
         giver: Option<Arc<str>>,
     },
     /// Let the lease last for `expiry` at least.
     Renew {
         /// The holder's owner token.
         token: Arc<str>,
-        /// From now on.
+        /// The length of the lease, counted from now.
         expiry: Duration,
     },
-    /// Let the lease last for `expiry`, also where that is less than before.
+    /// Set the lease to `expiry`, even if that shortens it.
     Extend {
         /// The holder's owner token.
         token: Arc<str>,
-        /// From now on.
+        /// The length of the lease, counted from now.
         expiry: Duration,
     },
-    /// Give the lock back, or give up waiting for it.
+    /// Release the lock, or leave the queue.
     Release {
         /// The owner token of this acquisition.
         token: Arc<str>,
-        /// Its entry in the queue, where it may have one.
+        /// The acquisition's queue entry, if it may have one.
         entry: Option<Arc<[u8]>>,
     },
-    /// Look at the lock.
+    /// Read the holder and the waiters.
     Inspect {
         /// How many waiters to list.
         most: usize,
     },
-    /// Begin the run that is due, if the lock is ours and the run had no turn.
+    /// Begin the run that is due, if the lock is ours and the run has not begun yet.
     OnceBegin {
-        /// The holder's owner token; empty: only look.
+        /// The holder's owner token; empty: only read the state.
         token: Arc<str>,
-        /// Who asks, for people.
+        /// A description of the client, for people.
         label: Arc<str>,
-        /// The run.
+        /// The period of the run.
         due: Due,
-        /// How often it may begin.
+        /// The maximum number of attempts.
         tries: u32,
     },
-    /// Note how a run ended.
+    /// Record the result of a run.
     OnceEnd {
-        /// The owner token under which it began.
+        /// The owner token under which the run began.
         token: Arc<str>,
-        /// 0: it did what it should. `None`: it did not begin, and others may have the turn.
+        /// 0: success. `None`: the run did not start, and another host may take the turn.
         exit_code: Option<u8>,
     },
 }

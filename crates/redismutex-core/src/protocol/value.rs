@@ -1,4 +1,4 @@
-//! One value of a server's reply, as the rules see it.
+//! The values of a server's reply, and helpers for parsing them.
 
 use super::fault::{Fault, FaultKind};
 
@@ -16,7 +16,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// The value as an integer, also where it was sent as text.
+    /// The value as an integer, even if it was sent as text.
     pub fn int(&self) -> Option<i64> {
         match self {
             Self::Int(number) => Some(*number),
@@ -55,7 +55,7 @@ pub(super) fn number(word: &[u8]) -> Option<u64> {
     text(word)?.parse().ok()
 }
 
-/// Names the kind of the reply only: there may be an owner token in it.
+/// The fault for an unexpected reply. Names only its type, because it may contain an owner token.
 pub(super) fn nonsense(asked: &str, value: &Value) -> Fault {
     let shown = match value {
         Value::Nil => "nothing".to_owned(),

@@ -1,4 +1,4 @@
-//! A waiter's entry in the queue, the message that brings it the lock, the record of a grant.
+//! The formats of a queue entry, a pushed message and a grant record.
 
 use super::arg::{FENCE_RETENTION, RawCommand, words};
 use super::value::{number, text};
@@ -6,25 +6,25 @@ use super::{LockKeys, Value};
 use crate::Fence;
 use std::time::Duration;
 
-/// A waiter's entry in the queue. It is the same at every attempt, so the server keeps the waiter's
-/// place.
+/// A waiter's entry in the queue. The entry is identical at every attempt, so the server keeps the
+/// waiter's position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiter {
-    /// How long the lock is wanted for.
+    /// The requested length of the lease.
     pub expiry: Duration,
     /// Where the grant is to be published; `None` for a waiter that polls.
     pub channel: Option<String>,
-    /// Tells the waiters of one process apart.
+    /// Distinguishes the waiters of one process.
     pub id: u64,
-    /// Its owner token.
+    /// The waiter's owner token.
     pub token: String,
-    /// What it says of itself.
+    /// The waiter's label.
     pub label: String,
 }
 
-/// `<expiry ms> <ms that its fence is kept> <length of token> <channel> <id> <token><label>`. A
-/// waiter that polls has `-<window ms>` in the place of the channel: it counts as alive for that
-/// long after each poll.
+/// Formats a queue entry: `<expiry ms> <fence retention ms> <length of token> <channel> <id>
+/// <token><label>`. A polling waiter has `-<window ms>` instead of a channel, and counts as alive
+/// for that long after each poll.
 pub fn waiter_entry(
     expiry: Duration,
     reached: Result<&str, Duration>,
@@ -44,7 +44,7 @@ pub fn waiter_entry(
 }
 
 impl Waiter {
-    /// Reads an entry; `None` where it is not one.
+    /// Parses a queue entry; `None` if it is malformed.
     pub fn parse(entry: &[u8]) -> Option<Self> {
         let mut words = entry.splitn(6, |byte| *byte == b' ');
         let expiry = Duration::from_millis(number(words.next()?)?);
@@ -63,11 +63,10 @@ impl Waiter {
     }
 }
 
-/// A message on a process's channel: the lock was granted to one of its waiters, unless it is only
-/// a hint.
+/// A message on a process's channel: a grant or a hint for one of its waiters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Push {
-    /// The waiter that it is for.
+    /// The id of the addressed waiter.
     pub id: u64,
     /// The server's time of the grant, in microseconds.
     pub granted_us: u64,
@@ -96,20 +95,20 @@ impl Push {
         [format!("0 0 0 {} 0 ", left.as_millis()).as_bytes(), keys.lock.as_bytes()].concat()
     }
 
-    /// Sends a hint for everybody who waits for a lock of a cluster.
+    /// The command that sends a hint to all waiters of a lock in a cluster.
     pub fn hint_all(keys: &LockKeys) -> RawCommand {
         let message = Self::hint_for_all(keys, Duration::ZERO);
         let channels = keys.sharded_channel("*");
         words(&[b"EVAL", HINT_ALL.as_bytes(), b"0", channels.as_bytes(), &message])
     }
 
-    /// No grant, but news: this waiter is among the first now, and the holder's lease lasts for
-    /// another `expiry`.
+    /// Whether this is a hint instead of a grant: the waiter is near the head of the queue, and the
+    /// holder's lease lasts for another `expiry`.
     pub fn is_hint(&self) -> bool {
         self.fence.0 == 0
     }
 
-    /// A hint for everybody who waits for the lock: no waiter has this id.
+    /// Whether this is a hint for all waiters of the lock. No waiter has the id 0.
     pub fn is_for_all(&self) -> bool {
         self.id == 0 && self.is_hint()
     }
@@ -134,11 +133,11 @@ impl Push {
 /// The record of the last grant of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GrantRecord {
-    /// Its fencing token: the server's time in microseconds, or a little more.
+    /// The fencing token: the server's time in microseconds, or a little more.
     pub fence: Fence,
     /// The owner token of the holder.
     pub token: Vec<u8>,
-    /// What the holder said of itself.
+    /// The holder's label.
     pub label: String,
 }
 

@@ -1,5 +1,4 @@
-//! Whether replicas have a lease. One question serves all requests that were written to the
-//! connection before it.
+//! Sends WAIT. One WAIT serves all requests that were written to the connection before it.
 
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
@@ -12,15 +11,15 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// The questions that were put to one server.
+/// The WAIT commands that were sent to one server.
 #[derive(Default)]
 pub(crate) struct Acknowledgements {
     asked: AtomicU64,
-    /// The last one of each lane.
+    /// The last check of each lane.
     last: Mutex<[Option<Arc<ReplicaCheck>>; 2]>,
 }
 
-/// One question, and all who wait for its answer.
+/// One WAIT with its INFO, shared by the requests that it covers.
 pub(crate) struct ReplicaCheck {
     number: u64,
     connection: ConnectionId,
@@ -33,7 +32,8 @@ impl Acknowledgements {
         self.asked.load(Ordering::SeqCst)
     }
 
-    /// Asks about everything that was written to `connection` before the question `next`.
+    /// Returns a check on `connection` with a number of at least `next`, and sends one if
+    /// necessary.
     pub(crate) fn ask(
         &self,
         lane: Lane,
@@ -49,7 +49,7 @@ impl Acknowledgements {
         if let Some(check) = last.as_ref().filter(covers) {
             return check.clone();
         }
-        // Counted first: what is written from now on may come after the question.
+        // Count first: a request that is written from now on may follow this WAIT.
         let number = self.asked.fetch_add(1, Ordering::SeqCst);
         let replies = connection.send(&Acknowledged::ask(replicas, timeout)).into_iter();
         let replies = replies.map(|reply| SharedReply::new(reply, now)).collect();

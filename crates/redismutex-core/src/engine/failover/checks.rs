@@ -302,7 +302,7 @@ impl FailoverChecks {
                     self.needs_history = true;
                     return Step::Write;
                 }
-                Fault::unknown("the server has another history each time that it is asked")
+                Fault::unknown("the replication id of the server keeps changing")
             }
             Ok(it) if it.replicas < needed.into() => unacknowledged(it.replicas, needed),
             Ok(_) => return Step::Finish(response),

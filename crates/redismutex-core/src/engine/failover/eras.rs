@@ -1,5 +1,4 @@
-//! The history of a server: whether it may have forgotten grants, and when holders restore their
-//! locks.
+//! The client's knowledge of a server's history and failover pause, for each connection.
 
 use crate::deployment::{self, DEFAULT_LONGEST_LEASE};
 use crate::engine::failover::acknowledgements::Acknowledgements;
@@ -26,14 +25,14 @@ const HISTORY_FRESH_FOR: Duration = Duration::from_millis(100);
 /// Servers report their uptime as the difference of two whole seconds.
 const UPTIME_ERROR: Duration = Duration::from_secs(1);
 
-/// Stands for the run before a restart that a client saw only as an outage.
+/// The `run_id` assumed before a restart that the client saw only as an outage.
 const UNKNOWN_RUN: &str = "unknown";
 
 /// The last history seen on any connection, by the slot of the era record. Shared by the servers of
 /// a cluster.
 pub(crate) type Histories = Arc<Mutex<HashMap<u16, Arc<str>>>>;
 
-/// The histories of one server, as its connections know them.
+/// The era records of one server, as last read on each of its connections.
 pub(crate) struct Eras {
     longest: Duration,
     /// How many replicas must have a lease before it counts.
@@ -41,7 +40,7 @@ pub(crate) struct Eras {
     pub(crate) acknowledgements: Acknowledgements,
     kind: Kind,
     histories: Histories,
-    /// After a restart: the server has not said yet that it has settled.
+    /// Set after a restart, until the server reports that its pause is over.
     may_settle: AtomicBool,
     /// A refused write would not reveal a demotion, so the scripts have to check the role.
     writes_as_replica: AtomicBool,
@@ -53,24 +52,23 @@ pub(crate) struct Eras {
 /// How a server may come to have forgotten grants.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// A replica takes over, while connections may stand: the scripts look at each grant.
+    /// A replica takes over, and connections may stay open: the gate checks every grant.
     Replaced,
-    /// The same in a cluster, where slots move too: each has an era record of its own.
+    /// As `Replaced`, in a cluster. Slots move too, so each slot has its own era record.
     Slots,
-    /// Only by a restart, which ends all connections: nothing has to be looked at until that is
-    /// seen.
+    /// Only by a restart, which closes all connections: no gate is needed until one is detected.
     Restarted,
-    /// The same, but it votes with others: the scripts look, also for those that came after the
-    /// restart.
+    /// By a restart of a server in a quorum. The gate is always on, to protect clients that connect
+    /// after the restart too.
     Votes,
 }
 
 #[derive(Default)]
 struct Known {
-    /// The last run of the server, as far as it says so.
+    /// The server's last `run_id`, if INFO reports one.
     run: Option<Arc<str>>,
-    /// The run before, until the server has named its history. That is another one than any that
-    /// the server can name now, and so as good as its history.
+    /// The `run_id` before a restart, until the server has reported its history. It differs from
+    /// every current history, so it can serve as the previous one.
     run_before: Option<Arc<str>>,
     callers: OnConnection,
     background: OnConnection,
@@ -80,10 +78,10 @@ struct Known {
 struct OnConnection {
     id: Option<ConnectionId>,
     has_asked: bool,
-    /// What the server last said of itself, with the slot of that era record.
+    /// The home slot and its last report.
     of_server: Option<(u16, Arc<Settling>)>,
     eras: BTreeMap<u16, Era>,
-    /// The questions on their way, by the slot of the era record, with their arguments.
+    /// The `settle.lua` calls in flight, by slot, with their arguments.
     pending: HashMap<u16, (RawCommand, Arc<SharedReply>)>,
 }
 
@@ -107,14 +105,14 @@ impl Known {
     }
 }
 
-/// What the server said on one connection.
+/// One era record, as read on one connection.
 #[derive(Clone)]
 pub(crate) struct Era {
-    /// `None`: nothing, but it grants. The history is empty where this user may not ask for it.
+    /// `None`: no report, as when only a grant was seen. The history is empty if INFO is denied.
     pub(crate) report: Option<Arc<Settling>>,
-    /// This user may not even touch the era record.
+    /// The user may not access the era record.
     pub(crate) is_refused: bool,
-    /// It did not settle then.
+    /// The server was not in its pause when it replied.
     was_open: bool,
     pub(crate) settles_until: Instant,
     asked: Instant,
@@ -122,13 +120,13 @@ pub(crate) struct Era {
 }
 
 impl Era {
-    /// The server has named no history. The scripts ask for one if they need it.
+    /// An era without a report. The gate demands a report if it needs one.
     fn unknown(now: Instant) -> Self {
         let (asked, answered, settles_until) = (now, now, now);
         Self { report: None, is_refused: false, was_open: true, settles_until, asked, answered }
     }
 
-    /// Whether the server will name no history: it refuses INFO inside scripts, or the era record.
+    /// Whether the server refuses INFO inside scripts, or access to the era record.
     pub(crate) fn lacks_history(&self) -> bool {
         self.is_refused || self.report.as_ref().is_some_and(|report| report.history.is_empty())
     }
@@ -161,22 +159,22 @@ impl Eras {
         }
     }
 
-    /// Those of a server that a replica may replace.
+    /// For a primary that a replica may replace.
     pub(crate) fn of_primary(deployment: Deployment) -> Self {
         Self::new(deployment, Kind::Replaced, Histories::default())
     }
 
-    /// Those of a server that nobody replaces.
+    /// For a standalone server.
     pub(crate) fn of_one(deployment: Deployment) -> Self {
         Self::new(deployment, Kind::Restarted, Histories::default())
     }
 
-    /// Those of a server that nobody replaces, and that votes with others.
+    /// For a standalone server in a quorum.
     pub(crate) fn of_voter(deployment: Deployment) -> Self {
         Self::new(deployment, Kind::Votes, Histories::default())
     }
 
-    /// Those of one server of a cluster.
+    /// For one node of a cluster.
     pub(crate) fn of_slots(deployment: Deployment, histories: Histories) -> Self {
         Self::new(deployment, Kind::Slots, histories)
     }
@@ -186,7 +184,7 @@ impl Eras {
         self.kind == Kind::Slots
     }
 
-    /// What the era record of the server itself is about.
+    /// The scope of the era record outside a cluster.
     pub(crate) fn scope(&self) -> EraScope<'static> {
         if self.kind == Kind::Replaced { EraScope::Service } else { EraScope::Server }
     }
@@ -198,8 +196,8 @@ impl Eras {
             || self.writes_as_replica.load(Ordering::Relaxed)
     }
 
-    /// A connection was opened, `outage` after an attempt to connect first failed. Call this before
-    /// [`met`](Self::met).
+    /// Detects a restart from the uptime of a new connection. `outage`: the time since the first
+    /// failed attempt to connect. Call this before [`met`](Self::met).
     pub(crate) fn connected(&self, facts: ServerFacts, outage: Option<Duration>) {
         self.writes_as_replica.store(facts.writes_as_replica, Ordering::Relaxed);
         let young = outage.map(|outage| outage.min(self.longest.max(DEFAULT_LONGEST_LEASE)));
@@ -218,13 +216,13 @@ impl Eras {
         !self.has_warned.swap(true, Ordering::Relaxed)
     }
 
-    /// A connection was opened to this run of the server; `None`: it refuses INFO. `settles`: so it
-    /// said.
+    /// Detects a restart from the `run_id` of a new connection; `None`: INFO is refused. `settles`:
+    /// see [`Connection::settles`].
     pub(crate) fn met(&self, run: Option<&str>, settles: bool) {
         let mut known = lock(&self.known);
         let before = run.and_then(|run| known.run.replace(run.into()));
         if before.is_none() && settles {
-            // Others were here before the restart.
+            // The era record shows that other clients used the server before the restart.
             self.may_settle.store(true, Ordering::Relaxed);
         }
         if let Some(before) = before.filter(|before| Some(&**before) != run) {
@@ -233,11 +231,11 @@ impl Eras {
         }
     }
 
-    /// Whether a lease is no longer than the server would wait for after a failover. A restart is
-    /// seen by everybody, and longer leases are announced then.
+    /// Checks that the pause after a failover covers a lease of `expiry`. A standalone server has
+    /// no limit: every client notices its restart, and announces longer leases then.
     ///
     /// # Errors
-    /// A sentence that names the values and the remedy.
+    /// A message with both values and the remedy.
     pub(crate) fn check_expiry(&self, expiry: Duration) -> Result<(), String> {
         match self.kind {
             Kind::Restarted => Ok(()),
@@ -247,20 +245,20 @@ impl Eras {
         }
     }
 
-    /// The slot of the era record that counts for a lock.
+    /// The slot of the era record that applies to a lock.
     pub(crate) fn slot(&self, keys: &LockKeys) -> u16 {
         if self.is_by_slot() { keys.slot() } else { slot_of(b"0") }
     }
 
-    /// What the server said on this connection.
+    /// The era of `slot`, as read on this connection.
     pub(crate) fn on(&self, lane: Lane, connection: ConnectionId, slot: u16) -> Option<Era> {
         let known = lock(&self.known);
         let on = known.lane(lane);
         on.eras.get(&slot).filter(|_| on.id == Some(connection)).cloned()
     }
 
-    /// Whether the server has said on this connection that it does not settle any more, and on none
-    /// that it does: holders do not show themselves then.
+    /// Whether this connection has a report, and neither lane knows of a running pause. Holders
+    /// send no restore then.
     pub(crate) fn has_settled(
         &self,
         lane: Lane,
@@ -283,7 +281,7 @@ impl Eras {
         on.id == Some(connection) && on.has_asked
     }
 
-    /// The longest lease that the server has to wait for, if it includes the lease of this request.
+    /// The longest lease that the pause has to cover, including the lease of this request.
     pub(crate) fn longest(&self, request: &Request) -> Duration {
         match request.lease() {
             None => self.longest,
@@ -294,12 +292,12 @@ impl Eras {
         }
     }
 
-    /// Whether the server has to be asked before this request. A release need not wait for that,
-    /// nor an acquire in one of a cluster's many slots: the scripts look themselves.
+    /// Whether `settle.lua` has to run before this request. A release and most acquires in a
+    /// cluster skip it, and rely on the gate.
     pub(crate) fn should_ask(&self, era: Option<&Era>, request: &Request, now: Instant) -> bool {
         let is_unknown = match request.effect() {
-            // What replicas acknowledge counts only with the history that the lock was granted in.
-            // Nobody would wait for the end of an unusually long lease that is not announced.
+            // An acknowledgement counts only with the history of the grant. And the pause covers an
+            // unusually long lease only if that lease was announced.
             Effect::Takes => {
                 !self.is_by_slot() || self.replicas > 0 || self.longest > DEFAULT_LONGEST_LEASE
             }
@@ -313,8 +311,8 @@ impl Eras {
         })
     }
 
-    /// Asks for a history. Where the same question is on its way over this connection, its reply
-    /// serves both: after a failover every holder asks at once.
+    /// Sends `command`, or shares the reply of an identical one in flight on this connection: after
+    /// a failover every holder asks at once.
     pub(crate) fn ask(
         &self,
         lane: Lane,
@@ -325,7 +323,7 @@ impl Eras {
     ) -> Option<Arc<SharedReply>> {
         let mut known = lock(&self.known);
         let pending = &mut known.on(lane, connection.id()).pending;
-        // Without the script.
+        // Skip EVAL and the source.
         let args = command.get(2..)?;
         if let Some((same, reply)) = pending.get(&slot)
             && same == args
@@ -339,7 +337,7 @@ impl Eras {
         Some(reply)
     }
 
-    /// What to tell the server of its replicas. `followed`: the history that enough of them have.
+    /// The replica argument of `settle.lua`. `followed`: the history that enough replicas have.
     pub(crate) fn confirmed<'a>(&self, followed: Option<&'a str>) -> Confirmed<'a> {
         match followed {
             _ if self.replicas == 0 => Confirmed::NotNeeded,
@@ -348,20 +346,19 @@ impl Eras {
         }
     }
 
-    /// The question for the history of a server that has no slot for an era record.
+    /// The `settle.lua` call for a server that has no slot for an era record.
     pub(crate) fn settle_without_record(&self, request: &Request) -> RawCommand {
         let known = lock(&self.known).run_before.clone().unwrap_or_default();
         settling::settle(b"", self.longest(request), &known, self.confirmed(None), EraScope::Server)
     }
 
-    /// The last history that was met; empty: none.
+    /// The last history that was seen for `slot`; empty if none.
     pub(crate) fn last_history(&self, slot: u16) -> Arc<str> {
         let run_before = lock(&self.known).run_before.clone();
         run_before.or_else(|| lock(&self.histories).get(&slot).cloned()).unwrap_or_default()
     }
 
-    /// What the server last said of itself on this connection, if another slot's era record spoke
-    /// for it then.
+    /// The last report of the home slot on this connection, if that was another slot than `slot`.
     pub(crate) fn former_home(
         &self,
         lane: Lane,
@@ -374,8 +371,8 @@ impl Eras {
         Some(report.clone())
     }
 
-    /// The server has said which history it is in; `None`: it refuses to. `is_home`: that was
-    /// about itself, rather than one slot.
+    /// Stores the reply of `settle.lua`; `None`: the script was refused. `is_home`: the record
+    /// describes the server, not just one slot.
     pub(crate) fn learn(
         &self,
         lane: Lane,
@@ -390,14 +387,15 @@ impl Eras {
         {
             lock(&self.histories).insert(slot, history.as_str().into());
         }
-        // A holder that shows itself for a little too long does no harm.
+        // Counted from the reply, so the pause may seem a little longer. A needless restore is
+        // harmless.
         let left = report.as_ref().map_or(Duration::ZERO, |report| report.left);
         let (settles_until, was_open) = (now + left, left.is_zero());
         let is_refused = report.is_none();
         let report = report.map(Arc::new);
         let of_server = report.clone().filter(|report| is_home && !report.history.is_empty());
         let era = Era { report, is_refused, was_open, settles_until, asked, answered: now };
-        // Somebody with a longer lease may have it settle for longer than it has said.
+        // A client with a longer lease may lengthen the pause beyond this report.
         self.may_settle.store(!was_open, Ordering::Relaxed);
         let mut known = lock(&self.known);
         if is_home {
@@ -410,12 +408,12 @@ impl Eras {
         on.eras.insert(slot, era);
     }
 
-    /// The server has granted a lock though nobody asked it first, so it does not settle.
+    /// Records a grant without an earlier report, which proves that `slot` is not paused.
     pub(crate) fn on_grant(&self, lane: Lane, connection: ConnectionId, slot: u16, now: Instant) {
         lock(&self.known).on(lane, connection).eras.entry(slot).or_insert(Era::unknown(now));
     }
 
-    /// The slot that spoke for the server has moved away: the slot of each lock speaks for itself.
+    /// Records that the home slot has moved away. Each lock then relies on its own slot's record.
     pub(crate) fn home_moved(&self, lane: Lane, connection: ConnectionId, slot: u16, now: Instant) {
         let mut known = lock(&self.known);
         let on = known.on(lane, connection);

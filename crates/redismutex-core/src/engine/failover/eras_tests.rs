@@ -11,7 +11,7 @@ fn report(left: Duration) -> Settling {
     }
 }
 
-/// The background may just have sent what brings a lock back after its release.
+/// The background lane may just have sent a restore that would undo the release.
 #[test]
 fn server_has_settled_only_once_no_connection_says_otherwise() {
     let eras = Eras::of_primary(Deployment::default());

@@ -1,15 +1,15 @@
-//! The holder behind a request.
+//! The right to restore a lock.
 
 use crate::Instant;
 use crate::engine::Lease;
 use std::sync::Arc;
 
-/// The holder for whom a request is made. It may show itself to a server that has forgotten it, as
-/// long as its lease is valid.
+/// The holder behind a request. While its lease is valid, its lock may be restored on a server that
+/// has forgotten it.
 #[derive(Clone)]
 pub(crate) struct RestoreClaim {
     pub(crate) lease: Arc<Lease>,
-    /// It was valid when its release began, and is no longer renewed.
+    /// The lease was valid when its release began, and is no longer renewed.
     pub(crate) releases: bool,
 }
 

@@ -4,8 +4,7 @@ use crate::engine::transport::node::Connected;
 use crate::engine::{Connection, Env};
 use crate::protocol::{Fault, FaultKind};
 
-/// Checks the last voter against those before it. A server that does not tell its run id is taken
-/// for another one.
+/// Checks the last voter against the earlier ones. A server without a `run_id` counts as distinct.
 pub(crate) fn find_duplicate<E: Env>(voters: &[Connected<E>]) -> Option<Fault> {
     let ((node, connection), others) = voters.split_last()?;
     let server = connection.server()?;

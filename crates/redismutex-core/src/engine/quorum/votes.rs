@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// If a majority has answered and its votes are split, the other servers get twice the time that
-/// this took, and at least this.
+/// the majority took, and at least this long.
 const MIN_SPLIT_VOTE_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// One request in flight to every server of a quorum.
@@ -63,7 +63,7 @@ impl<E: Env> Votes<E> {
         self.was_written || self.unanswered().any(|it| it.written_on().is_some())
     }
 
-    /// A server that is reached in two ways has one vote.
+    /// A server that is reached under two names has one vote.
     fn counted_once(&mut self, vote: &Exchange<E>, response: Response) -> Response {
         // If one name does not answer, the other one may still vote.
         let Some(voted) = self.voted.as_mut().filter(|_| response.reply.is_ok()) else {
@@ -79,7 +79,7 @@ impl<E: Env> Votes<E> {
         }
     }
 
-    /// All that may have been written and were not answered.
+    /// The requests that may have been written and have no reply.
     pub(crate) fn unanswered(&self) -> impl Iterator<Item = &Exchange<E>> {
         self.pending.iter().chain(&self.in_doubt)
     }

@@ -23,9 +23,9 @@ impl<E: Env> Servers<E> {
         }
         let mut ask = self.ask(Lane::Callers, pending.request(), Instant::NEVER);
         let polled = Pin::new(&mut ask).poll(&mut Context::from_waker(Waker::noop()));
-        // Before this process can take the lock again.
+        // Notify waiters before this process can take the lock again.
         self.release_channel().announce_pending(&mut pending);
-        // Nobody may get round to it: the process may be about to end.
+        // Flush now: the process may be about to exit.
         let open = |route: &Route<E>| route.node(&pending.keys).current(Lane::Callers);
         self.voters.iter().filter_map(open).for_each(|connection| connection.write_now());
         match polled {
@@ -40,14 +40,14 @@ impl<E: Env> Servers<E> {
                 let release = Some((background.owe(), pending));
                 self.handover.push(Detached { ask, release }, now);
                 if is_awaited {
-                    // A server may have to be told once more, and others know of it already.
+                    // The release may need a retry, and waiters have already been notified.
                     background.look_now();
                 }
             }
         }
     }
 
-    /// Tells how the lock of a dropped guard ended, at the first answer to its release.
+    /// Reports the end of a dropped guard's lock, at the first response to its release.
     pub(crate) fn tell_end(&self, pending: &mut PendingRelease, answered: &Response) {
         let Some(guard) = pending.guard.take() else { return };
         let what = match &answered.reply {

@@ -23,21 +23,20 @@ use std::time::Duration;
 pub enum Dispatch<E: Env> {
     /// One server decides.
     One(Exchange<E>),
-    /// Several vote.
+    /// A quorum votes. Outvoted requests go to the `Handover`.
     Votes(Box<Votes<E>>, Arc<Handover<E>>),
 }
 
 /// The watchdog checks a release that no caller waits for after this time.
 const RELEASE_CHECK_DELAY: Duration = Duration::from_millis(200);
 
-/// A request that was sent and that nobody waits for. Where it is a release, it is tried again
-/// until it is done.
+/// A request in flight that no caller waits for. The watchdog retries a release until it succeeds.
 pub(crate) struct Detached<E: Env> {
     pub(crate) ask: Dispatch<E>,
     pub(crate) release: Option<(u64, PendingRelease)>,
 }
 
-/// Requests that nobody waits for: the watchdog takes them over.
+/// Passes detached requests to the watchdog.
 pub struct Handover<E: Env> {
     background: Arc<Background>,
     detached: Mutex<Vec<Detached<E>>>,
@@ -52,7 +51,7 @@ impl<E: Env> Handover<E> {
         std::mem::take(&mut *lock(&self.detached))
     }
 
-    /// Sent at `now`; most are answered before anybody has to look.
+    /// Adds a request that was sent at `now`. Most replies arrive before the watchdog checks.
     pub(crate) fn push(&self, detached: Detached<E>, now: Instant) {
         lock(&self.detached).push(detached);
         self.background.look_at(now + RELEASE_CHECK_DELAY);
@@ -74,7 +73,7 @@ impl<E: Env> Dispatch<E> {
         Self::Votes(Box::new(Votes::new(voters, lane, &request, now, until)), handover.clone())
     }
 
-    /// The request is for a holder whose lock a server may have forgotten: it may be restored.
+    /// Allows the request to restore the lock of `holder` on a server that has forgotten it.
     #[must_use]
     pub(crate) fn made_for(mut self, holder: Option<RestoreClaim>) -> Self {
         let Some(holder) = holder else { return self };
@@ -87,7 +86,7 @@ impl<E: Env> Dispatch<E> {
         self
     }
 
-    /// Whether something was written whose reply is missing, and where.
+    /// The connections that may still execute the request.
     pub fn doubt(&self) -> Doubt {
         let of = |exchange: &Exchange<E>| exchange.written_on().map_or(Doubt::None, Doubt::On);
         match self {
@@ -96,7 +95,7 @@ impl<E: Env> Dispatch<E> {
         }
     }
 
-    /// Whether anything may have reached a server.
+    /// Whether the request may have reached a server.
     pub(crate) fn was_written(&self) -> bool {
         match self {
             Self::One(exchange) => exchange.written_on().is_some(),
@@ -104,7 +103,7 @@ impl<E: Env> Dispatch<E> {
         }
     }
 
-    /// The one connection that is to bring the next reply, and since when.
+    /// The connection of the awaited reply, and when its command was written; `None` in a quorum.
     pub(crate) fn awaits(&self) -> Option<(ConnectionId, Instant)> {
         match self {
             Self::One(exchange) => exchange.awaits(),
@@ -135,7 +134,7 @@ impl<E: Env> Dispatch<E> {
         }
     }
 
-    /// Closes each connection that has been silent for `timeout` since this was written.
+    /// Closes each connection that has been silent for `timeout` since the request was written.
     pub(crate) fn suspect(&self, timeout: Duration) {
         match self {
             Self::One(exchange) => exchange.suspect(timeout),

@@ -1,4 +1,4 @@
-//! All servers of a mutex: one, a cluster, or several that vote.
+//! The servers of a mutex: a single server, a cluster, or a quorum.
 
 mod connect;
 mod detached_release;
@@ -15,37 +15,36 @@ use dispatch::{Detached, Dispatch, Handover};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// All servers of a mutex.
+/// The entry point for all requests of a mutex.
 pub struct Servers<E: Env> {
     env: E,
     inbox: Arc<Inbox>,
-    /// Names this process in its channels.
+    /// The id of this process in channel names.
     process: Arc<str>,
-    /// One, unless several servers vote.
+    /// One route, or one for each server of a quorum.
     voters: Vec<Route<E>>,
     handover: Arc<Handover<E>>,
     troubles: WaitFaults,
 }
 
 impl<E: Env> Servers<E> {
-    /// Those servers, of which there is one at least. `process` is a word that no other process
-    /// has.
+    /// `voters` must not be empty. `process` must be unique among all client processes.
     pub fn new(env: E, inbox: Arc<Inbox>, process: Arc<str>, voters: Vec<Route<E>>) -> Self {
         let handover = Arc::new(Handover::new(inbox.background.clone()));
         Self { env, inbox, process, voters, handover, troubles: WaitFaults::default() }
     }
 
-    /// The clock and the sleep.
+    /// The environment, for its clock and timers.
     pub fn env(&self) -> &E {
         &self.env
     }
 
-    /// The waiters and the background of this mutex.
+    /// The waiters and background jobs of this mutex.
     pub fn inbox(&self) -> &Arc<Inbox> {
         &self.inbox
     }
 
-    /// The waits that get no answer.
+    /// The faults of waiting acquires.
     pub fn troubles(&self) -> &WaitFaults {
         &self.troubles
     }
@@ -68,12 +67,12 @@ impl<E: Env> Servers<E> {
         self.voters.iter().flat_map(Route::nodes).collect()
     }
 
-    /// The open connection of callers that has this id.
+    /// The open [`Lane::Callers`] connection with this id.
     pub fn connection(&self, id: ConnectionId) -> Option<Arc<E::Connection>> {
         self.voters.iter().find_map(|route| route.connection(id))
     }
 
-    /// The server, where there is one for all locks.
+    /// The server, unless this is a cluster or a quorum.
     pub fn only_node(&self) -> Option<&Arc<Node<E>>> {
         match &*self.voters {
             [Route::Server(node)] => Some(node),
@@ -94,21 +93,21 @@ impl<E: Env> Servers<E> {
         self.voters[0].node(keys)
     }
 
-    /// Asks about a lock, and waits for the reply until `until`.
+    /// Sends `request`, and waits for the reply until `until`.
     pub fn ask(&self, lane: Lane, request: Request, until: Instant) -> Dispatch<E> {
         Dispatch::new(&self.voters, &self.handover, lane, request, until, self.env.now())
     }
 
-    /// This process's channel for a lock, where messages on it come in already.
+    /// This process's channel for a lock, if the subscription is active.
     pub(crate) fn standing_channel(&self, keys: &LockKeys) -> Option<Arc<str>> {
         let [route] = &*self.voters else { return None };
         route.node(keys).standing_channel(|| route.channel(keys, &self.process))
     }
 
-    /// Whether a lease is no longer than any server waits for once it may have forgotten it.
+    /// Checks that the failover pause of every server covers a lease of `expiry`.
     ///
     /// # Errors
-    /// A sentence that names the values and the remedy.
+    /// A message with both values and the remedy.
     pub fn check_expiry(&self, expiry: Duration) -> Result<(), String> {
         self.voters.iter().try_for_each(|route| route.check_expiry(expiry))
     }
@@ -125,7 +124,7 @@ impl<E: Env> Servers<E> {
         route.subscribe(keys, &self.process).await
     }
 
-    /// Whether the callers have a connection to the server of a lock, and the background has none.
+    /// Whether [`Lane::Callers`] is connected to the lock's server and [`Lane::Background`] is not.
     pub(crate) fn has_callers_only(&self, keys: &LockKeys) -> bool {
         let has = |lane| {
             let is_open = |route: &Route<E>| route.node(keys).current(lane).is_some();
@@ -134,19 +133,19 @@ impl<E: Env> Servers<E> {
         !has(Lane::Background) && has(Lane::Callers)
     }
 
-    /// Whether every request replaces the length of a lease, so that a late one may cut it.
+    /// Whether renewals overwrite the length of a lease, so that a late renewal may shorten it.
     pub(crate) fn replaces_leases(&self, keys: &LockKeys) -> bool {
         self.voters.iter().any(|route| route.node(keys).replaces_leases())
     }
 
-    /// Whether a waiter that was answered over this connection hears of the lock: it still stands
-    /// and, for one that `listens`, is the one that brings our messages. A cluster's former owner
-    /// of a slot, a replica now, takes subscriptions all the same.
+    /// Whether a waiter that queued over `connection` can still get the lock: the connection is
+    /// open and, if the waiter `listens`, carries our subscription. A slot's former owner accepts
+    /// subscriptions even as a replica.
     pub(crate) fn reaches(&self, keys: &LockKeys, connection: ConnectionId, listens: bool) -> bool {
         let [route] = &*self.voters else { return true };
         match listens && route.node(keys).open_connection(connection).is_some() {
             true => self.standing_channel(keys).is_some(),
-            // A server that is about to get the slot has answered: no messages come from there yet.
+            // A server that is importing the slot has answered, and publishes no messages yet.
             false => route.connection(connection).is_some(),
         }
     }
@@ -154,8 +153,8 @@ impl<E: Env> Servers<E> {
     /// Connects to all servers, or to a majority of a quorum, so that errors are reported now.
     ///
     /// # Errors
-    /// The fault of one server that refuses us for good, or of the first where too few can be
-    /// reached. Two voters that lead to the same server.
+    /// A server refuses permanently, too few servers can be reached, or two voters are the same
+    /// server.
     pub async fn connect(&self) -> Result<(), Fault> {
         connect::connect(&self.env, &self.voters).await
     }

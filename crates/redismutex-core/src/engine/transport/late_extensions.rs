@@ -1,5 +1,5 @@
-//! Extensions on which a vote was decided without this server: executed late, they still cut the
-//! lease here.
+//! Extensions that a quorum decided without this server. Executed late, they can still shorten the
+//! lease on this server.
 
 use crate::engine::sync::lock;
 use crate::machine::LATE_REPLY_WINDOW;
@@ -7,22 +7,22 @@ use crate::{ConnectionId, Instant};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-/// Those that one server may still execute.
+/// The extensions that one server may still execute.
 #[derive(Default)]
 pub(crate) struct LateExtensions(Mutex<Vec<LateExtension>>);
 
 struct LateExtension {
-    /// The owner token, for as long as anybody has it.
+    /// The owner token. The entry is dropped after the last user of the token.
     token: Weak<str>,
     length: Duration,
     connection: ConnectionId,
     sent: Instant,
-    /// When it was known to have been executed.
+    /// When the extension was known to have been executed.
     over: Option<Instant>,
 }
 
 impl LateExtensions {
-    /// This extension was written, and nobody waited for the reply.
+    /// Records an extension that was written, and whose reply is no longer awaited.
     pub(crate) fn add(
         &self,
         token: &Arc<str>,
@@ -41,8 +41,8 @@ impl LateExtensions {
         });
     }
 
-    /// A request that was sent at `sent` was answered: with it, the connection has executed what it
-    /// was given before. Returns whether an extension on another connection may have shortened a
+    /// Records the reply to a request from `sent`, which proves that `connection` has executed all
+    /// earlier requests. Returns whether an extension on another connection may have shortened a
     /// lease of `length` since, or still may.
     pub(crate) fn may_cut(
         &self,
@@ -57,7 +57,7 @@ impl LateExtensions {
         for it in late.iter_mut().filter(|it| is_before(it)) {
             it.over.get_or_insert(now);
         }
-        // Replies to what was sent before may still come.
+        // Replies to earlier requests may still arrive.
         late.retain(|it| it.over.is_none_or(|over| now < over + LATE_REPLY_WINDOW));
         late.iter().any(|it| {
             let may_follow = !is_before(it) && it.over.is_none_or(|over| sent < over);

@@ -23,8 +23,7 @@ use std::time::Duration;
 /// one either.
 const SILENT_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How many locks to remember whose companion keys this user may not access. Forgetting one costs a
-/// refused request.
+/// The capacity of `State::lock_only`. Forgetting a key costs one refused request.
 const MAX_LOCK_ONLY_KEYS: usize = 10_000;
 
 /// A server and an open connection to it.
@@ -39,7 +38,7 @@ pub struct Node<E: Env> {
     dials: AtomicU32,
     /// The server refuses EVALSHA and accepts EVAL.
     needs_source: AtomicBool,
-    /// `None`: the server grants locks at once, whatever it may have forgotten.
+    /// `None`: failover protection is off, and the server never pauses.
     eras: Option<Eras>,
     pub(crate) outvoted: LateExtensions,
 }
@@ -47,20 +46,20 @@ pub struct Node<E: Env> {
 struct State<E: Env> {
     callers: LaneState<E>,
     background: LaneState<E>,
-    /// In a cluster there is one for each slot in which this process has waited.
+    /// The subscribed channels. In a cluster: one for each slot in which this process has waited.
     channels: BTreeSet<Arc<str>>,
     dialect: Dialect,
     /// Plain commands were used that replace the length of a lease, and may be again.
     has_replaced_leases: bool,
-    /// Locks whose companions this user may not touch, though it may touch those of others.
+    /// Locks whose companion keys the ACL denies, though it may allow those of other locks.
     lock_only: HashSet<Key>,
     /// When the last attempt of either lane began, or is to begin.
     last_dial: Instant,
-    /// A login has succeeded, so one that fails now may pass.
+    /// A login has succeeded before, so a failed login may be transient.
     has_connected: bool,
-    /// When the first attempt began that found no server, since the last one that succeeded.
+    /// The start of the current outage: the first attempt to connect that found no server.
     down_since: Option<Instant>,
-    /// Messages came in over the last connection.
+    /// The last connection supported push messages.
     takes_messages: bool,
 }
 
@@ -70,7 +69,7 @@ struct LaneState<E: Env> {
     /// When an attempt last succeeded.
     last_opened: Option<Instant>,
     dial: Option<Dial<E>>,
-    /// Who waits for the attempt to end.
+    /// The number of callers that wait for the attempt.
     waiting: usize,
     wakers: Arc<Wakers>,
     /// How many attempts have ended, and how the last one failed.
@@ -79,8 +78,8 @@ struct LaneState<E: Env> {
     /// No caller waited while the attempt failed: the next caller tries again instead of getting
     /// that error.
     is_abandoned: bool,
-    /// The connection that left a request without a reply, and since when. Requests with short
-    /// limits add up.
+    /// The connection that left a request without a reply, and since when. The silence adds up over
+    /// requests with short timeouts.
     silent: Option<(ConnectionId, Instant)>,
 }
 
@@ -115,12 +114,12 @@ impl<E: Env> State<E> {
 }
 
 impl<E: Env> Node<E> {
-    /// A server that is not connected to yet.
+    /// Creates a node without failover protection. Connects on first use.
     pub fn new(env: E, inbox: Arc<Inbox>) -> Arc<Self> {
         Self::settling(env, inbox, None)
     }
 
-    /// A server that grants no free lock after it may have forgotten grants.
+    /// Creates a node that pauses grants after a failover or a restart, if `eras` is given.
     pub(crate) fn settling(env: E, inbox: Arc<Inbox>, eras: Option<Eras>) -> Arc<Self> {
         let state = State {
             callers: LaneState::default(),
@@ -139,27 +138,27 @@ impl<E: Env> Node<E> {
         Arc::new(Self { env, inbox, state: Mutex::new(state), dials, needs_source, eras, outvoted })
     }
 
-    /// The world around it.
+    /// The environment for this server.
     pub fn env(&self) -> &E {
         &self.env
     }
 
-    /// The connection of a lane, where there is a live one.
+    /// The connection of a lane, if it is open.
     pub fn current(&self, lane: Lane) -> Option<Arc<E::Connection>> {
         lock(&self.state).live(lane)
     }
 
-    /// The connection of callers, if it is open and has this id.
+    /// The [`Lane::Callers`] connection, if it is open and has this id.
     pub(crate) fn open_connection(&self, id: ConnectionId) -> Option<Arc<E::Connection>> {
         self.current(Lane::Callers).filter(|it| it.id() == id)
     }
 
-    /// The connection of a lane; opened where there is none.
+    /// The connection of a lane, which is opened if necessary.
     pub fn connection(self: &Arc<Self>, lane: Lane) -> Connecting<E> {
         Connecting::new(self.clone(), lane)
     }
 
-    /// What the attempt to connect that is under way waits for. Empty: not known, or there is none.
+    /// The step that the current connection attempt waits for; empty if unknown or not connecting.
     pub(crate) fn connecting_step(&self, lane: Lane) -> String {
         match &lock(&self.state).lane(lane).dial {
             Some(Dial::Connecting(dial)) => E::step(dial),
@@ -167,12 +166,11 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// What is known of its history, where that matters.
     pub(crate) fn eras(&self) -> Option<&Eras> {
         self.eras.as_ref()
     }
 
-    /// How requests about a lock are carried to it.
+    /// The dialect for requests about `key`.
     pub(crate) fn dialect(&self, key: &Key) -> Dialect {
         let state = lock(&self.state);
         match state.dialect {
@@ -188,13 +186,12 @@ impl<E: Env> Node<E> {
         lock(&self.state).has_replaced_leases
     }
 
-    /// Requests about a lock succeed in another way than before: said once, with what the server
-    /// refused.
+    /// Switches to a fallback `dialect` that has succeeded after `refused`, and warns once.
     pub(crate) fn adopt_dialect(&self, dialect: Dialect, key: &Key, refused: &Fault) {
         let is_news = {
             let mut state = lock(&self.state);
             state.has_replaced_leases |= dialect.replaces_leases();
-            // Scripts as such are allowed.
+            // Scripts are allowed, and only this lock's companion keys are denied.
             if dialect == Dialect::LockOnly && &*refused.code == "NOPERM" {
                 if state.lock_only.len() == MAX_LOCK_ONLY_KEYS {
                     state.lock_only.clear();
@@ -227,21 +224,20 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Reports what a refusal costs.
+    /// Warns of the `cost` of a refused command.
     pub(crate) fn degraded(&self, key: &Key, cost: &str, refused: Fault) {
         let what = EventKind::Degraded(refused.at(format_args!("{cost}: {}", self.env.address())));
         self.env.report(Event { key: key.clone(), label: "".into(), what });
     }
 
-    /// A request succeeded.
+    /// Resets the reconnect backoff.
     pub(crate) fn request_succeeded(&self) {
         if self.dials.load(Ordering::Relaxed) != 0 {
             self.dials.store(0, Ordering::Relaxed);
         }
     }
 
-    /// The server no longer grants locks: closes both connections. The next ones go to the server
-    /// that does.
+    /// Closes both connections, so that the next ones go to the current primary.
     pub fn leave(&self, why: &str) {
         let lanes = {
             let mut state = lock(&self.state);
@@ -250,8 +246,8 @@ impl<E: Env> Node<E> {
         lanes.into_iter().flatten().for_each(|connection| connection.close(why));
     }
 
-    /// Another server grants the locks now: replies of the old one are ignored, and every waiter
-    /// and holder asks the new one. `finder`: the lane whose attempt to connect noticed that, and
+    /// Switches to a new primary: replies of the old one are ignored, and every waiter and holder
+    /// asks again. `finder`: the lane whose connection attempt found the new primary, and
     /// continues.
     pub fn replaced(&self, why: &str, finder: Option<Lane>) {
         self.dials.store(0, Ordering::Relaxed);
@@ -270,7 +266,7 @@ impl<E: Env> Node<E> {
             drop(dial);
             wakers.wake();
         }
-        // Those that have no connection to rely on pause between attempts.
+        // Also wake the waiters that have no connection and sleep between attempts.
         self.inbox.closed(None);
     }
 
@@ -281,7 +277,8 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// A request over `connection` had no reply since `sent`.
+    /// Closes `connection` if it has had no reply for `timeout`, counted from `sent` or from an
+    /// earlier unanswered request.
     pub(crate) fn suspect(&self, connection: &E::Connection, sent: Instant, timeout: Duration) {
         let (now, last_reply) = (self.env.now(), connection.last_reply());
         if last_reply > sent {
@@ -313,8 +310,8 @@ impl<E: Env> Node<E> {
         since
     }
 
-    /// The channel of this process for a lock, if it is subscribed to it. Its name is not made
-    /// where the process has never waited.
+    /// This process's channel for a lock, if it is subscribed. Skips building the name if the
+    /// process has never waited.
     pub(crate) fn standing_channel(&self, channel: impl FnOnce() -> Arc<str>) -> Option<Arc<str>> {
         if lock(&self.state).channels.is_empty() {
             return None;
@@ -344,7 +341,7 @@ impl<E: Env> Node<E> {
                 Err(_) => return Ok(Subscription::Impossible),
             }
         }
-        // Also where the waiter that subscribed was cancelled before it heard of that.
+        // Also if the channel was subscribed by a waiter that was cancelled before the reply.
         lock(&self.state).channels.insert(channel.clone());
         Ok(Subscription::Stands(channel))
     }

@@ -1,4 +1,4 @@
-//! Which server a lock lives on: always the same, or the owner of its slot in a cluster.
+//! Finds the server of a lock: a fixed server, or the owner of the lock's cluster slot.
 
 mod cluster;
 mod seeds;
@@ -19,11 +19,11 @@ use std::time::Duration;
 /// A request or a subscription follows at most this many redirects.
 pub(super) const MAX_REDIRECTS: u32 = 5;
 
-/// The way to the server of a lock.
+/// Maps a lock to its server.
 pub enum Route<E: Env> {
     /// One server has all locks.
     Server(Arc<Node<E>>),
-    /// The owner of the lock's slot has it.
+    /// Each lock is on the owner of its slot.
     Cluster(Arc<Cluster<E>>),
 }
 
@@ -36,9 +36,9 @@ impl<E: Env> Clone for Route<E> {
     }
 }
 
-/// A cluster, as far as it is known.
+/// The known nodes and the slot map of a cluster.
 pub struct Cluster<E: Env> {
-    /// The servers that the user named: where to ask first.
+    /// The servers in the URL, which are asked first.
     seeds: Vec<E>,
     inbox: Arc<Inbox>,
     deployment: Deployment,
@@ -50,51 +50,52 @@ pub struct Cluster<E: Env> {
 /// follow the redirect.
 const SLOT_MAP_RELOAD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The slot of rank `n` is `!(n × this)`, if there is one. Being odd, it gives each slot one rank,
-/// and it spreads neighbouring ranks evenly.
+/// The slot of rank `n` is `!(n × this)`, if that is a valid slot. An odd multiplier gives each
+/// slot one rank, and spreads neighbouring ranks evenly.
 const SLOT_RANK_MULTIPLIER: u16 = 30_599;
 
 struct State<E: Env> {
     nodes: BTreeMap<String, Arc<Node<E>>>,
-    /// The same by the id of their callers' connection, when they were last searched for one.
+    /// A cache of `nodes` by the id of their [`Lane::Callers`] connection.
     by_connection: BTreeMap<ConnectionId, Weak<Node<E>>>,
     /// The first slot of each range, the last one, and the owner's address.
     slots: BTreeMap<u16, (u16, String)>,
     /// The owners of some slots were learned one by one, or are guesses: a server may have more.
     is_partial: bool,
-    /// Servers to which a slot is moving, until they own one.
+    /// The targets of slot migrations that own no slot yet.
     targets: BTreeSet<String>,
     next_seed: usize,
-    /// When somebody last asked for them.
+    /// When the slot map was last reloaded after a redirect.
     asked_for_slots: Option<Instant>,
-    /// The last question for them, and the connection that is to bring the reply.
+    /// The last CLUSTER SLOTS and its connection.
     pending_slots: Option<(ConnectionId, Arc<SharedReply>)>,
 }
 
 impl<E: Env> Route<E> {
-    /// One server.
+    /// One server, without failover protection.
     pub fn server(env: E, inbox: Arc<Inbox>) -> Self {
         Self::Server(Node::new(env, inbox))
     }
 
-    /// One server that nobody replaces. After a restart, in which it may have forgotten grants, it
-    /// grants no free lock to those that knew it before until the longest lease is over.
+    /// A standalone server. After a restart, clients that knew the server get no free lock until
+    /// the longest lease has ended.
     pub fn restarted(env: E, inbox: Arc<Inbox>, deployment: Deployment) -> Self {
         Self::Server(Node::settling(env, inbox, Some(Eras::of_one(deployment))))
     }
 
-    /// The same of one that votes with others: until then it has no vote.
+    /// A standalone server in a quorum. After a restart it has no vote until the longest lease has
+    /// ended.
     pub fn voting(env: E, inbox: Arc<Inbox>, deployment: Deployment) -> Self {
         Self::Server(Node::settling(env, inbox, Some(Eras::of_voter(deployment))))
     }
 
-    /// One server, which another one may replace that has not heard of the last grants. It then
-    /// waits until the longest lease is over before it grants a free lock.
+    /// A primary that a lagging replica may replace. The new primary grants no free lock until the
+    /// longest lease has ended.
     pub fn replicated(env: E, inbox: Arc<Inbox>, deployment: Deployment) -> Self {
         Self::Server(Node::settling(env, inbox, Some(Eras::of_primary(deployment))))
     }
 
-    /// A cluster that can be asked at any of `seeds`, of which there is one at least.
+    /// A cluster that is discovered through `seeds`, which must not be empty.
     pub fn cluster(seeds: Vec<E>, inbox: Arc<Inbox>, deployment: Deployment) -> Self {
         let (nodes, slots) = (BTreeMap::new(), BTreeMap::new());
         let state = Mutex::new(State {
@@ -111,7 +112,7 @@ impl<E: Env> Route<E> {
         Self::Cluster(Arc::new(Cluster { seeds, inbox, deployment, histories, state }))
     }
 
-    /// The world around it.
+    /// The environment of the server, or of the first seed.
     pub fn env(&self) -> &E {
         match self {
             Self::Server(node) => node.env(),
@@ -119,7 +120,7 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// The server to ask about a lock.
+    /// The server of a lock.
     pub fn node(&self, keys: &LockKeys) -> Arc<Node<E>> {
         match self {
             Self::Server(node) => node.clone(),
@@ -167,7 +168,7 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// The open connection of callers that has this id, to any of the servers.
+    /// The open [`Lane::Callers`] connection with this id, to any of the servers.
     pub(crate) fn connection(&self, id: ConnectionId) -> Option<Arc<E::Connection>> {
         match self {
             Self::Server(node) => node.open_connection(id),
@@ -191,7 +192,7 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// Whether a redirected request should ask for all slots.
+    /// Whether a redirected request should reload the slot map. Returns true once in each interval.
     pub(crate) fn should_reload(&self, now: Instant) -> bool {
         let Self::Cluster(cluster) = self else { return false };
         let mut state = lock(&cluster.state);
@@ -203,8 +204,7 @@ impl<E: Env> Route<E> {
         is_time
     }
 
-    /// Asks which servers have which slots. Where that question is on its way over this connection,
-    /// its reply serves both.
+    /// Sends CLUSTER SLOTS, or shares the reply of one in flight on this connection.
     pub(crate) fn ask_for_slots(&self, connection: &E::Connection) -> Option<Arc<SharedReply>> {
         match self {
             Self::Server(_) => None,
@@ -254,8 +254,8 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// The server to which a slot is moving. It is kept, with its connections and what is known of
-    /// its restarts, though the slot map may not name it yet.
+    /// The target of a slot migration. The node is kept, with its connections and eras, even while
+    /// the slot map does not name it.
     pub(crate) fn migration_target(&self, origin: &Arc<Node<E>>, address: &str) -> Arc<Node<E>> {
         let node = self.at(origin, address);
         if let Self::Cluster(cluster) = self {
@@ -271,7 +271,7 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// Takes in a reply to CLUSTER SLOTS that came from `origin`.
+    /// Stores a reply to CLUSTER SLOTS from `origin`.
     pub(crate) fn learn(&self, origin: &Arc<Node<E>>, reply: &Result<Value, Fault>) {
         let Self::Cluster(cluster) = self else { return };
         match reply {
@@ -281,7 +281,7 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// The owner of a lock's slot is at `address`, whatever else is known.
+    /// Records a MOVED redirect from `origin` to `address`, and returns the slot's new owner.
     pub(crate) fn owner(
         &self,
         keys: &LockKeys,
@@ -309,7 +309,7 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// Every server that is known, of which there is one at least.
+    /// Every known server; never empty.
     pub fn nodes(&self) -> Vec<Arc<Node<E>>> {
         match self {
             Self::Server(node) => vec![node.clone()],

@@ -3,7 +3,7 @@
 
 local fence = now_us
 local last = pcall('SET', grant, record, 'PX', kept, 'GET')
--- Compared as text: both begin with sixteen digits, and the record goes on after them.
+-- Compared as text: both begin with sixteen digits, and only `last` has more text after them.
 if last and (type(last) == 'table' or last >= fence) then
   -- A value of another type, or one without a fence, is replaced.
   last = type(last) == 'string' and string.match(last, '^%d+ ')

@@ -1,5 +1,5 @@
--- hint_all.lua: a waiter that has queued before finds the queue empty, so the server lost its data.
--- The other waiters do not know that they lost their place: every process gets a hint to ask again.
+-- hint_all.lua: sends every process a hint to queue again. Used when a returning waiter finds the
+-- queue empty: the server has lost its data, and the other waiters do not know yet.
 
 -- In a cluster each slot has channels of its own.
 local slot = string.match(channel_of(me) or '', '^redismutex:{%d+}:')

@@ -1,16 +1,16 @@
--- hint_first.lua: tells the first waiter of two processes how long the holder's lease lasts now. A
--- waiter sleeps by the lease that it last heard of, and all waiters of a process die together. If
--- the process `led` was first before, and the lease ends no earlier than it did, the second process
--- needs no hint.
+-- hint_first.lua: sends the holder's remaining lease to the first waiters of two processes. A
+-- waiter sleeps until the last lease that it knows of ends, and all waiters of a process die
+-- together. If the process `led` was already first, and the lease ends no earlier than before, the
+-- second process needs no hint.
 
 local function hint_first(left, led)
-  -- No search for a second process goes deeper into the queue.
+  -- How far into the queue the search for a second process goes.
   local SEARCHED = 4000
   left = string.format('%.0f', left)
   local told, from, size = nil, 0, 10
   while from < SEARCHED do
     local waiters = pcall('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', from + size - 1))
-    -- In a slot that moves, a queue that was emptied just now is the new owner's to look at.
+    -- In a moving slot, a queue that was just emptied belongs to the new owner.
     if waiters.err then return end
     for _, waiter in ipairs(waiters) do
       local _, _, length, channel, id, start = string.match(waiter, '$QUEUE_ENTRY()')

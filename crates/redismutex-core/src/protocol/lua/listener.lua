@@ -1,5 +1,6 @@
--- listener.lua: defines `is_deserted`, whether nobody on this server listens to `channel`: its
--- process is dead, or at another server. `deserted` keeps such channels; nil while there is none.
+-- listener.lua: defines `is_deserted`, true if `channel` has no subscriber on this server: its
+-- process is dead, or connected to another server. `deserted` caches such channels, and is nil
+-- until the first.
 
 --#include channel.lua
 local is_deserted = deserted and deserted[channel]
@@ -8,7 +9,6 @@ if not is_deserted
   and (pcall('PUBSUB', NUMSUB, channel)[2] or pcall(PUBLISH, channel, '0 0 0 0 0 ')) == 0 then
   deserted = deserted or {}
   is_deserted, deserted[channel] = true, true
-  -- A living process may still be connected to a server that was demoted: replication carries this
-  -- there.
+  -- A live process may still be connected to a demoted server, which gets this hint by replication.
   pcall(PUBLISH, channel, '0 0 0 0 0 ' .. lock)
 end

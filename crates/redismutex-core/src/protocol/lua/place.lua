@@ -1,10 +1,11 @@
--- place.lua: the place of the waiter `me`, which decides when it asks again.
+-- place.lua: the queue position of the waiter `me`, which decides how long the waiter sleeps.
 
--- How many of the first waiters are looked at at a time, to find out who watches the holder.
+-- How many waiters at the head of the queue are searched for watchers of the holder.
 local WATCHERS_AMONG, LAST_WATCHER = 10, '9'
 
--- Takes the first waiters out of the queue whose process is dead: while the lock is held, nobody
--- else does, and the others would think that they wait behind them. Returns our rank.
+-- Removes the waiters of dead processes from the head of the queue, and returns our rank. Nothing
+-- else removes them while the lock is held, and live waiters would rely on them to watch the
+-- holder.
 local function bury_dead()
   local alive, deserted = { [channel_of(me) or ''] = true }, nil
   for _ = 1, 10 do
@@ -21,9 +22,9 @@ local function bury_dead()
   return call('ZRANK', queue, me)
 end
 
--- All waiters of a process die together. So the place is the number of other processes before this
--- waiter: they wake earlier when the holder's lease ends. Behind a waiter of its own process, or
--- four other processes, the place is the rank.
+-- All waiters of a process die together. So the position is the number of other processes ahead,
+-- which wake earlier when the holder's lease ends. Behind a waiter of the same process, or behind
+-- four other processes, the position is the rank.
 local function place_of(rank)
   if rank < 2 then return rank end
   local mine, known, others = channel_of(me), {}, 0
@@ -35,7 +36,7 @@ local function place_of(rank)
       known[channel], others = true, others + 1
     end
   end
-  -- Its own process may also be right before it.
+  -- A waiter of the same process may also be directly ahead.
   local from = math.max(WATCHERS_AMONG, rank - WATCHERS_AMONG)
   local before = from < rank
     and call('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', rank - 1))

@@ -3,11 +3,11 @@
 -- meanwhile (settle.lua, restore.lua).
 --
 -- KEYS[5] era    "<history> <over> <since> <longest lease in ms> <state>": the server settles from
---                <since> until <over>, in us by its own clock. The state is 0 until enough replicas
---                confirm the history, 1, or 2 if no client knew an earlier history: then no grant
---                is known to be forgotten
--- KEYS[6] shown  "<history> <since>" of the pause in which a valid holder of this lock has shown
---                itself: then no other client can hold it
+--                <since> until <over>, in us by its own clock. State 0: too few replicas have
+--                confirmed the history; 1: the pause has begun; 2: no client knew an earlier
+--                history, so there is no pause
+-- KEYS[6] shown  "<history> <since>" of the pause in which a valid holder has restored this lock,
+--                which proves that no other client holds it
 --
 -- Reads `era_key`. Defines `history`, `left` (the ms for which the server settles) and `pause` (the
 -- name of the pause). `left` is nil if the era record belongs to another history. The script
@@ -27,7 +27,7 @@ if is_current and now_us >= string.sub(era, 42, 57) then
   left = 0
 elseif is_current then
   local over, since, longest, state = string.match(era, '^%x+ (%d+) (%d+) (%d+) ([012])$')
-  -- Unless the clock was set back.
+  -- If the clock was set back to before `since`, `left` stays nil and the client runs settle.lua.
   if over and now_us >= since then
     left, pause = math.ceil((over - now_us) / 1000), history .. ' ' .. since
     -- Until replicas confirm the history, the previous primary may grant a lock that its holder

@@ -23,34 +23,36 @@ pub enum EraState {
     Pristine = b'2',
 }
 
-/// Whether replicas have to follow a server before its history counts.
+/// Whether enough replicas follow a server, which is required before its pause begins.
 #[derive(Clone, Copy, Debug)]
 pub enum Confirmed<'a> {
-    /// They have no say.
+    /// No replicas are required.
     NotNeeded,
-    /// Nobody knows yet.
+    /// The replicas have not been counted yet.
     NotYet,
-    /// Enough of them have what was written to the server in this history.
+    /// Enough replicas have acknowledged the server's writes in this history.
     By(&'a str),
 }
 
-/// What an era record is about.
+/// The server or cluster slot that an era record describes.
 #[derive(Clone, Copy, Debug)]
 pub enum EraScope<'a> {
-    /// A server.
+    /// A server that no replica replaces.
     Server,
-    /// The primary of a service. Another server may have granted its locks since it started.
+    /// The primary of a replicated service. Another server may have been the primary since this one
+    /// started.
     Service,
-    /// A server of a cluster, with those of its other slots that may have spoken for it before.
+    /// A cluster node, with the slots that may have been its home slot before.
     Shard(&'a [u16]),
-    /// A slot of a server that said this of itself.
+    /// A cluster slot, with the state of its server.
     Slot(&'a Settling),
-    /// The same of the slot that speaks for the server from now on.
+    /// The slot that becomes the server's home slot, with the state of the former home slot.
     NewHome(&'a Settling),
 }
 
-/// Asks the server which history it is in, and has it begin to settle where that is new. `known`:
-/// the one that we knew before; empty: none. With an empty `era` nothing is recorded.
+/// The command that reads the server's history (its replication id), and starts the pause if the
+/// history is new. `known`: the history that the client saw last, or empty. With an empty `era` key
+/// nothing is recorded.
 pub fn settle(
     era: &[u8],
     longest: Duration,
@@ -82,34 +84,33 @@ pub fn settle(
     script("EVAL", SETTLE.source(Gate::Off), (!era.is_empty()).then_some(era).as_slice(), args)
 }
 
-/// What a server said of its history.
+/// The reply of `settle.lua`: a server's history and failover pause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settling {
-    /// Its name; empty where this user may not ask for it.
+    /// The replication id; empty if scripts may not call INFO.
     pub history: String,
     /// For how long the server grants no free lock.
     pub left: Duration,
-    /// The longest lease that is waited for.
+    /// The longest lease that the pause covers.
     pub longest: Duration,
-    /// Since when it is in this history, by its own clock, as it writes that.
+    /// The start of the pause, in microseconds by the server's clock, as text.
     pub since: String,
-    /// As it stands in the era record.
+    /// The state in the era record.
     pub state: EraState,
 }
 
-/// What a server said when it was asked who has what was written to it.
+/// The replies to WAIT and INFO replication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledged {
-    /// How many replicas have it.
+    /// How many replicas have acknowledged the connection's writes.
     pub replicas: u64,
-    /// The history that the server is in; empty: it is a replica.
+    /// The server's replication id; empty if the server is a replica.
     pub history: String,
 }
 
 impl Acknowledged {
-    /// Asks how many replicas have what was written over this connection, waiting for `replicas` of
-    /// them until `timeout` is over, and then whether the server still is the primary that it was:
-    /// WAIT counts also for what a failover has undone.
+    /// WAIT for `replicas` within `timeout`, then INFO replication. INFO shows whether the server
+    /// is still the same primary: WAIT also succeeds for writes that a failover has undone.
     pub fn ask(replicas: u32, timeout: Duration) -> [RawCommand; 2] {
         let timeout = Arg::Millis(timeout.max(Duration::from_millis(1))).to_bytes();
         let wait = [b"WAIT".to_vec(), replicas.to_string().into(), timeout];
@@ -119,9 +120,9 @@ impl Acknowledged {
     /// Reads the replies to [`ask`](Self::ask).
     ///
     /// # Errors
-    /// A reply is missing or makes no sense, or a primary refuses one of the commands.
+    /// A reply is missing or malformed, or a primary refuses one of the commands.
     pub fn parse(wait: Result<Value, Fault>, info: Result<Value, Fault>) -> Result<Self, Fault> {
-        let nonsense = || Fault::unknown("no sense in the replies to WAIT and INFO");
+        let nonsense = || Fault::unknown("unexpected replies to WAIT and INFO");
         let info = info?;
         let info = String::from_utf8_lossy(info.bytes().ok_or_else(nonsense)?);
         let field = |name| info_field(&info, name);
@@ -165,29 +166,29 @@ pub struct Grant<'a> {
     pub keys: &'a LockKeys,
     /// The holder's owner token.
     pub token: &'a str,
-    /// What the holder says of itself.
+    /// The holder's label.
     pub label: &'a str,
     /// The fencing token.
     pub fence: Fence,
 }
 
-/// The part that a server has in a holder's lock.
+/// A server's role in the lock that a holder restores.
 #[derive(Clone, Copy, Debug)]
 pub enum Vote {
-    /// It decides alone.
+    /// The server decides alone.
     Sole = 0,
-    /// It votes with others, and may lack the lock where they have it.
+    /// The server is part of a quorum, and may lack a lock that the others have.
     OneOfSeveral = 1,
-    /// It lacks the lock, and a majority has renewed the lease since: the lock was not released.
+    /// The server lacks the lock, but a majority has renewed the lease since: the lock was not
+    /// released.
     Owed = 2,
 }
 
-/// Shows the server a valid holder, which it may have forgotten. `era` and `history`: as in
-/// [`settle`], and as the server named it on the same connection before the holder was seen to be
-/// valid. The reply is that of a renewal.
+/// The command that restores a valid holder's lock on a server that may have forgotten it.
+/// `history` must come from [`settle`] on the same connection, before the holder's validity was
+/// checked. The reply is that of a renewal.
 ///
-/// Every holder sends it after a failover, so it is named by its digest, unless the server does not
-/// know that.
+/// Every holder sends this after a failover, so it uses EVALSHA unless `in_full` is set.
 pub fn restore(
     era: &[u8],
     grant: Grant<'_>,
@@ -214,12 +215,12 @@ pub fn restore(
     }
 }
 
-/// Makes the script of [`restore`] known to a server.
+/// SCRIPT LOAD for the script of [`restore`].
 pub fn load() -> RawCommand {
     words(&[b"SCRIPT", b"LOAD", RESTORE.source(Gate::Off).as_bytes()])
 }
 
-/// A lease does not count, for a failover may undo it.
+/// The fault for a lease that too few replicas have acknowledged.
 pub fn unacknowledged(replicas: u64, needed: u32) -> Fault {
     let message = format!(
         "{replicas} of the {needed} replicas that acknowledged_by asks for have the lease, so a failover may undo it"
@@ -227,7 +228,7 @@ pub fn unacknowledged(replicas: u64, needed: u32) -> Fault {
     Fault { kind: FaultKind::Unknown, code: "UNACKNOWLEDGED".into(), message }
 }
 
-/// The server does not even begin to settle.
+/// The fault for a server whose pause cannot begin because too few replicas follow it.
 pub fn unconfirmed(replicas: u64, needed: u32) -> Fault {
     let message = format!(
         "{replicas} of the {needed} replicas that acknowledged_by asks for follow this server, which may have forgotten \
@@ -243,7 +244,7 @@ fn script(command: &str, script: &str, keys: &[&[u8]], args: Vec<Vec<u8>>) -> Ra
     words
 }
 
-/// For how long a server settles, by its era record and its time in microseconds.
+/// The rest of a server's pause, from its era record and its time in microseconds.
 pub fn left(record: &[u8], now_us: u64) -> Option<Duration> {
     let mut words = std::str::from_utf8(record).ok()?.split(' ').skip(1);
     let (over, _, longest) = (words.next()?, words.next()?, words.next()?.parse().ok()?);
@@ -252,16 +253,16 @@ pub fn left(record: &[u8], now_us: u64) -> Option<Duration> {
     Some(left.min(Duration::from_millis(longest))).filter(|left| !left.is_zero())
 }
 
-/// Whether a client that is new to a server has to ask for its history: the server settles, or it
-/// was started after the era record was written, and nobody has asked since.
+/// Whether a new client has to ask for the server's history: the server is in its pause, or has
+/// started after the era record was last written.
 ///
 /// `now_us` and `uptime` are the server's time in microseconds and its uptime in seconds. `history`
-/// is the one that it is in; empty: unknown.
+/// is its replication id, or empty if unknown.
 pub fn may_have_forgotten(record: &[u8], now_us: u64, uptime: u64, history: &str) -> bool {
     let since = std::str::from_utf8(record).ok().and_then(|it| it.split(' ').nth(2)?.parse().ok());
     let started = now_us.saturating_sub(uptime.saturating_mul(1_000_000));
-    // The uptime may be a second too long or too short. A server that has only lost its replicas
-    // has a new history, too, but was not started.
+    // The uptime may be off by a second. A server that has only lost its replicas also has a new
+    // history, but has not restarted.
     let started = match history {
         "" => started.saturating_sub(1_000_000),
         _ if record.starts_with(history.as_bytes()) => 0,
@@ -270,7 +271,7 @@ pub fn may_have_forgotten(record: &[u8], now_us: u64, uptime: u64, history: &str
     left(record, now_us).is_some() || since.is_some_and(|since: u64| since < started)
 }
 
-/// Why a free lock is not granted.
+/// The fault for an acquire during the pause.
 pub fn fault(left: Duration) -> Fault {
     let seconds = left.as_secs_f64();
     let message = format!("settling for {seconds:.1} s more: the server may have forgotten grants");

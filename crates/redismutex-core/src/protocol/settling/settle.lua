@@ -1,5 +1,5 @@
--- settle.lua: which history this server is in, and for how long it settles. Begins to settle where
--- that is a new one: after a failover, after a restart, or where the data is another server's.
+-- settle.lua: returns the server's history (its replication id) and the rest of its pause. Starts a
+-- pause in a new history: after a failover, after a restart, or with another server's data.
 --
 -- KEYS[1] era      the era record (see era.lua); absent: the server has no slot to keep one in
 -- ARGV[1] longest  ms: no lease is longer
@@ -9,14 +9,14 @@
 -- ARGV[4] history, ARGV[5] since, ARGV[6] state
 --                  the record of the server itself, if KEYS[1] belongs to one slot of a cluster.
 --                  ARGV[4] 'service' instead: another server may have been the primary before.
---                  Or 'shard': KEYS[1] speaks for a server of a cluster, and ARGV[5] names the era
---                  records that may have done so before, with spaces between them
--- ARGV[7] speaks   '1': that slot speaks for the server from now on
+--                  Or 'shard': KEYS[1] belongs to a cluster node's home slot, and ARGV[5] lists the
+--                  era records of possible former home slots, separated by spaces
+-- ARGV[7] home     '1': the slot of KEYS[1] is the server's new home slot
 -- returns {history, ms for which the server settles, longest lease in ms, since, state}; the
 --         history is empty if scripts get none from INFO
 
--- The record of a slot: a slot that moves to another server brings it along, and settles there. One
--- that was not used for so long has nothing to wait for.
+-- The expiry of a slot's record. The record moves with its slot, and may start a pause on the new
+-- server. A slot that was unused for this long has no lease to wait for.
 local SLOT_KEPT_MS = 3600000
 local KEPT_MS = 2592000000
 -- The states of an era record (see era.lua).
@@ -47,8 +47,8 @@ local function started()
   return string.format('%.0f', now_us - math.max(0, (seconds or 0) - 1) * 1000000)
 end
 
--- Whether this history began with a restart, because no replica can have taken over. The first
--- replica makes a promoted server forget that it was promoted.
+-- Whether this history began with a restart, because no replica can have taken over. A promoted
+-- server loses the sign of its promotion when its first replica attaches.
 local function began_with_restart()
   -- A replica that restarts as a primary shows no sign of having taken over.
   if ARGV[4] == 'service' then return false end
@@ -84,11 +84,11 @@ end
 local is_slot = server_state ~= nil
 if known == history then
   local is_open = state == UNCONFIRMED or (state == PRISTINE and left() > 0)
-  -- A pause of the server that began before the slot came says nothing of the slot.
+  -- A server pause that began before the slot arrived does not cover the slot.
   if is_open and is_slot and server_state == PAUSED and since <= server_since then
     since, state = server_since, PAUSED
   elseif state == UNCONFIRMED then
-    -- Until enough replicas follow this server, the one before it may still have leases
+    -- Until enough replicas follow this server, the previous primary may still get leases
     -- acknowledged.
     if not needs_replicas or ARGV[3] == history then since, state = now_us, PAUSED end
   elseif is_open and needs_replicas then
@@ -97,26 +97,26 @@ if known == history then
     since, state = now_us, PAUSED
   end
 elseif is_slot and (not known or string.find(info, 'master_replid2:' .. known, 1, true)) then
-  -- It was here before the server's last failover, or was not used for long: it stands as the
-  -- server does.
+  -- The slot was here before the server's last failover, or was long unused: it takes the server's
+  -- state.
   since, state = server_since, server_state
 elseif is_slot and state ~= UNCONFIRMED and (state == PRISTINE or now_us - since > 2000 * longest) then
-  -- It came with all its locks from a server that had settled. That one has another clock, so twice
-  -- the time has to be over. Or this server has restarted with old data: it stands as the server
-  -- does, and waits for all that was granted before the start.
+  -- The slot came with all its locks from a server whose pause was over; that server has another
+  -- clock, so twice the pause must have passed. Or this server has restarted with old data. The
+  -- slot takes the server's state, and waits for all leases from before the start.
   since = server_state == PRISTINE and started() or server_since
   state = server_state == UNCONFIRMED and UNCONFIRMED or PAUSED
 elseif needs_replicas then
   since, state = now_us, UNCONFIRMED
 else
-  -- Without any record there is nothing to forget, but for somebody who was here before, or where
-  -- the server has taken over from another one, of whose last writes it may not have heard.
+  -- Without a record nothing is known to be lost, unless the client knew an earlier history, or the
+  -- server has taken over from a primary whose last writes it may have missed.
   local before = string.match(info, 'master_replid2:(%x+)') or ''
   local may_forget = earlier_since or known or ARGV[2] ~= '' or string.find(before, '[^0]')
   local start = began_with_restart() and started() or now_us
   -- The slot has come from a server that had not settled, or the data was lost while this one ran.
   if is_slot or ARGV[2] == history or state == UNCONFIRMED then start = now_us end
-  -- A pause that goes on here under another name.
+  -- A pause from the previous history continues.
   if state == PAUSED and since > start then start = since end
   if earlier_since and earlier_since > start then start = earlier_since end
   since, state = start, may_forget and PAUSED or PRISTINE
@@ -128,7 +128,7 @@ if state == UNCONFIRMED then
 elseif state == PAUSED then
   over = string.format('%.0f', since + (longest + 1) * 1000)
 end
--- Always a write, once a day by every client.
+-- Always write, which renews the record's expiry. Every client calls this at least once a day.
 local kept = ARGV[4] == history and ARGV[7] ~= '1' and math.max(SLOT_KEPT_MS, 2 * longest) or KEPT_MS
 local record = string.format('%s %s %s %d %s', history, over, since, longest, state)
 if KEYS[1] then

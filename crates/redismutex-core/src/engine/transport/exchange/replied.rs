@@ -114,7 +114,7 @@ impl<E: Env> Exchange<E> {
             }
             // The login has expired, as a token does. A new connection fetches new credentials.
             "NOAUTH" if !std::mem::replace(&mut self.has_reauthenticated, true) => {
-                connection.close("the server no longer knows our login");
+                connection.close("the login has expired");
                 return self.reconnect();
             }
             "MOVED" | "ASK" if target.redirects < MAX_REDIRECTS => {

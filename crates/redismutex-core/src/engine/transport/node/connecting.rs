@@ -13,17 +13,17 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-/// The least time between two attempts to connect while no request succeeds. It grows with their
-/// number.
+/// The minimum time between connection attempts while no request succeeds. Grows with the number of
+/// attempts.
 const REDIAL_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_REDIAL_PAUSE: Duration = Duration::from_secs(1);
-/// The pause grows after each of these many attempts.
+/// The number of attempts after which the pause grows by one step.
 const DIALS_PER_STEP: u32 = 8;
-/// The least time between two attempts of one lane, also where requests succeed: a server may
-/// answer and then close. Each lane has its own, so that callers do not wait for the background.
+/// The minimum time between two attempts of one lane, even if requests succeed: a server may reply
+/// and then close. Counted for each lane, so that callers do not wait for the background.
 const DIAL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A connection that ends before is as good as an attempt that failed.
+/// A connection that closes within this time counts as a failed attempt.
 const SHORT_LIVED: Duration = Duration::from_secs(1);
 
 pub(super) enum Dial<E: Env> {
@@ -59,8 +59,7 @@ impl<E: Env> Node<E> {
                     self.dial(&mut state, lane);
                 }
                 Some(Dial::Connecting(dial)) => {
-                    // A caller waits for this attempt again. If it has failed while nobody waited,
-                    // a new one begins.
+                    // If the attempt has failed while no caller waited, a new one begins.
                     let was_abandoned = std::mem::take(&mut it.is_abandoned);
                     let outcome = std::task::ready!(Pin::new(dial).poll(&mut shared));
                     if outcome.as_ref().is_err_and(Fault::may_be_outage) {
@@ -83,7 +82,7 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Connects at once, unless the last attempts brought no request that succeeded.
+    /// Connects at once, or after a backoff if no request has succeeded since the last attempt.
     fn begin_dial(&self, state: &mut State<E>, lane: Lane) {
         let dials = self.dials.load(Ordering::Relaxed);
         let pause = match dials {
@@ -122,8 +121,8 @@ impl<E: Env> Node<E> {
         state.lane(lane).dial = Some(Dial::Connecting(self.env.dial(options)));
     }
 
-    /// An attempt has ended. The connection of the other lane is given back where it is at another
-    /// server.
+    /// Stores the outcome of an attempt. Returns the other lane's connection, for closing, if that
+    /// leads to a different server.
     fn dialled(
         &self,
         state: &mut State<E>,
@@ -146,7 +145,7 @@ impl<E: Env> Node<E> {
                 }
                 state.has_connected = true;
                 state.takes_messages = connection.takes_messages();
-                // The server may allow now what it refused before.
+                // The server may now allow commands that it refused before.
                 state.dialect = Dialect::default();
                 state.lock_only.clear();
                 let other = match lane {
@@ -158,7 +157,7 @@ impl<E: Env> Node<E> {
             }
             Err(mut fault) => {
                 if may_pass && !fault.may_pass() {
-                    // The password may just be changing.
+                    // The password may be in the middle of a rotation.
                     fault.kind = FaultKind::Refusing;
                 }
                 it.failure = Some(fault);
@@ -168,12 +167,12 @@ impl<E: Env> Node<E> {
     }
 }
 
-/// Waits for a connection. If all callers give up, the attempt continues for the next one:
-/// otherwise callers with a short time limit would never connect. It ends with the node.
+/// Waits for a connection. If all callers give up, the attempt continues for the next caller:
+/// otherwise callers with a short timeout would never connect. Dropping the node ends the attempt.
 pub struct Connecting<E: Env> {
     node: Arc<Node<E>>,
     lane: Lane,
-    /// How many attempts had ended when this began to wait.
+    /// How many attempts had ended when this future began to wait.
     joined: Option<u64>,
 }
 
@@ -215,7 +214,7 @@ impl<E: Env> Drop for Connecting<E> {
         it.is_abandoned |= it.waiting == 0 && it.dial.is_some();
         let wakers = it.wakers.clone();
         drop(state);
-        // One of the others has to see to the attempt now.
+        // Another caller has to poll the attempt now.
         wakers.wake();
     }
 }

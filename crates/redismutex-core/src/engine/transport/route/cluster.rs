@@ -14,7 +14,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 impl<E: Env> Cluster<E> {
-    /// Asks the servers that the user named, until one knows the others.
+    /// Tries the seeds until one returns the slot map.
     pub(super) async fn connect(self: &Arc<Self>) -> Result<(), Fault> {
         let mut seeds = Seeds::new(self, Lane::Callers);
         loop {
@@ -74,7 +74,7 @@ impl<E: Env> Cluster<E> {
         self.known(&mut state, seed)
     }
 
-    /// A blocking caller asks this for every reply, so it must not cost more with more shards.
+    /// A blocking caller needs this for every reply, so the cost must not grow with the shards.
     pub(super) fn connection(&self, id: ConnectionId) -> Option<Arc<E::Connection>> {
         let known = lock(&self.state).by_connection.get(&id).cloned();
         let node = known.or_else(|| {
@@ -164,14 +164,14 @@ impl<E: Env> Cluster<E> {
     pub(super) fn unreachable(&self, slot: u16, node: &Arc<Node<E>>) {
         let address = node.env().address();
         let mut state = lock(&self.state);
-        // Another server may know who took over; it answers for every slot of the one that is gone.
+        // Route the dead owner's slots to another server, which may redirect to the new owner.
         state.next_seed = state.next_seed.wrapping_add(1);
         let known = state.slots.range(..=slot).next_back().filter(|(_, (last, _))| slot <= *last);
         if let Some((first, (last, owner))) = known.map(|(first, it)| (*first, it.clone()))
             && owner == address
         {
             state.is_partial = true;
-            // The seeds take their turn: every learned address may be gone.
+            // Include the seeds: every learned address may be gone.
             let learned = state.nodes.values().map(|node| node.env());
             let all: BTreeMap<_, _> =
                 learned.chain(&self.seeds).map(|env| (env.address(), env.clone())).collect();

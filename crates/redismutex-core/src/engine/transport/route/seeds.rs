@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-/// If a seed has not answered after this time, the next one is tried beside it.
+/// If a seed has not answered after this time, the next one is tried in parallel.
 const NEXT_SEED_DELAY: Duration = Duration::from_millis(250);
 
 /// One attempt for each seed, beginning with the one that answered last.
@@ -52,8 +52,8 @@ impl<E: Env> Seeds<E> {
         }
     }
 
-    /// A seed is of no use, so the next one is tried at once. A refusal, as of a wrong password,
-    /// tells the user more than a dead server.
+    /// Records a seed's failure, so that the next seed is tried at once. Keeps a permanent fault,
+    /// such as a wrong password, in preference to a dead server.
     pub(super) fn failed(&mut self, fault: Fault) {
         self.delay = None;
         self.fault = self.fault.take().into_iter().chain([fault]).min_by_key(Fault::may_pass);

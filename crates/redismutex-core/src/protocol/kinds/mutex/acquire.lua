@@ -3,18 +3,18 @@
 -- KEYS    lock, queue, seen, grant (see keys.lua)
 -- ARGV[1] token   owner token of this acquisition
 -- ARGV[2] expiry  ms that the lease lasts
--- ARGV[3] owner   what follows the fence in the grant record: " <length of token> <token><label>"
--- ARGV[4] kept    ms that the last fence is kept
+-- ARGV[3] owner   the grant record after the fence: " <length of token> <token><label>"
+-- ARGV[4] kept    ms for which the grant record is kept
 -- ARGV[5] waiter  this acquisition's entry in the queue; absent: do not queue
--- ARGV[6] window  ms for which a waiter that polls counts as alive; 0 or absent: it listens
+-- ARGV[6] window  ms for which a polling waiter counts as alive; 0 or absent: it is subscribed
 -- ARGV[7] ticket  server time in us at which this waiter first queued; 0 or absent: it has not yet
 -- returns fence                                granted: the lease lasts for expiry
 --         -server time us                      busy
 --         {server time us, left ms, place, foreign}
 --         busy, to a waiter that has queued before. left: -1 if the record has no expiry; place:
 --         how many waiters would notice the holder's death before this one; foreign: 1 if no script
---         granted the lock, so that its release wakes nobody
---         {server time us, left ms, place, 0, ms}  the server settles for that long
+--         granted the lock, so its release wakes no waiter
+--         {server time us, left ms, place, 0, ms}  the failover pause lasts for another ms
 --
 -- The common cases come first, with the smallest replies: formatting a reply element costs about as
 -- much as a command.
@@ -29,7 +29,7 @@ local holder = found > 0 and pcall('GET', lock)
 if holder and type(holder) == 'table' then return holder end
 local has_queue, has_queued = found > (holder and 1 or 0), ticket ~= '0'
 
--- The lock is free, or ours by a request whose reply was lost: this would be a new grant.
+-- The lock is free, or was granted to this token and the reply was lost. Both count as a grant.
 local is_grant, settles = not holder or holder == token, nil
 if is_grant then
   --#include gate.lua
@@ -47,9 +47,9 @@ end
 
 local added = 0
 if me then
-  -- Longer than any live waiter goes without asking.
+  -- Longer than any live waiter sleeps between two attempts.
   local QUEUE_KEPT_MS = '120000'
-  -- A waiter that comes back after a failover keeps the place that it had.
+  -- A waiter that queues again after a failover keeps its ticket.
   added = pcall('ZADD', queue, 'NX', has_queued and ticket < now_us and ticket or now_us, me)
   if type(added) == 'table' then return added end
   if window ~= '0' then
@@ -60,7 +60,7 @@ if me then
   end
   if has_queued or not has_queue then call('PEXPIRE', queue, QUEUE_KEPT_MS) end
 else
-  -- A write that changes nothing: a replica, whose data may be old, refuses it.
+  -- A write without effect, so that a replica refuses instead of answering from stale data.
   local written = pcall('ZREM', seen, '')
   if type(written) == 'table' then return written end
 end

@@ -1,18 +1,19 @@
--- hand_to.lua: gives the lock to `waiter`, which was just taken out of the queue. Defines `handed`,
--- its token; nil if the waiter is dead. All checks come before the first write and the message.
+-- hand_to.lua: grants the lock to `waiter`, which was just removed from the queue. Defines
+-- `handed`: the waiter's token, or nil if the waiter is dead. All checks precede the first write
+-- and the message.
 
 local lease, kept, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
 local window, handed = channel and string.match(channel, '^-(%d+)'), nil
 if window then
-  -- No message reaches it: the lock is kept for it while it counts as alive, and its next poll
-  -- takes it.
+  -- A polling waiter gets no message. The lock is reserved while the waiter counts as alive, and
+  -- its next poll takes the lock.
   local alive_until = call('ZSCORE', seen, waiter) or 0
   local left = alive_until - time[1] * 1000 - math.floor(time[2] / 1000)
   if left <= 0 then
     call('ZREM', seen, waiter)
   else
-    -- It counts as alive by a clock that may have been set back since. Its entry stays in `seen`,
-    -- so that its next poll knows that the lock was kept for it and that the lease begins then.
+    -- The window caps the reservation, because the clock may have been set back. The entry stays in
+    -- `seen`, so that the next poll recognises the reservation and starts the lease.
     handed = string.sub(named, 1, length)
     call('SET', lock, handed, 'PX', string.format('%.0f', math.min(left, tonumber(window))))
   end
@@ -23,7 +24,7 @@ elseif channel then
     call('SET', lock, handed, 'PX', lease)
     local record = now_us .. ' ' .. length .. ' ' .. named
     --#include fence.lua
-    -- If this user may not publish, the waiter finds that it has the lock at its next poll.
+    -- If PUBLISH is denied, the waiter discovers the grant at its next poll.
     pcall(PUBLISH, channel,
       id .. ' ' .. now_us .. ' ' .. fence .. ' ' .. lease .. ' ' .. length .. ' ' .. handed .. lock)
   end

@@ -1,4 +1,4 @@
--- inspect.lua: who holds the lock and who waits. Changes nothing.
+-- inspect.lua: read the holder and the waiters. Changes nothing.
 --
 -- KEYS    lock, queue, seen, grant (see keys.lua), last (see once_begin.lua), and, if the server
 --         may have forgotten grants, era (see era.lua)

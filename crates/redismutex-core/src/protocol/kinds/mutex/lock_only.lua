@@ -6,7 +6,7 @@
 -- ARGV[1] verb    acquire, adopt, renew, extend, release or inspect
 -- ARGV[2] token   owner token
 -- ARGV[3] expiry  ms
--- ARGV[4] giver   adopt: the owner token under which the lock stands
+-- ARGV[4] giver   adopt: the current owner token of the lock
 -- returns what the script of that verb returns
 
 -- Redis 6 needs this to write after it has read the clock; newer servers do it anyway.
@@ -20,10 +20,9 @@ local time = pcall('TIME')
 local now_us = time[1] and string.format('%.0f', time[1] * 1000000 + time[2])
 if verb == 'inspect' then return { now_us or 0, holder, call('PTTL', lock), false, 0, {} } end
 --#include role.lua
--- The holder hears yes only after a write: a replica, whose data may be old, refuses it instead of
--- answering.
+-- Every success follows a write, so that a replica refuses instead of answering from stale data.
 if holder == token and verb ~= 'extend' then
-  -- A lease that lasts for longer is left as it is.
+  -- Never shorten the lease.
   expiry = string.format('%.0f', math.max(tonumber(expiry), call('PTTL', lock)))
 end
 if verb == 'acquire' or verb == 'adopt' then

@@ -1,5 +1,5 @@
--- release.lua: give the lock back, or give up waiting for it. Hands the lock to the next live
--- waiter in the same step.
+-- release.lua: release the lock, or leave the queue. Hands the lock to the next live waiter in the
+-- same step.
 --
 -- KEYS    lock, queue, seen, grant (see keys.lua)
 -- ARGV[1] token   owner token of this acquisition
@@ -27,7 +27,7 @@ if me and me ~= '' then
 end
 
 if is_ours and not settles then
-  -- A waiter that has waited for longer has read its place, and sleeps by it.
+  -- After this time a waiter has read its position, and sleeps according to it.
   local SLOW_US = 250000
   -- The ticket of a single waiter is not needed, and formatting it is slow. A value of another type
   -- under the queue's name counts as an empty queue.
@@ -36,7 +36,7 @@ if is_ours and not settles then
   local was_first, deserted = true, nil
   while head[1] do
     local waiter, ticket = head[1], head[2]
-    -- If the new holder has waited for long, the waiters behind it sleep by the old holder's lease.
+    -- If the new holder has waited that long, the next waiters sleep until the old lease ends.
     local known = ticket and now_us - ticket > SLOW_US and call('PTTL', lock)
     --#include hand_to.lua
     if handed then
@@ -47,8 +47,8 @@ if is_ours and not settles then
       hint_first(lasts, was_first and lasts >= known and channel)
       return 1
     end
-    -- That process is dead. The next holder may be of the other process that watched, so hint_first
-    -- has to find a new one.
+    -- The waiter's process is dead. The next holder may belong to the second watching process, so
+    -- hint_first has to find a new watcher.
     head, was_first = pcall('ZPOPMIN', queue), false
   end
   return call('DEL', lock)
@@ -57,11 +57,10 @@ end
 --#include waiters.lua
 --#include hint_first.lua
 if settles then
-  -- Nothing is handed on: the server may have forgotten who is next.
+  -- No hand-off during the pause: the server may have forgotten a grant.
   if is_ours then
     call('DEL', lock)
-    -- A request of the holder to restore its record may still be under way. The fence without a
-    -- token refuses it.
+    -- The holder's restore may still be in flight. A grant record without a token refuses it.
     local last = pcall('GET', grant)
     local fence, start = string.match(type(last) == 'string' and last or '', '^(%d+) %d+ ()')
     if fence and string.sub(last, start, start + #holder - 1) == holder then
@@ -72,8 +71,8 @@ if settles then
   return is_ours and 1 or not_ours
 end
 
--- The first waiters of two processes watch the holder. Whether the one that left was among them:
--- all before it are of one other process.
+-- The first waiters of two processes watch the holder's lease. The departed waiter was a watcher if
+-- all waiters before it belong to one other process.
 local function has_watched()
   local mine, first = channel_of(me), nil
   local from, size = 0, 10

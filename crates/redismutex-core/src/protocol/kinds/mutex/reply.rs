@@ -1,4 +1,4 @@
-//! What a server's reply means.
+//! The replies of the mutex scripts.
 
 use crate::Fence;
 use crate::protocol::value::nonsense;
@@ -8,30 +8,29 @@ use std::time::Duration;
 /// The reply to an acquire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcquireReply {
-    /// For as long as was asked.
+    /// Granted for the requested expiry.
     Granted(Option<Fence>),
-    /// Someone else has the lock.
+    /// Another client holds the lock, or the server is in its failover pause.
     Busy(Busy),
 }
 
-/// Someone else has the lock.
+/// Another client holds the lock, or the server is in its failover pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Busy {
-    /// The server's time in microseconds; 0 where it did not say.
+    /// The server's time in microseconds; 0 if unknown.
     pub server_us: u64,
-    /// Told to a waiter that asks again.
+    /// Present for a waiter that has queued before.
     pub place: Option<QueuePosition>,
-    /// Nobody may have it, but the server grants no free lock for that long: it may have forgotten
-    /// grants.
+    /// The rest of the failover pause, during which the server grants no free lock.
     pub settles: Option<Duration>,
 }
 
-/// What a waiter learns when it asks again.
+/// A waiter's position in the queue, and the state of the holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueuePosition {
-    /// How long the holder's record lives; `None` where it has no expiry.
+    /// The time to live of the lock key; `None` if it has no expiry.
     pub left: Option<Duration>,
-    /// How many would notice before this waiter that the holder died.
+    /// How many waiters would notice the holder's death before this one.
     pub ahead: u32,
     /// The holder uses another library: its release wakes no waiter.
     pub foreign: bool,
@@ -88,7 +87,7 @@ impl AcquireReply {
 /// The reply to a renewal, an extension or a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OwnerReply {
-    /// The lock was ours, and it is done.
+    /// The lock was ours, and the change was made.
     Done,
     /// The lock was not ours.
     NotOurs,
@@ -119,21 +118,21 @@ impl OwnerReply {
 /// The reply to an inspect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspection {
-    /// The server's time in microseconds; 0 where it did not say.
+    /// The server's time in microseconds; 0 if unknown.
     pub server_us: u64,
     /// The owner token under the key.
     pub token: Option<Vec<u8>>,
-    /// How long the record lives; `None` where it has no expiry.
+    /// The time to live of the lock key; `None` if it has no expiry.
     pub left: Option<Duration>,
-    /// The last grant by our scripts, where it is the present holder's.
+    /// The grant record, if it belongs to the current holder.
     pub grant: Option<GrantRecord>,
-    /// How many wait.
+    /// The length of the queue.
     pub waiting: u64,
-    /// Waiters in order, each with its ticket: the server's time in µs when it first came.
+    /// The first waiters, each with its ticket: the server's time in µs when it first queued.
     pub waiters: Vec<(Waiter, u64)>,
-    /// The last run in a period, where there are such.
+    /// The last run of `once`, if any.
     pub last_run: Option<LastRun>,
-    /// For how long the server grants no free lock: it may have forgotten grants.
+    /// The rest of the failover pause, during which the server grants no free lock.
     pub settles: Option<Duration>,
 }
 

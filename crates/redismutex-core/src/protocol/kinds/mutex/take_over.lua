@@ -1,5 +1,5 @@
--- take_over.lua: the lock is the caller's already, or free while others wait. Returns the fence, or
--- sets `holder` to the waiter that gets the lock.
+-- take_over.lua: the lock is already the caller's, or is free while there are waiters. Returns the
+-- fence, or sets `holder` to the waiter that gets the lock.
 
 --#include waiters.lua
 --#include hint_first.lua
@@ -15,9 +15,8 @@ local function granted()
 end
 
 if holder then
-  -- A reply or a message was lost on its way, or the lock was kept for a waiter that polls, for as
-  -- long as that counted as alive. This may also be a request that arrives late, after the lease
-  -- was extended.
+  -- A reply or a message was lost, or the lock was reserved for this polling waiter. The request
+  -- may also be a late one that arrives after an extension.
   local was_kept, before = me and call('ZREM', seen, me) == 1, call('PTTL', lock)
   if was_kept or before < tonumber(expiry) then call('PEXPIRE', lock, expiry) end
   local fence = granted()
@@ -25,7 +24,7 @@ if holder then
   return fence
 end
 
--- The holder died: the first to ask runs the hand-off for everybody.
+-- The holder died, so this request runs the hand-off.
 local deserted
 while not holder do
   local waiter = call('ZRANGE', queue, '0', '0')[1]
@@ -46,7 +45,7 @@ while not holder do
 end
 -- The new holder may have been the last waiter.
 has_queue = false
--- It may be the caller itself, if this is an earlier request that arrives late.
+-- The new holder may be the caller, if this is an earlier request that arrives late.
 if holder == token then call('PEXPIRE', lock, expiry) end
 hint_first(call('PTTL', lock))
 if holder == token then return granted() end

@@ -1,4 +1,4 @@
-//! Exactly one run in each period: when it is due, and what is noted about it.
+//! One run in each period: the schedule, and the record of the last run.
 
 use crate::deployment::LONGEST;
 use crate::protocol::arg::{Arg, Args};
@@ -37,52 +37,51 @@ pub(crate) fn begin_verdict(reply: &Value) -> Verdict {
     if turn == Some(b"run") { Verdict::Done } else { Verdict::Data }
 }
 
-/// From when until when a run is due, by the server's clock, in milliseconds since 1970.
+/// The period in which a run is due, in milliseconds since 1970 by the server's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Since then.
+    /// The start of the period.
     pub since_ms: u64,
-    /// Then the next one is.
+    /// The start of the next period.
     pub next_ms: u64,
 }
 
 impl Due {
-    /// The run that is due at `now_ms` where there is one every `period`.
+    /// The period that contains `now_ms`, for one run every `period`.
     pub fn every(period: Duration, now_ms: u64) -> Self {
         let period = u64::try_from(period.as_millis()).unwrap_or(u64::MAX).max(1);
         let since_ms = now_ms - now_ms % period;
         Self { since_ms, next_ms: since_ms.saturating_add(period) }
     }
 
-    /// How long the server remembers the run. After the last time of a calendar there is no next.
+    /// How long the server keeps the record. Capped, because a calendar's last period has no end.
     fn retention(&self) -> Duration {
         let period = Duration::from_millis(self.next_ms.saturating_sub(self.since_ms));
         period.min(LONGEST) * 2 + EXTRA_RETENTION
     }
 }
 
-/// The last run, as it is noted beside the lock. Times are the server's, in milliseconds since
-/// 1970.
+/// The record of the last run. Times are in milliseconds since 1970 by the server's clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastRun {
-    /// Since when it was due.
+    /// The start of the run's period.
     pub due_ms: u64,
-    /// When it began.
+    /// When the run began.
     pub started_ms: u64,
-    /// When it ended, and with which exit code; `None` where nothing was heard of that.
+    /// When the run ended, and its exit code; `None` if no end was recorded.
     pub ended: Option<(u64, u8)>,
-    /// How often it has begun.
+    /// The number of attempts in this period.
     pub tries: u32,
-    /// The owner token under which it ran.
+    /// The owner token of the run.
     pub token: String,
-    /// What the host said of itself.
+    /// The label of the host.
     pub label: String,
 }
 
 impl LastRun {
     /// `<due ms> <started ms> <finished ms> <tries> <exit code> <length of token> <token><label>`
     ///
-    /// `None` also where nobody began after all.
+    /// `None` also for a run that was withdrawn before it started.
     pub fn parse(value: &Value) -> Option<Self> {
         let mut words = value.bytes()?.splitn(7, |byte| *byte == b' ');
         let mut next = || number(words.next()?);
@@ -101,34 +100,34 @@ impl LastRun {
     }
 }
 
-/// What the server says of a run that is to begin.
+/// The server's decision on a request to begin a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// It has begun, and is ours.
+    /// The run has begun, and is ours.
     Run,
-    /// It had its turn.
+    /// The period has had its run.
     Done,
-    /// It is due, and the lock is not ours.
+    /// The run is due, but the lock is not ours.
     Wait,
-    /// At this time another one is due.
+    /// The server's clock is in another period.
     Other,
 }
 
-/// The reply to a begin.
+/// The reply of `once_begin.lua`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BeginReply {
-    /// Whose turn it is.
+    /// The server's decision.
     pub turn: Turn,
     /// The server's time.
     pub now_ms: u64,
     /// The last run, or this one.
     pub last: Option<LastRun>,
-    /// It has not ended yet, and its host has the lock.
+    /// The last run has not ended, and its host holds the lock.
     pub is_running: bool,
 }
 
 impl BeginReply {
-    /// Reads the reply to a begin.
+    /// Parses the reply.
     ///
     /// # Errors
     /// A reply that is not one of that script.

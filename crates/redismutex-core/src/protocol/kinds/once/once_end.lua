@@ -1,21 +1,21 @@
--- once_end.lua: note when and how a run ended, if it is still the last one. One that did not begin
--- after all gives its try back.
+-- once_end.lua: record the end time and exit code of a run, if it is still the last run. A run that
+-- never started does not count as an attempt.
 --
 -- KEYS[1] lock, KEYS[2] last (see once_begin.lua)
 -- ARGV[1] token   owner token under which the run began
--- ARGV[2] code    its exit code; 0: it did what it should; empty: it did not begin
--- returns 1 noted, 0 the last run is another one
+-- ARGV[2] code    exit code; 0: success; empty: the run never started
+-- returns 1 recorded, 0 another run has begun since
 
 if redis.replicate_commands then redis.replicate_commands() end
 local record = redis.call('GET', KEYS[2])
 local due, started, finished, tries, length, start =
   string.match(record or '', '^(%d+) (%d+) (%d+) (%d+) %d+ (%d+) ()')
 if not due or string.sub(record, start, start + length - 1) ~= ARGV[1] then return 0 end
--- The reply was lost, and it is asked again.
+-- A retry after a lost reply.
 if finished ~= '0' then return 1 end
 local code, rest = ARGV[2], string.sub(record, start)
 if code == '' then
-  -- Nobody's run from now on, so that a second request takes no other try back.
+  -- Remove the token, so that a repeated request does not undo a second attempt.
   tries, code, length, rest = string.format('%.0f', tries - 1), '0', '0', string.sub(rest, length + 1)
 else
   local time = redis.call('TIME')
