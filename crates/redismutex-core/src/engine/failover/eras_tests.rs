@@ -17,7 +17,7 @@ fn server_has_settled_only_once_no_connection_says_otherwise() {
     let eras = Eras::of_primary(Deployment::default());
     let (now, second) = (Instant(5_000_000_000), Duration::from_secs(1));
     let learn = |lane, id, left| {
-        eras.learn(lane, ConnectionId(id), (0, true), now, now, Some(report(left)))
+        eras.learn(lane, ConnectionId(id), (0, true), now, now, Some(report(left)));
     };
     let has_settled = |id, now| eras.has_settled(Lane::Callers, ConnectionId(id), 0, now);
     assert!(!has_settled(1, now), "nobody has asked");
