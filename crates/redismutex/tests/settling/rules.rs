@@ -5,7 +5,9 @@ use crate::scripts::{
     settles, shows,
 };
 use redismutex_core::protocol::era_of;
-use redismutex_core::protocol::settling::{Confirmed, ERA, EraScope, EraState, Settling, Vote, settle};
+use redismutex_core::protocol::settling::{
+    Confirmed, ERA, EraScope, EraState, Settling, Vote, settle,
+};
 use redismutex_testkit::server::Profile;
 use redismutex_testkit::{Flavor, Reply, Server};
 use std::time::{Duration, Instant};
