@@ -1,39 +1,38 @@
-//! What everybody who uses the same servers has to agree on.
+//! The settings that all clients of the same servers must agree on.
 
 use std::time::Duration;
 
-/// For how long a server that may have forgotten grants grants no free lock, unless set otherwise.
+/// The default settling period, during which a server that may have lost grants refuses free locks.
 pub(crate) const DEFAULT_LONGEST_LEASE: Duration = Duration::from_secs(60);
-/// The longest time that a setting takes: far above any sensible lease, far below the limits of the
-/// server's arithmetic.
+/// The upper limit of every duration setting: far above any sensible lease, and far below an
+/// overflow on the server.
 pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// What happens after a restart of a server that no other one replaces. It may have forgotten
-/// grants.
+/// The policy after a restart of a standalone server, which may have lost its locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AfterRestart {
     /// Clients that were connected before the restart keep their locks. Free locks are granted once
-    /// every lease that the server may have forgotten has ended.
+    /// every lease that the server may have lost has ended.
     #[default]
     Settle,
-    /// A free lock is granted at once, though somebody may still hold it. Refused with Sentinel, a
-    /// cluster or `acknowledged_by`.
+    /// Free locks are granted immediately, although a client may still hold one. Not allowed with
+    /// Sentinel, a cluster or `acknowledged_by`.
     GrantAtOnce,
 }
 
-/// How clients prevent a server from granting locks that it has forgotten.
+/// How clients keep a server from granting a lock again after losing it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Deployment {
-    /// The longest lease that anybody takes.
+    /// The longest lease of any client.
     pub longest_lease: Option<Duration>,
-    /// What happens after a restart.
+    /// The policy after a restart.
     pub after_restart: Option<AfterRestart>,
-    /// How many replicas must have a lease before it counts; none: zero.
+    /// How many replicas must acknowledge a lease; zero if unset.
     pub acknowledged_by: Option<u32>,
 }
 
 impl Deployment {
-    /// These settings; those that are not set here come from `other`.
+    /// Fills the unset values from `other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self {
@@ -48,7 +47,7 @@ impl Deployment {
         self.longest_lease.unwrap_or(DEFAULT_LONGEST_LEASE)
     }
 
-    /// How many replicas must have a lease before it counts.
+    /// How many replicas must acknowledge a lease.
     pub(crate) fn replicas(&self) -> u32 {
         self.acknowledged_by.unwrap_or_default()
     }
@@ -56,7 +55,7 @@ impl Deployment {
     /// Checks that `after_restart` can take effect. `fails_over`: Sentinel or a cluster.
     ///
     /// # Errors
-    /// A sentence that names the value and the remedy.
+    /// A message that names the value and the remedy.
     pub fn check_after_restart(&self, fails_over: bool) -> Result<(), &'static str> {
         match self.after_restart {
             Some(AfterRestart::GrantAtOnce) if fails_over || self.replicas() > 0 => {
@@ -67,15 +66,14 @@ impl Deployment {
         }
     }
 
-    /// For how long a server that may have forgotten grants grants no free lock, for a client whose
-    /// leases last for `expiry`. `is_alone`: no other server replaces it, so every client sees the
-    /// restart, and can show its locks or ask for a longer pause.
+    /// The settling period for a client whose leases last `expiry`. `is_standalone`: there is no
+    /// failover, so every client sees a restart and can restore its locks or prolong the period.
     ///
     /// # Errors
-    /// A sentence that names the values and the remedy.
-    pub fn longest_lease(&self, expiry: Duration, is_alone: bool) -> Result<Duration, String> {
+    /// A message that names the values and the remedy.
+    pub fn longest_lease(&self, expiry: Duration, is_standalone: bool) -> Result<Duration, String> {
         match self.longest_lease {
-            None if is_alone && self.replicas() == 0 => Ok(announced(expiry)),
+            None if is_standalone && self.replicas() == 0 => Ok(announced(expiry)),
             None => Ok(DEFAULT_LONGEST_LEASE.max(expiry)),
             Some(longest) if longest > LONGEST => {
                 Err(format!("longest_lease ({longest:?}) is longer than {LONGEST:?}"))
@@ -85,23 +83,23 @@ impl Deployment {
     }
 }
 
-/// The lease for which a single server is asked to wait after a restart. One lease of an hour must
-/// not hold up every free lock for an hour: within a minute its holder has shown itself.
+/// The settling period that a client requests from a standalone server. Capped, so that a lease of
+/// an hour does not block all free locks for an hour: its holder restores it within a minute.
 pub(crate) fn announced(expiry: Duration) -> Duration {
     expiry.min(DEFAULT_LONGEST_LEASE)
 }
 
-/// Whether a server that has forgotten grants waits for the end of such a lease.
+/// Checks that the settling period covers a lease of `expiry`.
 ///
 /// # Errors
-/// A sentence that names the values and the remedy.
+/// A message that names the values and the remedy.
 pub(crate) fn check_expiry(expiry: Duration, longest: Duration) -> Result<(), String> {
     if expiry <= longest {
         return Ok(());
     }
     Err(format!(
-        "expiry ({expiry:?}) is longer than longest_lease ({longest:?}): a server that has forgotten such a lease would \
-         not wait for its end. Take a shorter one, or raise longest_lease everywhere"
+        "expiry ({expiry:?}) is longer than longest_lease ({longest:?}): after a restart or failover \
+         the server would not wait for this lease to end. Lower expiry, or raise longest_lease in all clients"
     ))
 }
 

@@ -4,12 +4,12 @@ use std::fmt;
 
 /// A fencing token: a number that grows with every grant of a key.
 ///
-/// Hand it to the store that the lock protects, and let the store refuse a write whose fence is
-/// lower than the highest it has seen: then a holder that was paused past its lease can do no harm.
+/// Pass the fence to the store that the lock protects, and let the store reject a write with a
+/// lower fence than the highest seen. Then a holder that was paused past its lease can do no harm.
 ///
-/// The server makes it as the greater of *the last fence of this key plus one* and *its own time in
-/// microseconds*, so it keeps growing across restarts, data loss and failover as long as server
-/// clocks differ by less than the time between two grants.
+/// The server takes the greater of the key's last fence plus one and its own time in microseconds.
+/// Fences therefore keep growing across restarts, data loss and failovers, as long as server clocks
+/// differ by less than the time between two grants.
 ///
 /// ```
 /// use redismutex_core::Fence;

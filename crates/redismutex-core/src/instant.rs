@@ -1,15 +1,15 @@
-//! Instants as the rules see them.
+//! The time type of the state machines.
 
 use std::ops::Add;
 use std::time::Duration;
 
-/// An instant on a clock that never steps and goes on while the machine sleeps (`CLOCK_BOOTTIME`),
-/// in nanoseconds. Only differences mean anything.
+/// Nanoseconds on a monotonic clock that keeps running during suspend (`CLOCK_BOOTTIME`). Only
+/// differences are meaningful.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(pub u64);
 
 impl Instant {
-    /// Later than anything that happens.
+    /// Later than any real instant.
     pub const NEVER: Self = Self(u64::MAX);
 
     /// How long until `later`; zero if it has passed.

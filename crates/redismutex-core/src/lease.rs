@@ -1,8 +1,8 @@
 //! How long a lease lasts: the only place where a deadline is computed.
 //!
-//! The server counts from when it ran the request, which is never before the request was sent.
-//! Counting from the sending, less the drift of the clocks, gives an end that the server's own
-//! cannot precede.
+//! The server starts the TTL when it executes the request, which is after the request was sent. So
+//! a deadline that counts from the send time, less the clock drift, is never after the key's
+//! expiry.
 
 use crate::Instant;
 use std::time::Duration;
@@ -12,37 +12,35 @@ const DRIFT_PARTS: u32 = 100;
 /// Covers rounding: times are sent in whole milliseconds, and keys expire at whole milliseconds.
 const ROUNDING_MARGIN: Duration = Duration::from_millis(2);
 
-/// The end of a lease of which `left` was left when the server answered a request first sent at
-/// `sent`.
+/// The deadline for a TTL of `left`, set or read by a request that was first sent at `sent`.
 pub fn deadline(sent: Instant, left: Duration) -> Instant {
     (sent + (left - left / DRIFT_PARTS)).earlier(ROUNDING_MARGIN)
 }
 
-/// How long a lease has to be asked for so that [`deadline`] is no earlier than `valid` after the
-/// sending.
+/// The TTL to request so that [`deadline`] is at least `valid` after the send time.
 pub fn length_for(valid: Duration) -> Duration {
-    let with_grain = valid + ROUNDING_MARGIN;
-    with_grain + with_grain / (DRIFT_PARTS - 1) + Duration::from_nanos(1)
+    let with_margin = valid + ROUNDING_MARGIN;
+    with_margin + with_margin / (DRIFT_PARTS - 1) + Duration::from_nanos(1)
 }
 
-/// What is known of a server's clock: a reply said `server_us`, and its request was sent at `sent`.
+/// A server timestamp, with the local time at which its request was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockReading {
-    /// When the request of that reply was first sent, by our clock.
+    /// When the request was first sent, by the local clock.
     pub sent: Instant,
     /// The server's time in the reply, in microseconds.
     pub server_us: u64,
 }
 
-/// The end of a lease of `expiry` that the server granted at its own time `granted_us`, unasked,
-/// and whose message was read at `received`.
+/// The deadline of a pushed grant of `expiry`, made at server time `granted_us` and read at
+/// `received`.
 ///
-/// The reading ties the server's clock to ours: the grant came `granted_us - reading.server_us`
-/// after the reply, and the reply came after `reading.sent`. Should the server's clock have been
-/// stepped forward in between, the arrival of the message bounds the error.
+/// `reading` relates the two clocks: the grant came `granted_us - reading.server_us` after the
+/// reply, and the reply came after `reading.sent`. If the server's clock jumped forward in between,
+/// `received` bounds the error.
 ///
-/// `None` for a grant that is not later than the reading: the reply came from a server that had
-/// already forgotten the grant, and its request may have been sent long after that.
+/// Returns `None` for a grant that is not later than `reading`: the grant had ended before that
+/// reply, possibly long before.
 pub fn pushed_deadline(
     reading: ClockReading,
     granted_us: u64,

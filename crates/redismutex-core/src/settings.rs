@@ -1,21 +1,21 @@
-//! The settings of a mutex, and which of them contradict each other.
+//! The settings of a mutex and their validation.
 
 use crate::deployment::LONGEST;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest time to wait for a lock, unless set otherwise.
+/// The default for the longest time to wait for a lock.
 pub const DEFAULT_BLOCK_TIME: Duration = Duration::from_secs(5);
-/// Poll interval of waiters that cannot be told by a message, unless set otherwise.
+/// The default poll interval of waiters that cannot receive messages.
 pub const DEFAULT_DELAY: Duration = Duration::from_millis(500);
-/// How long a grant lasts on the server, unless set otherwise.
+/// The default lifetime of a grant on the server.
 pub const DEFAULT_EXPIRY: Duration = Duration::from_secs(7);
 
-/// The shortest poll interval: asking more often would keep the server busy with nothing else.
+/// The shortest poll interval. Faster polling would overload the server.
 pub const SHORTEST_DELAY: Duration = Duration::from_millis(1);
-/// The shortest lease: what is shorter is eaten up by the margins that make it safe.
+/// The shortest lease. The safety margins would use up a shorter one.
 pub const SHORTEST_EXPIRY: Duration = Duration::from_millis(10);
-/// A label travels with every request and is stored for each waiter.
+/// A label is sent with every acquire and stored for each waiter.
 const LONGEST_LABEL_BYTES: usize = 1024;
 
 /// How one mutex behaves.
@@ -23,8 +23,7 @@ const LONGEST_LABEL_BYTES: usize = 1024;
 pub struct Settings {
     /// Longest time that an acquisition waits; zero tries once.
     pub block_time: Duration,
-    /// Poll interval where messages cannot come in; `None`: the default, or `block_time` if that is
-    /// shorter.
+    /// The poll interval without Pub/Sub. `None`: the default, or `block_time` if shorter.
     pub delay: Option<Duration>,
     /// How long a grant lasts on the server.
     pub expiry: Duration,
@@ -32,7 +31,7 @@ pub struct Settings {
     pub renew: bool,
     /// Longest time that a lock is held in spite of renewal.
     pub max_hold: Option<Duration>,
-    /// Who this is, for people who look at the lock.
+    /// Describes the holder in inspections and logs.
     pub label: Arc<str>,
 }
 
@@ -50,16 +49,16 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Checks settings that somebody has put together: they must not contradict each other.
+    /// Checks each value, and that the values are consistent.
     ///
-    /// The error is a sentence that names the values and the remedy.
+    /// The error message names the values and the remedy.
     pub fn check(&self) -> Result<(), String> {
         self.check_values()?;
         let Self { block_time, delay, expiry, renew, .. } = self;
         if !renew && expiry < block_time {
             return Err(format!(
                 "expiry ({expiry:?}) is shorter than block_time ({block_time:?}) and renewal is off: raise the \
-                 expiry, wait for less, or turn renewal on"
+                 expiry, lower block_time, or turn renewal on"
             ));
         }
         let Some(delay) = delay else { return Ok(()) };
@@ -71,11 +70,10 @@ impl Settings {
         Ok(())
     }
 
-    /// Checks each value by itself, for one acquisition. Its `block_time` may be what is left of a
-    /// budget: neither a longer
-    /// `delay`, which is cut, nor a shorter `expiry` contradicts it.
+    /// Checks the values for one acquisition. `block_time` may be the rest of a time budget, so a
+    /// longer `delay` or a shorter `expiry` is accepted.
     ///
-    /// The error is a sentence that names the value and its limit.
+    /// The error message names the value and its limit.
     pub fn check_values(&self) -> Result<(), String> {
         if self.block_time > LONGEST {
             return Err(format!("block_time ({:?}) is longer than {LONGEST:?}", self.block_time));
@@ -101,7 +99,7 @@ impl Settings {
         Ok(())
     }
 
-    /// The poll interval where messages cannot come in.
+    /// The effective poll interval without Pub/Sub.
     pub fn delay(&self) -> Duration {
         self.delay.unwrap_or(DEFAULT_DELAY).min(self.block_time).max(SHORTEST_DELAY)
     }

@@ -6,7 +6,9 @@ use crate::inspect::at_ms;
 use crate::{Error, Guard, Schedule};
 use redismutex_core::engine::Env as _;
 use redismutex_core::machine::{self, ONCE_RETRY_PAUSE, OnceStep};
-use redismutex_core::protocol::{BeginReply, Command, Key, LastRun as Noted, LockKeys, OwnerReply};
+use redismutex_core::protocol::{
+    BeginReply, Command, Key, LastRun as LastRunRecord, LockKeys, OwnerReply,
+};
 use redismutex_core::{DEFAULT_EXPIRY, Settings};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -29,36 +31,36 @@ use std::time::SystemTime;
 /// ```
 #[derive(Debug)]
 pub enum Once<T = Turn> {
-    /// The run is ours: do the work, then call [`finish`](Turn::finish).
+    /// This host must do the run, then call [`finish`](Turn::finish).
     Run(T),
-    /// The run had its turn, here or elsewhere, or it [`is_missed`](LastRun::is_missed).
+    /// A host has already started the run, or the run [`is_missed`](LastRun::is_missed).
     #[non_exhaustive]
     Done {
-        /// The run.
+        /// The server's record of the run.
         last: LastRun,
-        /// When the next one is due, by the server's clock.
+        /// When the next run is due, by the server's clock.
         next: SystemTime,
     },
 }
 
-/// The last run of a period, as it is noted beside the lock; see [`Once`] for an example. All times
-/// are the server's.
+/// The server's record of the last run; see [`Once`] for an example. All times are by the server's
+/// clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LastRun {
     /// The label of the host that ran it.
     pub label: Option<String>,
-    /// Since when it was due.
+    /// When the run became due.
     pub due: SystemTime,
-    /// When it began.
+    /// When the run started.
     pub started: SystemTime,
-    /// When it ended; `None` if the server was not told.
+    /// When the run ended; `None` if no end was recorded.
     pub ended: Option<SystemTime>,
     /// Its exit code; 0 is success.
     pub exit_code: Option<u8>,
-    /// How often it has begun.
+    /// How often the run was started.
     pub tries: u32,
-    /// Whether it still runs. If it neither runs nor has ended, its host died.
+    /// Whether the run is in progress. If it is neither running nor ended, its host died.
     pub is_running: bool,
 }
 
@@ -69,75 +71,74 @@ impl LastRun {
         self.tries == 0
     }
 
-    pub(crate) fn of(noted: Noted, is_running: bool) -> Self {
+    pub(crate) fn of(record: LastRunRecord, is_running: bool) -> Self {
         Self {
-            label: Some(noted.label).filter(|label| !label.is_empty()),
-            due: at_ms(noted.due_ms),
-            started: at_ms(noted.started_ms),
-            ended: noted.ended.map(|(when, _)| at_ms(when)),
-            exit_code: noted.ended.map(|(_, code)| code),
-            tries: noted.tries,
+            label: Some(record.label).filter(|label| !label.is_empty()),
+            due: at_ms(record.due_ms),
+            started: at_ms(record.started_ms),
+            ended: record.ended.map(|(when, _)| at_ms(when)),
+            exit_code: record.ended.map(|(_, code)| code),
+            tries: record.tries,
             is_running,
         }
     }
 }
 
-/// A run that is ours, under the lock of its key; see [`Once`] for an example.
+/// A run that this host must do, with its lock; see [`Once`] for an example.
 ///
-/// Dropped without [`finish`](Self::finish) it gives the lock back, and the run counts as one whose
-/// host died.
+/// Dropping a `Turn` without [`finish`](Self::finish) releases the lock, and the run counts as
+/// crashed.
 #[derive(Debug)]
-#[must_use = "if unused the run has had its turn without being done"]
+#[must_use = "dropping a `Turn` releases the lock, and the run counts as crashed"]
 pub struct Turn {
     guard: Guard,
     due: SystemTime,
 }
 
 impl Turn {
-    /// The lock under which it runs.
+    /// The lock of the run.
     pub fn guard(&self) -> &Guard {
         &self.guard
     }
 
-    /// Since when the run is due, by the server's clock. Names the run: it is the same on all
-    /// hosts.
+    /// When the run became due, by the server's clock. Equal on all hosts, so it identifies the
+    /// run.
     pub fn due(&self) -> SystemTime {
         self.due
     }
 
-    /// The lock alone; [`Guard::note_end`] notes the exit code of the run.
+    /// Returns the lock. Use [`Guard::note_end`] to record the exit code.
     pub fn into_guard(self) -> Guard {
         self.guard
     }
 
-    /// Notes the exit code of the run (0 is success) and releases the lock.
+    /// Records the exit code of the run (0 is success) and releases the lock.
     ///
     /// # Errors
-    /// [`Error::Lost`] if the lock was no longer ours. [`Error::Unavailable`] if the server did not
-    /// answer until the lease ended: then the run counts as one whose host died.
+    /// [`Error::Lost`] if the lock had been lost. [`Error::Unavailable`] if the server did not
+    /// reply before the lease ended; the run then counts as crashed.
     ///
     /// # Cancel safety
-    /// Dropped early, the lock is given back; the end may or may not be noted.
+    /// If the future is dropped, the lock is released, and the exit code may not be recorded.
     pub async fn finish(self, exit_code: u8) -> Result<(), Error> {
         finish(self.guard.0, Some(exit_code)).await
     }
 
-    /// Gives the lock and the turn back, for work that has not begun: another host may do it in the
-    /// same period.
+    /// Releases the lock without doing the run, so that another host may do it in the same period.
     ///
     /// # Errors
-    /// As [`finish`](Self::finish). After [`Error::Lost`] the turn is given back all the same.
+    /// As [`finish`](Self::finish). The run is declined even after [`Error::Lost`].
     ///
     /// # Cancel safety
-    /// Dropped early, the lock is given back, and the run may count as one whose host died.
+    /// If the future is dropped, the lock is released, and the run may count as crashed.
     pub async fn decline(self) -> Result<(), Error> {
         finish(self.guard.0, None).await
     }
 }
 
-pub(crate) type Begun = Once<(Hold, SystemTime)>;
+pub(crate) type RawOnce = Once<(Hold, SystemTime)>;
 
-impl Begun {
+impl RawOnce {
     pub(crate) fn map<T>(self, make: impl FnOnce(Hold, SystemTime) -> T) -> Once<T> {
         match self {
             Self::Run((hold, due)) => Once::Run(make(hold, due)),
@@ -147,21 +148,21 @@ impl Begun {
 }
 
 impl Once {
-    pub(crate) fn of(begun: Begun) -> Self {
-        begun.map(|hold, due| Turn { guard: Guard(hold), due })
+    pub(crate) fn of(raw: RawOnce) -> Self {
+        raw.map(|hold, due| Turn { guard: Guard(hold), due })
     }
 }
 
-/// Begins the run that is due, unless it had its turn.
+/// Starts the run of the current period, unless a host already has.
 pub(crate) async fn once(
     face: &MutexInner,
     key: &[u8],
     schedule: &Schedule,
-) -> Result<Begun, Error> {
+) -> Result<RawOnce, Error> {
     schedule.check()?;
     if face.core.servers.is_quorum() {
         return Err(Error::config(
-            "`once` needs one server that remembers the last run: several servers that vote do not agree on it",
+            "`once` needs one server that records the last run: it does not work with a quorum",
         ));
     }
     let machine = machine::Once::new(face.settings.label.clone(), schedule.tries());
@@ -253,14 +254,13 @@ fn may_retry(hold: &Hold, error: &Error) -> bool {
     matches!(error, Error::Unavailable { .. }) && hold.is_valid()
 }
 
-/// Notes the end of the run under this lock, and gives the lock back. No exit code: the run did not
-/// begin.
+/// Records the end of the run and releases the lock. Without an exit code, the run is declined.
 pub(crate) async fn finish(hold: Hold, exit_code: Option<u8>) -> Result<(), Error> {
-    let noted = note_end(&hold, exit_code).await;
-    hold.release_after_work().await.and(noted)
+    let record = note_end(&hold, exit_code).await;
+    hold.release_after_work().await.and(record)
 }
 
-/// Notes the end of the run under this lock.
+/// Records the end of the run, retrying while the lease is valid.
 pub(crate) async fn note_end(hold: &Hold, exit_code: Option<u8>) -> Result<(), Error> {
     let face = MutexInner::new(hold.core.clone(), Settings::default(), DEFAULT_EXPIRY);
     let (keys, key): (_, &Key) = (hold.keys(), hold.key());

@@ -1,4 +1,4 @@
-//! Acquiring: the loop around [`Acquisition`].
+//! Drives an [`Acquisition`] against one server or a quorum.
 
 mod fault_reporter;
 
@@ -15,25 +15,25 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Why there is no guard.
+/// Why an acquisition failed.
 #[derive(Clone, Debug)]
 pub enum NotAcquired {
-    /// Someone else had the lock all the time.
+    /// Another client held the lock for the whole block time.
     Busy {
         /// How long the acquisition waited.
         waited: Duration,
     },
-    /// The server gave no answer, or refuses.
+    /// The server was unavailable or refused the request.
     Fault(Fault),
 }
 
-/// Acquires, waiting for as long as the settings say.
+/// Acquires a lock, waiting for at most the block time.
 ///
 /// # Errors
-/// [`NotAcquired`], and then nothing is left behind.
+/// [`AcquireError`]. Any lock or queue entry is released.
 ///
 /// # Cancel safety
-/// Dropped at any point, it releases the lock and the place in the queue that it may have.
+/// Dropping the future releases any lock or queue entry.
 pub fn acquire<E: Env>(
     servers: Arc<Servers<E>>,
     settings: &Settings,
@@ -43,23 +43,23 @@ pub fn acquire<E: Env>(
     acquire_from(None, servers, settings, keys, token)
 }
 
-/// Takes over the lock that stands under the owner token `giver`, which then is nobody's.
+/// Takes over the lock held with `previous_token`, which becomes invalid.
 ///
 /// # Errors
-/// [`NotAcquired`]. A lock that was not taken over still stands: another try may do so.
+/// [`AcquireError`]. A lock that was not taken over is still held, and the call may be retried.
 pub async fn adopt<E: Env>(
     servers: Arc<Servers<E>>,
     settings: &Settings,
     keys: Arc<LockKeys>,
-    giver: Arc<str>,
+    previous_token: Arc<str>,
     token: Arc<str>,
 ) -> Result<HeldLock<E>, NotAcquired> {
     let settings = Settings { block_time: Duration::ZERO, ..settings.clone() };
-    acquire_from(Some(giver), servers, &settings, keys, token).await
+    acquire_from(Some(previous_token), servers, &settings, keys, token).await
 }
 
 async fn acquire_from<E: Env>(
-    giver: Option<Arc<str>>,
+    previous_token: Option<Arc<str>>,
     servers: Arc<Servers<E>>,
     settings: &Settings,
     keys: Arc<LockKeys>,
@@ -67,22 +67,40 @@ async fn acquire_from<E: Env>(
 ) -> Result<HeldLock<E>, NotAcquired> {
     let env = servers.env();
     let started = env.now();
-    let mut trouble = FaultReporter::new(&servers, keys.clone(), settings.label.clone());
+    let mut faults = FaultReporter::new(&servers, keys.clone(), settings.label.clone());
     let outcome = match servers.is_quorum() {
-        false => acquire_once(giver, &servers, settings, &keys, token, started, &mut trouble).await,
-        // In a box: every caller's future has room for what is awaited here.
+        false => {
+            acquire_in_one_round(
+                previous_token,
+                &servers,
+                settings,
+                &keys,
+                token,
+                started,
+                &mut faults,
+            )
+            .await
+        }
+        // Boxed to keep the future small for a single server.
         true => {
-            let vote =
-                acquire_by_vote(giver, &servers, settings, &keys, token, started, &mut trouble);
+            let vote = acquire_on_quorum(
+                previous_token,
+                &servers,
+                settings,
+                &keys,
+                token,
+                started,
+                &mut faults,
+            );
             Box::pin(vote).await
         }
     };
-    drop(trouble);
+    drop(faults);
     outcome.map_err(|failure| {
         let waited = started.until(env.now());
         let (what, failure) = match failure {
             Failure::Busy => (EventKind::Busy { waited }, NotAcquired::Busy { waited }),
-            Failure::Unavailable(fault) | Failure::Hopeless(fault) => {
+            Failure::Unavailable(fault) | Failure::Permanent(fault) => {
                 (EventKind::Unavailable(fault.clone()), NotAcquired::Fault(fault))
             }
         };
@@ -91,51 +109,61 @@ async fn acquire_from<E: Env>(
     })
 }
 
-/// Several servers: tries in rounds. Each has an owner token of its own, so that giving back what a
-/// minority granted in one round cannot harm the next.
-async fn acquire_by_vote<E: Env>(
-    giver: Option<Arc<str>>,
+/// Acquires on a quorum, in rounds. Each round has a new owner token, so that the release of a
+/// minority's votes cannot affect the next round.
+async fn acquire_on_quorum<E: Env>(
+    previous_token: Option<Arc<str>>,
     servers: &Arc<Servers<E>>,
     settings: &Settings,
     keys: &Arc<LockKeys>,
     token: Arc<str>,
     started: Instant,
-    trouble: &mut FaultReporter<'_, E>,
+    faults: &mut FaultReporter<'_, E>,
 ) -> Result<HeldLock<E>, Failure> {
-    let give_up = started + settings.block_time;
-    let (mailboxes, lines) = (&servers.inbox().mailboxes, &servers.inbox().local_queues);
+    let timeout_at = started + settings.block_time;
+    let (mailboxes, local_queues) = (&servers.inbox().mailboxes, &servers.inbox().local_queues);
     let channel = servers.release_channel();
     let join = || {
         let (id, random) = (mailboxes.new_id(), Jitter::new(&token, started.0));
-        Waiter::new(lines.join(&keys.lock, id), settings, random)
+        Waiter::new(local_queues.join(&keys.lock, id), settings, random)
     };
-    // An arrival does not overtake the waiters of its process, nor those that have just heard that
-    // it released the lock.
+    // A new caller must not overtake the waiters of this process, nor remote waiters that this
+    // process has just notified of a release.
     let waits = !settings.block_time.is_zero();
-    let is_behind = waits && lines.has(&keys.lock);
+    let is_behind = waits && local_queues.has(&keys.lock);
     let takes_again = waits && !is_behind && channel.has_remote_waiters(keys).await;
     let mut has_to_wait = is_behind || takes_again;
-    // In line before the first request: the lock may be released while that is on its way.
+    // Join the local queue first: the lock may be released while the first request is in flight.
     let mut waiter = waits.then(join);
     if takes_again {
-        lines.tell(&keys.lock, ReleaseNotice::MayBeFree);
+        local_queues.notify(&keys.lock, ReleaseNotice::MayBeFree);
     }
     for round in 1u32.. {
         if let Some(waiter) = waiter.as_mut().filter(|_| has_to_wait) {
-            channel.wait_for_release(keys, waiter, give_up).await;
+            channel.wait_for_release(keys, waiter, timeout_at).await;
         }
         let token = if round == 1 { token.clone() } else { format!("{token}.{round}").into() };
-        let once = Settings { block_time: Duration::ZERO, ..settings.clone() };
-        match acquire_once(giver.clone(), servers, &once, keys, token, started, trouble).await {
-            Err(Failure::Busy) if servers.env().now() < give_up => trouble.note(None),
-            Err(Failure::Unavailable(fault)) if servers.env().now() < give_up => {
-                trouble.note(Some(&fault));
+        let no_wait = Settings { block_time: Duration::ZERO, ..settings.clone() };
+        match acquire_in_one_round(
+            previous_token.clone(),
+            servers,
+            &no_wait,
+            keys,
+            token,
+            started,
+            faults,
+        )
+        .await
+        {
+            Err(Failure::Busy) if servers.env().now() < timeout_at => faults.record(None),
+            Err(Failure::Unavailable(fault)) if servers.env().now() < timeout_at => {
+                faults.record(Some(&fault));
             }
             Ok(held) => {
                 if has_to_wait {
                     channel.announce_grant(keys, settings.expiry);
                 }
-                waiter.into_iter().for_each(|waiter| waiter.place.served());
+                waiter.into_iter().for_each(|waiter| waiter.position.leave_with_lock());
                 return Ok(held);
             }
             Err(failure) => return Err(failure),
@@ -145,30 +173,31 @@ async fn acquire_by_vote<E: Env>(
     Err(Failure::Busy)
 }
 
-async fn acquire_once<E: Env>(
-    giver: Option<Arc<str>>,
+async fn acquire_in_one_round<E: Env>(
+    previous_token: Option<Arc<str>>,
     servers: &Arc<Servers<E>>,
     settings: &Settings,
     keys: &Arc<LockKeys>,
     token: Arc<str>,
     started: Instant,
-    trouble: &mut FaultReporter<'_, E>,
+    faults: &mut FaultReporter<'_, E>,
 ) -> Result<HeldLock<E>, Failure> {
     let env = servers.env();
     let id = servers.inbox().mailboxes.new_id();
     let label = settings.label.clone();
-    let requester = Requester { keys: keys.clone(), token: token.clone(), label, id, giver };
+    let requester =
+        Requester { keys: keys.clone(), token: token.clone(), label, id, previous_token };
     let channel = servers.standing_channel(keys);
     let mut acquisition = Acquisition::new(requester, settings, started, channel);
     if servers.needs_acknowledgement() {
-        acquisition.ask_after_messages();
+        acquisition.distrust_pushed_grants();
     }
     if let [Route::Cluster(_)] = servers.voters() {
         acquisition.check_for_failovers();
     }
     let mut mailbox: Option<MailboxGuard> = None;
     let mut claim = Claim::new(servers.clone(), keys.clone(), token.clone());
-    let mut has_told = false;
+    let mut has_reported_settling = false;
     loop {
         let now = env.now();
         match acquisition.step(now) {
@@ -179,20 +208,20 @@ async fn acquire_once<E: Env>(
                         .get_or_insert_with(|| servers.inbox().mailboxes.register(id, &keys.lock));
                 }
                 claim.arm(entry, acquisition.longest_lease());
-                let answered = claim.ask(request, until).await;
-                let (connection, now) = (answered.connection, env.now());
-                acquisition.answered(now, answered);
-                trouble.note(acquisition.trouble());
+                let response = claim.ask(request, until).await;
+                let (connection, now) = (response.connection, env.now());
+                acquisition.on_response(now, response);
+                faults.record(acquisition.last_fault());
                 if let Some(left) = acquisition.settles(now)
-                    && !std::mem::replace(&mut has_told, true)
+                    && !std::mem::replace(&mut has_reported_settling, true)
                 {
                     let (key, label) = (keys.lock.clone(), settings.label.clone());
                     env.report(Event { key, label, what: EventKind::Settling { left } });
                 }
                 if let Some(mailbox) = &mailbox {
                     mailbox.relies_on(connection);
-                    // It may have ended before the mailbox knew of it, or be another one than that
-                    // with our messages.
+                    // The connection may have closed before the mailbox was bound to it, or may not
+                    // be the subscribed one.
                     if let Some(connection) = connection
                         && !servers.reaches(keys, connection, acquisition.listens())
                     {
@@ -202,13 +231,14 @@ async fn acquire_once<E: Env>(
             }
             Step::Subscribe(until) => {
                 if let Some(mailbox) = &mailbox {
-                    // The connection may have ended. Who relies on none hears of a new primary.
+                    // The connection may have closed. A mailbox without a connection is woken when
+                    // the primary changes.
                     mailbox.relies_on(None);
                 }
                 let outcome = within(env, until, Box::pin(servers.subscribe(keys))).await;
                 let silent = || Err(Fault::unknown("no reply to SUBSCRIBE in time"));
                 acquisition.subscribed(now, env.now(), outcome.unwrap_or_else(silent));
-                trouble.note(acquisition.trouble());
+                faults.record(acquisition.last_fault());
             }
             Step::Wait(until) => match mail(env, mailbox.as_ref(), until).await {
                 Some(Mail::Message(message)) => acquisition.pushed(env.now(), &message),
@@ -222,7 +252,7 @@ async fn acquire_once<E: Env>(
                     state = state.without_renewal();
                 }
                 if servers.replaces_leases(keys) {
-                    state.may_be_cut(now, settings.expiry, claim.doubt());
+                    state.may_be_shortened(now, settings.expiry, claim.doubt());
                 }
                 let fence = granted.fence;
                 let lease = Lease::new(keys.clone(), token, settings.label.clone(), fence, state);

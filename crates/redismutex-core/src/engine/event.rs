@@ -11,13 +11,13 @@ use std::time::Duration;
 pub struct Event {
     /// The lock's key.
     pub key: Key,
-    /// What the acquisition says of itself.
+    /// The label of the holder or waiter.
     pub label: Arc<str>,
-    /// What happened.
+    /// The kind of event, with its details.
     pub what: EventKind,
 }
 
-/// What happened.
+/// The kind of event, with its details.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum EventKind {
@@ -25,44 +25,43 @@ pub enum EventKind {
     Acquired {
         /// How long the acquisition waited.
         waited: Duration,
-        /// How many requests it took.
+        /// How many requests were sent.
         requests: u32,
         /// The fencing token.
         fence: Option<Fence>,
     },
-    /// Someone else had the lock for all of the block time.
+    /// Another client held the lock for the whole block time.
     Busy {
         /// How long the acquisition waited.
         waited: Duration,
     },
-    /// Nobody is known to have the lock, but the server may have forgotten grants: it grants no
-    /// free lock yet.
+    /// The lock appears free, but the server may have lost grants and is still settling.
     Settling {
-        /// For how long.
+        /// The rest of the settling period.
         left: Duration,
     },
-    /// The server gives no answer to an acquire, which goes on waiting. Told once for each reason.
+    /// An acquisition got a fault and keeps retrying. Reported once for each kind of fault.
     WaitTroubled(Fault),
-    /// The server gave no answer to an acquire, or refused it.
+    /// An acquisition failed because the server was unavailable or refused the request.
     Unavailable(Fault),
     /// The lock was released.
     Released,
-    /// A release was not answered, or refused; the background goes on.
+    /// A release was refused or got no reply. The watchdog retries.
     NotReleased(Fault),
-    /// The background has given back what a caller could not.
+    /// The watchdog completed a release that had failed.
     ReleasedLate,
     /// The lease was renewed.
     Renewed,
-    /// A renewal failed; the lock is still ours.
+    /// A renewal failed, and the lease is still valid.
     RenewalFailed {
-        /// Why.
+        /// The cause.
         fault: Fault,
         /// How long the lease lasts unless a renewal succeeds.
         left: Duration,
     },
     /// The lock was lost while it was held.
     Lost {
-        /// Why.
+        /// The cause.
         reason: LossReason,
         /// The fencing token of the lost grant.
         fence: Option<Fence>,

@@ -1,26 +1,26 @@
-//! Giving back and extending: the loops around [`Release`] and the lease.
+//! Drives the release and the extension of a held lock.
 
 use super::failover::restore_claim::RestoreClaim;
 use super::holding::claim::after_first_poll;
 use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease};
 use crate::machine::{
-    Extended, Extension, LossReason, Next, Outcome, REPLY_TIMEOUT, Release, Response,
+    Extension, ExtensionResult, LossReason, Outcome, REPLY_TIMEOUT, Release, ReleaseStep, Response,
 };
 use crate::protocol::Fault;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::time::Duration;
 
-/// An extension waits no shorter for its reply, unless the lease ends before.
+/// The shortest timeout of an extension, unless the lease ends sooner.
 const SHORTEST_EXTENSION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Releases.
+/// Releases a held lock.
 ///
 /// # Cancel safety
-/// Dropped at any point, it goes on in the background.
+/// If the future is dropped, the watchdog completes the release.
 pub async fn release<E: Env>(held: HeldLock<E>) -> Outcome {
-    let HeldLock { keeper, mut claim, .. } = held;
-    let (servers, lease) = (claim.servers().clone(), keeper.lease.clone());
+    let HeldLock { renewal, mut claim, .. } = held;
+    let (servers, lease) = (claim.servers().clone(), renewal.lease.clone());
     let env = servers.env();
     let report = |kind| env.report(lease.event(kind));
     let lost = |reason| EventKind::Lost { reason, fence: lease.fence };
@@ -30,24 +30,23 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> Outcome {
         report(lost(reason));
     }
     let loss = lease.loss();
-    // From here on it is neither renewed nor lost; what that takes is done while the reply is on
-    // its way.
+    // Stop renewals now. `Renewal` is dropped later, while the request is in flight.
     lease.end();
-    claim.made_for(is_valid.then(|| RestoreClaim { lease: lease.clone(), releases: true }));
-    let mut keeper = Some(keeper);
+    claim.set_restore(is_valid.then(|| RestoreClaim { lease: lease.clone(), releases: true }));
+    let mut renewal = Some(renewal);
     let mut release = Release::new(now, deadline, loss);
     let request = claim.pending().request();
     let outcome = loop {
-        let asked = claim.ask(request.clone(), release.give_up());
-        let answered = after_first_poll(asked, || drop(keeper.take())).await;
-        if answered.reply.as_ref().is_err_and(Fault::may_have_run) {
-            // Somebody else may have the lock by now: what a server has forgotten is not ours to
-            // show.
-            claim.made_for(None);
+        let asked = claim.ask(request.clone(), release.timeout_at());
+        let response = after_first_poll(asked, || drop(renewal.take())).await;
+        if response.reply.as_ref().is_err_and(Fault::may_have_run) {
+            // The release may have run and another client may hold the lock, so a retry must not
+            // restore it.
+            claim.set_restore(None);
         }
-        match release.answered(env.now(), answered.reply) {
-            Next::Done(outcome) => break outcome,
-            Next::RetryAt(when) => env.sleep_until(when).await,
+        match release.on_response(env.now(), response.reply) {
+            ReleaseStep::Done(outcome) => break outcome,
+            ReleaseStep::RetryAt(when) => env.sleep_until(when).await,
         }
     };
     match &outcome {
@@ -61,19 +60,19 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> Outcome {
             report(EventKind::NotReleased(fault.clone()));
         }
     }
-    claim.is_told();
+    claim.mark_reported();
     match &outcome {
-        Outcome::Released | Outcome::Lost(_) => claim.settled(),
-        // Dropping the claim hands it to the background.
+        Outcome::Released | Outcome::Lost(_) => claim.finish(),
+        // Dropping the claim passes the release to the watchdog.
         Outcome::Unknown(_) | Outcome::Denied(_) => drop(claim),
     }
     outcome
 }
 
-/// Forgets the guard: the lease runs out by itself.
+/// Stops renewing without a release: the lease expires.
 pub fn leak<E: Env>(held: HeldLock<E>) {
-    let HeldLock { keeper, claim, .. } = held;
-    drop(keeper);
+    let HeldLock { renewal, claim, .. } = held;
+    drop(renewal);
     claim.leak();
 }
 
@@ -82,17 +81,16 @@ pub fn leak<E: Env>(held: HeldLock<E>) {
 pub enum ExtendOutcome {
     /// The lease has the new length.
     Extended,
-    /// The lock is no longer ours.
+    /// The lock is lost.
     Lost,
-    /// The server refuses.
+    /// The server refused the extension.
     Refused(Fault),
 }
 
-/// Gives the lease the length `expiry`, from now on.
+/// Sets the lease to `expiry` from now.
 ///
 /// # Cancel safety
-/// Dropped at any point, the lease has the old or the new length, and the guard believes in the
-/// shorter one.
+/// If the future is dropped, the server has the old or the new TTL, and the guard uses the shorter.
 pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendOutcome {
     let servers = held.claim.servers().clone();
     let env = servers.env();
@@ -104,51 +102,49 @@ pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendO
         };
         held.claim.arm(None, expiry);
         if lease.deadline() < before {
-            held.keeper.reschedule();
+            held.renewal.reschedule();
         }
         let request = lease.request(&extension);
-        // Half of what is left: where the connection is silent, there has to be time for another
-        // one.
-        let patience = lease.remaining(now) / 2;
-        let patience = patience.clamp(SHORTEST_EXTENSION_TIMEOUT, REPLY_TIMEOUT);
-        let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + patience));
+        // Half of the remaining lease, which leaves time to reconnect.
+        let timeout = lease.remaining(now) / 2;
+        let timeout = timeout.clamp(SHORTEST_EXTENSION_TIMEOUT, REPLY_TIMEOUT);
+        let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + timeout));
         let ask = ask.made_for(Some(RestoreClaim { lease: lease.clone(), releases: false }));
-        let under_way = UnderWay { env, lease: &lease, extension: Some(extension), ask };
-        let (extended, news) = under_way.answered(patience).await;
-        if let Some(reason) = news {
+        let in_flight = ExtensionInFlight { env, lease: &lease, extension: Some(extension), ask };
+        let (extended, new_loss) = in_flight.result(timeout).await;
+        if let Some(reason) = new_loss {
             env.report(lease.event(EventKind::Lost { reason, fence: lease.fence }));
         }
         match extended {
-            Extended::Lasts(_) => {
-                held.keeper.reschedule();
+            ExtensionResult::Extended(_) => {
+                held.renewal.reschedule();
                 return ExtendOutcome::Extended;
             }
-            Extended::Lost => return ExtendOutcome::Lost,
-            Extended::Refused(fault) => return ExtendOutcome::Refused(fault),
-            Extended::RetryAt(when) => env.sleep_until(when).await,
+            ExtensionResult::Lost => return ExtendOutcome::Lost,
+            ExtensionResult::Refused(fault) => return ExtendOutcome::Refused(fault),
+            ExtensionResult::RetryAt(when) => env.sleep_until(when).await,
         }
     }
 }
 
-/// An extension under way. Dropped without a reply, it tells the lease that it may still be
-/// executed.
-pub(super) struct UnderWay<'a, E: Env> {
+/// An extension in flight. If dropped without a reply, it is recorded as possibly executed.
+struct ExtensionInFlight<'a, E: Env> {
     env: &'a E,
     lease: &'a Lease,
     extension: Option<Extension>,
     ask: Dispatch<E>,
 }
 
-impl<E: Env> UnderWay<'_, E> {
-    async fn answered(mut self, patience: Duration) -> (Extended, Option<LossReason>) {
-        let answered: Response = poll_fn(|cx| Pin::new(&mut self.ask).poll(cx)).await;
-        if answered.reply.is_err() {
-            self.ask.suspect(patience);
+impl<E: Env> ExtensionInFlight<'_, E> {
+    async fn result(mut self, timeout: Duration) -> (ExtensionResult, Option<LossReason>) {
+        let response: Response = poll_fn(|cx| Pin::new(&mut self.ask).poll(cx)).await;
+        if response.reply.is_err() {
+            self.ask.suspect(timeout);
         }
         self.note_written();
         match self.extension.take() {
-            Some(extension) => self.lease.answered(self.env.now(), &extension, answered),
-            None => (Extended::Lost, None),
+            Some(extension) => self.lease.on_response(self.env.now(), &extension, response),
+            None => (ExtensionResult::Lost, None),
         }
     }
 
@@ -159,7 +155,7 @@ impl<E: Env> UnderWay<'_, E> {
     }
 }
 
-impl<E: Env> Drop for UnderWay<'_, E> {
+impl<E: Env> Drop for ExtensionInFlight<'_, E> {
     fn drop(&mut self) {
         self.note_written();
         if let Some(extension) = &self.extension {

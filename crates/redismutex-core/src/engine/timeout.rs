@@ -1,4 +1,4 @@
-//! Waiting with a limit.
+//! A timeout on the clock of an [`Env`].
 
 use super::Env;
 use crate::Instant;
@@ -6,7 +6,7 @@ use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::Poll;
 
-/// What `future` gives, or `None` if it has not ended at `until`.
+/// Returns the output of `future`, or `None` if it is still pending at `until`.
 pub async fn within<E: Env, T>(
     env: &E,
     until: Instant,
@@ -18,7 +18,7 @@ pub async fn within<E: Env, T>(
         if let Poll::Ready(value) = future.as_mut().poll(cx) {
             return Poll::Ready(Some(value));
         }
-        // Made at the first need: most futures end at once.
+        // Created lazily, because most futures are ready at once.
         let sleep = sleep.get_or_insert_with(|| env.sleep_until(until));
         Pin::new(sleep).poll(cx).map(|()| None)
     })

@@ -1,9 +1,9 @@
-//! An acquisition over the driver's client: when to ask, and when to give up.
+//! Drives [`machine::Acquisition`] over the driver's client.
 //!
 //! A waiter joins the server's queue with its first request. A lock that is handed to a sleeping
 //! waiter is idle until it wakes, so a waiter without a subscription polls often near the front.
 
-use super::{Cleanup, Error, Grant, Reply, Step, answered, keys_of};
+use super::{Cleanup, Error, Grant, Reply, Step, keys_of, response};
 use crate::engine::{Lease, NotAcquired};
 use crate::machine::{
     self, AFTER_LEASE, Doubt, Failure, Granted, LeaseState, PendingRelease, Requester,
@@ -14,58 +14,58 @@ use crate::{Instant, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A waiter that polls sleeps for this long for each waiter ahead of it.
+/// A polling waiter sleeps this long for each waiter ahead.
 const SLEEP_PER_WAITER: Duration = Duration::from_millis(5);
-/// Or for this part of the time since the queue has last moved.
+/// The sleep is at least this fraction of the time since the queue last moved.
 const SLEEP_DIVISOR: u32 = 4;
 const SHORTEST_SLEEP: Duration = Duration::from_millis(3);
 
-/// What a waiter that polls knows of its place in the server's queue.
+/// The position of a polling waiter in the server's queue.
 #[derive(Debug)]
 struct Queued {
-    /// How many would notice before it that the lock is free.
+    /// The number of waiters ahead that would notice a free lock first.
     ahead: u32,
-    /// When it came to this place.
+    /// When the position last changed.
     since: Instant,
-    asked: Instant,
+    sent_at: Instant,
 }
 
 impl Queued {
-    /// Until when it may sleep.
-    fn ask_at(&self) -> Instant {
-        let stalled = self.since.until(self.asked) / SLEEP_DIVISOR;
-        self.asked + stalled.max(SLEEP_PER_WAITER * self.ahead.min(100)).max(SHORTEST_SLEEP)
+    /// When the next poll is due.
+    fn send_at(&self) -> Instant {
+        let stalled = self.since.until(self.sent_at) / SLEEP_DIVISOR;
+        self.sent_at + stalled.max(SLEEP_PER_WAITER * self.ahead.min(100)).max(SHORTEST_SLEEP)
     }
 }
 
-/// An acquisition on its way. Done with a [`Grant`].
+/// An acquisition in progress. Ends with a [`Grant`].
 #[derive(Debug)]
 pub struct Acquisition {
     machine: machine::Acquisition,
     requester: Requester,
     settings: Settings,
     started: Instant,
-    /// When the request under way was handed out.
-    asked: Option<Instant>,
+    /// When `step` returned the request in flight.
+    sent_at: Option<Instant>,
     subscription: Subscription,
     queued: Queued,
-    /// The last reply said that the lock is busy: no fault, after which the pauses are the rules'.
-    was_refused: bool,
-    /// When the server has certainly forgotten what was asked; `None`: nothing was.
-    forgotten_at: Option<Instant>,
-    /// The same before the request under way.
-    forgotten_before: Option<Instant>,
+    /// The last reply was "busy". After a fault, the machine's back-off applies instead.
+    was_busy: bool,
+    /// When any lock from the requests so far has expired; `None` before the first request.
+    expires_at: Option<Instant>,
+    /// `expires_at` without the request in flight.
+    previous_expires_at: Option<Instant>,
     /// The lock, once it is granted.
     granted: Option<Grant>,
-    /// A reply was lost. Its request may arrive after any later one, over another connection.
+    /// A reply was lost. With a pool, that request may be executed after any later one.
     is_in_doubt: bool,
 }
 
 impl Acquisition {
-    /// Begins. `has_scripts`: the server runs scripts, so that there is a queue to wait in.
+    /// `has_scripts`: the server runs scripts, and so keeps a queue.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a key or settings that cannot be.
+    /// [`Error::Invalid`] for an invalid key or invalid settings.
     pub fn new(
         key: &[u8],
         owner_token: &str,
@@ -76,25 +76,25 @@ impl Acquisition {
         Self::from(None, key, owner_token, settings, has_scripts, now)
     }
 
-    /// Begins to take over the lock that stands under the owner token `giver`; fails with
-    /// [`Error::Lost`] where it does not.
+    /// Takes over the lock held with `previous_token`. Fails with [`Error::Lost`] if that token
+    /// does not hold the lock.
     ///
     /// # Errors
     /// As [`new`](Self::new).
     pub fn adopt(
         key: &[u8],
-        giver: &str,
+        previous_token: &str,
         owner_token: &str,
         settings: &Settings,
         has_scripts: bool,
         now: Instant,
     ) -> Result<Self, Error> {
         let settings = Settings { block_time: Duration::ZERO, ..settings.clone() };
-        Self::from(Some(giver.into()), key, owner_token, &settings, has_scripts, now)
+        Self::from(Some(previous_token.into()), key, owner_token, &settings, has_scripts, now)
     }
 
     fn from(
-        giver: Option<Arc<str>>,
+        previous_token: Option<Arc<str>>,
         key: &[u8],
         owner_token: &str,
         settings: &Settings,
@@ -103,19 +103,19 @@ impl Acquisition {
     ) -> Result<Self, Error> {
         settings.check_values().map_err(|message| Error::Invalid { message })?;
         let (keys, token, label) = (keys_of(key)?, owner_token.into(), settings.label.clone());
-        let requester = Requester { keys, token, label, id: WaiterId::NONE, giver };
+        let requester = Requester { keys, token, label, id: WaiterId::NONE, previous_token };
         let queues = has_scripts && !settings.block_time.is_zero();
         let mut acquisition = Self {
             machine: machine::Acquisition::new(requester.clone(), settings, now, None),
             requester,
             settings: settings.clone(),
             started: now,
-            asked: None,
+            sent_at: None,
             subscription: if queues { Subscription::Impossible } else { Subscription::NoQueue },
-            queued: Queued { ahead: 0, since: now, asked: now },
-            was_refused: false,
-            forgotten_at: None,
-            forgotten_before: None,
+            queued: Queued { ahead: 0, since: now, sent_at: now },
+            was_busy: false,
+            expires_at: None,
+            previous_expires_at: None,
             granted: None,
             is_in_doubt: false,
         };
@@ -123,23 +123,23 @@ impl Acquisition {
         Ok(acquisition)
     }
 
-    /// Sets how this waiter learns of its turn. Without this call it queues and polls.
+    /// Sets how this waiter learns of a grant. By default the waiter queues and polls.
     ///
-    /// With [`Subscription::Stands`] the driver calls [`look`](Self::look) for each message that
-    /// names this waiter, and whenever messages may have been lost. A driver that subscribes only
-    /// once the lock is busy begins with [`Subscription::NoQueue`]: the place in the queue still
-    /// counts from the first request.
+    /// With [`Subscription::Stands`] the driver calls [`look`](Self::look) for each message to this
+    /// waiter, and whenever messages may have been lost. A driver that subscribes only after a busy
+    /// reply starts with [`Subscription::NoQueue`]; the queue position still counts from the first
+    /// request.
     ///
     /// Has no effect once a queue entry was sent, because the server would keep both entries.
     pub fn subscribed(&mut self, now: Instant, subscription: Subscription) {
-        let has_queued = self.forgotten_at.is_some() && self.machine.queue_entry().is_some();
+        let has_queued = self.expires_at.is_some() && self.machine.queue_entry().is_some();
         if !has_queued && !self.settings.block_time.is_zero() {
             self.subscription = subscription;
             self.look(now);
         }
     }
 
-    /// What to do now. `_is_first` is ignored: the server's queue decides the order.
+    /// Returns the next action. `_is_first` is ignored: the server's queue decides the order.
     ///
     /// # Errors
     /// Why the lock was not acquired. Call [`cleanup`](Self::cleanup) then.
@@ -148,14 +148,14 @@ impl Acquisition {
             match self.machine.step(now) {
                 machine::Step::Subscribe(_) => self.look(now),
                 machine::Step::Ask(request, _) => {
-                    self.is_in_doubt |= self.asked.replace(now).is_some();
-                    let forgotten_at = now + self.settings.expiry + AFTER_LEASE;
-                    self.forgotten_before = self.forgotten_at.replace(forgotten_at);
+                    self.is_in_doubt |= self.sent_at.replace(now).is_some();
+                    let expires_at = now + self.settings.expiry + AFTER_LEASE;
+                    self.previous_expires_at = self.expires_at.replace(expires_at);
                     return Ok(Step::Ask(request));
                 }
                 machine::Step::Wait(until) => {
-                    let polls = self.was_refused && self.subscription == Subscription::Impossible;
-                    let until = if polls { until.min(self.queued.ask_at()) } else { until };
+                    let polls = self.was_busy && self.subscription == Subscription::Impossible;
+                    let until = if polls { until.min(self.queued.send_at()) } else { until };
                     if until > now {
                         return Ok(Step::Wait(now.until(until)));
                     }
@@ -171,33 +171,33 @@ impl Acquisition {
         }
     }
 
-    /// The lock may be free: the next step asks at once.
+    /// Makes the next step a request, because the lock may be free.
     pub fn look(&mut self, now: Instant) {
         self.machine.subscribed(now, now, Ok(self.subscription.clone()));
     }
 
-    /// What came of the request.
+    /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
-        let Some(asked) = self.asked.take() else { return };
+        let Some(sent_at) = self.sent_at.take() else { return };
         let parsed = reply.clone().and_then(|value| AcquireReply::parse(&value));
         self.is_in_doubt |= parsed.as_ref().is_err_and(Fault::may_have_run);
         if parsed.as_ref().is_err_and(Fault::is_of_the_login) {
-            // It was not executed.
-            self.forgotten_at = self.forgotten_before;
+            // The login failed, so the request was not executed.
+            self.expires_at = self.previous_expires_at;
         }
-        self.was_refused = matches!(parsed, Ok(AcquireReply::Busy(_)));
+        self.was_busy = matches!(parsed, Ok(AcquireReply::Busy(_)));
         if let Ok(AcquireReply::Busy(busy)) = &parsed {
             let queued = &mut self.queued;
-            queued.asked = asked;
+            queued.sent_at = sent_at;
             if let Some(place) = busy.place.filter(|place| place.ahead != queued.ahead) {
-                (queued.ahead, queued.since) = (place.ahead, asked);
+                (queued.ahead, queued.since) = (place.ahead, sent_at);
             }
         }
-        self.machine.answered(now, answered(asked, now, reply));
+        self.machine.on_response(now, response(sent_at, now, reply));
     }
 
-    /// The server runs no scripts after all, hence there is no queue. To be told before the reply
-    /// of the request that showed it.
+    /// Switches to polling without a queue. Call this before passing on the reply that showed that
+    /// the server refuses scripts.
     pub fn without_scripts(&mut self, now: Instant) {
         if self.subscription != Subscription::NoQueue {
             self.subscription = Subscription::NoQueue;
@@ -205,21 +205,21 @@ impl Acquisition {
         }
     }
 
-    /// Releases what this has brought about: the lock, also where it was granted and the grant did
-    /// not reach the user, or a place in the queue. `None`: there is neither.
+    /// Returns the release of any lock or queue entry of this acquisition, including a grant that
+    /// never reached the user. `None` if there is neither.
     pub fn cleanup(&self, now: Instant) -> Option<Cleanup> {
         if let Some(grant) = &self.granted {
             return Some(grant.release(now).cleanup());
         }
-        let mut until = self.forgotten_at?;
+        let mut until = self.expires_at?;
         let Requester { keys, token, .. } = self.requester.clone();
-        let is_in_doubt = self.is_in_doubt || self.asked.is_some();
+        let is_in_doubt = self.is_in_doubt || self.sent_at.is_some();
         let doubt = if is_in_doubt { Doubt::Anywhere } else { Doubt::None };
         let entry = self.machine.queue_entry();
         if entry.is_some() {
             // A release may have handed the lock to this waiter since its last request.
             until = until.max(now + self.machine.longest_lease());
-        } else if self.was_refused && !is_in_doubt {
+        } else if self.was_busy && !is_in_doubt {
             return None;
         }
         let pending = PendingRelease::new(keys, token, until);
@@ -236,11 +236,11 @@ impl Acquisition {
     fn failed(&self, failure: Failure, now: Instant) -> Error {
         let key = &self.requester.keys.lock;
         let failure = match failure {
-            Failure::Busy if self.requester.giver.is_some() => {
+            Failure::Busy if self.requester.previous_token.is_some() => {
                 return Error::Lost { key: key.clone(), reason: None };
             }
             Failure::Busy => NotAcquired::Busy { waited: self.started.until(now) },
-            Failure::Unavailable(fault) | Failure::Hopeless(fault) => NotAcquired::Fault(fault),
+            Failure::Unavailable(fault) | Failure::Permanent(fault) => NotAcquired::Fault(fault),
         };
         Error::of_acquire(key, failure)
     }

@@ -1,46 +1,45 @@
-//! Giving back what an operation left behind, where nobody waits for it.
+//! Releases in the background what an operation left on the server.
 
-use super::{Reply, Step, answered};
+use super::{Reply, Step, response};
 use crate::Instant;
 use crate::machine::{Doubt, PendingRelease};
 
-/// Releases a lock and the place in the queue, and retries until the server has neither.
+/// Releases a lock and a queue entry, and retries until the server has neither.
 #[derive(Debug)]
 pub struct Cleanup {
     pending: PendingRelease,
-    /// When the request under way was handed out.
-    asked: Option<Instant>,
-    /// When to ask; `None`: it is over.
-    ask_at: Option<Instant>,
+    /// When `step` returned the request in flight.
+    sent_at: Option<Instant>,
+    /// When to send the next request; `None` when finished.
+    send_at: Option<Instant>,
 }
 
 impl Cleanup {
     pub(super) fn new(pending: PendingRelease) -> Self {
-        Self { pending, asked: None, ask_at: Some(Instant(0)) }
+        Self { pending, sent_at: None, send_at: Some(Instant(0)) }
     }
 
-    /// Whether an earlier request without a reply may still take the lock, so that one answer is
-    /// not enough.
+    /// Whether an unanswered request may still take the lock, so that one release is not enough.
     pub fn is_in_doubt(&self) -> bool {
         self.pending.doubt != Doubt::None
     }
 
-    /// What to do now.
+    /// Returns the next action.
     pub fn step(&mut self, now: Instant) -> Step<()> {
-        match self.ask_at {
+        match self.send_at {
             None => Step::Done(()),
             Some(at) if now < at => Step::Wait(now.until(at)),
             Some(_) => {
-                self.asked = Some(now);
+                self.sent_at = Some(now);
                 Step::Ask(self.pending.request())
             }
         }
     }
 
-    /// What came of the request.
+    /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
-        if let Some(asked) = self.asked.take() {
-            self.ask_at = self.pending.answered(now, &answered(asked, now, reply));
+        if let Some(sent_at) = self.sent_at.take() {
+            self.send_at = self.pending.on_response(now, &response(sent_at, now, reply));
         }
     }
 }

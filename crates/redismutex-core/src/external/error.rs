@@ -6,33 +6,33 @@ use crate::protocol::{Fault, Key};
 use std::fmt;
 use std::time::Duration;
 
-/// Why an operation failed. `redismutex::Error` has a sentence for each.
+/// Why an operation failed. Converts to `redismutex::Error`, which has fuller messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// Someone else held the lock for the whole of `block_time`.
+    /// Another client held the lock for the whole `block_time`.
     Busy {
         /// The lock's key.
         key: Key,
         /// How long the acquisition waited.
         waited: Duration,
     },
-    /// The lock is not ours, or no longer.
+    /// The lock was lost, or was not held.
     Lost {
         /// The lock's key.
         key: Key,
-        /// Why, where that is known.
+        /// The reason, if known.
         reason: Option<LossReason>,
     },
-    /// The server gave no answer, or refuses.
+    /// The server was unavailable or refused the request.
     Fault {
         /// The lock's key.
         key: Key,
-        /// What the server or the client said.
+        /// The error of the server or the client.
         fault: Fault,
     },
     /// The settings or the key are invalid.
     Invalid {
-        /// What is wrong and what to do about it.
+        /// The cause and the remedy.
         message: String,
     },
 }

@@ -1,8 +1,8 @@
-//! One request over the driver's client: by a script, or by plain commands where the server refuses
-//! scripts.
+//! Sends one request over the driver's client: as a script, or as plain commands if the server
+//! refuses scripts.
 //!
-//! The order is that of [`Dialect`]. But a client can watch a key, which all servers know: so it
-//! needs none of the commands that compare.
+//! Falls back in the order of [`Dialect`], but uses WATCH, which every server has, instead of the
+//! compare commands such as DELIFEQ.
 
 use super::Reply;
 use crate::engine::lock;
@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// What the server of a client understands, as far as is known. One for all requests of a client.
+/// The dialect that a client's server is known to accept. Shared by all requests of the client.
 #[derive(Debug, Default)]
 pub struct KnownDialect(Mutex<Known>);
 
@@ -30,12 +30,12 @@ impl KnownDialect {
         Self(Mutex::new(Known { dialect: Dialect::DelIfEq, ..Known::default() }))
     }
 
-    /// Whether waiters can stand in the server's queue.
+    /// Whether the server keeps a queue of waiters.
     pub fn has_queue(&self) -> bool {
         self.get().has_queue()
     }
 
-    /// Returns a new fallback once, for the driver to log: what it costs, and what the server said.
+    /// Returns the warning about a new fallback once, for the driver to log.
     pub fn take_warning(&self) -> Option<Fault> {
         lock(&self.0).warning.take()
     }
@@ -45,39 +45,39 @@ impl KnownDialect {
     }
 }
 
-/// What the client has to do.
+/// A command for the driver's client to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// Run this script, with the keys and arguments that the request has for it.
+    /// Run a script with the request's keys and arguments for it.
     Run {
         /// The script.
         script: Script,
-        /// Send its source: the server may not know it by its digest.
+        /// Use EVAL instead of EVALSHA.
         in_full: bool,
     },
     /// Send this command.
     Send(RawCommand),
-    /// Send this command in a transaction, if this owner token stands under the lock's key. The
-    /// reply is 1 if it did, else 0.
+    /// Send the command in a WATCH/MULTI transaction if the key has this owner token. The reply is
+    /// 1 if the token matched, else 0.
     Change {
         /// The owner token.
         token: Arc<str>,
         /// The command.
         command: RawCommand,
-        /// Where the lock lasts for so long, nothing needs to be sent.
+        /// Skip the command if the key's TTL is at least this long.
         unless_lasting: Option<Duration>,
     },
 }
 
-/// One request on its way over the driver's client.
+/// One request in progress over the driver's client.
 #[derive(Debug)]
 pub struct Exchange {
     request: Request,
     known: Arc<KnownDialect>,
     dialect: Dialect,
-    /// What the server said to the first dialect.
+    /// The error that caused the first fallback.
     refused: Option<Fault>,
-    /// What the server said to EVALSHA.
+    /// The error with which the server refused EVALSHA.
     digest_refused: Option<Fault>,
     tasks: VecDeque<Task>,
     /// The holder's token, for an inspection by plain commands.
@@ -86,7 +86,7 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Begins.
+    /// Starts with the dialect that is known to work.
     pub fn new(request: Request, known: Arc<KnownDialect>) -> Self {
         let dialect = known.get();
         let (refused, digest_refused, holder, reply) = (None, None, None, None);
@@ -101,15 +101,15 @@ impl Exchange {
         let runs_scripts = matches!(self.dialect, Dialect::Scripts | Dialect::LockOnly);
         self.tasks = match self.dialect.script(&self.request) {
             Some(script) if runs_scripts => {
-                // What an inspection finds may be no text: only a client that is asked for the
-                // source can be told to read it as it is.
+                // An inspection may return binary data, and a client can skip decoding only for
+                // EVAL.
                 let in_full = matches!(self.request.command, Command::Inspect { .. })
                     || self.digest_refused.is_some()
                     || lock(&self.known.0).needs_source;
                 [Task::Run { script, in_full }].into()
             }
             Some(_) => {
-                let why = "runs of periods need scripts, and this client's server runs none";
+                let why = "`once` needs scripts, which this client's server does not run";
                 self.reply = Some(Err(Fault::new(FaultKind::Denied, why)));
                 return;
             }
@@ -122,17 +122,17 @@ impl Exchange {
         &self.request
     }
 
-    /// What to do next; `None`: the reply is there.
+    /// The next task; `None` once the reply is complete.
     pub fn step(&self) -> Option<&Task> {
         if self.reply.is_some() { None } else { self.tasks.front() }
     }
 
-    /// The reply, as the scripts give it.
+    /// The reply, in the format of the scripts.
     pub fn reply(&self) -> Reply {
         self.reply.clone().unwrap_or_else(|| Err(Fault::unknown("there is no reply yet")))
     }
 
-    /// What came of the task.
+    /// Handles the result of the last task.
     pub fn answered(&mut self, reply: Reply) {
         let fault = match reply {
             Ok(value) => return self.read(value),
@@ -182,7 +182,7 @@ impl Exchange {
             },
             _ => value,
         };
-        // Only now: it may be the key that this user may not touch, and not scripts.
+        // Record a fallback only after it worked: an ACL may have refused the key, not scripts.
         let mut known = lock(&self.known.0);
         if let (Some(refused), Task::Run { .. }) = (self.digest_refused.take(), &task)
             && !std::mem::replace(&mut known.needs_source, true)
@@ -204,8 +204,8 @@ fn busy(left: Value) -> Value {
     Value::List(vec![Value::Int(0), left, Value::Int(0), Value::Int(1)])
 }
 
-/// The request as plain commands. The first of an acquisition that succeeds brings the lock; the
-/// last asks how long its holder has it.
+/// Translates a request to plain commands. For an acquire, the first success grants the lock, and
+/// the final PTTL reads the holder's lease.
 fn commands(request: &Request) -> VecDeque<Task> {
     let lock = request.keys.lock.as_bytes();
     let change = |token: &Arc<str>, command, unless_lasting| {
@@ -216,7 +216,7 @@ fn commands(request: &Request) -> VecDeque<Task> {
     match &request.command {
         Command::Acquire { token, expiry, giver: Some(giver), .. } => {
             let take = words(&[b"SET", lock, token.as_bytes(), b"PX", &millis(*expiry)]);
-            // The second: the reply to an earlier request may be lost.
+            // The second task covers a retry after a lost reply.
             [change(giver, take.clone(), None), change(token, take, None)].into()
         }
         Command::Acquire { token, expiry, .. } => [
@@ -225,7 +225,7 @@ fn commands(request: &Request) -> VecDeque<Task> {
             Task::Send(words(&[b"PTTL", lock])),
         ]
         .into(),
-        // It leaves alone what an extension has made longer.
+        // A renewal must not shorten an extended lease.
         Command::Renew { token, expiry } => [change(token, expire(*expiry), Some(*expiry))].into(),
         Command::Extend { token, expiry } => [change(token, expire(*expiry), None)].into(),
         Command::Release { token, .. } => [change(token, words(&[b"DEL", lock]), None)].into(),

@@ -4,7 +4,7 @@ use super::{Error, Reply, Step, keys_of};
 use crate::protocol::{Command, Inspection, LockKeys, OwnerReply, Request};
 use std::sync::Arc;
 
-/// Releases the lock of a key for any holder. Done with whether anybody held it.
+/// Releases a lock regardless of its holder. Ends with whether the lock was held.
 #[derive(Debug)]
 pub struct ForcedRelease {
     keys: Arc<LockKeys>,
@@ -13,57 +13,57 @@ pub struct ForcedRelease {
 
 #[derive(Debug)]
 enum State {
-    /// Who holds it?
-    Looks,
-    /// This owner token does: it is to be released.
-    Releases(Arc<str>),
-    Over(Result<bool, Error>),
+    /// Reads the holder's owner token.
+    Inspecting,
+    /// Releases the lock with this owner token.
+    Releasing(Arc<str>),
+    Finished(Result<bool, Error>),
 }
 
 impl ForcedRelease {
-    /// Begins.
+    /// Starts the release of `key`.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a key that cannot be one.
+    /// [`Error::Invalid`] for an invalid key.
     pub fn new(key: &[u8]) -> Result<Self, Error> {
-        Ok(Self { keys: keys_of(key)?, state: State::Looks })
+        Ok(Self { keys: keys_of(key)?, state: State::Inspecting })
     }
 
-    /// What to do now.
+    /// Returns the next action.
     ///
     /// # Errors
-    /// [`Error::Fault`] where the server gave no answer; [`Error::Invalid`] where the key holds no
-    /// lock.
+    /// [`Error::Fault`] if a request failed; [`Error::Invalid`] if the key's value is not a lock.
     pub fn step(&self) -> Result<Step<bool>, Error> {
         let command = match &self.state {
-            State::Looks => Command::Inspect { most: 0 },
-            State::Releases(token) => Command::Release { token: token.clone(), entry: None },
-            State::Over(outcome) => return outcome.clone().map(Step::Done),
+            State::Inspecting => Command::Inspect { most: 0 },
+            State::Releasing(token) => Command::Release { token: token.clone(), entry: None },
+            State::Finished(outcome) => return outcome.clone().map(Step::Done),
         };
         Ok(Step::Ask(Request { keys: self.keys.clone(), command }))
     }
 
-    /// What came of the request.
+    /// Handles the reply to the last request.
     pub fn answered(&mut self, reply: Reply) {
         let next = reply.and_then(|value| match &self.state {
-            State::Looks => Inspection::parse(&value).map(|seen| held_by(seen.token)),
-            State::Releases(_) => OwnerReply::parse(&value).map(|released| match released {
-                OwnerReply::Done => State::Over(Ok(true)),
-                // Somebody else holds it by now, or nobody.
-                OwnerReply::NotOurs => State::Looks,
+            State::Inspecting => Inspection::parse(&value).map(|seen| held_by(seen.token)),
+            State::Releasing(_) => OwnerReply::parse(&value).map(|released| match released {
+                OwnerReply::Done => State::Finished(Ok(true)),
+                // The holder has changed, or the lock is free.
+                OwnerReply::NotOurs => State::Inspecting,
             }),
-            State::Over(outcome) => Ok(State::Over(outcome.clone())),
+            State::Finished(outcome) => Ok(State::Finished(outcome.clone())),
         });
-        let failed = |fault| State::Over(Err(Error::Fault { key: self.keys.lock.clone(), fault }));
+        let failed =
+            |fault| State::Finished(Err(Error::Fault { key: self.keys.lock.clone(), fault }));
         self.state = next.unwrap_or_else(failed);
     }
 }
 
 fn held_by(token: Option<Vec<u8>>) -> State {
     match token.map(String::from_utf8) {
-        None => State::Over(Ok(false)),
-        Some(Ok(token)) => State::Releases(token.into()),
-        Some(Err(_)) => State::Over(Err(Error::Invalid {
+        None => State::Finished(Ok(false)),
+        Some(Ok(token)) => State::Releasing(token.into()),
+        Some(Err(_)) => State::Finished(Err(Error::Invalid {
             message: "the key is not a lock, because its value is not text: delete it with DEL"
                 .into(),
         })),
@@ -84,14 +84,14 @@ mod tests {
     #[test]
     fn forced_release_follows_the_lock_to_its_next_holder() {
         let mut release = ForcedRelease::new(b"key").unwrap();
-        for (reply, asked) in [
+        for (reply, expected) in [
             (seen(b"first"), "Inspect"),
             (Ok(Value::Int(0)), "first"),
             (seen(b"second"), "Inspect"),
             (Ok(Value::Int(1)), "second"),
         ] {
             let step = release.step();
-            assert!(matches!(&step, Ok(Step::Ask(_))) && format!("{step:?}").contains(asked));
+            assert!(matches!(&step, Ok(Step::Ask(_))) && format!("{step:?}").contains(expected));
             release.answered(reply);
         }
         assert!(matches!(release.step(), Ok(Step::Done(true))));

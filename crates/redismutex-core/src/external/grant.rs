@@ -1,15 +1,15 @@
-//! A lock that is held: its renewals and its release.
+//! A held lock, its renewals and its release.
 
-use super::{Cleanup, Error, NoteEnd, Reply, Step, answered};
+use super::{Cleanup, Error, NoteEnd, Reply, Step, response};
 use crate::engine::Lease;
-use crate::machine::{self, AFTER_LEASE, Extended, LossReason, Next, PendingRelease};
+use crate::machine::{self, AFTER_LEASE, ExtensionResult, LossReason, PendingRelease, ReleaseStep};
 use crate::protocol::Fault;
 use crate::{Fence, Instant, Settings};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A lock that is held. It is yours to renew when it is due, and to release.
+/// A held lock. The driver must renew and release it.
 pub struct Grant(Arc<Lease>);
 
 impl Grant {
@@ -17,7 +17,7 @@ impl Grant {
         Self(lease)
     }
 
-    /// The same lock, for the operation that releases it if it does not reach its user.
+    /// A second handle, for releasing the lock if the grant never reaches the user.
     pub(super) fn shared(&self) -> Self {
         Self(self.0.clone())
     }
@@ -32,12 +32,12 @@ impl Grant {
         self.0.fence
     }
 
-    /// Whether the lock is guaranteed to be ours.
+    /// Whether the lease is held at `now`.
     pub fn is_valid(&self, now: Instant) -> bool {
         self.0.is_valid(now)
     }
 
-    /// For how long the lock is guaranteed to be ours.
+    /// The time until the deadline; zero if the lease is not valid.
     pub fn remaining(&self, now: Instant) -> Duration {
         self.0.remaining(now)
     }
@@ -52,17 +52,17 @@ impl Grant {
         self.0.renewal_fault()
     }
 
-    /// In what time the lease is to be renewed.
+    /// The time until the next renewal.
     pub fn renewal_due(&self, now: Instant) -> Duration {
         now.until(self.0.renewal_due(now))
     }
 
-    /// Renews the lease for as long as before.
+    /// Renews the lease with its current expiry.
     pub fn renew(&self) -> Extension {
         Extension::new(self.0.clone(), None)
     }
 
-    /// Makes the lease last for `expiry` from now; this replaces the time that was left.
+    /// Sets the lease to `expiry` from now, replacing the remaining time.
     ///
     /// # Errors
     /// [`Error::Invalid`] for an expiry that is too short or too long.
@@ -72,63 +72,63 @@ impl Grant {
         Ok(Extension::new(self.0.clone(), Some(expiry)))
     }
 
-    /// Notes with which exit code the run ended that [`Once`](super::Once) began under this lock.
+    /// Records the exit code of the run that [`Once`](super::Once) started under this lock.
     pub fn note_end(&self, exit_code: u8) -> NoteEnd {
         NoteEnd::new(self.0.clone(), exit_code)
     }
 
-    /// Begins to give the lock back: from now on it is not ours.
+    /// Starts the release. The lease ends immediately.
     pub fn release(&self, now: Instant) -> Release {
         let release = machine::Release::new(now, self.0.deadline(), self.0.loss_at(now));
         self.0.end();
-        Release { release, lease: self.0.clone(), state: State::AskAt(now) }
+        Release { release, lease: self.0.clone(), state: State::SendAt(now) }
     }
 
-    /// Forgets the lock: the lease runs out by itself.
+    /// Ends the lease without a release: the key expires.
     pub fn leak(&self) {
         self.0.end();
     }
 }
 
-/// Shows no owner token.
+/// Omits the owner token.
 impl fmt::Debug for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Grant").field("fence", &self.0.fence).finish_non_exhaustive()
     }
 }
 
-/// A renewal or an extension in progress. Done with the time until the next renewal, or `None`
-/// where nothing is left to renew: the lock is lost, or held until the end of `max_hold`.
+/// A renewal or an extension in progress. Ends with the time until the next renewal, or `None` if
+/// the lock is lost or has reached `max_hold`.
 ///
-/// Dropped without an answer, it tells the lease that the request may still be executed.
+/// If dropped without a reply, the request is recorded as possibly executed.
 pub struct Extension {
     lease: Arc<Lease>,
     /// The expiry that the user asked for; `None` for a renewal.
     expiry: Option<Duration>,
-    /// The request under way, and when it was handed out.
-    asked: Option<(machine::Extension, Instant)>,
+    /// The request in flight, and when `step` returned it.
+    in_flight: Option<(machine::Extension, Instant)>,
     state: State<Option<Duration>>,
 }
 
 enum State<T> {
-    AskAt(Instant),
-    Over(Result<T, Error>),
+    SendAt(Instant),
+    Finished(Result<T, Error>),
 }
 
 impl Extension {
     fn new(lease: Arc<Lease>, expiry: Option<Duration>) -> Self {
-        Self { lease, expiry, asked: None, state: State::AskAt(Instant(0)) }
+        Self { lease, expiry, in_flight: None, state: State::SendAt(Instant(0)) }
     }
 
-    /// What to do now.
+    /// Returns the next action.
     ///
     /// # Errors
-    /// [`Error::Fault`] where the server refuses the extension, and will again.
+    /// [`Error::Fault`] if the server refuses the extension permanently.
     pub fn step(&mut self, now: Instant) -> Result<Step<Option<Duration>>, Error> {
         match &self.state {
-            State::AskAt(at) if now < *at => return Ok(Step::Wait(now.until(*at))),
-            State::AskAt(_) => {}
-            State::Over(outcome) => return outcome.clone().map(Step::Done),
+            State::SendAt(at) if now < *at => return Ok(Step::Wait(now.until(*at))),
+            State::SendAt(_) => {}
+            State::Finished(outcome) => return outcome.clone().map(Step::Done),
         }
         self.abandon();
         let begun = match self.expiry {
@@ -138,27 +138,27 @@ impl Extension {
         let Some(extension) = begun else { return Ok(Step::Done(None)) };
         self.lease.written(now, &extension, None);
         let request = self.lease.request(&extension);
-        self.asked = Some((extension, now));
+        self.in_flight = Some((extension, now));
         Ok(Step::Ask(request))
     }
 
-    /// What came of the request.
+    /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
-        let Some((extension, asked)) = self.asked.take() else { return };
-        let answered = answered(asked, now, reply);
-        self.state = match self.lease.answered(now, &extension, answered).0 {
-            Extended::Lasts(next) => State::Over(Ok(Some(now.until(next)))),
-            Extended::Lost => State::Over(Ok(None)),
-            Extended::RetryAt(when) => State::AskAt(when),
-            Extended::Refused(fault) => {
-                State::Over(Err(Error::Fault { key: self.lease.keys.lock.clone(), fault }))
+        let Some((extension, sent_at)) = self.in_flight.take() else { return };
+        let response = response(sent_at, now, reply);
+        self.state = match self.lease.on_response(now, &extension, response).0 {
+            ExtensionResult::Extended(next) => State::Finished(Ok(Some(now.until(next)))),
+            ExtensionResult::Lost => State::Finished(Ok(None)),
+            ExtensionResult::RetryAt(when) => State::SendAt(when),
+            ExtensionResult::Refused(fault) => {
+                State::Finished(Err(Error::Fault { key: self.lease.keys.lock.clone(), fault }))
             }
         };
     }
 
     fn abandon(&mut self) {
-        if let Some((extension, asked)) = self.asked.take() {
-            self.lease.abandoned(asked, &extension);
+        if let Some((extension, sent_at)) = self.in_flight.take() {
+            self.lease.abandoned(sent_at, &extension);
         }
     }
 }
@@ -177,28 +177,30 @@ pub struct Release {
 }
 
 impl Release {
-    /// What to do now.
+    /// Returns the next action.
     ///
     /// # Errors
-    /// [`Error::Lost`] if the lock was no longer ours; [`Error::Fault`] if the server did not
-    /// answer, or refuses.
+    /// [`Error::Lost`] if the lock had been lost; [`Error::Fault`] if the server was unavailable or
+    /// refused the release.
     pub fn step(&mut self, now: Instant) -> Result<Step<()>, Error> {
         match &self.state {
-            State::AskAt(at) if now < *at => Ok(Step::Wait(now.until(*at))),
-            State::AskAt(_) => Ok(Step::Ask(self.pending().request())),
-            State::Over(outcome) => outcome.clone().map(Step::Done),
+            State::SendAt(at) if now < *at => Ok(Step::Wait(now.until(*at))),
+            State::SendAt(_) => Ok(Step::Ask(self.pending().request())),
+            State::Finished(outcome) => outcome.clone().map(Step::Done),
         }
     }
 
-    /// What came of the request.
+    /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
-        self.state = match self.release.answered(now, reply) {
-            Next::RetryAt(when) => State::AskAt(when),
-            Next::Done(outcome) => State::Over(Error::of_release(&self.lease.keys.lock, outcome)),
+        self.state = match self.release.on_response(now, reply) {
+            ReleaseStep::RetryAt(when) => State::SendAt(when),
+            ReleaseStep::Done(outcome) => {
+                State::Finished(Error::of_release(&self.lease.keys.lock, outcome))
+            }
         };
     }
 
-    /// The same for the background, where nobody waits for it.
+    /// Returns this release as a [`Cleanup`], to be run in the background.
     pub fn cleanup(&self) -> Cleanup {
         Cleanup::new(self.pending())
     }

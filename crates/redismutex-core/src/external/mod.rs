@@ -1,13 +1,12 @@
 //! The lock for drivers with their own Redis client: which requests to send, and what their replies
 //! mean.
 //!
-//! For drivers that have a client already and cannot use the connections of `redismutex`. Such a
-//! driver polls, unless it subscribes ([`Acquisition::subscribed`]). Nothing in here does I/O or
-//! reads a clock.
+//! For drivers that cannot use the connections of `redismutex`. Such a driver polls, unless it
+//! subscribes ([`Acquisition::subscribed`]). This module does no I/O and reads no clock.
 //!
-//! Each operation has a method `step`, which says what to do next, and a method `answered`, which
-//! takes what came of a request. `now` is read from a clock that goes on while the machine sleeps,
-//! such as `redismutex::clock`.
+//! Each operation has a method `step`, which returns the next action, and a method `answered`,
+//! which takes the result of a request. `now` must come from a clock that keeps running during
+//! suspend, such as `redismutex::clock`.
 //!
 //! ```
 //! use redismutex_core::external::{Acquisition, Error, Grant, Step};
@@ -63,35 +62,35 @@ use std::time::Duration;
 /// How many waiters an inspection lists.
 const LISTED_WAITERS: usize = 100;
 
-/// What to do next.
+/// The next action for the driver.
 #[derive(Debug)]
 pub enum Step<T> {
-    /// Run this request, and report to `answered` what came of it.
+    /// Send this request, and pass the result to `answered`.
     Ask(Request),
     /// Wait for this long.
     Wait(Duration),
-    /// The operation is over.
+    /// The operation has ended with this result.
     Done(T),
 }
 
 /// The result of a request: the reply, or why there is none.
 ///
-/// [`Fault::of_server`] reads the server's error, [`Fault::not_sent`] and [`Fault::unknown`] are
-/// for trouble on the way.
+/// Use [`Fault::of_server`] for an error reply, and [`Fault::not_sent`] or [`Fault::unknown`] for a
+/// network error.
 pub type Reply = Result<Value, Fault>;
 
-/// The request that looks at the lock of `key`.
+/// The request that inspects the lock of `key`.
 ///
 /// # Errors
-/// [`Error::Invalid`] for a key that cannot be one.
+/// [`Error::Invalid`] for an invalid key.
 pub fn inspect(key: &[u8]) -> Result<Request, Error> {
     Ok(Request { keys: keys_of(key)?, command: Command::Inspect { most: LISTED_WAITERS } })
 }
 
-/// What the reply to [`inspect`] says.
+/// Parses the reply to [`inspect`].
 ///
 /// # Errors
-/// [`Error::Fault`] where there was no reply that makes sense.
+/// [`Error::Fault`] for a missing or malformed reply.
 pub fn inspected(key: &[u8], reply: Reply) -> Result<Inspection, Error> {
     let keys = keys_of(key)?;
     let inspection = reply.and_then(|value| Inspection::parse(&value));
@@ -102,9 +101,8 @@ fn keys_of(key: &[u8]) -> Result<Arc<LockKeys>, Error> {
     LockKeys::of(key).map(Arc::new).map_err(|message| Error::Invalid { message })
 }
 
-/// A request that was handed out at `asked`, answered by `now`. The driver's client may have a
-/// pool, so the reply names no connection.
-fn answered(asked: Instant, now: Instant, reply: Reply) -> Response {
+/// The response has no connection id, because the driver's client may use a pool.
+fn response(asked: Instant, now: Instant, reply: Reply) -> Response {
     Response { sent: asked, read: now, connection: None, reply }
 }
 

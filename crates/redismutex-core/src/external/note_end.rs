@@ -1,4 +1,4 @@
-//! Telling the server how a run went.
+//! Records the end of a run of `once`.
 
 use super::{Error, Reply, Step};
 use crate::Instant;
@@ -7,44 +7,44 @@ use crate::machine::ONCE_RETRY_PAUSE;
 use crate::protocol::{Command, OwnerReply, Request};
 use std::sync::Arc;
 
-/// Notes how a run went, under its lock.
+/// Records the exit code of a run while its lock is held.
 pub struct NoteEnd {
     request: Request,
     lease: Arc<Lease>,
-    ask_at: Instant,
-    over: Option<Result<(), Error>>,
+    send_at: Instant,
+    result: Option<Result<(), Error>>,
 }
 
 impl NoteEnd {
     pub(super) fn new(lease: Arc<Lease>, exit_code: u8) -> Self {
         let (keys, token) = (lease.keys.clone(), lease.token.clone());
         let command = Command::OnceEnd { token, exit_code: Some(exit_code) };
-        Self { request: Request { keys, command }, lease, ask_at: Instant(0), over: None }
+        Self { request: Request { keys, command }, lease, send_at: Instant(0), result: None }
     }
 
-    /// What to do now. Asks until the server answers, or the lock is no longer ours.
+    /// Returns the next action. Retries until the server replies or the lease ends.
     ///
     /// # Errors
-    /// [`Error::Fault`] where the server did not answer in time, or refuses.
+    /// [`Error::Fault`] if the server was unavailable or refused the request.
     pub fn step(&self, now: Instant) -> Result<Step<()>, Error> {
-        match &self.over {
+        match &self.result {
             Some(outcome) => outcome.clone().map(Step::Done),
-            None if now < self.ask_at => Ok(Step::Wait(now.until(self.ask_at))),
+            None if now < self.send_at => Ok(Step::Wait(now.until(self.send_at))),
             None => Ok(Step::Ask(self.request.clone())),
         }
     }
 
-    /// What came of the request.
+    /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
         match reply.and_then(|value| OwnerReply::parse(&value)) {
-            // Another run may have begun since the lock was lost: the release tells.
-            Ok(_) => self.over = Some(Ok(())),
+            // If the lock was lost, another run may have started. The release reports the loss.
+            Ok(_) => self.result = Some(Ok(())),
             Err(fault) if fault.may_pass() && self.lease.is_valid(now) => {
-                self.ask_at = now + ONCE_RETRY_PAUSE;
+                self.send_at = now + ONCE_RETRY_PAUSE;
             }
             Err(fault) => {
                 let key = self.lease.keys.lock.clone();
-                self.over = Some(Err(Error::Fault { key, fault }));
+                self.result = Some(Err(Error::Fault { key, fault }));
             }
         }
     }

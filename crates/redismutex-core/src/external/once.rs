@@ -186,15 +186,15 @@ impl Once {
         }
     }
 
-    /// The lock may be free; see [`Acquisition::look`].
+    /// Makes the acquisition retry now; see [`Acquisition::look`].
     pub fn look(&mut self, now: Instant) {
         if let Lock::Acquiring(acquisition) = &mut self.lock {
             acquisition.look(now);
         }
     }
 
-    /// Gives back all that this has brought about, also the lock of a run that did not reach the
-    /// user; `None`: there is nothing.
+    /// Returns the release of any lock or queue entry, including the lock of a run that never
+    /// reached the user. `None` if there is neither.
     pub fn cleanup(&self, now: Instant) -> Option<Cleanup> {
         match &self.lock {
             Lock::Acquiring(acquisition) => acquisition.cleanup(now),
@@ -225,7 +225,7 @@ mod tests {
         Ok(Value::List(vec![turn, Value::Int(1500), last, Value::Int(0)]))
     }
 
-    /// Lets it ask, sees that it asks this, and answers.
+    /// Asserts the next request and answers it.
     fn asked(once: &mut Once, now: Instant, what: &str, reply: Reply) {
         match once.step(now, true) {
             Ok(Step::Ask(request)) => {

@@ -66,7 +66,7 @@ fn push_older_than_busy_reply_is_a_hint() {
     ] {
         let mut acquisition = queued();
         let reply = busy_at(7000, 0, false);
-        acquisition.answered(now, Response { sent, read, connection: Some(connection), reply });
+        acquisition.on_response(now, Response { sent, read, connection: Some(connection), reply });
         tell(&mut acquisition, message, now, &push(1_000_000 + 1_400_000));
         let step = acquisition.step(now);
         assert_eq!(matches!(step, Step::Granted(_)), is_grant, "{step:?}");

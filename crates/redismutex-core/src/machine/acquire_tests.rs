@@ -12,7 +12,13 @@ const fn ms(n: u64) -> Duration {
 
 fn requester() -> Requester {
     let keys = Arc::new(LockKeys::of(b"key").unwrap());
-    Requester { keys, token: "token".into(), label: "".into(), id: WaiterId(7), giver: None }
+    Requester {
+        keys,
+        token: "token".into(),
+        label: "".into(),
+        id: WaiterId(7),
+        previous_token: None,
+    }
 }
 
 fn with_block_time(block_time: Duration) -> Acquisition {
@@ -39,7 +45,7 @@ fn granted() -> Reply {
 /// Reports a reply that was read a moment before `now`.
 fn answer(acquisition: &mut Acquisition, sent: Instant, now: Instant, reply: Reply) {
     let read = now.earlier(Duration::from_nanos(1));
-    acquisition.answered(now, Response { sent, read, connection: Some(CONNECTION), reply });
+    acquisition.on_response(now, Response { sent, read, connection: Some(CONNECTION), reply });
 }
 
 fn tell(acquisition: &mut Acquisition, received: Instant, now: Instant, push: &Push) {
@@ -251,7 +257,7 @@ fn no_permission_and_wrong_types_fail_at_once() {
         let mut acquisition = with_block_time(ms(5000));
         asks(acquisition.step(START));
         answer(&mut acquisition, START, START, Err(Fault::new(kind, "no")));
-        assert!(matches!(acquisition.step(START), Step::Failed(Failure::Hopeless(_))));
+        assert!(matches!(acquisition.step(START), Step::Failed(Failure::Permanent(_))));
     }
 }
 

@@ -6,24 +6,24 @@ use crate::{ConnectionId, Fence, Instant};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The server may end a lease this much later than it was told to.
+/// A key may expire this much later than its TTL.
 pub(crate) const AFTER_LEASE: Duration = Duration::from_millis(500);
-/// The pause after the first attempt that failed; it doubles with each.
+/// The pause after the first failed attempt. Doubles with each attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause where the server has nothing left, but an unanswered request may still take
-/// the lock.
+/// The longest pause after a confirmed release, while an unanswered request may still take the
+/// lock.
 const LONGEST_PAUSE_IN_DOUBT: Duration = Duration::from_secs(30);
 
 /// Whether an earlier request may still be executed, and take the lock after its release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Doubt {
-    /// None is.
+    /// Every request has been answered.
     #[default]
     None,
-    /// One may be, on this connection: a release that is answered there was executed after it.
+    /// A request on this connection is unanswered. Any later reply on the connection settles that.
     On(ConnectionId),
-    /// One may arrive at any time.
+    /// An unanswered request may be executed at any time.
     Anywhere,
 }
 
@@ -33,7 +33,7 @@ impl Doubt {
         response.connection.map(Self::On) == Some(self)
     }
 
-    /// Doubt from two sources.
+    /// Combines the doubt about two requests.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
@@ -44,89 +44,97 @@ impl Doubt {
     }
 }
 
-/// What those that wait for a lock have been told of its release.
+/// Whether a release has been published to the waiters of a quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Notified {
-    /// Nothing, and nothing is to be told: an acquisition failed, and those that split the votes
-    /// would wake each other without end.
+pub enum Announcement {
+    /// The acquisition failed. Clients that split the votes would wake each other endlessly.
     #[default]
-    Nothing,
-    /// Nothing yet, though a guard had it.
-    NotYet,
-    /// That it is released.
-    Released,
+    NotNeeded,
+    /// A guard held the lock, and the release is still to be published.
+    Pending,
+    /// The release was published.
+    Published,
 }
 
-/// The guard that brought a release about, until it is known what became of its lock.
+/// The data for reporting how the lock of a dropped guard ended.
 #[derive(Clone, Debug)]
 pub struct DroppedGuard {
-    /// What the holder says of itself.
+    /// The holder's label.
     pub label: Arc<str>,
     /// The fencing token.
     pub fence: Option<Fence>,
-    /// The lock was ours until then, unless somebody took it away.
+    /// The deadline of the lease.
     pub deadline: Instant,
 }
 
-/// Something to be given back.
+/// A lock or a queue entry that must be released.
 #[derive(Clone, Debug)]
 pub struct PendingRelease {
     /// The lock.
     pub keys: Arc<LockKeys>,
     /// The owner token of the acquisition.
     pub token: Arc<str>,
-    /// Its entry in the queue, where it may have one.
+    /// The queue entry, if the server may have one.
     pub entry: Option<Arc<[u8]>>,
-    /// After this the server has forgotten it by itself.
+    /// When the lock and the queue entry have expired on the server.
     pub until: Instant,
-    /// Whether one release is enough.
+    /// Whether an unanswered request may take the lock after a release.
     pub doubt: Doubt,
     /// How many attempts were answered or failed.
     pub tries: u32,
-    /// Where a guard was dropped whose end nobody has been told of yet.
+    /// The dropped guard, until the result of its release is reported.
     pub guard: Option<DroppedGuard>,
-    /// Whether those that wait for the lock have been told.
-    pub told: Notified,
+    /// Whether the waiters of a quorum know of the release.
+    pub announcement: Announcement,
 }
 
 impl PendingRelease {
-    /// The release of a lock that `token` may hold until then.
+    /// The release of a lock that `token` may hold until `until`.
     pub fn new(keys: Arc<LockKeys>, token: Arc<str>, until: Instant) -> Self {
         let (entry, doubt, guard) = (None, Doubt::None, None);
-        Self { keys, token, entry, until, doubt, tries: 0, guard, told: Notified::Nothing }
+        Self {
+            keys,
+            token,
+            entry,
+            until,
+            doubt,
+            tries: 0,
+            guard,
+            announcement: Announcement::NotNeeded,
+        }
     }
 
-    /// What to ask the server.
+    /// The request to send.
     pub fn request(&self) -> Request {
         let Self { keys, token, entry, .. } = self;
         let command = Command::Release { token: token.clone(), entry: entry.clone() };
         Request { keys: keys.clone(), command }
     }
 
-    /// Whether the first answer says that somebody took the lock away from `guard`. Where a request
-    /// without a reply is under way, that may have released it.
-    pub fn was_taken_away(&self, guard: &DroppedGuard, answered: &Response) -> bool {
-        let is_gone = matches!(answered.reply, Ok(Value::Int(0)));
-        is_gone && self.doubt == Doubt::None && answered.read < guard.deadline
+    /// Whether the first response shows that `guard` had lost the lock. Not if an unanswered
+    /// request may have released the lock.
+    pub fn was_taken_away(&self, guard: &DroppedGuard, response: &Response) -> bool {
+        let is_gone = matches!(response.reply, Ok(Value::Int(0)));
+        is_gone && self.doubt == Doubt::None && response.read < guard.deadline
     }
 
-    /// What follows from an answer: `None`, it is over; else when to ask again.
-    pub fn answered(&mut self, now: Instant, answered: &Response) -> Option<Instant> {
-        if answered.reply.is_err() && self.told == Notified::Released {
-            // Whoever asked since found the lock still taken.
-            self.told = Notified::NotYet;
+    /// Handles a response. Returns when to retry, or `None` if the release is finished.
+    pub fn on_response(&mut self, now: Instant, response: &Response) -> Option<Instant> {
+        if response.reply.is_err() && self.announcement == Announcement::Published {
+            // Waiters that reacted to the announcement found the lock still held.
+            self.announcement = Announcement::Pending;
         }
-        let is_over = match &answered.reply {
-            Ok(_) => matches!(self.doubt, Doubt::None) || self.doubt.is_cleared_by(answered),
+        let is_over = match &response.reply {
+            Ok(_) => matches!(self.doubt, Doubt::None) || self.doubt.is_cleared_by(response),
             Err(fault) => !fault.is_worth_another_try(),
         };
         if is_over || now >= self.until {
             return None;
         }
-        let longest = if answered.reply.is_ok() { LONGEST_PAUSE_IN_DOUBT } else { LONGEST_PAUSE };
+        let longest = if response.reply.is_ok() { LONGEST_PAUSE_IN_DOUBT } else { LONGEST_PAUSE };
         let pause = (FIRST_PAUSE * 2u32.pow(self.tries.min(10))).min(longest);
         self.tries += 1;
-        // Once more when the lease has ended, whatever the pause: a late request may have taken the
+        // The last attempt is at the end of the lease, because a late request may have taken the
         // lock by then.
         Some((now + pause).min(self.until))
     }
@@ -152,17 +160,17 @@ mod tests {
 
     #[test]
     fn one_answer_is_enough_unless_a_request_may_come_late() {
-        assert_eq!(pending(Doubt::None).answered(NOW, &done(2)), None);
-        assert_eq!(pending(Doubt::On(ConnectionId(2))).answered(NOW, &done(2)), None);
-        assert!(pending(Doubt::On(ConnectionId(1))).answered(NOW, &done(2)).is_some());
-        assert!(pending(Doubt::Anywhere).answered(NOW, &done(2)).is_some());
+        assert_eq!(pending(Doubt::None).on_response(NOW, &done(2)), None);
+        assert_eq!(pending(Doubt::On(ConnectionId(2))).on_response(NOW, &done(2)), None);
+        assert!(pending(Doubt::On(ConnectionId(1))).on_response(NOW, &done(2)).is_some());
+        assert!(pending(Doubt::Anywhere).on_response(NOW, &done(2)).is_some());
     }
 
     #[test]
     fn release_is_tried_until_the_lease_has_ended() {
         let mut pending = pending(Doubt::Anywhere);
         let (mut now, mut tries) = (NOW, 0);
-        while let Some(next) = pending.answered(now, &done(2)) {
+        while let Some(next) = pending.on_response(now, &done(2)) {
             assert!(next > now && next <= pending.until);
             (now, tries) = (next, tries + 1);
         }
@@ -174,7 +182,7 @@ mod tests {
     fn refusal_that_will_not_change_ends_it() {
         let refused =
             Response::fault(NOW, NOW, Some(ConnectionId(1)), Fault::of_server("WRONGTYPE a list"));
-        assert_eq!(pending(Doubt::None).answered(NOW, &refused), None);
+        assert_eq!(pending(Doubt::None).on_response(NOW, &refused), None);
     }
 
     #[test]

@@ -1,13 +1,13 @@
-//! Random numbers that spread pauses. Not for secrets.
+//! Jitter for pauses. Not cryptographically secure.
 
 use std::time::Duration;
 
-/// Keeps acquisitions apart that began together.
+/// Keeps acquisitions that started together from retrying together.
 #[derive(Debug)]
 pub(crate) struct Jitter(u64);
 
 impl Jitter {
-    /// For the acquisition with this owner token and id.
+    /// Seeded with the owner token and id of an acquisition.
     pub(crate) fn new(token: &str, id: u64) -> Self {
         let mix = |state, byte| xorshift(state ^ u64::from(byte));
         Self(token.bytes().fold(id | 1, mix))

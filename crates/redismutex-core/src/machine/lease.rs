@@ -2,7 +2,7 @@
 
 mod extension;
 
-pub use extension::{Extended, Extension};
+pub use extension::{Extension, ExtensionResult};
 
 use super::{Doubt, Response};
 use crate::lease::{deadline, length_for};
@@ -10,10 +10,10 @@ use crate::protocol::{Fault, FaultKind, OwnerReply};
 use crate::{ConnectionId, Instant};
 use std::time::Duration;
 
-/// A lease is renewed after this part of it.
+/// A lease is renewed after this fraction of its length.
 const RENEW_AFTER_DIVISOR: u32 = 3;
-/// No renewal follows the last one sooner than after this part of what is left: where the way is
-/// long, or where a late request may still cut the lease, each would be due at once.
+/// Renewals are at least this fraction of the remaining lease apart. Otherwise they would run back
+/// to back on a slow network, or while a late request may shorten the lease.
 const MIN_RENEWAL_GAP_DIVISOR: u32 = 3;
 /// A shorter lease would end before its reply arrives, so it is not requested.
 const SHORTEST_RENEWAL: Duration = Duration::from_millis(10);
@@ -22,14 +22,14 @@ const SHORTEST_RETRY_PAUSE: Duration = Duration::from_millis(1);
 /// For this long after an extension has ended, replies to earlier requests may still arrive.
 pub(crate) const LATE_REPLY_WINDOW: Duration = Duration::from_secs(10);
 
-/// Whether the lock is ours.
+/// Whether a lease is held, ended or lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It is, until the deadline.
+    /// Held until the deadline.
     Held,
     /// Released, leaked or dropped.
     Ended,
-    /// No longer ours, for good.
+    /// Lost permanently.
     Lost(LossReason),
 }
 
@@ -39,13 +39,13 @@ pub enum Phase {
 pub enum LossReason {
     /// The lease ended before a renewal succeeded; with the last fault, if there was one.
     Expired(Option<Fault>),
-    /// The key was deleted, or somebody else has it.
+    /// The key was deleted, or has another owner token.
     TakenAway,
-    /// It was held for `max_hold`.
+    /// The lock was held for `max_hold`.
     MaxHold,
 }
 
-/// An extension that replaces what is left, and whose execution may still cut the lease.
+/// A request that overwrites the key's TTL, and so may shorten the lease when it is executed.
 #[derive(Debug)]
 struct Replacement {
     id: u64,
@@ -55,13 +55,13 @@ struct Replacement {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
-    /// No reply yet. The connection that carries it, once it is written.
-    UnderWay(Option<(Option<ConnectionId>, Instant)>),
-    /// There will be no reply, and it may still be executed: by this connection, after that
-    /// instant. Without a connection, no later reply rules that out.
+    /// No reply yet. Has the connection and the time of the write, once written.
+    InFlight(Option<(Option<ConnectionId>, Instant)>),
+    /// No reply will come, but the request may still be executed. A reply to a later request on
+    /// this connection rules that out; without a connection, nothing does.
     Unanswered(Option<ConnectionId>, Instant),
-    /// It was executed, or never will be.
-    Over(Instant),
+    /// Executed by this instant, or never.
+    Finished(Instant),
 }
 
 /// The state of one lease.
@@ -96,13 +96,13 @@ impl LeaseState {
         }
     }
 
-    /// The lease ends by itself. It is only shown to a server that may have forgotten it.
+    /// Turns renewal off. The lease is only restored on a server that may have lost it.
     #[must_use]
     pub fn without_renewal(self) -> Self {
         Self { renews: false, ..self }
     }
 
-    /// Whether the lock is ours.
+    /// Whether a lease is held, ended or lost.
     pub fn phase(&self) -> &Phase {
         &self.phase
     }
@@ -122,12 +122,12 @@ impl LeaseState {
         self.fault.as_ref()
     }
 
-    /// Whether the lock is ours now, by the clock: no timer has to have run for that.
+    /// Whether the lease is held at `now`. Does not depend on a timer.
     pub fn is_valid(&self, now: Instant) -> bool {
         self.phase == Phase::Held && now < self.deadline
     }
 
-    /// For how long the lock is guaranteed to be ours.
+    /// The time until the deadline; zero if the lease is not valid.
     pub fn remaining(&self, now: Instant) -> Duration {
         if self.is_valid(now) { now.until(self.deadline) } else { Duration::ZERO }
     }
@@ -141,27 +141,27 @@ impl LeaseState {
         due.max(now + now.until(self.deadline) / MIN_RENEWAL_GAP_DIVISOR)
     }
 
-    /// Begins a renewal. `None`: the lease has ended, or is to end by itself. `replaces`: it is
-    /// carried by a command that replaces what is left, as all do without scripts.
+    /// Starts a renewal, or returns `None` if the lease has ended or must expire. `replaces`: the
+    /// command overwrites the TTL, as all commands do without scripts.
     pub fn renew(&mut self, now: Instant, replaces: bool) -> Option<Extension> {
         if !self.renews {
-            // What is left of it: a record that the server still has stays as it is.
+            // Request only the remaining time, so that an existing key keeps its TTL.
             let left = self.remaining(now);
-            let (length, is_shown) = (length_for(left), !replaces && left >= SHORTEST_RENEWAL);
+            let (length, is_restorable) = (length_for(left), !replaces && left >= SHORTEST_RENEWAL);
             let id = self.id();
-            return is_shown.then_some(Extension {
+            return is_restorable.then_some(Extension {
                 id,
                 length,
-                asked: None,
+                requested_expiry: None,
                 replaces,
                 is_last: false,
             });
         }
         let length = self.length(now, self.expiry)?;
         if length < self.expiry {
-            // The last renewal before `max_hold` ends: the server must not keep the lock for longer
-            // either. Its length is computed by our clock, or the deadline would move forward
-            // without a new timer.
+            // The last renewal before `max_hold`, which also limits the TTL on the server. The
+            // length includes the drift margin; otherwise the deadline would move earlier without a
+            // new timer.
             let length = length_for(length);
             return Some(Extension { is_last: true, ..self.replace(now, length, None) });
         }
@@ -169,16 +169,16 @@ impl LeaseState {
             return Some(self.replace(now, length, None));
         }
         let id = self.id();
-        Some(Extension { id, length, asked: None, replaces: false, is_last: false })
+        Some(Extension { id, length, requested_expiry: None, replaces: false, is_last: false })
     }
 
-    /// Begins an extension to `expiry` from now. `None`: the lease has ended.
+    /// Starts an extension to `expiry` from now, or returns `None` if the lease has ended.
     pub fn extend(&mut self, now: Instant, expiry: Duration) -> Option<Extension> {
         let length = self.length(now, expiry)?;
         Some(self.replace(now, length, Some(expiry)))
     }
 
-    /// `expiry`, but never past the longest time that the lock may be held.
+    /// `expiry`, limited by `max_hold`.
     fn length(&self, now: Instant, expiry: Duration) -> Option<Duration> {
         if !self.is_valid(now) {
             return None;
@@ -187,17 +187,21 @@ impl LeaseState {
         (left >= SHORTEST_RENEWAL).then(|| expiry.min(left))
     }
 
-    /// A shorter lease counts from now on, whether or not the reply comes.
-    fn replace(&mut self, now: Instant, length: Duration, asked: Option<Duration>) -> Extension {
+    /// A shorter deadline applies immediately, because the reply may never come.
+    fn replace(
+        &mut self,
+        now: Instant,
+        length: Duration,
+        requested_expiry: Option<Duration>,
+    ) -> Extension {
         let id = self.id();
-        self.replacements.push(Replacement { id, length, state: Progress::UnderWay(None) });
+        self.replacements.push(Replacement { id, length, state: Progress::InFlight(None) });
         self.deadline = self.deadline.min(deadline(now, length));
-        Extension { id, length, asked, replaces: true, is_last: false }
+        Extension { id, length, requested_expiry, replaces: true, is_last: false }
     }
 
-    /// An earlier request of the acquisition, to which no reply came, may still give the lease this
-    /// length.
-    pub fn may_be_cut(&mut self, now: Instant, length: Duration, doubt: Doubt) {
+    /// Records that an unanswered request of the acquisition may still set the TTL to `length`.
+    pub fn may_be_shortened(&mut self, now: Instant, length: Duration, doubt: Doubt) {
         let by = match doubt {
             Doubt::None => return,
             Doubt::On(connection) => Some(connection),
@@ -212,7 +216,7 @@ impl LeaseState {
         self.next_id
     }
 
-    /// The request is about to be written. `None`: to several servers, or over a pool.
+    /// Records the write of a request. `connection` is `None` for a quorum or a connection pool.
     pub fn written(
         &mut self,
         now: Instant,
@@ -220,36 +224,35 @@ impl LeaseState {
         connection: Option<ConnectionId>,
     ) {
         if let Some(it) = self.replacements.iter_mut().find(|it| it.id == extension.id) {
-            it.state = Progress::UnderWay(Some((connection, now)));
+            it.state = Progress::InFlight(Some((connection, now)));
         }
     }
 
-    /// The caller no longer waits for the reply. If the request was written, it may still be
-    /// executed.
+    /// Records that the reply is no longer awaited. A written request may still be executed.
     pub fn abandoned(&mut self, now: Instant, extension: &Extension) {
         if let Some(it) = self.replacements.iter_mut().find(|it| it.id == extension.id) {
             it.state = match it.state {
-                Progress::UnderWay(Some((connection, at))) => Progress::Unanswered(connection, at),
-                _ => Progress::Over(now),
+                Progress::InFlight(Some((connection, at))) => Progress::Unanswered(connection, at),
+                _ => Progress::Finished(now),
             };
         }
     }
 
-    /// What came of a renewal or an extension. Only a reply that proves the lease moves the
-    /// deadline, and only one that disproves it is a loss.
-    pub fn answered(
+    /// Handles the response to a renewal or an extension. A fault neither moves the deadline nor
+    /// loses the lock, except for WRONGTYPE.
+    pub fn on_response(
         &mut self,
         now: Instant,
         extension: &Extension,
-        answered: Response,
-    ) -> Extended {
-        let Response { sent, connection, reply, .. } = answered;
+        response: Response,
+    ) -> ExtensionResult {
+        let Response { sent, connection, reply, .. } = response;
         let reply = reply.and_then(|value| OwnerReply::parse(&value));
         match &reply {
             Err(fault) if fault.may_have_run() => self.abandoned(now, extension),
-            Err(_) => self.over(now, extension),
+            Err(_) => self.finish(now, extension),
             Ok(_) => {
-                self.over(now, extension);
+                self.finish(now, extension);
                 if let Some(connection) = connection {
                     self.executed_before(now, connection, sent);
                 }
@@ -259,99 +262,102 @@ impl LeaseState {
             Ok(OwnerReply::Done) => self.proved(now, sent, extension),
             Ok(OwnerReply::NotOurs) => self.taken_away(now),
             Err(fault) if fault.kind == FaultKind::WrongType => self.taken_away(now),
-            Err(fault) if extension.asked.is_some() && !fault.may_pass() => {
-                Extended::Refused(fault)
+            Err(fault) if extension.requested_expiry.is_some() && !fault.may_pass() => {
+                ExtensionResult::Refused(fault)
             }
             Err(fault) => {
                 self.fault = Some(fault);
                 let pause = retry_pause(self.expiry).min(now.until(self.deadline) / 2);
                 let is_over = pause < SHORTEST_RETRY_PAUSE;
-                Extended::RetryAt(if is_over { self.deadline } else { now + pause })
+                ExtensionResult::RetryAt(if is_over { self.deadline } else { now + pause })
             }
         }
     }
 
-    fn over(&mut self, now: Instant, extension: &Extension) {
+    fn finish(&mut self, now: Instant, extension: &Extension) {
         if let Some(it) = self.replacements.iter_mut().find(|it| it.id == extension.id) {
-            it.state = Progress::Over(now);
+            it.state = Progress::Finished(now);
         }
-        let is_recent = |it: &Replacement| !matches!(it.state, Progress::Over(at) if at + LATE_REPLY_WINDOW < now);
+        let is_recent = |it: &Replacement| !matches!(it.state, Progress::Finished(at) if at + LATE_REPLY_WINDOW < now);
         self.replacements.retain(is_recent);
     }
 
-    /// A connection executes in order: what it was given before an answered request has been
-    /// executed too.
+    /// A connection executes requests in order, so a reply shows that earlier requests have run.
     fn executed_before(&mut self, now: Instant, connection: ConnectionId, sent: Instant) {
         for it in &mut self.replacements {
             if matches!(it.state, Progress::Unanswered(Some(by), at) if by == connection && at < sent)
             {
-                it.state = Progress::Over(now);
+                it.state = Progress::Finished(now);
             }
         }
     }
 
-    fn proved(&mut self, now: Instant, sent: Instant, extension: &Extension) -> Extended {
+    fn proved(&mut self, now: Instant, sent: Instant, extension: &Extension) -> ExtensionResult {
         if self.phase != Phase::Held {
-            return Extended::Lost;
+            return ExtensionResult::Lost;
         }
         if now >= self.deadline {
-            // Past its deadline it is lost, whatever a late reply says.
+            // After the deadline the lock is lost, whatever the reply.
             self.expire(now);
-            return Extended::Lost;
+            return ExtensionResult::Lost;
         }
         self.fault = None;
-        if let Some(asked) = extension.asked {
-            self.expiry = asked;
+        if let Some(requested_expiry) = extension.requested_expiry {
+            self.expiry = requested_expiry;
         }
         let proved = deadline(sent, self.guaranteed(sent, extension));
         let proved = self.hold_until.map_or(proved, |until| proved.min(until));
-        // For a reply that is older, the extensions that may have shortened the lease are no longer
-        // known: the process may have been stopped.
+        // An older reply (the process may have been stopped) cannot be checked against the
+        // replacements, which are no longer recorded.
         if now < sent + LATE_REPLY_WINDOW {
             self.deadline = self.deadline.max(proved);
         }
         if now >= self.deadline {
-            return Extended::Lost;
+            return ExtensionResult::Lost;
         }
         self.is_last = extension.is_last;
-        Extended::Lasts(if extension.is_last { self.deadline } else { self.renewal_due(now) })
+        ExtensionResult::Extended(if extension.is_last {
+            self.deadline
+        } else {
+            self.renewal_due(now)
+        })
     }
 
-    /// What a reply to a request that was sent at `sent` guarantees: no more than any replacement
-    /// leaves that may be executed after it.
+    /// The lease length that a reply guarantees: at most that of any replacement that may be
+    /// executed after `sent`.
     fn guaranteed(&self, sent: Instant, extension: &Extension) -> Duration {
-        let may_cut = |it: &&Replacement| {
-            it.id != extension.id && !matches!(it.state, Progress::Over(at) if at <= sent)
+        let may_shorten = |it: &&Replacement| {
+            it.id != extension.id && !matches!(it.state, Progress::Finished(at) if at <= sent)
         };
-        let cuts = self.replacements.iter().filter(may_cut).map(|it| it.length);
+        let cuts = self.replacements.iter().filter(may_shorten).map(|it| it.length);
         cuts.min().map_or(extension.length, |least| extension.length.min(least))
     }
 
-    fn taken_away(&mut self, now: Instant) -> Extended {
-        // After its deadline it may simply have expired.
+    fn taken_away(&mut self, now: Instant) -> ExtensionResult {
+        // After the deadline, the key may simply have expired.
         if !self.expire(now) && self.lose(LossReason::TakenAway) {
             // The server has answered: an earlier outage is not the cause of the loss.
             self.fault = None;
         }
-        Extended::Lost
+        ExtensionResult::Lost
     }
 
-    /// The deadline may have passed. Returns whether the lease was lost by that, just now.
+    /// Marks the lease as lost if the deadline has passed. Returns whether this call did so.
     pub fn expire(&mut self, now: Instant) -> bool {
-        now >= self.deadline && self.lose(self.reason_to_end())
+        now >= self.deadline && self.lose(self.expiry_reason())
     }
 
-    /// Why the lock is lost, if it is, by the clock: no timer has to have run for that.
+    /// Why the lock is lost at `now`, if it is. Does not depend on a timer.
     pub fn loss(&self, now: Instant) -> Option<LossReason> {
         match &self.phase {
             Phase::Lost(reason) => Some(reason.clone()),
-            Phase::Held if now >= self.deadline => Some(self.reason_to_end()),
+            Phase::Held if now >= self.deadline => Some(self.expiry_reason()),
             Phase::Held | Phase::Ended => None,
         }
     }
 
     /// Why the lease ends at its deadline.
-    fn reason_to_end(&self) -> LossReason {
+    fn expiry_reason(&self) -> LossReason {
         let held_to_the_end = self.is_last || self.hold_until.is_some_and(|it| it <= self.deadline);
         match held_to_the_end {
             true => LossReason::MaxHold,
@@ -359,16 +365,16 @@ impl LeaseState {
         }
     }
 
-    /// The lock is not ours. Returns whether that is news.
+    /// Marks a held lease as lost. Returns whether this call did so.
     pub fn lose(&mut self, reason: LossReason) -> bool {
-        let is_news = self.phase == Phase::Held;
-        if is_news {
+        let was_held = self.phase == Phase::Held;
+        if was_held {
             self.phase = Phase::Lost(reason);
         }
-        is_news
+        was_held
     }
 
-    /// The guard has released or leaked the lock: from now on it is neither renewed nor lost.
+    /// Ends the lease after a release or a leak. An ended lease is neither renewed nor lost.
     pub fn end(&mut self) {
         if self.phase == Phase::Held {
             self.phase = Phase::Ended;

@@ -23,7 +23,10 @@ fn silence(sent: Instant) -> Response {
 fn extended(lease: &mut LeaseState, at: Instant, expiry: Duration) {
     let extension = lease.extend(at, expiry).unwrap();
     lease.written(at, &extension, Some(ConnectionId(1)));
-    assert!(matches!(lease.answered(at, &extension, reply(at, 1, 1)), Extended::Lasts(_)));
+    assert!(matches!(
+        lease.on_response(at, &extension, reply(at, 1, 1)),
+        ExtensionResult::Extended(_)
+    ));
 }
 
 #[test]
@@ -31,7 +34,7 @@ fn renewal_counts_from_its_sending() {
     let mut lease = lease(SECOND * 6, None);
     let sent = START + SECOND;
     let renewal = lease.renew(sent, false).unwrap();
-    lease.answered(sent + SECOND, &renewal, reply(sent, 1, 1));
+    lease.on_response(sent + SECOND, &renewal, reply(sent, 1, 1));
     assert_eq!(lease.deadline(), deadline(sent, SECOND * 6));
 }
 
@@ -40,9 +43,9 @@ fn extend_fault_is_not_loss() {
     for kind in [FaultKind::Unknown, FaultKind::NotSent, FaultKind::Refusing, FaultKind::Denied] {
         let mut lease = lease(SECOND * 6, None);
         let renewal = lease.renew(START, false).unwrap();
-        let answered = Response::fault(START, START, Some(ConnectionId(1)), Fault::new(kind, "?"));
-        let outcome = lease.answered(START, &renewal, answered);
-        assert!(matches!(outcome, Extended::RetryAt(_)), "{kind:?}");
+        let response = Response::fault(START, START, Some(ConnectionId(1)), Fault::new(kind, "?"));
+        let outcome = lease.on_response(START, &renewal, response);
+        assert!(matches!(outcome, ExtensionResult::RetryAt(_)), "{kind:?}");
         assert!(lease.is_valid(START));
     }
 }
@@ -51,7 +54,7 @@ fn extend_fault_is_not_loss() {
 fn missing_or_foreign_key_is_a_loss() {
     let mut one = lease(SECOND * 6, None);
     let renewal = one.renew(START, false).unwrap();
-    assert_eq!(one.answered(START, &renewal, reply(START, 1, 0)), Extended::Lost);
+    assert_eq!(one.on_response(START, &renewal, reply(START, 1, 0)), ExtensionResult::Lost);
     assert_eq!(one.phase(), &Phase::Lost(LossReason::TakenAway));
     let mut other = lease(SECOND * 6, None);
     let renewal = other.renew(START, false).unwrap();
@@ -61,7 +64,7 @@ fn missing_or_foreign_key_is_a_loss() {
         Some(ConnectionId(1)),
         Fault::new(FaultKind::WrongType, "a list"),
     );
-    assert_eq!(other.answered(START, &renewal, list), Extended::Lost);
+    assert_eq!(other.on_response(START, &renewal, list), ExtensionResult::Lost);
 }
 
 #[test]
@@ -69,7 +72,7 @@ fn late_renewal_does_not_revive_a_lease() {
     let mut lease = lease(SECOND, None);
     let renewal = lease.renew(START, false).unwrap();
     let late = START + SECOND;
-    assert_eq!(lease.answered(late, &renewal, reply(late, 1, 1)), Extended::Lost);
+    assert_eq!(lease.on_response(late, &renewal, reply(late, 1, 1)), ExtensionResult::Lost);
     assert!(!lease.is_valid(late));
 }
 
@@ -101,7 +104,7 @@ fn renewal_never_reaches_past_max_hold() {
         matches!(command, Command::Extend { expiry, .. } if until_then.contains(&expiry)),
         "{command:?}"
     );
-    lease.answered(START + SECOND, &last, reply(START + SECOND, 1, 1));
+    lease.on_response(START + SECOND, &last, reply(START + SECOND, 1, 1));
     assert!(lease.deadline() <= hold_until);
     assert!(lease.renew(hold_until, false).is_none());
     assert!(lease.expire(hold_until));
@@ -116,7 +119,7 @@ fn last_renewal_does_not_move_the_deadline_forward() {
     let mut lease = lease(SECOND * 6, Some(hold_until));
     let last = lease.renew(START + SECOND, false).unwrap();
     assert_eq!(lease.deadline(), hold_until);
-    lease.answered(START + SECOND, &last, reply(START + SECOND, 1, 1));
+    lease.on_response(START + SECOND, &last, reply(START + SECOND, 1, 1));
     assert_eq!(lease.deadline(), hold_until);
 }
 
@@ -126,7 +129,7 @@ fn renewal_under_way_does_not_undo_an_extension() {
     let renewal = lease.renew(START, false).unwrap();
     extended(&mut lease, START, SECOND * 60);
     let longer = lease.deadline();
-    lease.answered(START, &renewal, reply(START, 2, 1));
+    lease.on_response(START, &renewal, reply(START, 2, 1));
     assert_eq!(lease.deadline(), longer);
 }
 
@@ -137,9 +140,9 @@ fn shorter_extension_counts_at_once_and_caps_older_requests() {
     let shorter = lease.extend(START, SECOND * 2).unwrap();
     lease.written(START, &shorter, Some(ConnectionId(1)));
     assert!(lease.remaining(START) <= SECOND * 2);
-    lease.answered(START, &renewal, reply(START, 2, 1));
+    lease.on_response(START, &renewal, reply(START, 2, 1));
     assert!(lease.remaining(START) <= SECOND * 2, "the shorter one may run after the renewal");
-    lease.answered(START, &shorter, reply(START, 1, 1));
+    lease.on_response(START, &shorter, reply(START, 1, 1));
     assert_eq!(lease.expiry(), SECOND * 2);
 }
 
@@ -154,7 +157,7 @@ fn cancelled_extension_caps_every_later_lease() {
     let later = START + SECOND;
     let second = lease.extend(later, SECOND * 9).unwrap();
     lease.written(later, &second, Some(ConnectionId(2)));
-    lease.answered(later, &second, reply(later, 2, 1));
+    lease.on_response(later, &second, reply(later, 2, 1));
     assert!(lease.remaining(later) <= SECOND * 2, "{:?}", lease.remaining(later));
 }
 
@@ -185,7 +188,7 @@ fn two_extensions_under_way_cap_each_other() {
     let (short, long) = (short.unwrap(), long.unwrap());
     lease.written(START, &short, Some(ConnectionId(1)));
     lease.written(START, &long, Some(ConnectionId(2)));
-    lease.answered(START, &long, reply(START, 2, 1));
+    lease.on_response(START, &long, reply(START, 2, 1));
     assert!(lease.remaining(START) <= SECOND * 2);
 }
 
@@ -193,7 +196,7 @@ fn two_extensions_under_way_cap_each_other() {
 fn loss_names_the_last_fault_of_the_renewals() {
     let mut lease = lease(SECOND, None);
     let renewal = lease.renew(START, false).unwrap();
-    lease.answered(START, &renewal, silence(START));
+    lease.on_response(START, &renewal, silence(START));
     assert!(lease.expire(START + SECOND));
     let Phase::Lost(LossReason::Expired(Some(fault))) = lease.phase() else { panic!() };
     assert_eq!(fault.message, "no reply");
@@ -207,21 +210,21 @@ fn replacing_renewal_under_way_caps_an_extension() {
     lease.written(START, &renewal, Some(ConnectionId(2)));
     extended(&mut lease, START, SECOND * 60);
     assert!(lease.remaining(START) <= SECOND * 2);
-    lease.answered(START, &renewal, reply(START, 2, 1));
+    lease.on_response(START, &renewal, reply(START, 2, 1));
     let later = START + SECOND;
     let next = lease.renew(later, true).unwrap();
-    lease.answered(later, &next, reply(later, 2, 1));
+    lease.on_response(later, &next, reply(later, 2, 1));
     assert!(lease.remaining(later) > SECOND * 50, "{:?}", lease.remaining(later));
 }
 
 #[test]
 fn unanswered_acquire_caps_extensions_until_a_later_reply() {
     let mut lease = lease(SECOND * 2, None);
-    lease.may_be_cut(START, SECOND * 2, Doubt::On(ConnectionId(1)));
+    lease.may_be_shortened(START, SECOND * 2, Doubt::On(ConnectionId(1)));
     let at = START + SECOND / 2;
     let extension = lease.extend(at, SECOND * 60).unwrap();
     lease.written(at, &extension, Some(ConnectionId(2)));
-    lease.answered(at, &extension, reply(at, 2, 1));
+    lease.on_response(at, &extension, reply(at, 2, 1));
     assert!(lease.remaining(at) <= SECOND * 2);
     extended(&mut lease, START + SECOND, SECOND * 60);
     assert!(lease.remaining(START + SECOND) > SECOND * 50);
@@ -232,7 +235,7 @@ fn unanswered_acquire_caps_extensions_until_a_later_reply() {
 fn unanswered_last_renewal_ends_in_max_hold() {
     let mut lease = lease(SECOND * 6, Some(START + SECOND * 2));
     let last = lease.renew(START + SECOND, false).unwrap();
-    lease.answered(START + SECOND, &last, silence(START + SECOND));
+    lease.on_response(START + SECOND, &last, silence(START + SECOND));
     assert!(lease.expire(START + SECOND * 2));
     assert_eq!(lease.phase(), &Phase::Lost(LossReason::MaxHold));
 }
@@ -243,6 +246,6 @@ fn reply_read_after_a_long_stop_undoes_no_shorter_lease() {
     let renewal = lease.renew(START, false).unwrap();
     let shortened = START + SECOND;
     extended(&mut lease, shortened, SECOND * 20);
-    lease.answered(START + SECOND * 12, &renewal, reply(START, 2, 1));
+    lease.on_response(START + SECOND * 12, &renewal, reply(START, 2, 1));
     assert_eq!(lease.deadline(), deadline(shortened, SECOND * 20));
 }

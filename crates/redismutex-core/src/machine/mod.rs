@@ -1,7 +1,6 @@
-//! What to do next: functions of times and replies, without any I/O.
+//! State machines without I/O: times and replies go in, the next action comes out.
 //!
-//! Each machine takes one call for each event and says what follows. There is no order of calls to
-//! know.
+//! Each machine has one method for each event, and accepts the events in any order.
 
 mod acquire;
 mod cleanup;
@@ -15,32 +14,32 @@ pub use acquire::{
     Acquisition, Failure, Granted, Message, REPLY_TIMEOUT, Requester, Step, Subscription, WaiterId,
 };
 pub(crate) use cleanup::AFTER_LEASE;
-pub use cleanup::{Doubt, DroppedGuard, Notified, PendingRelease};
+pub use cleanup::{Announcement, Doubt, DroppedGuard, PendingRelease};
 pub(crate) use jitter::Jitter;
 pub(crate) use lease::LATE_REPLY_WINDOW;
-pub use lease::{Extended, Extension, LeaseState, LossReason, Phase};
+pub use lease::{Extension, ExtensionResult, LeaseState, LossReason, Phase};
 pub use once::{ONCE_RETRY_PAUSE, Once, OnceStep};
-pub use release::{Next, Outcome, Release};
+pub use release::{Outcome, Release, ReleaseStep};
 pub use round_trip::RoundTrip;
 
 use crate::protocol::{Fault, Value};
 use crate::{ConnectionId, Instant};
 
-/// A reply, or what is known in its place, with what is needed to judge it.
+/// The reply to a request, or the fault in its place, with its timing and connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// When the request was first written, or was about to be: no lease counts from later.
+    /// When the request was first written, or just before. Leases count from this instant.
     pub sent: Instant,
     /// When the reply was read.
     pub read: Instant,
-    /// The connection that carried it, if it was one known connection.
+    /// The connection that carried the request, if there was exactly one and it is known.
     pub connection: Option<ConnectionId>,
-    /// What the server said.
+    /// The server's reply, or the fault.
     pub reply: Result<Value, Fault>,
 }
 
 impl Response {
-    /// No reply came, for `fault`.
+    /// The response for a request that got no reply.
     pub fn fault(
         sent: Instant,
         now: Instant,

@@ -1,11 +1,11 @@
-//! How a release goes: once, or again until the answer is known or no longer matters.
+//! The state machine of a release that a caller waits for.
 
 use super::LossReason;
 use crate::Instant;
 use crate::protocol::{Fault, FaultKind, OwnerReply, Value};
 use std::time::Duration;
 
-/// How long a caller is kept waiting; after that the background goes on.
+/// How long the caller waits. After that the watchdog retries.
 const CALLER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -13,33 +13,31 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How a release ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The lock was ours to the end.
+    /// The lock was held until the release.
     Released,
-    /// The lock was no longer ours.
+    /// The lock had been lost.
     Lost(LossReason),
-    /// Nobody knows: the background goes on until the lease has ended.
+    /// The server did not confirm the release. The watchdog retries until the lease ends.
     Unknown(Fault),
-    /// The server does not let this user release.
+    /// The server refused the release.
     Denied(Fault),
 }
 
 impl Outcome {
-    /// Whether work that ended while the lease was valid was protected by the lock, as far as
-    /// anybody can tell.
+    /// Whether work that ended within the lease was protected by the lock, as far as is known.
     ///
-    /// A failed release only delays the next waiter until the lease ends. So does one that was
-    /// executed after that.
+    /// A release that fails or is executed late only delays the next waiter until the lease ends.
     pub fn work_is_valid(&self) -> bool {
         !matches!(self, Self::Lost(LossReason::TakenAway))
     }
 }
 
-/// What to do after an answer.
+/// The next action after a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
-    /// It is over.
+pub enum ReleaseStep {
+    /// The release has ended.
     Done(Outcome),
-    /// Ask again then.
+    /// Retry at this instant.
     RetryAt(Instant),
 }
 
@@ -47,7 +45,7 @@ pub enum Next {
 #[derive(Debug)]
 pub struct Release {
     deadline: Instant,
-    give_up: Instant,
+    timeout_at: Instant,
     /// Why the lock was lost before the release began.
     loss: Option<LossReason>,
     /// An earlier attempt may have been executed.
@@ -55,48 +53,48 @@ pub struct Release {
 }
 
 impl Release {
-    /// Begins at `now` for a lease that ends, or ended, at `deadline`. `loss`: why the lock is no
-    /// longer ours, if it is not.
+    /// Starts to release a lease that ends at `deadline`. `loss` is set if the lock is already
+    /// lost.
     pub fn new(now: Instant, deadline: Instant, loss: Option<LossReason>) -> Self {
-        Self { deadline, give_up: now + CALLER_TIMEOUT, loss, may_have_run: None }
+        Self { deadline, timeout_at: now + CALLER_TIMEOUT, loss, may_have_run: None }
     }
 
-    /// Until when the caller waits for a reply.
-    pub fn give_up(&self) -> Instant {
-        self.give_up
+    /// When the caller stops waiting.
+    pub fn timeout_at(&self) -> Instant {
+        self.timeout_at
     }
 
-    /// What follows from a reply.
-    pub fn answered(&mut self, now: Instant, reply: Result<Value, Fault>) -> Next {
+    /// Handles a reply.
+    pub fn on_response(&mut self, now: Instant, reply: Result<Value, Fault>) -> ReleaseStep {
         let released = self.loss.clone().map_or(Outcome::Released, Outcome::Lost);
         match reply.and_then(|value| OwnerReply::parse(&value)) {
-            Ok(OwnerReply::Done) => Next::Done(released),
-            Ok(OwnerReply::NotOurs) => Next::Done(match self.may_have_run.take() {
-                // Within the lease nobody but our own earlier attempt can have taken it away.
+            Ok(OwnerReply::Done) => ReleaseStep::Done(released),
+            Ok(OwnerReply::NotOurs) => ReleaseStep::Done(match self.may_have_run.take() {
+                // Within the lease, only the earlier attempt can have removed the lock.
                 Some(_) if now < self.deadline => released,
-                // After it, both our attempt and the end of the lease can have.
+                // After the deadline, the lock may also have expired.
                 Some(fault) if self.loss.is_none() => Outcome::Unknown(fault),
                 _ => Outcome::Lost(self.loss.take().unwrap_or_else(|| self.reason_now(now))),
             }),
             Err(fault) if fault.kind == FaultKind::WrongType => {
-                Next::Done(Outcome::Lost(LossReason::TakenAway))
+                ReleaseStep::Done(Outcome::Lost(LossReason::TakenAway))
             }
-            Err(fault) if !fault.may_pass() => Next::Done(Outcome::Denied(fault)),
+            Err(fault) if !fault.may_pass() => ReleaseStep::Done(Outcome::Denied(fault)),
             Err(fault) => {
                 if fault.may_have_run() {
                     self.may_have_run = Some(fault.clone());
                 }
                 let again = now + RETRY_PAUSE;
-                if again < self.give_up {
-                    Next::RetryAt(again)
+                if again < self.timeout_at {
+                    ReleaseStep::RetryAt(again)
                 } else {
-                    Next::Done(Outcome::Unknown(fault))
+                    ReleaseStep::Done(Outcome::Unknown(fault))
                 }
             }
         }
     }
 
-    /// Why a lock that was ours when the release began is not ours in a reply at `now`.
+    /// The reason for a loss that a reply at `now` reveals.
     fn reason_now(&self, now: Instant) -> LossReason {
         match now < self.deadline {
             true => LossReason::TakenAway,
@@ -117,8 +115,8 @@ mod tests {
         Release::new(NOW, NOW + Duration::from_secs(7), None)
     }
 
-    fn lost(reason: LossReason) -> Next {
-        Next::Done(Outcome::Lost(reason))
+    fn lost(reason: LossReason) -> ReleaseStep {
+        ReleaseStep::Done(Outcome::Lost(reason))
     }
 
     fn reset() -> Fault {
@@ -128,35 +126,40 @@ mod tests {
     #[test]
     fn retried_release_whose_reply_was_lost_is_a_release() {
         let mut release = release();
-        assert!(matches!(release.answered(NOW, Err(reset())), Next::RetryAt(_)));
-        assert_eq!(release.answered(NOW, NOT_OURS), Next::Done(Outcome::Released));
+        assert!(matches!(release.on_response(NOW, Err(reset())), ReleaseStep::RetryAt(_)));
+        assert_eq!(release.on_response(NOW, NOT_OURS), ReleaseStep::Done(Outcome::Released));
     }
 
     #[test]
     fn release_of_a_foreign_lock_is_a_loss() {
-        assert_eq!(release().answered(NOW, NOT_OURS), lost(LossReason::TakenAway));
+        assert_eq!(release().on_response(NOW, NOT_OURS), lost(LossReason::TakenAway));
     }
 
     #[test]
     fn release_whose_reply_was_lost_is_unknown_after_the_lease() {
         let mut release = release();
-        release.answered(NOW, Err(reset()));
+        release.on_response(NOW, Err(reset()));
         let late = NOW + Duration::from_secs(8);
-        assert_eq!(release.answered(late, NOT_OURS), Next::Done(Outcome::Unknown(reset())));
+        assert_eq!(
+            release.on_response(late, NOT_OURS),
+            ReleaseStep::Done(Outcome::Unknown(reset()))
+        );
     }
 
     #[test]
     fn release_after_the_loss_says_lost_whatever_the_server_says() {
         for reply in [DONE, NOT_OURS] {
             let mut release = Release::new(NOW, NOW, Some(LossReason::MaxHold));
-            assert_eq!(release.answered(NOW, reply), lost(LossReason::MaxHold));
+            assert_eq!(release.on_response(NOW, reply), lost(LossReason::MaxHold));
         }
     }
 
-    /// A server that is slow took nothing away.
+    /// A slow server has not taken the lock away.
     #[test]
     fn release_that_outlives_the_lease_says_that_it_expired() {
-        let Next::Done(outcome) = release().answered(NOW + Duration::from_secs(7), NOT_OURS) else {
+        let ReleaseStep::Done(outcome) =
+            release().on_response(NOW + Duration::from_secs(7), NOT_OURS)
+        else {
             panic!("it is over");
         };
         assert!(matches!(outcome, Outcome::Lost(LossReason::Expired(Some(_)))), "{outcome:?}");
@@ -173,7 +176,7 @@ mod tests {
 
     #[test]
     fn release_is_left_to_the_background_when_no_reply_comes() {
-        let next = release().answered(NOW + CALLER_TIMEOUT, Err(reset()));
-        assert_eq!(next, Next::Done(Outcome::Unknown(reset())));
+        let next = release().on_response(NOW + CALLER_TIMEOUT, Err(reset()));
+        assert_eq!(next, ReleaseStep::Done(Outcome::Unknown(reset())));
     }
 }

@@ -1,30 +1,30 @@
-//! How long replies take, and so how long to wait for one before the connection counts as broken.
+//! Estimates the round-trip time, and derives the timeout of a renewal from it.
 
 use crate::Instant;
 use std::time::Duration;
 
-/// The least and the most that the reply to a renewal may take.
+/// The lower and upper bound of a renewal's timeout.
 const RENEWAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
-/// A reply may take this many times as long as others did.
+/// The timeout is at least this many round trips.
 const TIMEOUT_ROUND_TRIPS: u32 = 4;
-/// The same where less than that is left of the lease.
+/// The lower bound, in round trips, when the lease is about to end.
 const MIN_TIMEOUT_ROUND_TRIPS: u32 = 3;
-/// The first reply may take this long at least.
+/// The shortest timeout before any round trip was measured.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(400);
-/// Replies that come within this time of each other may have been late for the same reason.
+/// Slow replies within this time of each other count as one stall.
 const STALL: Duration = Duration::from_millis(200);
 
-/// How long a reply takes, as far as that is known.
+/// An estimate of the round-trip time.
 #[derive(Debug, Default)]
 pub struct RoundTrip {
     known: Option<Duration>,
-    /// The last reply that took longer, and when it came.
+    /// The duration and arrival time of the last reply that was slower than the estimate.
     late: Option<(Duration, Instant)>,
 }
 
 impl RoundTrip {
-    /// A reply that came at `now` took so long. One that is late does not count before the next one
-    /// is late as well: the server may be failing, and there has to be time for another connection.
+    /// Records a round trip. A slow one counts only if the next is slow too: the server may be
+    /// failing, and a longer timeout would leave no time to reconnect.
     pub fn measured(&mut self, now: Instant, took: Duration) {
         match (self.known, self.late) {
             (Some(known), Some((_, since))) if took > known && now < since + STALL => {}
@@ -36,12 +36,12 @@ impl RoundTrip {
         }
     }
 
-    /// How long to wait for the reply to a renewal, when so much of a lease of `expiry` is left.
+    /// The timeout for renewing a lease of length `expiry` that ends in `left`.
     pub fn renewal_timeout(&self, expiry: Duration, left: Duration) -> Duration {
         let (least, most) = RENEWAL_TIMEOUT;
         let timeout = (expiry / 3).clamp(least, most);
         let Some(known) = self.known else { return timeout.max(FIRST_TIMEOUT) };
-        // There has to be time for another connection, unless the way is that long.
+        // Leave time to reconnect, unless the network is too slow for that.
         let most = (left / 2).max(known * MIN_TIMEOUT_ROUND_TRIPS).max(least);
         timeout.max(known * TIMEOUT_ROUND_TRIPS).min(most)
     }

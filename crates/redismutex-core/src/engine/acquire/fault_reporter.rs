@@ -5,39 +5,41 @@ use crate::machine::WaiterId;
 use crate::protocol::{Fault, LockKeys};
 use std::sync::Arc;
 
-/// What one wait tells of its trouble. Dropped, it has none any longer.
+/// Records the current fault of one acquisition in `WaitFaults`, and reports each new kind of fault
+/// as an event. Clears the record when dropped.
 pub(super) struct FaultReporter<'a, E: Env> {
     servers: &'a Servers<E>,
     keys: Arc<LockKeys>,
     label: Arc<str>,
     id: WaiterId,
-    /// The server answers, as far as is known.
-    is_over: bool,
-    /// What was told last: the same is not told again.
-    told: Option<Fault>,
+    is_clear: bool,
+    /// Suppresses repeated events.
+    last_reported: Option<Fault>,
 }
 
 impl<'a, E: Env> FaultReporter<'a, E> {
     pub(super) fn new(servers: &'a Servers<E>, keys: Arc<LockKeys>, label: Arc<str>) -> Self {
         let id = servers.inbox().mailboxes.new_id();
-        Self { servers, keys, label, id, is_over: true, told: None }
+        Self { servers, keys, label, id, is_clear: true, last_reported: None }
     }
 
-    /// Why the last request had no answer; `None`: it had one.
-    pub(super) fn note(&mut self, fault: Option<&Fault>) {
-        if fault.is_none() && self.is_over {
+    /// Records the fault of the last request; `None` after a reply.
+    pub(super) fn record(&mut self, fault: Option<&Fault>) {
+        if fault.is_none() && self.is_clear {
             return;
         }
-        self.is_over = fault.is_none();
+        self.is_clear = fault.is_none();
         let key = &self.keys.lock;
-        let trouble = fault.map(|fault| (key.clone(), fault.clone()));
-        self.servers.troubles().replace(self.id, trouble);
+        let entry = fault.map(|fault| (key.clone(), fault.clone()));
+        self.servers.troubles().replace(self.id, entry);
         let is_new = |fault: &&Fault| {
-            let told = self.told.as_ref();
-            told.is_none_or(|told| (told.kind, &told.code) != (fault.kind, &fault.code))
+            let last_reported = self.last_reported.as_ref();
+            last_reported.is_none_or(|last_reported| {
+                (last_reported.kind, &last_reported.code) != (fault.kind, &fault.code)
+            })
         };
         if let Some(fault) = fault.filter(is_new) {
-            self.told = Some(fault.clone());
+            self.last_reported = Some(fault.clone());
             let what = EventKind::WaitTroubled(fault.clone());
             let event = Event { key: key.clone(), label: self.label.clone(), what };
             self.servers.env().report(event);
@@ -47,6 +49,6 @@ impl<'a, E: Env> FaultReporter<'a, E> {
 
 impl<E: Env> Drop for FaultReporter<'_, E> {
     fn drop(&mut self) {
-        self.note(None);
+        self.record(None);
     }
 }

@@ -1,10 +1,9 @@
-//! A claim exists before the first request is sent. Dropping it releases the lock and the place in
-//! the queue that the acquisition may have.
+//! The cleanup guard of an acquisition, created before the first request is sent.
 
 use crate::Instant;
 use crate::engine::failover::restore_claim::RestoreClaim;
 use crate::engine::{Dispatch, Env, Lane, Lease, Servers};
-use crate::machine::{AFTER_LEASE, Doubt, DroppedGuard, Notified, PendingRelease, Response};
+use crate::machine::{AFTER_LEASE, Announcement, Doubt, DroppedGuard, PendingRelease, Response};
 use crate::protocol::{LockKeys, Request};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -12,23 +11,23 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Gives everything back when dropped, unless it was disarmed.
+/// Releases the lock and the queue entry when dropped, unless disarmed.
 pub struct Claim<E: Env> {
     servers: Arc<Servers<E>>,
     pending: PendingRelease,
-    /// The longest lease that was asked for.
+    /// The longest lease that was requested.
     longest: Duration,
-    /// Whether something was asked that takes the lock or a place in the queue.
+    /// Whether a request may have taken the lock or created a queue entry.
     is_armed: bool,
-    /// Whether any request was written: else there is nothing to give back.
+    /// Whether any request was written. If not, there is nothing to release.
     was_written: bool,
     /// Whether the last request could reach the queue.
     has_queue: bool,
-    /// The request under way. In a box: it is large, and every guard has room for it.
+    /// The request in flight. Boxed to keep guards small.
     ask: Option<Box<Dispatch<E>>>,
-    /// Who asks, once the lock is ours.
-    holder: Option<RestoreClaim>,
-    /// The lease of the guard that has it, until it is told how that ended.
+    /// Lets requests restore the lock on a server that has lost it.
+    restore: Option<RestoreClaim>,
+    /// The guard's lease, until the end of the lock is reported.
     guard: Option<Arc<Lease>>,
 }
 
@@ -42,7 +41,7 @@ impl<E: Env> Claim<E> {
             was_written: false,
             has_queue: false,
             ask: None,
-            holder: None,
+            restore: None,
             guard: None,
         }
     }
@@ -67,9 +66,9 @@ impl<E: Env> Claim<E> {
         self.pending.doubt
     }
 
-    /// What to give back, from now on.
+    /// The release that is needed if the claim ends now.
     pub(crate) fn pending(&self) -> PendingRelease {
-        let under_way = self.ask.as_ref().map_or(Doubt::None, |ask| ask.doubt());
+        let in_flight = self.ask.as_ref().map_or(Doubt::None, |ask| ask.doubt());
         let until = self.servers.env().now() + self.longest + AFTER_LEASE;
         let guard = self.guard.as_ref().filter(|lease| lease.loss().is_none());
         let guard = guard.map(|lease| DroppedGuard {
@@ -77,70 +76,70 @@ impl<E: Env> Claim<E> {
             fence: lease.fence,
             deadline: lease.deadline(),
         });
-        let doubt = self.pending.doubt.and(under_way);
+        let doubt = self.pending.doubt.and(in_flight);
         PendingRelease { until, doubt, guard, ..self.pending.clone() }
     }
 
-    /// A guard has the lock from now on: how that ends is told.
-    pub(crate) fn belongs_to(&mut self, lease: Arc<Lease>) {
-        self.pending.told = Notified::NotYet;
+    /// Hands the claim to a guard, whose release is reported and announced.
+    pub(crate) fn attach_guard(&mut self, lease: Arc<Lease>) {
+        self.pending.announcement = Announcement::Pending;
         self.guard = Some(lease);
     }
 
-    /// The guard's end has been told.
-    pub(crate) fn is_told(&mut self) {
+    /// Prevents a second report of the guard's release.
+    pub(crate) fn mark_reported(&mut self) {
         self.guard = None;
     }
 
-    /// Something is about to be sent that may bring a lease of `expiry`, or this place in the
-    /// queue.
+    /// Called before a request that may create a lease of `expiry`, or the queue `entry`.
     pub(crate) fn arm(&mut self, entry: Option<Arc<[u8]>>, expiry: Duration) {
         self.is_armed = true;
         self.longest = self.longest.max(expiry);
         self.pending.entry = entry.or(self.pending.entry.take());
     }
 
-    /// From now on a holder asks, who may show itself to a server that has forgotten it.
-    pub(crate) fn made_for(&mut self, holder: Option<RestoreClaim>) {
-        self.holder = holder;
+    /// Sets whether later requests may restore the lock.
+    pub(crate) fn set_restore(&mut self, restore: Option<RestoreClaim>) {
+        self.restore = restore;
     }
 
-    /// Asks. Dropped in the middle, the claim knows what is under way.
+    /// Sends a request. If the future is dropped, the claim keeps the request in flight.
     pub(crate) async fn ask(&mut self, request: Request, until: Instant) -> Response {
-        let ask = self.servers.ask(Lane::Callers, request, until).made_for(self.holder.clone());
+        let ask = self.servers.ask(Lane::Callers, request, until).made_for(self.restore.clone());
         let ask = self.ask.insert(Box::new(ask));
-        let answered = poll_fn(|cx| Pin::new(&mut **ask).poll(cx)).await;
+        let response = poll_fn(|cx| Pin::new(&mut **ask).poll(cx)).await;
         self.was_written |= ask.was_written();
         self.has_queue = matches!(&**ask, Dispatch::One(exchange) if exchange.has_queue());
         let doubt = ask.doubt();
-        match &answered.reply {
+        match &response.reply {
             Err(fault) if fault.may_have_run() => {
                 self.pending.doubt = self.pending.doubt.and(doubt);
             }
-            // A connection executes in order, so what it was given earlier has been executed.
-            Ok(_) if self.pending.doubt.is_cleared_by(&answered) => {
+            // A connection executes requests in order, so the earlier ones have run.
+            Ok(_) if self.pending.doubt.is_cleared_by(&response) => {
                 self.pending.doubt = Doubt::None;
             }
             _ => {}
         }
         self.ask = None;
-        answered
+        response
     }
 
-    /// The lock is ours. An entry that may still be in the queue is kept for the release, which
-    /// would otherwise hand the lock to it.
+    /// Called after a grant. Keeps an entry that may still be queued: the release must remove the
+    /// entry, not hand the lock to it.
     pub(crate) fn granted(&mut self) {
         if self.has_queue && self.pending.doubt == Doubt::None {
             self.pending.entry = None;
         }
     }
 
-    /// Nothing is left to give back, unless a request without a reply may still take the lock.
-    pub(crate) fn settled(mut self) {
+    /// Ends the claim after a confirmed release. The watchdog takes over if an unanswered request
+    /// may still take the lock.
+    pub(crate) fn finish(mut self) {
         self.is_armed = false;
         if self.pending.doubt != Doubt::None {
             let now = self.servers.env().now();
-            self.servers.inbox().background.give_back(self.pending(), now);
+            self.servers.inbox().background.schedule_release(self.pending(), now);
         }
     }
 
@@ -149,18 +148,18 @@ impl<E: Env> Claim<E> {
         self.is_armed = false;
     }
 
-    /// Whether something has to be released; `true` only once.
+    /// Disarms the claim. Returns whether a release is needed.
     fn take(&mut self) -> bool {
         let was_written =
             self.was_written || self.ask.as_ref().is_some_and(|ask| ask.was_written());
         std::mem::take(&mut self.is_armed) && was_written
     }
 
-    /// Has the background release it, without I/O on this thread.
-    pub(crate) fn give_back_later(mut self) {
+    /// Leaves the release to the watchdog, without I/O on this thread.
+    pub(crate) fn release_later(mut self) {
         if self.take() {
             let now = self.servers.env().now();
-            self.servers.inbox().background.give_back(self.pending(), now);
+            self.servers.inbox().background.schedule_release(self.pending(), now);
         }
     }
 }
@@ -168,12 +167,12 @@ impl<E: Env> Claim<E> {
 impl<E: Env> Drop for Claim<E> {
     fn drop(&mut self) {
         if self.take() {
-            self.servers.give_back(self.pending());
+            self.servers.release_detached(self.pending());
         }
     }
 }
 
-/// Polls `future` once, calls `then`, and goes on.
+/// Awaits `future`, and calls `then` after the first poll.
 pub(crate) async fn after_first_poll<T>(
     future: impl Future<Output = T>,
     mut then: impl FnMut(),

@@ -1,14 +1,14 @@
-//! A lock that is ours: what every guard holds.
+//! The inner state of every guard.
 
 use crate::engine::waiting::mailboxes::MailboxGuard;
 use crate::engine::{Background, Claim, Env, Lease};
 use crate::{Fence, Instant};
 use std::sync::Arc;
 
-/// A lock that is ours. Dropped, it is given back.
+/// A held lock, released when dropped.
 pub struct HeldLock<E: Env> {
-    /// Dropped before the claim: nothing may renew what is being given back.
-    pub(crate) keeper: Renewal<E>,
+    /// Declared first, so that renewals stop before the claim releases the lock.
+    pub(crate) renewal: Renewal<E>,
     pub(crate) claim: Claim<E>,
     /// Keeps the mailbox open: without it, a duplicate of the grant's message would release the
     /// lock.
@@ -24,31 +24,31 @@ impl<E: Env> HeldLock<E> {
     ) -> Self {
         claim.granted();
         let lease = Arc::new(lease);
-        claim.belongs_to(lease.clone());
-        let keeper = Renewal::new(claim.servers().env().clone(), &claim, lease, now);
-        Self { keeper, claim, _mailbox: mailbox }
+        claim.attach_guard(lease.clone());
+        let renewal = Renewal::new(claim.servers().env().clone(), &claim, lease, now);
+        Self { renewal, claim, _mailbox: mailbox }
     }
 
-    /// The lease, shared with those that wait for its loss.
+    /// The lease of the lock.
     pub fn lease(&self) -> &Arc<Lease> {
-        &self.keeper.lease
+        &self.renewal.lease
     }
 
-    /// The claim under it.
+    /// The claim that releases the lock.
     pub fn claim(&self) -> &Claim<E> {
         &self.claim
     }
 
     /// The fencing token.
     pub fn fence(&self) -> Option<Fence> {
-        self.keeper.lease.fence
+        self.renewal.lease.fence
     }
 
-    /// Gives the lock back from the background, without any I/O here.
+    /// Leaves the release to the watchdog, without I/O on this thread.
     pub fn release_later(self) {
-        let Self { keeper, claim, .. } = self;
-        drop(keeper);
-        claim.give_back_later();
+        let Self { renewal, claim, .. } = self;
+        drop(renewal);
+        claim.release_later();
     }
 }
 
@@ -57,29 +57,29 @@ pub(crate) struct Renewal<E: Env> {
     pub(crate) lease: Arc<Lease>,
     env: E,
     background: Arc<Background>,
-    renewal: u64,
+    job_id: u64,
     _watch: E::Watch,
 }
 
 impl<E: Env> Renewal<E> {
     fn new(env: E, claim: &Claim<E>, lease: Arc<Lease>, now: Instant) -> Self {
         let background = claim.servers().inbox().background.clone();
-        let renewal = background.renew(lease.clone(), lease.renewal_due(now));
-        Self { _watch: env.watch(&lease), lease, env, background, renewal }
+        let job_id = background.renew(lease.clone(), lease.renewal_due(now));
+        Self { _watch: env.watch(&lease), lease, env, background, job_id }
     }
 
-    /// The lease has another length: it is renewed and watched at other times.
+    /// Moves the renewal and the timer after the length of the lease has changed.
     pub(crate) fn reschedule(&mut self) {
         self._watch = self.env.watch(&self.lease);
-        self.background.forget(self.renewal);
+        self.background.cancel(self.job_id);
         let due = self.lease.renewal_due(self.env.now());
-        self.renewal = self.background.renew(self.lease.clone(), due);
+        self.job_id = self.background.renew(self.lease.clone(), due);
     }
 }
 
 impl<E: Env> Drop for Renewal<E> {
     fn drop(&mut self) {
         self.lease.end();
-        self.background.forget(self.renewal);
+        self.background.cancel(self.job_id);
     }
 }

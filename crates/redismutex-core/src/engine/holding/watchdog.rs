@@ -1,13 +1,12 @@
 //! The watchdog of one mutex: renews its leases and retries releases that failed.
 //!
-//! One future that waits for many replies at a time: no renewal waits for another one's reply, nor
-//! for a release.
+//! A single future with many requests in flight, so that a slow reply delays no other renewal.
 
 use crate::engine::failover::restore_claim::RestoreClaim;
 use crate::engine::lease::background::Job;
 use crate::engine::servers::dispatch::Detached;
 use crate::engine::{Dispatch, Env, Event, EventKind, Lane, Lease, Servers};
-use crate::machine::{Extended, Extension, PendingRelease, Response, RoundTrip};
+use crate::machine::{Extension, ExtensionResult, PendingRelease, Response, RoundTrip};
 use crate::{ConnectionId, Instant};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -16,23 +15,21 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// Where more leases are due at once, none is renewed over a second connection as well.
+/// With more requests than this, no renewal is duplicated on the callers' connection.
 const MAX_RENEWALS_WITH_SPARE: usize = 10;
-/// Most requests under way at a time.
 const MAX_IN_FLIGHT: usize = 2000;
-/// How long the reply to a release may take.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Renews leases and sends late releases. Ends when its mutex was dropped and no release is left.
 pub struct Watchdog<E: Env> {
     servers: Arc<Servers<E>>,
-    /// In the order in which they were sent.
-    under_way: VecDeque<UnderWay<E>>,
+    /// Oldest first.
+    in_flight: VecDeque<InFlight<E>>,
     round_trip: RoundTrip,
     sleep: Option<(Instant, E::Sleep)>,
 }
 
-struct UnderWay<E: Env> {
+struct InFlight<E: Env> {
     ask: Dispatch<E>,
     work: Work,
     since: Instant,
@@ -41,7 +38,7 @@ struct UnderWay<E: Env> {
     is_new: bool,
 }
 
-impl<E: Env> UnderWay<E> {
+impl<E: Env> InFlight<E> {
     fn new(ask: Dispatch<E>, work: Work, since: Instant, timeout: Duration) -> Self {
         Self { ask, work, since, timeout, is_new: true }
     }
@@ -49,47 +46,46 @@ impl<E: Env> UnderWay<E> {
 
 enum Work {
     Renew(u64, Arc<Lease>, Extension),
-    /// Over the callers' connection. An executor may not read it, so a missing reply does not mean
-    /// that the server is down.
+    /// A duplicate renewal on the callers' connection. A blocked executor may not read that
+    /// connection, so a timeout does not close it.
     Spare(u64, Arc<Lease>, Extension),
     Release(u64, PendingRelease),
-    /// Its caller was cancelled.
-    Nothing,
+    /// A request whose reply is not needed.
+    Discard,
 }
 
 impl<E: Env> Watchdog<E> {
-    /// The background of the mutex with these servers.
+    /// Creates the watchdog for these servers.
     pub fn new(servers: Arc<Servers<E>>) -> Self {
-        let (under_way, round_trip) = (VecDeque::new(), RoundTrip::default());
-        Self { servers, under_way, round_trip, sleep: None }
+        let (in_flight, round_trip) = (VecDeque::new(), RoundTrip::default());
+        Self { servers, in_flight, round_trip, sleep: None }
     }
 
-    /// Sends what is due, and takes over what callers have sent. Returns whether there was
-    /// anything.
-    fn begin(&mut self, now: Instant) -> bool {
+    /// Starts the due jobs and adopts the detached requests. Returns whether any job was due.
+    fn start_due_jobs(&mut self, now: Instant) -> bool {
         let room = self.room();
-        // First: what is left to us after this is looked at in the next turn.
+        // Before `take_detached`: this clears the check time, and a later request sets it again.
         let mut due = self.servers.inbox().background.take_due(now, room);
         for Detached { ask, release } in self.servers.take_detached() {
-            let work = release.map_or(Work::Nothing, |(id, pending)| Work::Release(id, pending));
-            self.under_way.push_back(UnderWay::new(ask, work, now, RELEASE_TIMEOUT));
+            let work = release.map_or(Work::Discard, |(id, pending)| Work::Release(id, pending));
+            self.in_flight.push_back(InFlight::new(ask, work, now, RELEASE_TIMEOUT));
         }
         let began = !due.is_empty();
         // Renewals first: a late release harms less than a late renewal.
         due.sort_by_key(|(_, job)| matches!(job, Job::Release(_)));
-        let has_few = due.len() + self.under_way.len() <= MAX_RENEWALS_WITH_SPARE;
+        let has_few = due.len() + self.in_flight.len() <= MAX_RENEWALS_WITH_SPARE;
         for (id, job) in due {
             self.start(id, job, now, has_few);
         }
         began
     }
 
-    /// How many more jobs may begin. Requests whose callers are gone do not count.
+    /// How many more jobs may start. Requests whose reply is not needed do not count.
     fn room(&self) -> usize {
-        let mut in_flight = self.under_way.len();
+        let mut in_flight = self.in_flight.len();
         if in_flight >= MAX_IN_FLIGHT {
             in_flight -=
-                self.under_way.iter().filter(|it| matches!(it.work, Work::Nothing)).count();
+                self.in_flight.iter().filter(|it| matches!(it.work, Work::Discard)).count();
         }
         MAX_IN_FLIGHT.saturating_sub(in_flight)
     }
@@ -101,7 +97,7 @@ impl<E: Env> Watchdog<E> {
                 let replaces = self.servers.replaces_leases(&lease.keys);
                 let Some(extension) = lease.renew(now, replaces) else {
                     // Released, or held for `max_hold`: the lease expires.
-                    return self.servers.inbox().background.forget(id);
+                    return self.servers.inbox().background.cancel(id);
                 };
                 holder = Some(RestoreClaim { lease: lease.clone(), releases: false });
                 let request = lease.request(&extension);
@@ -114,7 +110,7 @@ impl<E: Env> Watchdog<E> {
                     let ask = self.servers.ask(Lane::Callers, request.clone(), Instant::NEVER);
                     let ask = ask.made_for(holder.clone());
                     let work = Work::Spare(id, lease.clone(), spare);
-                    self.under_way.push_back(UnderWay::new(ask, work, now, timeout));
+                    self.in_flight.push_back(InFlight::new(ask, work, now, timeout));
                 }
                 (request, Work::Renew(id, lease, extension), timeout)
             }
@@ -123,31 +119,32 @@ impl<E: Env> Watchdog<E> {
             }
         };
         let ask = self.servers.ask(Lane::Background, request, Instant::NEVER).made_for(holder);
-        self.under_way.push_back(UnderWay::new(ask, work, now, timeout));
+        self.in_flight.push_back(InFlight::new(ask, work, now, timeout));
     }
 
     /// Handles the replies that have arrived and the requests that have timed out. Returns whether
     /// there was any.
-    fn settle(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
-        let before = self.under_way.len();
-        // Replies come in order: after a missing one, none of the same connection is there.
+    fn poll_in_flight(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        let before = self.in_flight.len();
+        // Replies arrive in order, so requests behind a pending one on its connection are not
+        // polled.
         let mut missing: Vec<(ConnectionId, Instant)> = Vec::new();
         for _ in 0..before {
-            let Some(mut it) = self.under_way.pop_front() else { break };
+            let Some(mut it) = self.in_flight.pop_front() else { break };
             let is_later = it.ask.awaits().is_some_and(|(connection, sent)| {
                 missing.iter().any(|(other, since)| *other == connection && *since <= sent)
             });
             let is_later = is_later && !it.is_new;
             it.is_new = false;
             let polled = if is_later { Poll::Pending } else { Pin::new(&mut it.ask).poll(cx) };
-            let answered = match polled {
-                Poll::Ready(answered) => {
-                    // A request that failed may have waited for a connection, or for nothing.
-                    if answered.reply.is_ok() {
-                        let took = answered.sent.until(answered.read).max(Duration::from_millis(1));
+            let response = match polled {
+                Poll::Ready(response) => {
+                    // A failed request is no sample: it may have waited for a connection.
+                    if response.reply.is_ok() {
+                        let took = response.sent.until(response.read).max(Duration::from_millis(1));
                         self.round_trip.measured(now, took);
                     }
-                    answered
+                    response
                 }
                 Poll::Pending if now >= it.since + it.timeout => {
                     if !matches!(it.work, Work::Spare(..)) {
@@ -162,23 +159,23 @@ impl<E: Env> Watchdog<E> {
                             None => missing.push((connection, sent)),
                         }
                     }
-                    self.under_way.push_back(it);
+                    self.in_flight.push_back(it);
                     continue;
                 }
             };
-            self.answered(&it.ask, it.work, answered);
+            self.on_response(&it.ask, it.work, response);
         }
-        self.under_way.len() < before
+        self.in_flight.len() < before
     }
 
-    fn answered(&self, ask: &Dispatch<E>, work: Work, answered: Response) {
+    fn on_response(&self, ask: &Dispatch<E>, work: Work, response: Response) {
         let now = self.servers.env().now();
         match work {
             Work::Renew(id, lease, extension) => {
-                self.renewed(now, ask, id, lease, &extension, answered);
+                self.renewed(now, ask, id, lease, &extension, response);
             }
-            Work::Spare(id, lease, extension) if answered.reply.is_ok() => {
-                self.renewed(now, ask, id, lease, &extension, answered);
+            Work::Spare(id, lease, extension) if response.reply.is_ok() => {
+                self.renewed(now, ask, id, lease, &extension, response);
             }
             Work::Spare(_, lease, extension) => {
                 if let Some((when, connection)) = ask.written() {
@@ -186,8 +183,8 @@ impl<E: Env> Watchdog<E> {
                 }
                 lease.abandoned(now, &extension);
             }
-            Work::Release(id, pending) => self.released(now, id, pending, &answered),
-            Work::Nothing => {}
+            Work::Release(id, pending) => self.released(now, id, pending, &response),
+            Work::Discard => {}
         }
     }
 
@@ -198,27 +195,28 @@ impl<E: Env> Watchdog<E> {
         id: u64,
         lease: Arc<Lease>,
         extension: &Extension,
-        answered: Response,
+        response: Response,
     ) {
         if let Some((when, connection)) = ask.written() {
             lease.written(when, extension, connection);
         }
-        let fault = answered.reply.as_ref().err().cloned();
-        let (extended, news) = lease.answered(now, extension, answered);
+        let fault = response.reply.as_ref().err().cloned();
+        let (extended, new_loss) = lease.on_response(now, extension, response);
         let background = &self.servers.inbox().background;
         let what = match (extended, fault) {
-            (Extended::Lasts(next), _) => {
-                background.again(id, Job::Renew(lease.clone()), next);
+            (ExtensionResult::Extended(next), _) => {
+                background.reschedule(id, Job::Renew(lease.clone()), next);
                 Some(EventKind::Renewed)
             }
-            // At the deadline it ends there, unless another request has proved it meanwhile.
-            (Extended::RetryAt(when), Some(fault)) => {
-                background.again(id, Job::Renew(lease.clone()), when);
+            // A retry at the deadline cancels the job, unless another request has renewed the
+            // lease.
+            (ExtensionResult::RetryAt(when), Some(fault)) => {
+                background.reschedule(id, Job::Renew(lease.clone()), when);
                 Some(EventKind::RenewalFailed { fault, left: lease.remaining(now) })
             }
             _ => {
-                background.forget(id);
-                news.map(|reason| EventKind::Lost { reason, fence: lease.fence })
+                background.cancel(id);
+                new_loss.map(|reason| EventKind::Lost { reason, fence: lease.fence })
             }
         };
         if let Some(what) = what {
@@ -226,17 +224,17 @@ impl<E: Env> Watchdog<E> {
         }
     }
 
-    fn released(&self, now: Instant, id: u64, mut pending: PendingRelease, answered: &Response) {
+    fn released(&self, now: Instant, id: u64, mut pending: PendingRelease, response: &Response) {
         let background = &self.servers.inbox().background;
-        self.servers.tell_end(&mut pending, answered);
-        if answered.reply.is_ok() {
+        self.servers.report_guard_release(&mut pending, response);
+        if response.reply.is_ok() {
             self.servers.release_channel().announce_pending(&mut pending);
         }
-        if let Some(when) = pending.answered(now, answered) {
-            return background.again(id, Job::Release(pending.into()), when);
+        if let Some(when) = pending.on_response(now, response) {
+            return background.reschedule(id, Job::Release(pending.into()), when);
         }
-        background.released(answered.reply.is_err());
-        if answered.reply.is_ok() && pending.tries > 0 {
+        background.released(response.reply.is_err());
+        if response.reply.is_ok() && pending.tries > 0 {
             let (key, what) = (pending.keys.lock.clone(), EventKind::ReleasedLate);
             self.servers.env().report(Event { key, label: "".into(), what });
         }
@@ -251,18 +249,18 @@ impl<E: Env> Future for Watchdog<E> {
         let (servers, env) = (this.servers.clone(), this.servers.env().clone());
         loop {
             let now = env.now();
-            let began = this.begin(now);
+            let began = this.start_due_jobs(now);
             for node in servers.nodes() {
-                // First: nobody else may have read the replies whose absence is judged next.
+                // Read before checking timeouts: no other thread may be reading these connections.
                 node.read_if_idle();
             }
-            if this.settle(now, cx) || began {
+            if this.poll_in_flight(now, cx) || began {
                 continue;
             }
-            if this.under_way.is_empty() && servers.inbox().background.is_over() {
+            if this.in_flight.is_empty() && servers.inbox().background.is_finished() {
                 return Poll::Ready(());
             }
-            let timeouts = this.under_way.iter().map(|it| it.since + it.timeout);
+            let timeouts = this.in_flight.iter().map(|it| it.since + it.timeout);
             let until = timeouts.min().unwrap_or(Instant::NEVER);
             let has_room = this.room() > 0;
             let until = servers.inbox().background.sleep(cx.waker(), until, has_room);
@@ -301,7 +299,7 @@ mod tests {
             for number in 0..=MAX_IN_FLIGHT {
                 let token = number.to_string().into();
                 let pending = PendingRelease::new(keys.clone(), token, Instant::NEVER);
-                inbox.background.give_back(pending, Instant(0));
+                inbox.background.schedule_release(pending, Instant(0));
             }
             let mut watchdog = Watchdog::new(Arc::new(servers));
             let mut cx = Context::from_waker(Waker::noop());

@@ -1,4 +1,4 @@
-//! The schedule of the background: renewals and late releases.
+//! The watchdog's schedule of renewals and pending releases.
 
 use super::Lease;
 use crate::Instant;
@@ -9,34 +9,33 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
 
-/// One thing to do.
 #[derive(Clone)]
 pub(crate) enum Job {
     Renew(Arc<Lease>),
-    /// In a box: the job of every guard has room for it.
+    /// Boxed to keep the more common `Renew` jobs small.
     Release(Box<PendingRelease>),
 }
 
-/// The list of things to do of one mutex. [`Watchdog`](crate::engine::Watchdog) does them.
+/// The jobs of one mutex, which the [`Watchdog`](crate::engine::Watchdog) runs.
 #[derive(Default)]
 pub struct Background(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// In the order in which they are due; renewals before releases.
+    /// Ordered by due time, then by id.
     jobs: BTreeMap<(Instant, u64), Job>,
     /// When each renewal is due, by its id.
     due: BTreeMap<u64, Instant>,
     last_id: u64,
-    /// Releases that are listed or under way.
+    /// Releases that are scheduled or in flight.
     owed: usize,
-    /// When the watchdog wakes by itself; `None` while it is awake.
+    /// When the watchdog's timer fires; `None` while the watchdog runs.
     sleeps_until: Option<Instant>,
-    /// When to look after releases that callers have sent.
-    look_at: Option<Instant>,
+    /// When to check the releases that callers sent without awaiting the reply.
+    check_at: Option<Instant>,
     waker: Option<Waker>,
     closing: bool,
-    /// Releases that were given up: the server has forgotten them by itself.
+    /// Releases that ended without a confirmation.
     given_up: u64,
 }
 
@@ -46,7 +45,7 @@ impl State {
         self.wake_for(due)
     }
 
-    /// The waker of the watchdog, if it would sleep past `due`.
+    /// Returns the watchdog's waker if the watchdog would sleep past `due`.
     fn wake_for(&mut self, due: Instant) -> Option<Waker> {
         if self.sleeps_until.is_some_and(|until| due < until) {
             self.sleeps_until = None;
@@ -66,7 +65,7 @@ fn wake(waker: Option<Waker>) {
 }
 
 impl Background {
-    /// Renews a lease from `due` on, until [`forget`](Self::forget) is called with the id.
+    /// Renews a lease from `due` on. Returns the id for [`cancel`](Self::cancel).
     pub(crate) fn renew(&self, lease: Arc<Lease>, due: Instant) -> u64 {
         let mut state = lock(&self.0);
         let id = state.new_id();
@@ -77,17 +76,16 @@ impl Background {
         id
     }
 
-    /// No longer renews a lease.
-    pub(crate) fn forget(&self, id: u64) {
+    /// Stops renewing a lease.
+    pub(crate) fn cancel(&self, id: u64) {
         let mut state = lock(&self.0);
         let job = state.due.remove(&id).and_then(|due| state.jobs.remove(&(due, id)));
         drop(state);
         drop(job);
     }
 
-    /// Releases a lock: retries until the server confirms it, or until the lease must have expired
-    /// there.
-    pub fn give_back(&self, pending: PendingRelease, when: Instant) {
+    /// Schedules a release, which is retried until the server confirms it or the lease has expired.
+    pub fn schedule_release(&self, pending: PendingRelease, when: Instant) {
         let mut state = lock(&self.0);
         state.owed += 1;
         let id = state.new_id();
@@ -96,37 +94,38 @@ impl Background {
         wake(waker);
     }
 
-    /// A release was sent already. Its id, for [`again`](Self::again).
-    pub(crate) fn owe(&self) -> u64 {
+    /// Counts a release that a caller has sent. Returns the id for
+    /// [`reschedule`](Self::reschedule).
+    pub(crate) fn track_release(&self) -> u64 {
         let mut state = lock(&self.0);
         state.owed += 1;
         state.new_id()
     }
 
-    /// Has the watchdog check the requests that callers have left to it, at `when`.
-    pub(crate) fn look_at(&self, when: Instant) {
+    /// Makes the watchdog check the detached requests at `when`.
+    pub(crate) fn check_at(&self, when: Instant) {
         let mut state = lock(&self.0);
-        let when = *state.look_at.get_or_insert(when);
+        let when = *state.check_at.get_or_insert(when);
         let waker = state.wake_for(when);
         drop(state);
         wake(waker);
     }
 
-    /// Has the watchdog check the requests that callers have left to it, now.
+    /// Makes the watchdog check the detached requests now.
     pub fn look_now(&self) {
         let mut state = lock(&self.0);
-        state.look_at = Some(Instant(0));
+        state.check_at = Some(Instant(0));
         let waker = state.wake_for(Instant(0));
         drop(state);
         wake(waker);
     }
 
-    /// These leases are renewed at once.
-    pub(crate) fn renew_now(&self, concerns: impl Fn(&Lease) -> bool) {
+    /// Renews the leases that match `filter` immediately.
+    pub(crate) fn renew_now(&self, filter: impl Fn(&Lease) -> bool) {
         let mut state = lock(&self.0);
         let State { jobs, due, .. } = &mut *state;
         let renewals = |(key, job): (&(Instant, u64), &Job)| match job {
-            Job::Renew(lease) => concerns(lease).then_some(*key),
+            Job::Renew(lease) => filter(lease).then_some(*key),
             Job::Release(_) => None,
         };
         for key in jobs.iter().filter_map(renewals).collect::<Vec<_>>() {
@@ -147,17 +146,17 @@ impl Background {
         state.jobs.is_empty() && state.owed == 0
     }
 
-    /// How many releases are owed.
+    /// How many releases are scheduled or in flight.
     pub fn owed(&self) -> usize {
         lock(&self.0).owed
     }
 
-    /// How many releases were given up because the server had forgotten the lock by itself.
+    /// How many releases ended without a confirmation.
     pub fn given_up(&self) -> u64 {
         lock(&self.0).given_up
     }
 
-    /// The mutex was dropped: the watchdog ends after the last release.
+    /// Stops the watchdog after the last release. Called when the mutex is dropped.
     pub fn close(&self) {
         let mut state = lock(&self.0);
         state.closing = true;
@@ -167,20 +166,20 @@ impl Background {
         wake(waker);
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         let state = lock(&self.0);
         state.closing && state.owed == 0
     }
 
-    /// Puts a job back: a release, or a renewal whose guard still lives. For the watchdog, which
-    /// looks before it sleeps.
-    pub(crate) fn again(&self, id: u64, job: Job, when: Instant) {
+    /// Schedules a job again, unless it is a cancelled renewal. Wakes nothing: the caller is the
+    /// watchdog.
+    pub(crate) fn reschedule(&self, id: u64, job: Job, when: Instant) {
         let mut state = lock(&self.0);
         let State { jobs, due, .. } = &mut *state;
         let mut listed = None;
         if let Job::Renew(_) = job {
             let Some(due) = due.get_mut(&id) else { return };
-            // Another request for the same lease may have listed it already.
+            // A second request for the same lease may have rescheduled the job already.
             listed = jobs.remove(&(std::mem::replace(due, when), id));
         }
         jobs.insert((when, id), job);
@@ -188,18 +187,17 @@ impl Background {
         drop(listed);
     }
 
-    /// A release is done, or was given up because the server has forgotten the lock by itself.
+    /// Counts a release as finished.
     pub(crate) fn released(&self, given_up: bool) {
         let mut state = lock(&self.0);
         state.owed -= 1;
         state.given_up += u64::from(given_up);
     }
 
-    /// The jobs that are due, `most` at once, with the renewals that are due so soon that they may
-    /// as well go along.
+    /// Removes at most `most` due jobs. Renewals that are almost due are batched with them.
     pub(crate) fn take_due(&self, now: Instant, most: usize) -> Vec<(u64, Job)> {
         let mut state = lock(&self.0);
-        state.look_at = state.look_at.filter(|when| *when > now);
+        state.check_at = state.check_at.filter(|when| *when > now);
         let mut jobs = Vec::new();
         while let Some(entry) = state.jobs.first_entry() {
             let soon = match entry.get() {
@@ -215,13 +213,13 @@ impl Background {
         jobs
     }
 
-    /// When the next job is due. Notes that the watchdog sleeps until then, or `at_most`. Without
-    /// room for another request it waits for replies, not for jobs.
+    /// Returns and records when the watchdog wakes: for the next job, but by `at_most`. Without
+    /// room for another request, jobs are ignored.
     pub(crate) fn sleep(&self, waker: &Waker, at_most: Instant, has_room: bool) -> Instant {
         let mut state = lock(&self.0);
         let next = state.jobs.first_key_value().filter(|_| has_room);
         let next = next.map_or(Instant::NEVER, |(&(due, _), _)| due);
-        let until = next.min(at_most).min(state.look_at.unwrap_or(Instant::NEVER));
+        let until = next.min(at_most).min(state.check_at.unwrap_or(Instant::NEVER));
         match &mut state.waker {
             Some(known) => known.clone_from(waker),
             None => state.waker = Some(waker.clone()),

@@ -1,7 +1,7 @@
-//! The servers of a quorum that lack a lock which a majority has.
+//! Tracks the servers of a quorum that lack a lock which a majority has granted.
 //!
-//! Such a server cannot tell a lock that it missed from one that was released by force. The holder
-//! can: after a release no majority renews the lease.
+//! Such a server cannot distinguish a missed grant from a forced release. The holder can, because
+//! no majority renews a released lock.
 
 use crate::Instant;
 use crate::engine::sync::lock;
@@ -9,7 +9,7 @@ use crate::protocol::settling::Vote;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// For each such server, by its number, the earliest deadline that the lease had at a refusal.
+/// The earliest deadline that the lease had at a refusal, by server index.
 #[derive(Default)]
 pub(crate) struct MissingVotes(Mutex<BTreeMap<usize, Instant>>);
 
@@ -26,7 +26,8 @@ impl MissingVotes {
         }
     }
 
-    /// The server's part in the lock. Only a majority moves the deadline forward.
+    /// Whether the server must restore the lock: a later deadline shows that a majority has renewed
+    /// it.
     pub(crate) fn of(&self, voter: usize, deadline: Instant) -> Vote {
         match lock(&self.0).get(&voter) {
             Some(before) if *before < deadline => Vote::Owed,

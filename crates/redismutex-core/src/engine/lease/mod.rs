@@ -1,12 +1,11 @@
-//! The lease of one guard, as all see it who share it: the guard, the timer, the watchdog, and
-//! those that wait for its loss.
+//! The shared state of a lease, and the schedule of renewals. Does no I/O.
 
 pub(super) mod background;
 mod missing_votes;
 
 use super::{Event, EventKind};
 use crate::engine::sync::{lock, wake};
-use crate::machine::{Extended, Extension, LeaseState, LossReason, Phase, Response};
+use crate::machine::{Extension, ExtensionResult, LeaseState, LossReason, Phase, Response};
 use crate::protocol::{Fault, LockKeys, Request};
 use crate::{ConnectionId, Fence, Instant};
 use missing_votes::MissingVotes;
@@ -17,13 +16,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// The lease of one guard.
+/// The lease of one guard, shared with the timer, the watchdog and any [`Lost`] futures.
 pub struct Lease {
     /// The lock.
     pub keys: Arc<LockKeys>,
     /// The owner token.
     pub token: Arc<str>,
-    /// What the holder says of itself.
+    /// The holder's label.
     pub label: Arc<str>,
     /// The fencing token.
     pub fence: Option<Fence>,
@@ -52,7 +51,8 @@ impl Lease {
         Self { keys, token, label, fence, missing_votes, state, attached }
     }
 
-    /// What a face keeps for as long as the lease: made by the first call, the same for all others.
+    /// Returns a value that lives as long as the lease. The first call creates the value with
+    /// `make`.
     pub fn attached<T: Any + Send + Sync>(&self, make: impl FnOnce() -> T) -> Option<Arc<T>> {
         self.attached.get_or_init(|| Arc::new(make())).clone().downcast().ok()
     }
@@ -80,12 +80,12 @@ impl Lease {
         self.read(LeaseState::expiry)
     }
 
-    /// Whether the lock is ours now.
+    /// Whether the lease is held at `now`.
     pub fn is_valid(&self, now: Instant) -> bool {
         self.read(|lease| lease.is_valid(now))
     }
 
-    /// For how long the lock is guaranteed to be ours.
+    /// The time until the deadline; zero if the lease is not valid.
     pub fn remaining(&self, now: Instant) -> Duration {
         self.read(|lease| lease.remaining(now))
     }
@@ -95,7 +95,7 @@ impl Lease {
         self.read(|lease| lease.phase().clone())
     }
 
-    /// Whether the guard still holds it, however late it is.
+    /// Whether the phase is [`Phase::Held`], regardless of the deadline.
     pub fn is_held(&self) -> bool {
         self.read(|lease| *lease.phase() == Phase::Held)
     }
@@ -108,7 +108,7 @@ impl Lease {
         }
     }
 
-    /// Why the lock is lost at `now`, if it is, whether or not a timer has told so.
+    /// Why the lock is lost at `now`, even if the timer has not fired yet.
     pub fn loss_at(&self, now: Instant) -> Option<LossReason> {
         self.read(|lease| lease.loss(now))
     }
@@ -123,14 +123,13 @@ impl Lease {
         self.read(|lease| lease.renewal_due(now))
     }
 
-    /// Changes the state. If the lock is lost by that, wakes everyone who waits for the loss, and
-    /// returns why.
+    /// Applies `change`. If that loses the lock, wakes the listeners and also returns the reason.
     fn change<T>(&self, change: impl FnOnce(&mut LeaseState) -> T) -> (T, Option<LossReason>) {
         let mut state = lock(&self.state);
         let was_held = *state.lease.phase() == Phase::Held;
         let value = change(&mut state.lease);
         let phase = state.lease.phase();
-        let news = match phase {
+        let new_loss = match phase {
             Phase::Lost(reason) if was_held => Some(reason.clone()),
             _ => None,
         };
@@ -139,59 +138,57 @@ impl Lease {
             _ => std::mem::take(&mut state.listeners),
         };
         drop(state);
-        if news.is_some() {
+        if new_loss.is_some() {
             listeners.into_iter().for_each(|(_, waker)| wake(waker));
         }
-        (value, news)
+        (value, new_loss)
     }
 
-    /// Begins a renewal. `None`: the lease has ended, or is to end by itself. `replaces`: as in
-    /// [`LeaseState::renew`].
+    /// See [`LeaseState::renew`].
     pub fn renew(&self, now: Instant, replaces: bool) -> Option<Extension> {
         self.change(|lease| lease.renew(now, replaces)).0
     }
 
-    /// Begins an extension to `expiry` from now. `None`: the lease has ended.
+    /// See [`LeaseState::extend`].
     pub fn extend(&self, now: Instant, expiry: Duration) -> Option<Extension> {
         self.change(|lease| lease.extend(now, expiry)).0
     }
 
-    /// The request is about to be written to a connection.
+    /// See [`LeaseState::written`].
     pub fn written(&self, now: Instant, extension: &Extension, connection: Option<ConnectionId>) {
         self.change(|lease| lease.written(now, extension, connection));
     }
 
-    /// The caller no longer waits for the reply.
+    /// See [`LeaseState::abandoned`].
     pub fn abandoned(&self, now: Instant, extension: &Extension) {
         self.change(|lease| lease.abandoned(now, extension));
     }
 
-    /// What came of a renewal or an extension, and why the lock was lost by it, if it was.
-    pub fn answered(
+    /// See [`LeaseState::on_response`]. Also returns the reason if this call lost the lock.
+    pub fn on_response(
         &self,
         now: Instant,
         extension: &Extension,
-        answered: Response,
-    ) -> (Extended, Option<LossReason>) {
-        self.change(|lease| lease.answered(now, extension, answered))
+        response: Response,
+    ) -> (ExtensionResult, Option<LossReason>) {
+        self.change(|lease| lease.on_response(now, extension, response))
     }
 
-    /// To be called at the deadline. `Err`: it has moved, and this is when to call again; `Ok`: why
-    /// the lock was lost, where that is news.
+    /// Called by the timer at the deadline. Returns the reason if this call lost the lock.
     ///
     /// # Errors
-    /// The new deadline, where a renewal has moved it.
+    /// The new deadline, if a renewal has moved it.
     pub fn expire(&self, now: Instant) -> Result<Option<LossReason>, Instant> {
-        let (is_early, news) = self.change(|lease| {
+        let (is_early, new_loss) = self.change(|lease| {
             let is_early = *lease.phase() == Phase::Held && now < lease.deadline();
             lease.expire(now);
             is_early.then(|| lease.deadline())
         });
-        is_early.map_or(Ok(news), Err)
+        is_early.map_or(Ok(new_loss), Err)
     }
 
-    /// Wakes at the loss, at once if that was before; never where the lease ends otherwise. For
-    /// what cannot keep a [`Lost`].
+    /// Wakes `waker` when the lock is lost, or now if it already is; never after a release. For
+    /// callers that cannot poll a [`Lost`].
     pub fn wake_at_loss(&self, waker: Waker) {
         let mut state = lock(&self.state);
         match state.lease.phase() {
@@ -208,22 +205,21 @@ impl Lease {
         }
     }
 
-    /// The guard has released or leaked the lock: from now on it is neither renewed nor reported
-    /// lost.
+    /// See [`LeaseState::end`].
     pub fn end(&self) {
         self.change(LeaseState::end);
     }
 }
 
-/// Completes once the lock is lost; never where the lease ended otherwise.
+/// Completes when the lock is lost; never after a release or a leak.
 pub struct Lost {
     lease: Arc<Lease>,
-    /// Under which its waker is kept.
+    /// The id of the registered waker.
     id: Option<u64>,
 }
 
 impl Lost {
-    /// Waits for the loss of that lease.
+    /// Waits for the loss of `lease`.
     pub fn of(lease: &Arc<Lease>) -> Self {
         Self { lease: lease.clone(), id: None }
     }

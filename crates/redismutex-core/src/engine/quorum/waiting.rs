@@ -1,14 +1,14 @@
 //! Waiting for a lock of a quorum.
 //!
-//! No server hands it on, so waiters poll. Clients tell each other through all servers when they
-//! release a lock, which ends the pause before the next poll, and when a waiter has acquired it,
-//! which saves the others from asking.
+//! A quorum has no hand-off, so waiters poll. Clients publish on all servers when they release a
+//! lock, which shortens the pause before the next poll, and when a waiter acquires it, which saves
+//! the other waiters a request.
 
 use crate::engine::waiting::local_queue::{
-    FIRST_PAUSE_AFTER_RELEASE, LastRelease, LocalQueues, LocalWaiter, Notice, ReleaseNotice,
+    FIRST_PAUSE_AFTER_RELEASE, LastRelease, LocalQueues, LocalWaiter, Publish, ReleaseNotice,
 };
 use crate::engine::{Connection, Env, Lane, Route, within};
-use crate::machine::{Jitter, Notified, PendingRelease};
+use crate::machine::{Announcement, Jitter, PendingRelease};
 use crate::protocol::{LockKeys, Push};
 use crate::{ConnectionId, Instant, Settings};
 use std::future::{Future as _, poll_fn};
@@ -19,12 +19,11 @@ use std::time::Duration;
 
 /// Subscriptions last for as long as the process, so all locks share this many channels.
 const CHANNELS: u16 = 16;
-/// Those that hear of a release at the same time ask within this time, one after the other. Who was
-/// not the first one waits for longer the next time, so that few ask at once however many wait; who
-/// did not come to ask waits for less.
+/// Notified waiters spread their requests over a pause within these bounds. The pause grows for a
+/// waiter that loses the race, and shrinks if the lock was taken before the waiter sent a request.
 const SHORTEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(320);
-/// Where they split the votes, each pause after that is this many times as long.
+/// After split votes, each further pause grows by this factor.
 const BACK_OFF: u32 = 4;
 
 fn channel(keys: &LockKeys) -> Arc<str> {
@@ -33,7 +32,7 @@ fn channel(keys: &LockKeys) -> Arc<str> {
 
 /// A waiter for a lock of a quorum.
 pub(crate) struct Waiter {
-    pub(crate) place: LocalWaiter,
+    pub(crate) position: LocalWaiter,
     /// The longest pause between two polls.
     delay: Duration,
     /// The longest pause before the next poll.
@@ -44,16 +43,16 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    pub(crate) fn new(place: LocalWaiter, settings: &Settings, random: Jitter) -> Self {
+    pub(crate) fn new(position: LocalWaiter, settings: &Settings, random: Jitter) -> Self {
         let delay = settings.delay();
         let after_release = FIRST_PAUSE_AFTER_RELEASE;
-        Self { place, delay, longest_pause: delay, after_release, random }
+        Self { position, delay, longest_pause: delay, after_release, random }
     }
 
-    /// When to ask without any news. Those behind the first one only ask in case that nobody polls
-    /// its future.
+    /// When to poll without a notice. Later waiters poll rarely, in case the future of the first is
+    /// no longer polled.
     fn next_poll(&mut self, now: Instant) -> Instant {
-        let ahead = u32::try_from(self.place.ahead()).unwrap_or(u32::MAX);
+        let ahead = u32::try_from(self.position.ahead()).unwrap_or(u32::MAX);
         let pause = match ahead {
             0 => self.longest_pause,
             _ => self.delay.saturating_mul(ahead.saturating_mul(2).saturating_add(1)),
@@ -71,100 +70,99 @@ pub(crate) struct ReleaseChannel<'a, E: Env> {
 }
 
 impl<E: Env> ReleaseChannel<'_, E> {
-    /// Tells those that wait for the lock of this release, unless they know or need not know.
+    /// Announces a pending release, unless that is done or not needed.
     pub(crate) fn announce_pending(&self, pending: &mut PendingRelease) {
-        if pending.told == Notified::NotYet {
-            pending.told = Notified::Released;
+        if pending.announcement == Announcement::Pending {
+            pending.announcement = Announcement::Published;
             self.announce_release(&pending.keys);
         }
     }
 
-    /// A lock of a quorum was released: tells those that wait for it. The connections carry this
-    /// behind the release.
+    /// Announces a release. Each connection sends the PUBLISH after the release.
     pub(crate) fn announce_release(&self, keys: &LockKeys) {
-        let told = self.publish(keys, Duration::ZERO);
-        if !told.is_empty() {
-            self.local.released(&keys.lock, LastRelease { at: self.env.now(), told });
+        let publishes = self.publish(keys, Duration::ZERO);
+        if !publishes.is_empty() {
+            self.local.released(&keys.lock, LastRelease { at: self.env.now(), publishes });
         }
     }
 
-    /// Whether this process has just released the lock, and others may be waiting for it: they hear
-    /// of it only now.
+    /// Whether this process has just released the lock and other processes are subscribed. Their
+    /// waiters need time to react.
     pub(crate) async fn has_remote_waiters(&self, keys: &LockKeys) -> bool {
         let Some(last) = self.local.last_release(&keys.lock) else { return false };
         if !last.is_recent(self.env.now()) {
             return false;
         }
-        let (until, mut told) = (last.at + FIRST_PAUSE_AFTER_RELEASE, last.told);
-        let (majority, mut answered) = (told.len() / 2 + 1, 0);
-        // Each waiter listens at one server. The replies come right behind those to the release,
-        // and a server that is silent is not waited for.
-        let others_hear = poll_fn(|cx| {
+        let (until, mut publishes) = (last.at + FIRST_PAUSE_AFTER_RELEASE, last.publishes);
+        let (majority, mut replies) = (publishes.len() / 2 + 1, 0);
+        // Each waiter subscribes on one server. The PUBLISH replies directly follow the release
+        // replies, and only a majority is awaited.
+        let has_others = poll_fn(|cx| {
             let mut index = 0;
-            while index < told.len() {
-                let Poll::Ready((reply, _)) = Pin::new(&mut told[index].reply).poll(cx) else {
+            while index < publishes.len() {
+                let Poll::Ready((reply, _)) = Pin::new(&mut publishes[index].reply).poll(cx) else {
                     index += 1;
                     continue;
                 };
-                let heard = reply.ok().and_then(|reply| reply.count()).unwrap_or(0);
-                if heard > u64::from(told.swap_remove(index).is_heard_here) {
+                let subscribers = reply.ok().and_then(|reply| reply.count()).unwrap_or(0);
+                if subscribers > u64::from(publishes.swap_remove(index).is_subscribed) {
                     return Poll::Ready(true);
                 }
-                answered += 1;
+                replies += 1;
             }
-            if answered >= majority { Poll::Ready(false) } else { Poll::Pending }
+            if replies >= majority { Poll::Ready(false) } else { Poll::Pending }
         });
         self.env.waits_for(None);
-        within(self.env, until, others_hear).await.unwrap_or(false)
+        within(self.env, until, has_others).await.unwrap_or(false)
     }
 
-    /// A waiter has acquired a lock of a quorum, for a lease of this length: tells the others.
+    /// Announces that a waiter has acquired the lock for `expiry`.
     pub(crate) fn announce_grant(&self, keys: &LockKeys, expiry: Duration) {
         self.publish(keys, expiry);
     }
 
-    fn publish(&self, keys: &LockKeys, left: Duration) -> Vec<Notice> {
+    fn publish(&self, keys: &LockKeys, left: Duration) -> Vec<Publish> {
         if self.voters.len() == 1 {
             return Vec::new();
         }
         let message = Push::hint_for_all(keys, left);
         let channel = channel(keys);
-        let words = [vec![b"PUBLISH".to_vec(), channel.as_bytes().to_vec(), message]];
+        let commands = [vec![b"PUBLISH".to_vec(), channel.as_bytes().to_vec(), message]];
         let open = self.voters.iter().filter_map(|it| it.node(keys).current(Lane::Callers));
-        let told = open.filter_map(|connection| {
-            let reply = connection.send(&words).pop()?;
-            let is_heard_here = connection.is_subscribed(&channel);
-            Some(Notice { is_heard_here, reply })
+        let publishes = open.filter_map(|connection| {
+            let reply = connection.send(&commands).pop()?;
+            let is_subscribed = connection.is_subscribed(&channel);
+            Some(Publish { is_subscribed, reply })
         });
-        told.collect()
+        publishes.collect()
     }
 
-    /// Pauses until the lock may be free, or until `give_up`.
+    /// Pauses until the lock may be free, or until `timeout_at`.
     pub(crate) async fn wait_for_release(
         &self,
         keys: &LockKeys,
         waiter: &mut Waiter,
-        give_up: Instant,
+        timeout_at: Instant,
     ) {
         let env = self.env;
-        let mut until = waiter.next_poll(env.now()).min(give_up);
+        let mut until = waiter.next_poll(env.now()).min(timeout_at);
         waiter.longest_pause = (waiter.longest_pause * BACK_OFF).min(waiter.delay);
         let mut was_released = false;
-        waiter.place.relies_on(None);
+        waiter.position.relies_on(None);
         loop {
-            if waiter.place.source().is_none() {
+            if waiter.position.source().is_none() {
                 let source = within(env, until, self.subscribe(keys)).await;
                 let (source, is_new) = source.unwrap_or_default();
-                waiter.place.relies_on(source);
-                if is_new && (source.is_some() || waiter.place.ahead() == 0) {
-                    // The lock may have been released since it was asked for.
+                waiter.position.relies_on(source);
+                if is_new && (source.is_some() || waiter.position.ahead() == 0) {
+                    // A release between the last request and the subscription was missed.
                     until = until.min(env.now() + waiter.random.spread(waiter.after_release));
                 }
             }
-            env.waits_for(waiter.place.source());
-            let news = within(env, until, poll_fn(|cx| waiter.place.poll(cx))).await;
+            env.waits_for(waiter.position.source());
+            let notice = within(env, until, poll_fn(|cx| waiter.position.poll(cx))).await;
             let now = env.now();
-            match news {
+            match notice {
                 None => {
                     if was_released {
                         let longest = LONGEST_PAUSE_AFTER_RELEASE.min(waiter.delay);
@@ -183,26 +181,27 @@ impl<E: Env> ReleaseChannel<'_, E> {
                         waiter.after_release = shorter.max(SHORTEST_PAUSE_AFTER_RELEASE);
                     }
                     waiter.longest_pause = waiter.delay;
-                    until = waiter.next_poll(now).min(give_up);
+                    until = waiter.next_poll(now).min(timeout_at);
                 }
             }
         }
     }
 
-    /// Subscribes at one server: its connection, and whether nobody had before. `None`: none takes a
-    /// subscription, or none is connected yet, which is new, too.
+    /// Subscribes on one server. Returns the connection, if any, and whether a release may have
+    /// been missed: the subscription is new, or no server is connected yet.
     async fn subscribe(&self, keys: &LockKeys) -> (Option<ConnectionId>, bool) {
         let (channel, mut is_connected) = (channel(keys), false);
         for route in self.voters {
             let node = route.node(keys);
             is_connected |= node.current(Lane::Callers).is_some();
-            let stood = node.current(Lane::Callers).is_some_and(|it| it.is_subscribed(&channel));
-            if !stood && node.current(Lane::Callers).is_some() {
+            let was_subscribed =
+                node.current(Lane::Callers).is_some_and(|it| it.is_subscribed(&channel));
+            if !was_subscribed && node.current(Lane::Callers).is_some() {
                 drop(node.subscribe(&keys.lock, channel.clone()).await);
             }
             let connection = node.current(Lane::Callers).filter(|it| it.is_subscribed(&channel));
             if let Some(connection) = connection {
-                return (Some(connection.id()), !stood);
+                return (Some(connection.id()), !was_subscribed);
             }
         }
         (None, !is_connected)

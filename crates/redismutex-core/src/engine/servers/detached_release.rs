@@ -13,13 +13,13 @@ use std::task::{Context, Poll, Waker};
 impl<E: Env> Servers<E> {
     /// Sends a release and does not wait for the reply. With an open connection, the request is
     /// written when this returns.
-    pub fn give_back(&self, mut pending: PendingRelease) {
+    pub fn release_detached(&self, mut pending: PendingRelease) {
         let background = &self.inbox.background;
         let now = self.env.now();
         let is_connected =
             |route: &Route<E>| route.node(&pending.keys).current(Lane::Callers).is_some();
         if !self.voters.iter().any(is_connected) {
-            return background.give_back(pending, now);
+            return background.schedule_release(pending, now);
         }
         let mut ask = self.ask(Lane::Callers, pending.request(), Instant::NEVER);
         let polled = Pin::new(&mut ask).poll(&mut Context::from_waker(Waker::noop()));
@@ -29,15 +29,15 @@ impl<E: Env> Servers<E> {
         let open = |route: &Route<E>| route.node(&pending.keys).current(Lane::Callers);
         self.voters.iter().filter_map(open).for_each(|connection| connection.write_now());
         match polled {
-            Poll::Ready(answered) => {
-                self.tell_end(&mut pending, &answered);
-                if let Some(when) = pending.answered(now, &answered) {
-                    background.give_back(pending, when);
+            Poll::Ready(response) => {
+                self.report_guard_release(&mut pending, &response);
+                if let Some(when) = pending.on_response(now, &response) {
+                    background.schedule_release(pending, when);
                 }
             }
             Poll::Pending => {
                 let is_awaited = self.is_quorum() && pending.guard.is_some();
-                let release = Some((background.owe(), pending));
+                let release = Some((background.track_release(), pending));
                 self.handover.push(Detached { ask, release }, now);
                 if is_awaited {
                     // The release may need a retry, and waiters have already been notified.
@@ -48,11 +48,11 @@ impl<E: Env> Servers<E> {
     }
 
     /// Reports the end of a dropped guard's lock, at the first response to its release.
-    pub(crate) fn tell_end(&self, pending: &mut PendingRelease, answered: &Response) {
+    pub(crate) fn report_guard_release(&self, pending: &mut PendingRelease, response: &Response) {
         let Some(guard) = pending.guard.take() else { return };
-        let what = match &answered.reply {
+        let what = match &response.reply {
             Err(fault) => EventKind::NotReleased(fault.clone()),
-            Ok(_) if pending.was_taken_away(&guard, answered) => {
+            Ok(_) if pending.was_taken_away(&guard, response) => {
                 EventKind::Lost { reason: LossReason::TakenAway, fence: guard.fence }
             }
             Ok(_) => EventKind::Released,

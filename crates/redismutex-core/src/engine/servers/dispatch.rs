@@ -54,7 +54,7 @@ impl<E: Env> Handover<E> {
     /// Adds a request that was sent at `now`. Most replies arrive before the watchdog checks.
     pub(crate) fn push(&self, detached: Detached<E>, now: Instant) {
         lock(&self.detached).push(detached);
-        self.background.look_at(now + RELEASE_CHECK_DELAY);
+        self.background.check_at(now + RELEASE_CHECK_DELAY);
     }
 }
 

@@ -8,30 +8,30 @@ use crate::protocol::{Key, LockKeys, Push, slot_of};
 use crate::{ConnectionId, Instant};
 use std::sync::Arc;
 
-/// What the connections of a mutex report to.
+/// Receives the messages and disconnects of all connections of a mutex.
 #[derive(Default)]
 pub struct Inbox {
-    /// The waiters.
+    /// The waiters in a server's queue.
     pub mailboxes: Arc<Mailboxes>,
-    /// Those of a quorum.
+    /// The waiters of a quorum.
     pub(crate) local_queues: Arc<LocalQueues>,
     /// Renewals and late releases.
     pub background: Arc<Background>,
 }
 
 impl Inbox {
-    /// Whether nobody waits.
+    /// Whether there are no waiters.
     pub fn is_empty(&self) -> bool {
         self.mailboxes.is_empty() && self.local_queues.is_empty()
     }
 
-    /// A message was read. A grant for a waiter that has gone is given back, so that the next one
-    /// gets it.
+    /// Handles a Pub/Sub message. A grant for a waiter that is gone is released for the next
+    /// waiter.
     pub fn message(&self, received: Instant, connection: ConnectionId, push: Push) {
         if push.is_for_all() {
-            let news =
+            let notice =
                 if push.expiry.is_zero() { ReleaseNotice::MayBeFree } else { ReleaseNotice::Taken };
-            self.local_queues.tell(&Key::new(&push.lock), news);
+            self.local_queues.notify(&Key::new(&push.lock), notice);
         }
         let Some(unclaimed) = self.mailboxes.deliver(Message { received, connection, push }) else {
             return;
@@ -42,20 +42,20 @@ impl Inbox {
         let Push { token, lock, expiry, .. } = unclaimed.push;
         if let Ok(keys) = LockKeys::of(&lock) {
             let pending = PendingRelease::new(keys.into(), token.into(), received + expiry);
-            self.background.give_back(pending, received);
+            self.background.schedule_release(pending, received);
         }
     }
 
-    /// A connection has ended: its waiters ask again, and every lease is renewed now, so that a
-    /// loss is noticed early. `None` wakes the waiters that have no connection.
+    /// Handles a closed connection: its waiters retry, and all leases are renewed now to detect a
+    /// loss early. `None` wakes the waiters without a connection.
     pub fn closed(&self, connection: Option<ConnectionId>) {
         self.mailboxes.disconnect(connection, |_| true);
         self.local_queues.closed(connection);
         self.background.renew_now(|_| true);
     }
 
-    /// The server has ended a subscription, because the slot of the channel has moved: its waiters
-    /// ask again and its leases are renewed, and so both learn where.
+    /// Handles an unsubscribe after a slot migration. The slot's waiters retry and its leases are
+    /// renewed, so that both get the redirect.
     pub fn unsubscribed(&self, connection: ConnectionId, channel: &[u8]) {
         let slot = slot_of(channel);
         self.mailboxes.disconnect(Some(connection), |key| slot_of(key.as_bytes()) == slot);
@@ -81,8 +81,8 @@ mod tests {
         inbox.mailboxes.register(WaiterId(id), &Key::new(b"key"))
     }
 
-    fn look(place: &MailboxGuard) -> Poll<Mail> {
-        place.poll(&mut Context::from_waker(Waker::noop()))
+    fn poll(position: &MailboxGuard) -> Poll<Mail> {
+        position.poll(&mut Context::from_waker(Waker::noop()))
     }
 
     #[test]
@@ -93,10 +93,10 @@ mod tests {
         other.relies_on(Some(ConnectionId(8)));
         inbox.message(Instant(0), ConnectionId(9), push(1, 9));
         inbox.closed(Some(ConnectionId(7)));
-        assert!(matches!(look(&one), Poll::Ready(Mail::Disconnected)));
-        assert!(matches!(look(&one), Poll::Ready(Mail::Message(_))));
-        assert!(look(&one).is_pending());
-        assert!(look(&other).is_pending(), "it relies on another connection");
+        assert!(matches!(poll(&one), Poll::Ready(Mail::Disconnected)));
+        assert!(matches!(poll(&one), Poll::Ready(Mail::Message(_))));
+        assert!(poll(&one).is_pending());
+        assert!(poll(&other).is_pending(), "it relies on another connection");
     }
 
     #[test]
@@ -105,12 +105,12 @@ mod tests {
         let (granted, other) = (register(&inbox, 1), register(&inbox, 2));
         inbox.message(Instant(0), ConnectionId(1), push(1, 9));
         inbox.message(Instant(0), ConnectionId(1), push(0, 0));
-        let Poll::Ready(Mail::Message(kept)) = look(&granted) else { panic!() };
+        let Poll::Ready(Mail::Message(kept)) = poll(&granted) else { panic!() };
         assert_eq!(kept.push.fence, Fence(9));
-        assert!(matches!(look(&other), Poll::Ready(Mail::Message(_))));
+        assert!(matches!(poll(&other), Poll::Ready(Mail::Message(_))));
     }
 
-    /// All waiters asked again for each slot that moved.
+    /// Waiters of other slots must not send a request.
     #[test]
     fn end_of_a_subscription_is_told_to_the_waiters_of_its_slot() {
         let inbox = Inbox::default();
@@ -119,7 +119,7 @@ mod tests {
             [0, 1, 2].map(|at| inbox.mailboxes.register(WaiterId(at as u64 + 1), &keys[at].lock));
         waiters.iter().for_each(|waiter| waiter.relies_on(Some(ConnectionId(7))));
         inbox.unsubscribed(ConnectionId(7), keys[0].sharded_channel("process").as_bytes());
-        assert_eq!([true, true, false], waiters.each_ref().map(|it| look(it).is_ready()));
+        assert_eq!([true, true, false], waiters.each_ref().map(|it| poll(it).is_ready()));
     }
 
     /// A mailbox has room for one message.
@@ -129,9 +129,9 @@ mod tests {
         let waiter = register(&inbox, 1);
         inbox.message(Instant(0), ConnectionId(1), push(0, 0));
         inbox.message(Instant(0), ConnectionId(1), Push { lock: b"other".to_vec(), ..push(0, 0) });
-        let Poll::Ready(Mail::Message(kept)) = look(&waiter) else { panic!() };
+        let Poll::Ready(Mail::Message(kept)) = poll(&waiter) else { panic!() };
         assert_eq!(kept.push.lock, b"key");
-        assert!(look(&waiter).is_pending());
+        assert!(poll(&waiter).is_pending());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Delivers messages to the waiter that they are for.
+//! Delivers Pub/Sub messages to waiters.
 
 use crate::ConnectionId;
 use crate::engine::sync::{lock, wake};
@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-/// What a waiter may find in its mailbox.
+/// A notification for a waiter.
 #[derive(Clone, Debug)]
 pub enum Mail {
     /// A grant or a hint.
     Message(Message),
-    /// The connection that it relies on has ended.
+    /// The waiter's connection was closed.
     Disconnected,
 }
 
-/// One waiter's mailbox: the newest message on its lock, and whether its connection ended.
+/// Holds the newest message for one waiter, and whether its connection was closed.
 struct Mailbox {
     key: Key,
     contents: Mutex<Contents>,
@@ -67,7 +67,7 @@ pub struct Mailboxes {
 }
 
 impl Mailboxes {
-    /// An id that no other waiter has.
+    /// Returns a new waiter id.
     pub fn new_id(&self) -> WaiterId {
         WaiterId(self.last_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
@@ -79,7 +79,7 @@ impl Mailboxes {
         MailboxGuard { mailboxes: self.clone(), id, mailbox }
     }
 
-    /// Hands a message over; gives it back where nobody waits for it.
+    /// Delivers a message, or returns it if the waiter is gone.
     pub(super) fn deliver(&self, message: Message) -> Option<Message> {
         if message.push.is_for_all() {
             let is_waiting = |it: &&Arc<Mailbox>| it.key.as_bytes() == message.push.lock;
@@ -119,20 +119,19 @@ pub struct MailboxGuard {
 }
 
 impl MailboxGuard {
-    /// The last reply came over this connection: the waiter is to know when that ends.
+    /// Wakes the waiter when `connection`, which carried the last reply, is closed.
     pub fn relies_on(&self, connection: Option<ConnectionId>) {
         lock(&self.mailbox.contents).relies_on = connection;
     }
 
-    /// The connection that the waiter relies on.
     pub(crate) fn connection(&self) -> Option<ConnectionId> {
         lock(&self.mailbox.contents).relies_on
     }
 
-    /// The next mail.
+    /// Polls for the next notification.
     pub fn poll(&self, cx: &mut Context<'_>) -> Poll<Mail> {
         let mut contents = lock(&self.mailbox.contents);
-        // First: a message may have come over the new connection.
+        // The disconnect comes first, because the message may be from the new connection.
         if std::mem::take(&mut contents.disconnected) {
             return Poll::Ready(Mail::Disconnected);
         }

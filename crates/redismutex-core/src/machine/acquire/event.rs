@@ -1,65 +1,64 @@
-//! The messages between an acquisition and the engine.
+//! The inputs and outputs of an acquisition.
 
 use crate::protocol::{Fault, LockKeys, Push, Request};
 use crate::{ConnectionId, Fence, Instant};
 use std::sync::Arc;
 
-/// What the engine is to do.
+/// The next action for the driver.
 #[derive(Debug)]
 pub enum Step {
-    /// Send this, and report with [`Acquisition::answered`](super::Acquisition::answered), at this
-    /// instant at the latest.
+    /// Send the request, and call [`on_response`](super::Acquisition::on_response) by the deadline.
     Ask(Request, Instant),
-    /// Subscribe this process to its channel, and report with
-    /// [`Acquisition::subscribed`](super::Acquisition::subscribed), at this instant at the latest.
+    /// Subscribe to the channel of this process, and call
+    /// [`subscribed`](super::Acquisition::subscribed) by the deadline.
     Subscribe(Instant),
     /// Wait for a message or for this instant.
     Wait(Instant),
-    /// The lock is ours.
+    /// The lock was acquired.
     Granted(Granted),
-    /// There will be no lock.
+    /// The acquisition failed.
     Failed(Failure),
 }
 
-/// The lock is ours.
+/// The lock was acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Granted {
     /// The local end of the lease.
     pub deadline: Instant,
-    /// The fencing token, where the server gives one.
+    /// The fencing token, if the server issues one.
     pub fence: Option<Fence>,
 }
 
 /// Why an acquisition ended without the lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Someone else had it all the time.
+    /// Another client held the lock for the whole block time.
     Busy,
-    /// The server gave no answer.
+    /// The server was unavailable until the end of the block time.
     Unavailable(Fault),
-    /// Asking again would meet the same answer.
-    Hopeless(Fault),
+    /// The server returned an error that a retry would not fix.
+    Permanent(Fault),
 }
 
-/// Whether messages can reach this process.
+/// Whether Pub/Sub messages can reach this process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subscription {
-    /// They come in on this channel.
+    /// The process is subscribed to this channel.
     Stands(Arc<str>),
-    /// The server, or something before it, does not allow it: the waiter queues and polls.
+    /// The server or a proxy refuses SUBSCRIBE: the waiter queues and polls.
     Impossible,
-    /// The server keeps no queue for us: the waiter polls.
+    /// The server keeps no queue: the waiter only polls.
     NoQueue,
 }
 
-/// A message for a waiter.
+/// A Pub/Sub message for a waiter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// When it was read.
+    /// When the message was read.
     pub received: Instant,
-    /// The connection over which it came.
+    /// The connection that delivered the message.
     pub connection: ConnectionId,
-    /// What it says.
+    /// The parsed payload.
     pub push: Push,
 }
 
@@ -72,17 +71,17 @@ impl WaiterId {
     pub const NONE: Self = Self(0);
 }
 
-/// Who asks, and for what.
+/// The lock and the identity of an acquisition.
 #[derive(Clone, Debug)]
 pub struct Requester {
     /// The lock.
     pub keys: Arc<LockKeys>,
     /// The owner token of this acquisition.
     pub token: Arc<str>,
-    /// For people who look at the lock.
+    /// Describes the holder in inspections and logs.
     pub label: Arc<str>,
     /// Addresses the messages for this acquisition.
     pub id: WaiterId,
-    /// The owner token under which the lock stands, where it is to be taken over.
-    pub giver: Option<Arc<str>>,
+    /// For an adoption, the owner token of the current holder.
+    pub previous_token: Option<Arc<str>>,
 }

@@ -5,22 +5,22 @@ use crate::protocol::{Command, Fault};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One request that lets the lease last, from its making to its reply.
+/// One request to renew or extend a lease.
 #[derive(Debug)]
 pub struct Extension {
     pub(super) id: u64,
-    /// How long the lease is to last from now on.
+    /// The TTL to request.
     pub(super) length: Duration,
     /// The expiry that the user asked for; `None` for a renewal.
-    pub(super) asked: Option<Duration>,
-    /// It replaces what is left, also where that is more.
+    pub(super) requested_expiry: Option<Duration>,
+    /// Overwrites the TTL, even a longer one.
     pub(super) replaces: bool,
-    /// Nothing is left to renew after it: it reaches to the end of `max_hold`.
+    /// Reaches the end of `max_hold`, so no renewal follows.
     pub(super) is_last: bool,
 }
 
 impl Extension {
-    /// What to ask the server.
+    /// The command to send.
     pub fn command(&self, token: &Arc<str>) -> Command {
         let (token, expiry) = (token.clone(), self.length);
         match self.replaces {
@@ -32,13 +32,13 @@ impl Extension {
 
 /// How a renewal or an extension ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Extended {
-    /// The lease lasts; renew it then.
-    Lasts(Instant),
-    /// The lock is not ours.
+pub enum ExtensionResult {
+    /// The lease was extended. The next renewal is due at this instant.
+    Extended(Instant),
+    /// The lock is lost.
     Lost,
-    /// Nobody knows, and the deadline stands: ask again then.
+    /// The request failed and the deadline is unchanged. Retry at this instant.
     RetryAt(Instant),
-    /// The server refuses what the user asked for, and will again.
+    /// The server refused an extension with an error that a retry would not fix.
     Refused(Fault),
 }
