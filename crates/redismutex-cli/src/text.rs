@@ -1,8 +1,8 @@
 //! Formats durations and ordinals, and sanitises untrusted text for a terminal.
 
 use redismutex::Holder;
+pub(crate) use redismutex_core::text::is_terminal_control;
 use redismutex_core::text::printable;
-pub(crate) use redismutex_core::text::steers_a_terminal;
 use std::io::IsTerminal;
 use std::time::{Duration, SystemTime};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
@@ -40,7 +40,7 @@ pub(crate) fn clean_key(key: &[u8]) -> String {
 
 /// Whether a terminal shows `character` as nothing, or as if it were a space.
 fn is_invisible(character: char) -> bool {
-    steers_a_terminal(character)
+    is_terminal_control(character)
         || (character.is_whitespace() && character != ' ')
         || matches!(character, '\u{180e}' | '\u{200c}' | '\u{200d}' | '\u{2800}' | '\u{3164}')
 }

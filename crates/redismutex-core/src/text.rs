@@ -1,7 +1,7 @@
 //! Makes text from a server safe for terminals and logs.
 
 /// Whether `character` starts an escape sequence, breaks a line, reorders text or hides in it.
-pub fn steers_a_terminal(character: char) -> bool {
+pub fn is_terminal_control(character: char) -> bool {
     character.is_control()
         || matches!(
             character,
@@ -11,13 +11,13 @@ pub fn steers_a_terminal(character: char) -> bool {
         )
 }
 
-/// `text` with [such characters](steers_a_terminal) escaped. A result longer than `max_bytes` is
+/// `text` with [such characters](is_terminal_control) escaped. A result longer than `max_bytes` is
 /// cut there and ends in `…`.
 pub fn printable(text: &str, max_bytes: usize) -> String {
     let mut shown = String::with_capacity(text.len().min(max_bytes));
     for character in text.chars() {
         let before = shown.len();
-        if steers_a_terminal(character) {
+        if is_terminal_control(character) {
             shown.extend(character.escape_default());
         } else {
             shown.push(character);

@@ -2,9 +2,9 @@
 
 use crate::Key;
 use crate::runtime::client::StartError;
-use redismutex_core::engine::NotAcquired;
+use redismutex_core::engine::AcquireError;
 use redismutex_core::external;
-use redismutex_core::machine::{LossReason, Outcome};
+use redismutex_core::machine::{LossReason, ReleaseOutcome};
 use redismutex_core::protocol::{Fault, FaultKind};
 use std::fmt;
 use std::time::Duration;
@@ -260,10 +260,10 @@ impl Error {
         }
     }
 
-    pub(crate) fn of_acquire(key: &Key, failure: NotAcquired) -> Self {
+    pub(crate) fn of_acquire(key: &Key, failure: AcquireError) -> Self {
         match failure {
-            NotAcquired::Busy { waited } => Self::BlockTimeExceeded { key: key.clone(), waited },
-            NotAcquired::Fault(fault) => Self::of_fault(Some(key), fault),
+            AcquireError::Busy { waited } => Self::BlockTimeExceeded { key: key.clone(), waited },
+            AcquireError::Fault(fault) => Self::of_fault(Some(key), fault),
         }
     }
 
@@ -276,11 +276,11 @@ impl Error {
         }
     }
 
-    pub(crate) fn of_release(key: &Key, outcome: Outcome) -> Result<(), Self> {
+    pub(crate) fn of_release(key: &Key, outcome: ReleaseOutcome) -> Result<(), Self> {
         match outcome {
-            Outcome::Released => Ok(()),
-            Outcome::Lost(reason) => Err(Self::lost(key, Some(reason))),
-            Outcome::Unknown(fault) | Outcome::Denied(fault) => {
+            ReleaseOutcome::Released => Ok(()),
+            ReleaseOutcome::Lost(reason) => Err(Self::lost(key, Some(reason))),
+            ReleaseOutcome::Unknown(fault) | ReleaseOutcome::Denied(fault) => {
                 Err(Self::of_fault(Some(key), fault))
             }
         }

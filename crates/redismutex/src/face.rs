@@ -6,7 +6,7 @@ use crate::runtime::client::Client;
 use crate::runtime::telemetry::WaitMetrics;
 use crate::{Error, Inspection};
 use redismutex_core::Settings;
-use redismutex_core::engine::{Env as _, Lane, NotAcquired, acquire, adopt, lock};
+use redismutex_core::engine::{AcquireError, Env as _, Lane, acquire, adopt, lock};
 use redismutex_core::external::{ForcedRelease, Step};
 use redismutex_core::machine::REPLY_TIMEOUT;
 use redismutex_core::protocol::{
@@ -109,7 +109,7 @@ impl MutexInner {
         let (lock, servers) = (keys.lock.clone(), self.core.servers.clone());
         match adopt(servers, &self.settings, keys, value.into(), token).await {
             Ok(held) => Ok(Hold::new(held, self.core.clone())),
-            Err(NotAcquired::Busy { .. }) => Err(Error::lost(&lock, None)),
+            Err(AcquireError::Busy { .. }) => Err(Error::lost(&lock, None)),
             Err(failure) => Err(Error::of_acquire(&lock, failure)),
         }
     }
@@ -117,7 +117,7 @@ impl MutexInner {
     pub(crate) fn wait_trouble(&self, key: &[u8]) -> Option<Cause> {
         // A forked child must not take a mutex that another thread held during the fork.
         let is_ours = self.core.env().is_of_this_process();
-        let fault = is_ours.then(|| self.core.servers.troubles().of(&Key::new(key)));
+        let fault = is_ours.then(|| self.core.servers.wait_faults().of(&Key::new(key)));
         fault.flatten().map(Cause)
     }
 

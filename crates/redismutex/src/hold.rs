@@ -5,7 +5,7 @@ use crate::runtime::os::OsEnv;
 use crate::runtime::telemetry::HoldMetrics;
 use crate::{Error, Lease};
 use redismutex_core::engine::{ExtendOutcome, HeldLock, Lease as Shared, extend, leak, release};
-use redismutex_core::machine::Outcome;
+use redismutex_core::machine::ReleaseOutcome;
 use redismutex_core::protocol::Key;
 use redismutex_core::{Fence, Settings};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ impl Hold {
     }
 
     /// Releases the lock. `None` in a forked child.
-    async fn release_raw(self) -> Option<Outcome> {
+    async fn release_raw(self) -> Option<ReleaseOutcome> {
         // This may be the last handle, and the watchdog has to retry a release that fails.
         let _core = self.core.clone();
         let (held, _holding) = self.consume()?;

@@ -76,7 +76,7 @@ impl Command {
         };
         let whole = key.to_string_lossy();
         let trimmed =
-            whole.trim_matches(|it: char| it.is_whitespace() || text::steers_a_terminal(it));
+            whole.trim_matches(|it: char| it.is_whitespace() || text::is_terminal_control(it));
         (trimmed != whole).then(|| {
             format!(
                 "the key {} begins or ends with white space or a control character, so it is not \

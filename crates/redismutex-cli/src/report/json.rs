@@ -1,6 +1,6 @@
 //! Helpers for all JSON output.
 
-use crate::text::steers_a_terminal;
+use crate::text::is_terminal_control;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -28,7 +28,7 @@ impl Key {
 pub(crate) fn escape_controls(json: &str) -> String {
     let mut escape_controls = String::with_capacity(json.len());
     for character in json.chars() {
-        if steers_a_terminal(character) {
+        if is_terminal_control(character) {
             let units = character.encode_utf16(&mut [0; 2]).to_vec();
             escape_controls.extend(units.iter().map(|unit| format!("\\u{unit:04x}")));
         } else {

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Why an acquisition failed.
 #[derive(Clone, Debug)]
-pub enum NotAcquired {
+pub enum AcquireError {
     /// Another client held the lock for the whole block time.
     Busy {
         /// How long the acquisition waited.
@@ -39,7 +39,7 @@ pub fn acquire<E: Env>(
     settings: &Settings,
     keys: Arc<LockKeys>,
     token: Arc<str>,
-) -> impl Future<Output = Result<HeldLock<E>, NotAcquired>> {
+) -> impl Future<Output = Result<HeldLock<E>, AcquireError>> {
     acquire_from(None, servers, settings, keys, token)
 }
 
@@ -53,7 +53,7 @@ pub async fn adopt<E: Env>(
     keys: Arc<LockKeys>,
     previous_token: Arc<str>,
     token: Arc<str>,
-) -> Result<HeldLock<E>, NotAcquired> {
+) -> Result<HeldLock<E>, AcquireError> {
     let settings = Settings { block_time: Duration::ZERO, ..settings.clone() };
     acquire_from(Some(previous_token), servers, &settings, keys, token).await
 }
@@ -64,7 +64,7 @@ async fn acquire_from<E: Env>(
     settings: &Settings,
     keys: Arc<LockKeys>,
     token: Arc<str>,
-) -> Result<HeldLock<E>, NotAcquired> {
+) -> Result<HeldLock<E>, AcquireError> {
     let env = servers.env();
     let started = env.now();
     let mut faults = FaultReporter::new(&servers, keys.clone(), settings.label.clone());
@@ -98,13 +98,13 @@ async fn acquire_from<E: Env>(
     drop(faults);
     outcome.map_err(|failure| {
         let waited = started.until(env.now());
-        let (what, failure) = match failure {
-            Failure::Busy => (EventKind::Busy { waited }, NotAcquired::Busy { waited }),
+        let (kind, failure) = match failure {
+            Failure::Busy => (EventKind::Busy { waited }, AcquireError::Busy { waited }),
             Failure::Unavailable(fault) | Failure::Permanent(fault) => {
-                (EventKind::Unavailable(fault.clone()), NotAcquired::Fault(fault))
+                (EventKind::Unavailable(fault.clone()), AcquireError::Fault(fault))
             }
         };
-        env.report(Event { key: keys.lock.clone(), label: settings.label.clone(), what });
+        env.report(Event { key: keys.lock.clone(), label: settings.label.clone(), kind });
         failure
     })
 }
@@ -216,7 +216,7 @@ async fn acquire_in_one_round<E: Env>(
                     && !std::mem::replace(&mut has_reported_settling, true)
                 {
                     let (key, label) = (keys.lock.clone(), settings.label.clone());
-                    env.report(Event { key, label, what: EventKind::Settling { left } });
+                    env.report(Event { key, label, kind: EventKind::Settling { left } });
                 }
                 if let Some(mailbox) = &mailbox {
                     mailbox.relies_on(connection);

@@ -14,7 +14,7 @@ pub struct Event {
     /// The label of the holder or waiter.
     pub label: Arc<str>,
     /// The kind of event, with its details.
-    pub what: EventKind,
+    pub kind: EventKind,
 }
 
 /// The kind of event, with its details.
@@ -41,7 +41,7 @@ pub enum EventKind {
         left: Duration,
     },
     /// An acquisition got a fault and keeps retrying. Reported once for each kind of fault.
-    WaitTroubled(Fault),
+    WaitFault(Fault),
     /// An acquisition failed because the server was unavailable or refused the request.
     Unavailable(Fault),
     /// The lock was released.

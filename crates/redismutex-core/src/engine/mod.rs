@@ -23,7 +23,7 @@ mod timeout;
 mod transport;
 mod waiting;
 
-pub use acquire::{NotAcquired, acquire, adopt};
+pub use acquire::{AcquireError, acquire, adopt};
 pub use env::{CallMode, ConnectOptions, Connection, Env, Lane, ServerFacts};
 pub use event::{Event, EventKind};
 pub use holding::claim::Claim;

@@ -4,7 +4,8 @@ use super::failover::restore_claim::RestoreClaim;
 use super::holding::claim::after_first_poll;
 use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease};
 use crate::machine::{
-    Extension, ExtensionResult, LossReason, Outcome, REPLY_TIMEOUT, Release, ReleaseStep, Response,
+    Extension, ExtensionResult, LossReason, REPLY_TIMEOUT, Release, ReleaseOutcome, ReleaseStep,
+    Response,
 };
 use crate::protocol::Fault;
 use std::future::{Future, poll_fn};
@@ -18,7 +19,7 @@ const SHORTEST_EXTENSION_TIMEOUT: Duration = Duration::from_millis(500);
 ///
 /// # Cancel safety
 /// If the future is dropped, the watchdog completes the release.
-pub async fn release<E: Env>(held: HeldLock<E>) -> Outcome {
+pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
     let HeldLock { renewal, mut claim, .. } = held;
     let (servers, lease) = (claim.servers().clone(), renewal.lease.clone());
     let env = servers.env();
@@ -50,21 +51,21 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> Outcome {
         }
     };
     match &outcome {
-        Outcome::Released => {
+        ReleaseOutcome::Released => {
             servers.release_channel().announce_release(&lease.keys);
             report(EventKind::Released);
         }
-        Outcome::Lost(reason) if is_valid => report(lost(reason.clone())),
-        Outcome::Lost(_) => {}
-        Outcome::Unknown(fault) | Outcome::Denied(fault) => {
+        ReleaseOutcome::Lost(reason) if is_valid => report(lost(reason.clone())),
+        ReleaseOutcome::Lost(_) => {}
+        ReleaseOutcome::Unknown(fault) | ReleaseOutcome::Denied(fault) => {
             report(EventKind::NotReleased(fault.clone()));
         }
     }
     claim.mark_reported();
     match &outcome {
-        Outcome::Released | Outcome::Lost(_) => claim.finish(),
+        ReleaseOutcome::Released | ReleaseOutcome::Lost(_) => claim.finish(),
         // Dropping the claim passes the release to the watchdog.
-        Outcome::Unknown(_) | Outcome::Denied(_) => drop(claim),
+        ReleaseOutcome::Unknown(_) | ReleaseOutcome::Denied(_) => drop(claim),
     }
     outcome
 }

@@ -4,7 +4,7 @@
 //! waiter is idle until it wakes, so a waiter without a subscription polls often near the front.
 
 use super::{Cleanup, Error, Grant, Reply, Step, keys_of, response};
-use crate::engine::{Lease, NotAcquired};
+use crate::engine::{AcquireError, Lease};
 use crate::machine::{
     self, AFTER_LEASE, Doubt, Failure, Granted, LeaseState, PendingRelease, Requester,
     Subscription, WaiterId,
@@ -239,8 +239,8 @@ impl Acquisition {
             Failure::Busy if self.requester.previous_token.is_some() => {
                 return Error::Lost { key: key.clone(), reason: None };
             }
-            Failure::Busy => NotAcquired::Busy { waited: self.started.until(now) },
-            Failure::Unavailable(fault) | Failure::Permanent(fault) => NotAcquired::Fault(fault),
+            Failure::Busy => AcquireError::Busy { waited: self.started.until(now) },
+            Failure::Unavailable(fault) | Failure::Permanent(fault) => AcquireError::Fault(fault),
         };
         Error::of_acquire(key, failure)
     }

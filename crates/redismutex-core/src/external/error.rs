@@ -1,7 +1,7 @@
 //! Why an operation failed.
 
-use crate::engine::NotAcquired;
-use crate::machine::{LossReason, Outcome};
+use crate::engine::AcquireError;
+use crate::machine::{LossReason, ReleaseOutcome};
 use crate::protocol::{Fault, Key};
 use std::fmt;
 use std::time::Duration;
@@ -38,20 +38,22 @@ pub enum Error {
 }
 
 impl Error {
-    pub(super) fn of_acquire(key: &Key, failure: NotAcquired) -> Self {
+    pub(super) fn of_acquire(key: &Key, failure: AcquireError) -> Self {
         let key = key.clone();
         match failure {
-            NotAcquired::Busy { waited } => Self::Busy { key, waited },
-            NotAcquired::Fault(fault) => Self::Fault { key, fault },
+            AcquireError::Busy { waited } => Self::Busy { key, waited },
+            AcquireError::Fault(fault) => Self::Fault { key, fault },
         }
     }
 
-    pub(super) fn of_release(key: &Key, outcome: Outcome) -> Result<(), Self> {
+    pub(super) fn of_release(key: &Key, outcome: ReleaseOutcome) -> Result<(), Self> {
         let key = key.clone();
         match outcome {
-            Outcome::Released => Ok(()),
-            Outcome::Lost(reason) => Err(Self::Lost { key, reason: Some(reason) }),
-            Outcome::Unknown(fault) | Outcome::Denied(fault) => Err(Self::Fault { key, fault }),
+            ReleaseOutcome::Released => Ok(()),
+            ReleaseOutcome::Lost(reason) => Err(Self::Lost { key, reason: Some(reason) }),
+            ReleaseOutcome::Unknown(fault) | ReleaseOutcome::Denied(fault) => {
+                Err(Self::Fault { key, fault })
+            }
         }
     }
 }

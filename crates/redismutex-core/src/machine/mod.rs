@@ -19,7 +19,7 @@ pub(crate) use jitter::Jitter;
 pub(crate) use lease::LATE_REPLY_WINDOW;
 pub use lease::{Extension, ExtensionResult, LeaseState, LossReason, Phase};
 pub use once::{ONCE_RETRY_PAUSE, Once, OnceStep};
-pub use release::{Outcome, Release, ReleaseStep};
+pub use release::{Release, ReleaseOutcome, ReleaseStep};
 pub use round_trip::RoundTrip;
 
 use crate::protocol::{Fault, Value};

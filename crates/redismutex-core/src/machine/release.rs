@@ -12,7 +12,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How a release ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ReleaseOutcome {
     /// The lock was held until the release.
     Released,
     /// The lock had been lost.
@@ -23,7 +23,7 @@ pub enum Outcome {
     Denied(Fault),
 }
 
-impl Outcome {
+impl ReleaseOutcome {
     /// Whether work that ended within the lease was protected by the lock, as far as is known.
     ///
     /// A release that fails or is executed late only delays the next waiter until the lease ends.
@@ -36,7 +36,7 @@ impl Outcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReleaseStep {
     /// The release has ended.
-    Done(Outcome),
+    Done(ReleaseOutcome),
     /// Retry at this instant.
     RetryAt(Instant),
 }
@@ -66,20 +66,20 @@ impl Release {
 
     /// Handles a reply.
     pub fn on_response(&mut self, now: Instant, reply: Result<Value, Fault>) -> ReleaseStep {
-        let released = self.loss.clone().map_or(Outcome::Released, Outcome::Lost);
+        let released = self.loss.clone().map_or(ReleaseOutcome::Released, ReleaseOutcome::Lost);
         match reply.and_then(|value| OwnerReply::parse(&value)) {
             Ok(OwnerReply::Done) => ReleaseStep::Done(released),
             Ok(OwnerReply::NotOurs) => ReleaseStep::Done(match self.may_have_run.take() {
                 // Within the lease, only the earlier attempt can have removed the lock.
                 Some(_) if now < self.deadline => released,
                 // After the deadline, the lock may also have expired.
-                Some(fault) if self.loss.is_none() => Outcome::Unknown(fault),
-                _ => Outcome::Lost(self.loss.take().unwrap_or_else(|| self.reason_now(now))),
+                Some(fault) if self.loss.is_none() => ReleaseOutcome::Unknown(fault),
+                _ => ReleaseOutcome::Lost(self.loss.take().unwrap_or_else(|| self.reason_now(now))),
             }),
             Err(fault) if fault.kind == FaultKind::WrongType => {
-                ReleaseStep::Done(Outcome::Lost(LossReason::TakenAway))
+                ReleaseStep::Done(ReleaseOutcome::Lost(LossReason::TakenAway))
             }
-            Err(fault) if !fault.may_pass() => ReleaseStep::Done(Outcome::Denied(fault)),
+            Err(fault) if !fault.may_pass() => ReleaseStep::Done(ReleaseOutcome::Denied(fault)),
             Err(fault) => {
                 if fault.may_have_run() {
                     self.may_have_run = Some(fault.clone());
@@ -88,7 +88,7 @@ impl Release {
                 if again < self.timeout_at {
                     ReleaseStep::RetryAt(again)
                 } else {
-                    ReleaseStep::Done(Outcome::Unknown(fault))
+                    ReleaseStep::Done(ReleaseOutcome::Unknown(fault))
                 }
             }
         }
@@ -116,7 +116,7 @@ mod tests {
     }
 
     fn lost(reason: LossReason) -> ReleaseStep {
-        ReleaseStep::Done(Outcome::Lost(reason))
+        ReleaseStep::Done(ReleaseOutcome::Lost(reason))
     }
 
     fn reset() -> Fault {
@@ -127,7 +127,7 @@ mod tests {
     fn retried_release_whose_reply_was_lost_is_a_release() {
         let mut release = release();
         assert!(matches!(release.on_response(NOW, Err(reset())), ReleaseStep::RetryAt(_)));
-        assert_eq!(release.on_response(NOW, NOT_OURS), ReleaseStep::Done(Outcome::Released));
+        assert_eq!(release.on_response(NOW, NOT_OURS), ReleaseStep::Done(ReleaseOutcome::Released));
     }
 
     #[test]
@@ -142,7 +142,7 @@ mod tests {
         let late = NOW + Duration::from_secs(8);
         assert_eq!(
             release.on_response(late, NOT_OURS),
-            ReleaseStep::Done(Outcome::Unknown(reset()))
+            ReleaseStep::Done(ReleaseOutcome::Unknown(reset()))
         );
     }
 
@@ -162,21 +162,28 @@ mod tests {
         else {
             panic!("it is over");
         };
-        assert!(matches!(outcome, Outcome::Lost(LossReason::Expired(Some(_)))), "{outcome:?}");
+        assert!(
+            matches!(outcome, ReleaseOutcome::Lost(LossReason::Expired(Some(_)))),
+            "{outcome:?}"
+        );
         assert!(outcome.work_is_valid());
     }
 
     #[test]
     fn work_counts_unless_the_lock_was_taken_away_within_the_lease() {
-        for outcome in [Outcome::Released, Outcome::Unknown(reset()), Outcome::Denied(reset())] {
+        for outcome in [
+            ReleaseOutcome::Released,
+            ReleaseOutcome::Unknown(reset()),
+            ReleaseOutcome::Denied(reset()),
+        ] {
             assert!(outcome.work_is_valid(), "{outcome:?}");
         }
-        assert!(!Outcome::Lost(LossReason::TakenAway).work_is_valid());
+        assert!(!ReleaseOutcome::Lost(LossReason::TakenAway).work_is_valid());
     }
 
     #[test]
     fn release_is_left_to_the_background_when_no_reply_comes() {
         let next = release().on_response(NOW + CALLER_TIMEOUT, Err(reset()));
-        assert_eq!(next, ReleaseStep::Done(Outcome::Unknown(reset())));
+        assert_eq!(next, ReleaseStep::Done(ReleaseOutcome::Unknown(reset())));
     }
 }

@@ -242,7 +242,7 @@ mod tests {
             [full, Fault::of_server(&text), Fault::unknown(&text), Fault::unknown("").at(&text)];
         for Fault { code, message, .. } in faults {
             assert!(code.len() < 40 && message.len() < 2100, "{} bytes", message.len());
-            assert!(!format!("{code}{message}").contains(crate::text::steers_a_terminal));
+            assert!(!format!("{code}{message}").contains(crate::text::is_terminal_control));
         }
     }
 

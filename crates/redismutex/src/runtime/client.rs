@@ -150,8 +150,8 @@ impl Client {
     fn finish(&self) {
         let background = &self.servers.inbox().background;
         let until = self.env().now() + LAST_RELEASES_TIMEOUT;
-        while background.owed() > 0 && self.env().now() < until {
-            background.look_now();
+        while background.pending_releases() > 0 && self.env().now() < until {
+            background.check_now();
             std::thread::sleep(LAST_RELEASES_POLL_INTERVAL);
         }
     }

@@ -66,7 +66,7 @@ impl OsEnv {
     pub(crate) fn new(threads: Arc<Threads>, target: Target, reader: Reader) -> Self {
         let warnings = Arc::new(Warnings::new(|fault| {
             let (key, label) = (Key::new(b""), "".into());
-            telemetry::report(Event { key, label, what: EventKind::Degraded(fault) });
+            telemetry::report(Event { key, label, kind: EventKind::Degraded(fault) });
         }));
         Self(Arc::new(Inner { threads, target, reader, warnings }))
     }
@@ -208,9 +208,9 @@ impl Alarm for LeaseAlarm {
             Err(deadline) => Some(deadline),
             Ok(None) => None,
             Ok(Some(reason)) => {
-                let what = EventKind::Lost { reason, fence: lease.fence };
+                let kind = EventKind::Lost { reason, fence: lease.fence };
                 let (key, label) = (lease.keys.lock.clone(), lease.label.clone());
-                telemetry::report_from_timer(Event { key, label, what });
+                telemetry::report_from_timer(Event { key, label, kind });
                 None
             }
         }

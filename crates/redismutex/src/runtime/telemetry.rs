@@ -104,7 +104,7 @@ mod sinks {
                 tracing::$level!(target: TARGET, key = ?event.key, label = ?event.label $(, $name = $value)*, $text)
             };
         }
-        match &event.what {
+        match &event.kind {
             EventKind::Acquired { waited, requests, fence } => {
                 let (waited_ms, fence) = (waited.as_millis() as u64, fence.map(u64::from));
                 log!(debug, "acquired", waited_ms = waited_ms, requests = requests, fence = fence);
@@ -116,7 +116,7 @@ mod sinks {
                 let why = redismutex_core::protocol::settling::fault(*left).message;
                 log!(warn, "waiting for the server", why = why.as_str());
             }
-            EventKind::WaitTroubled(fault) => {
+            EventKind::WaitFault(fault) => {
                 log!(warn, "waiting without an answer", fault = fault.message.as_str());
             }
             EventKind::Unavailable(fault) => {
@@ -152,12 +152,12 @@ mod sinks {
     }
 
     #[cfg(feature = "metrics")]
-    fn count(Event { what, label, .. }: &Event) {
-        let name = match what {
+    fn count(Event { kind, label, .. }: &Event) {
+        let name = match kind {
             EventKind::Acquired { .. } => "redismutex_acquired_total",
             EventKind::Busy { .. } => "redismutex_busy_total",
             EventKind::Settling { .. } => "redismutex_settling_total",
-            EventKind::WaitTroubled(_) => "redismutex_wait_troubled_total",
+            EventKind::WaitFault(_) => "redismutex_wait_troubled_total",
             EventKind::Unavailable(_) => "redismutex_unavailable_total",
             EventKind::Released => "redismutex_released_total",
             EventKind::NotReleased(_) => "redismutex_release_failed_total",

@@ -111,7 +111,7 @@ impl Env for SimEnv {
     fn report(&self, event: Event) {
         self.sim.with(|world| {
             let tally = &mut world.tally;
-            match event.what {
+            match event.kind {
                 EventKind::Acquired { .. } => tally.acquisitions += 1,
                 EventKind::Renewed => tally.renewals += 1,
                 EventKind::Lost { .. } => {
@@ -119,7 +119,7 @@ impl Env for SimEnv {
                 }
                 _ => {}
             }
-            world.note(|_| format!("p{} reports on {}: {:?}", self.process, event.key, event.what));
+            world.note(|_| format!("p{} reports on {}: {:?}", self.process, event.key, event.kind));
         });
     }
 

@@ -13,7 +13,7 @@ use redismutex_core::engine::Env as _;
 use redismutex_core::external::{
     Acquisition, Cleanup, Error, Extension, Grant, Release, Reply, Step,
 };
-use redismutex_core::machine::Outcome;
+use redismutex_core::machine::ReleaseOutcome;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -165,8 +165,8 @@ impl ExternalWorker {
             _ => Some(self.drive(&mut release).await),
         };
         let outcome = match result {
-            Some(Ok(())) => Outcome::Released,
-            Some(Err(Error::Lost { reason: Some(reason), .. })) => Outcome::Lost(reason),
+            Some(Ok(())) => ReleaseOutcome::Released,
+            Some(Err(Error::Lost { reason: Some(reason), .. })) => ReleaseOutcome::Lost(reason),
             _ => {
                 self.clean_up(token, Some(release.cleanup()));
                 return false;

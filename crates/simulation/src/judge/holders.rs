@@ -9,7 +9,7 @@ use crate::plan::Weather;
 use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::World;
 use crate::world::server::Server;
-use redismutex_core::machine::{LossReason, Outcome};
+use redismutex_core::machine::{LossReason, ReleaseOutcome};
 use std::time::Duration;
 
 /// The time allowed for reporting a loss; much more than the timer needs.
@@ -211,23 +211,23 @@ impl Judge {
         process: usize,
         token: &str,
         in_lease: bool,
-        outcome: &Outcome,
+        outcome: &ReleaseOutcome,
     ) {
         world.note(|_| format!("p{process} has released {token}: {outcome:?}"));
         let is_released = self.released_tokens.contains(token.as_bytes());
 
         match outcome {
-            Outcome::Lost(_) if in_lease && self.restores_locks => {
+            ReleaseOutcome::Lost(_) if in_lease && self.restores_locks => {
                 let text = format!("{token} could not be released within its lease");
                 self.report(world, "P16 (a living holder keeps its lock)", &text);
             }
             _ if !self.keeps_data => {}
-            Outcome::Released if !is_released => {
+            ReleaseOutcome::Released if !is_released => {
                 let text =
                     format!("{token} was reported as released, but the server never released it");
                 self.report(world, "P7 (a release tells the truth)", &text);
             }
-            Outcome::Lost(_) if in_lease => {
+            ReleaseOutcome::Lost(_) if in_lease => {
                 let text = format!("{token} was reported as lost within its lease");
                 self.report(world, "P7 (a release tells the truth)", &text);
             }

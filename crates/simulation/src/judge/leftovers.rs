@@ -97,8 +97,8 @@ impl Judge {
             // left. The watchdog ends only when no release is pending, so any pending release
             // arrived after its end. Such a lease is short.
             let background = &process.inbox.background;
-            let is_idle =
-                process.inbox.is_empty() && (background.is_idle() || background.owed() > 0);
+            let is_idle = process.inbox.is_empty()
+                && (background.is_idle() || background.pending_releases() > 0);
             if !is_idle || busy == Some(number) {
                 let text = format!("p{number} still has pending work");
                 return self.report(world, "P12 (nothing is left over)", &text);

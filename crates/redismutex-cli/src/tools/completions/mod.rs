@@ -5,7 +5,7 @@ use super::scan::servers;
 use crate::args::{CompletionsArgs, KeysArgs, ServerArgs, command_line};
 use crate::exit::{Failure, UNAVAILABLE};
 use crate::server::connect;
-use crate::text::steers_a_terminal;
+use crate::text::is_terminal_control;
 use clap_complete::Shell;
 use std::io::Write as _;
 use std::sync::mpsc::channel;
@@ -53,7 +53,8 @@ pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
     let mut keys = answer.recv_timeout(TIMEOUT).map_err(silent)??;
     keys.sort_unstable();
     let mut out = Stdout::new();
-    for key in keys.iter().filter(|key| !String::from_utf8_lossy(key).contains(steers_a_terminal)) {
+    for key in keys.iter().filter(|key| !String::from_utf8_lossy(key).contains(is_terminal_control))
+    {
         out.write_all(key)?;
         out.write_all(b"\n")?;
     }

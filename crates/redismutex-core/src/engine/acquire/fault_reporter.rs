@@ -31,7 +31,7 @@ impl<'a, E: Env> FaultReporter<'a, E> {
         self.is_clear = fault.is_none();
         let key = &self.keys.lock;
         let entry = fault.map(|fault| (key.clone(), fault.clone()));
-        self.servers.troubles().replace(self.id, entry);
+        self.servers.wait_faults().replace(self.id, entry);
         let is_new = |fault: &&Fault| {
             let last_reported = self.last_reported.as_ref();
             last_reported.is_none_or(|last_reported| {
@@ -40,8 +40,8 @@ impl<'a, E: Env> FaultReporter<'a, E> {
         };
         if let Some(fault) = fault.filter(is_new) {
             self.last_reported = Some(fault.clone());
-            let what = EventKind::WaitTroubled(fault.clone());
-            let event = Event { key: key.clone(), label: self.label.clone(), what };
+            let kind = EventKind::WaitFault(fault.clone());
+            let event = Event { key: key.clone(), label: self.label.clone(), kind };
             self.servers.env().report(event);
         }
     }

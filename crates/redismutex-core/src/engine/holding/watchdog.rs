@@ -203,7 +203,7 @@ impl<E: Env> Watchdog<E> {
         let fault = response.reply.as_ref().err().cloned();
         let (extended, new_loss) = lease.on_response(now, extension, response);
         let background = &self.servers.inbox().background;
-        let what = match (extended, fault) {
+        let kind = match (extended, fault) {
             (ExtensionResult::Extended(next), _) => {
                 background.reschedule(id, Job::Renew(lease.clone()), next);
                 Some(EventKind::Renewed)
@@ -219,8 +219,8 @@ impl<E: Env> Watchdog<E> {
                 new_loss.map(|reason| EventKind::Lost { reason, fence: lease.fence })
             }
         };
-        if let Some(what) = what {
-            self.servers.env().report(lease.event(what));
+        if let Some(kind) = kind {
+            self.servers.env().report(lease.event(kind));
         }
     }
 
@@ -235,8 +235,8 @@ impl<E: Env> Watchdog<E> {
         }
         background.released(response.reply.is_err());
         if response.reply.is_ok() && pending.tries > 0 {
-            let (key, what) = (pending.keys.lock.clone(), EventKind::ReleasedLate);
-            self.servers.env().report(Event { key, label: "".into(), what });
+            let (key, kind) = (pending.keys.lock.clone(), EventKind::ReleasedLate);
+            self.servers.env().report(Event { key, label: "".into(), kind });
         }
     }
 }

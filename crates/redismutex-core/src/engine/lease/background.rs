@@ -28,7 +28,7 @@ struct State {
     due: BTreeMap<u64, Instant>,
     last_id: u64,
     /// Releases that are scheduled or in flight.
-    owed: usize,
+    pending_releases: usize,
     /// When the watchdog's timer fires; `None` while the watchdog runs.
     sleeps_until: Option<Instant>,
     /// When to check the releases that callers sent without awaiting the reply.
@@ -87,7 +87,7 @@ impl Background {
     /// Schedules a release, which is retried until the server confirms it or the lease has expired.
     pub fn schedule_release(&self, pending: PendingRelease, when: Instant) {
         let mut state = lock(&self.0);
-        state.owed += 1;
+        state.pending_releases += 1;
         let id = state.new_id();
         let waker = state.insert(when, id, Job::Release(pending.into()));
         drop(state);
@@ -98,7 +98,7 @@ impl Background {
     /// [`reschedule`](Self::reschedule).
     pub(crate) fn track_release(&self) -> u64 {
         let mut state = lock(&self.0);
-        state.owed += 1;
+        state.pending_releases += 1;
         state.new_id()
     }
 
@@ -112,7 +112,7 @@ impl Background {
     }
 
     /// Makes the watchdog check the detached requests now.
-    pub fn look_now(&self) {
+    pub fn check_now(&self) {
         let mut state = lock(&self.0);
         state.check_at = Some(Instant(0));
         let waker = state.wake_for(Instant(0));
@@ -143,12 +143,12 @@ impl Background {
     /// Whether there is no job.
     pub fn is_idle(&self) -> bool {
         let state = lock(&self.0);
-        state.jobs.is_empty() && state.owed == 0
+        state.jobs.is_empty() && state.pending_releases == 0
     }
 
     /// How many releases are scheduled or in flight.
-    pub fn owed(&self) -> usize {
-        lock(&self.0).owed
+    pub fn pending_releases(&self) -> usize {
+        lock(&self.0).pending_releases
     }
 
     /// How many releases ended without a confirmation.
@@ -168,7 +168,7 @@ impl Background {
 
     pub(crate) fn is_finished(&self) -> bool {
         let state = lock(&self.0);
-        state.closing && state.owed == 0
+        state.closing && state.pending_releases == 0
     }
 
     /// Schedules a job again, unless it is a cancelled renewal. Wakes nothing: the caller is the
@@ -190,7 +190,7 @@ impl Background {
     /// Counts a release as finished.
     pub(crate) fn released(&self, given_up: bool) {
         let mut state = lock(&self.0);
-        state.owed -= 1;
+        state.pending_releases -= 1;
         state.given_up += u64::from(given_up);
     }
 

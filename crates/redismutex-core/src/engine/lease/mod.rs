@@ -57,8 +57,8 @@ impl Lease {
         self.attached.get_or_init(|| Arc::new(make())).clone().downcast().ok()
     }
 
-    pub(crate) fn event(&self, what: EventKind) -> Event {
-        Event { key: self.keys.lock.clone(), label: self.label.clone(), what }
+    pub(crate) fn event(&self, kind: EventKind) -> Event {
+        Event { key: self.keys.lock.clone(), label: self.label.clone(), kind }
     }
 
     /// The request that carries out `extension`.

@@ -41,7 +41,7 @@ impl<E: Env> Servers<E> {
                 self.handover.push(Detached { ask, release }, now);
                 if is_awaited {
                     // The release may need a retry, and waiters have already been notified.
-                    background.look_now();
+                    background.check_now();
                 }
             }
         }
@@ -50,13 +50,13 @@ impl<E: Env> Servers<E> {
     /// Reports the end of a dropped guard's lock, at the first response to its release.
     pub(crate) fn report_guard_release(&self, pending: &mut PendingRelease, response: &Response) {
         let Some(guard) = pending.guard.take() else { return };
-        let what = match &response.reply {
+        let kind = match &response.reply {
             Err(fault) => EventKind::NotReleased(fault.clone()),
             Ok(_) if pending.was_taken_away(&guard, response) => {
                 EventKind::Lost { reason: LossReason::TakenAway, fence: guard.fence }
             }
             Ok(_) => EventKind::Released,
         };
-        self.env.report(Event { key: pending.keys.lock.clone(), label: guard.label, what });
+        self.env.report(Event { key: pending.keys.lock.clone(), label: guard.label, kind });
     }
 }

@@ -24,14 +24,14 @@ pub struct Servers<E: Env> {
     /// One route, or one for each server of a quorum.
     voters: Vec<Route<E>>,
     handover: Arc<Handover<E>>,
-    troubles: WaitFaults,
+    wait_faults: WaitFaults,
 }
 
 impl<E: Env> Servers<E> {
     /// `voters` must not be empty. `process` must be unique among all client processes.
     pub fn new(env: E, inbox: Arc<Inbox>, process: Arc<str>, voters: Vec<Route<E>>) -> Self {
         let handover = Arc::new(Handover::new(inbox.background.clone()));
-        Self { env, inbox, process, voters, handover, troubles: WaitFaults::default() }
+        Self { env, inbox, process, voters, handover, wait_faults: WaitFaults::default() }
     }
 
     /// The environment, for its clock and timers.
@@ -45,8 +45,8 @@ impl<E: Env> Servers<E> {
     }
 
     /// The faults of waiting acquires.
-    pub fn troubles(&self) -> &WaitFaults {
-        &self.troubles
+    pub fn wait_faults(&self) -> &WaitFaults {
+        &self.wait_faults
     }
 
     pub(crate) fn release_channel(&self) -> ReleaseChannel<'_, E> {

@@ -226,8 +226,8 @@ impl<E: Env> Node<E> {
 
     /// Warns of the `cost` of a refused command.
     pub(crate) fn degraded(&self, key: &Key, cost: &str, refused: Fault) {
-        let what = EventKind::Degraded(refused.at(format_args!("{cost}: {}", self.env.address())));
-        self.env.report(Event { key: key.clone(), label: "".into(), what });
+        let kind = EventKind::Degraded(refused.at(format_args!("{cost}: {}", self.env.address())));
+        self.env.report(Event { key: key.clone(), label: "".into(), kind });
     }
 
     /// Resets the reconnect backoff.
