@@ -2,7 +2,6 @@
 
 use crate::exit::{Failure, OTHER};
 use std::ffi::{OsStr, OsString};
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 /// Host, PID and program name: `web-3:4121 deploy.sh`. Arguments are omitted, as they may hold
@@ -17,13 +16,7 @@ pub(crate) fn label(program: &OsStr) -> String {
 /// An owner token of our own making, so that we find ourselves in the queue; `None` where the
 /// system gives no randomness: the library has words for that.
 pub(crate) fn token() -> Option<String> {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).ok()?;
-    let mut token = String::with_capacity(32);
-    for byte in bytes {
-        let _ = write!(token, "{byte:02x}");
-    }
-    Some(token)
+    redismutex::unstable::new_token().ok()
 }
 
 /// The path of the running executable. On Linux it stays valid after an upgrade replaces the file.

@@ -12,7 +12,6 @@ use redismutex_core::machine::REPLY_TIMEOUT;
 use redismutex_core::protocol::{
     Command, Fault, GrantRecord, Inspection as Inspected, Key, LockKeys, Request, Value,
 };
-use std::future::Future;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

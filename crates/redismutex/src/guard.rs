@@ -4,7 +4,6 @@ use crate::hold::Hold;
 use crate::once::note_end;
 use crate::{Error, Fence, Key, Lease};
 use std::fmt;
-use std::future::Future;
 use std::time::Duration;
 
 /// The methods of both guards that send no request.

@@ -7,7 +7,7 @@ use crate::{Error, Inspection};
 use redismutex_core::engine::{Connection as _, Env as _, Lane, Servers};
 use redismutex_core::machine::{REPLY_TIMEOUT, Response};
 use redismutex_core::protocol::{Command, Gate, Inspection as Inspected, Key, Request, Script};
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;

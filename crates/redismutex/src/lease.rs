@@ -6,7 +6,7 @@ use crate::sys::process::OwnerProcess;
 use crate::{Error, Loss};
 use redismutex_core::engine::{Lease as Shared, Lost};
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;

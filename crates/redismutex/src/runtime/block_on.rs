@@ -8,7 +8,6 @@ use crate::sys::sleep::poll_with_deadline;
 use crate::sys::thread_waker::ThreadWaker;
 use redismutex_core::Instant;
 use std::cell::RefCell;
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};

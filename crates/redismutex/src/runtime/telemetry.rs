@@ -120,7 +120,7 @@ mod sinks {
                 log!(warn, "waiting without an answer", fault = fault.message.as_str());
             }
             EventKind::Unavailable(fault) => {
-                log!(warn, "not acquired", fault = fault.message.as_str())
+                log!(warn, "not acquired", fault = fault.message.as_str());
             }
             EventKind::Released => log!(debug, "released"),
             EventKind::NotReleased(fault) => {

@@ -7,7 +7,6 @@ use super::clock;
 use super::timer::{Entry, Timer};
 use redismutex_core::Instant;
 use std::cell::Cell;
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 

@@ -1,7 +1,6 @@
 use super::*;
 use redismutex_core::engine::Connection as _;
 use redismutex_core::protocol::Value;
-use std::future::Future;
 use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::pin::pin;

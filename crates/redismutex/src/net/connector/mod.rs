@@ -22,7 +22,7 @@ use crate::sys::timer::Timer;
 use redismutex_core::engine::{Connection as _, Inbox, lock};
 use redismutex_core::protocol::Fault;
 use socket2::SockAddr;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::os::fd::OwnedFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};

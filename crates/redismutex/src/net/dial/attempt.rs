@@ -7,7 +7,6 @@ use crate::net::oneshot::Oneshot;
 use crate::sys::pacing::LastReply;
 use crate::sys::reactor::TaskHandle;
 use redismutex_core::engine::{ConnectOptions, Connection as _, lock};
-use std::future::Future;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;

@@ -15,7 +15,7 @@ use redismutex_core::engine::{Connection as _, Inbox, Lane, lock};
 use redismutex_core::protocol::{Fault, FaultKind, Value};
 use std::collections::HashMap;
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Poll;

@@ -5,7 +5,6 @@
 
 use redismutex_core::engine::Env;
 use redismutex_core::protocol::{GrantRecord, Key};
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -101,7 +100,7 @@ mod span {
     use super::super::sinks::ignore_panic;
     use redismutex_core::engine::Env;
     use redismutex_core::protocol::{GrantRecord, Key};
-    use std::future::{Future, poll_fn};
+    use std::future::poll_fn;
     use std::pin::Pin;
     use std::time::Duration;
     use tracing::field::Empty;
