@@ -18,7 +18,7 @@ mod server;
 pub use guard::{Guard, Turn};
 pub use server::Server;
 
-use crate::face::MutexInner;
+use crate::inner::MutexInner;
 use crate::inspect_all::inspect_all;
 use crate::mutex::builder::{BuilderConfig, builder_settings};
 use crate::mutex::mutex_settings;
@@ -53,8 +53,8 @@ pub fn interruptible<T>(interrupt: impl FnMut() -> bool + 'static, work: impl Fn
 }
 
 /// Blocks on the future, unless the wait is interrupted.
-fn wait<T>(core: &Client, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    block_on::block_on(core, future).unwrap_or(Err(Error::Interrupted))
+fn wait<T>(client: &Client, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    block_on::block_on(client, future).unwrap_or(Err(Error::Interrupted))
 }
 
 /// Builds a blocking [`RedisMutex`].
@@ -251,7 +251,7 @@ impl RedisMutex {
     }
 
     fn wait<T>(&self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        wait(&self.0.core, future)
+        wait(&self.0.client, future)
     }
 }
 

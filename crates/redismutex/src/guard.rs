@@ -1,6 +1,6 @@
 //! The guard of the async API.
 
-use crate::hold::Hold;
+use crate::guard_inner::GuardInner;
 use crate::once::note_end;
 use crate::{Error, Fence, Key, Lease};
 use std::fmt;
@@ -87,7 +87,7 @@ pub(crate) use guard_getters;
 /// # }
 /// ```
 #[must_use = "if unused the lock is released at once"]
-pub struct Guard(pub(crate) Hold);
+pub struct Guard(pub(crate) GuardInner);
 
 impl Guard {
     guard_getters!();

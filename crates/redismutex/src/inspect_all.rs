@@ -1,6 +1,6 @@
 //! Inspects many locks in one round trip.
 
-use crate::face::{MutexInner, keys_of};
+use crate::inner::{MutexInner, keys_of};
 use crate::net::connection::Connection;
 use crate::runtime::os::OsEnv;
 use crate::{Error, Inspection};
@@ -20,8 +20,8 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
     mutex: &MutexInner,
     keys: &[K],
 ) -> Result<Vec<Result<Inspection, Error>>, Error> {
-    let servers = &mutex.core.servers;
-    mutex.core.ready().map_err(Error::of_start_error)?;
+    let servers = &mutex.client.servers;
+    mutex.client.ready().map_err(Error::of_start_error)?;
     if connections(servers).is_empty() {
         servers.connect().await.map_err(|fault| Error::of_fault(None, fault))?;
     }

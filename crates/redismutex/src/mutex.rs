@@ -3,7 +3,7 @@
 pub(crate) mod builder;
 
 use self::builder::{Builder, BuilderConfig};
-use crate::face::{MutexInner, until_lost};
+use crate::inner::{MutexInner, until_lost};
 use crate::inspect_all::inspect_all;
 use crate::once::once;
 use crate::{Cause, Error, Guard, Holder, Inspection, Once, Schedule};
@@ -67,7 +67,7 @@ macro_rules! mutex_settings {
 
         /// The servers' URLs without passwords, for messages and logs.
         pub fn address(&self) -> &str {
-            self.0.core.address()
+            self.0.client.address()
         }
 
         /// Checks that a lock may be extended to `expiry`, without asking the server.
@@ -75,7 +75,7 @@ macro_rules! mutex_settings {
         /// # Errors
         /// [`Error::Config`] if the servers can fail over and `expiry` exceeds `longest_lease`.
         pub fn check_expiry(&self, expiry: Duration) -> Result<(), Error> {
-            self.0.core.servers.check_expiry(expiry).map_err(Error::config)
+            self.0.client.servers.check_expiry(expiry).map_err(Error::config)
         }
     };
 }
@@ -344,6 +344,6 @@ impl RedisMutex {
 
 impl fmt::Debug for RedisMutex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RedisMutex({})", self.0.core.address())
+        write!(f, "RedisMutex({})", self.0.client.address())
     }
 }

@@ -1,7 +1,7 @@
 //! Runs a job once in each period, on any number of hosts.
 
-use crate::face::{MutexInner, keys_of, until_lost};
-use crate::hold::Hold;
+use crate::guard_inner::GuardInner;
+use crate::inner::{MutexInner, keys_of, until_lost};
 use crate::inspect::at_ms;
 use crate::{Error, Guard, Schedule};
 use redismutex_core::engine::Env as _;
@@ -136,10 +136,10 @@ impl Turn {
     }
 }
 
-pub(crate) type RawOnce = Once<(Hold, SystemTime)>;
+pub(crate) type RawOnce = Once<(GuardInner, SystemTime)>;
 
 impl RawOnce {
-    pub(crate) fn map<T>(self, make: impl FnOnce(Hold, SystemTime) -> T) -> Once<T> {
+    pub(crate) fn map<T>(self, make: impl FnOnce(GuardInner, SystemTime) -> T) -> Once<T> {
         match self {
             Self::Run((hold, due)) => Once::Run(make(hold, due)),
             Self::Done { last, next } => Once::Done { last, next },
@@ -155,19 +155,19 @@ impl Once {
 
 /// Starts the run of the current period, unless a host already has.
 pub(crate) async fn once(
-    face: &MutexInner,
+    mutex: &MutexInner,
     key: &[u8],
     schedule: &Schedule,
 ) -> Result<RawOnce, Error> {
     schedule.check()?;
-    if face.core.servers.is_quorum() {
+    if mutex.client.servers.is_quorum() {
         return Err(Error::config(
             "`once` needs one server that records the last run: it does not work with a quorum",
         ));
     }
-    let machine = machine::Once::new(face.settings.label.clone(), schedule.tries());
+    let machine = machine::Once::new(mutex.settings.label.clone(), schedule.tries());
     let machine = machine.max_late(schedule.max_late);
-    let mut driver = Driver { face, keys: keys_of(key)?, schedule, machine };
+    let mut driver = Driver { mutex, keys: keys_of(key)?, schedule, machine };
     loop {
         if let OnceStep::Done { last, is_running, due } = driver.advance(None).await? {
             return Ok(Once::Done {
@@ -176,7 +176,7 @@ pub(crate) async fn once(
             });
         }
         // Each call of `acquire` takes a new owner token.
-        match until_lost(driver.until_done(), face.acquire(key)).await {
+        match until_lost(driver.until_done(), mutex.acquire(key)).await {
             Some(Ok(hold)) => {
                 driver.machine.acquired(hold.value().into());
                 match driver.advance(Some(&hold)).await? {
@@ -184,7 +184,7 @@ pub(crate) async fn once(
                     OnceStep::Release { retries: true } => drop(hold.release().await),
                     _ => hold.release_later(),
                 }
-                driver.machine.released(face.core.env().now());
+                driver.machine.released(mutex.client.env().now());
             }
             Some(Err(busy @ Error::BlockTimeExceeded { .. })) => {
                 driver.machine.busy();
@@ -200,7 +200,7 @@ pub(crate) async fn once(
 
 /// Does the I/O for a [`machine::Once`].
 struct Driver<'a> {
-    face: &'a MutexInner,
+    mutex: &'a MutexInner,
     keys: Arc<LockKeys>,
     schedule: &'a Schedule,
     machine: machine::Once,
@@ -208,8 +208,8 @@ struct Driver<'a> {
 
 impl Driver<'_> {
     /// Sends requests and sleeps until the machine has another kind of step, and returns that step.
-    async fn advance(&mut self, hold: Option<&Hold>) -> Result<OnceStep, Error> {
-        let env = self.face.core.env();
+    async fn advance(&mut self, hold: Option<&GuardInner>) -> Result<OnceStep, Error> {
+        let env = self.mutex.client.env();
         loop {
             match self.machine.step(env.now()) {
                 OnceStep::Send(command) => match self.send(command).await {
@@ -230,7 +230,7 @@ impl Driver<'_> {
     }
 
     async fn send(&self, command: Command) -> Result<BeginReply, Error> {
-        let reply = self.face.ask(&self.keys, command).await?;
+        let reply = self.mutex.ask(&self.keys, command).await?;
         BeginReply::parse(&reply).map_err(|fault| Error::of_fault(Some(&self.keys.lock), fault))
     }
 
@@ -239,7 +239,7 @@ impl Driver<'_> {
         loop {
             match self.advance(None).await {
                 Ok(OnceStep::Acquire { check_at }) => {
-                    self.face.core.env().sleep_until(check_at).await;
+                    self.mutex.client.env().sleep_until(check_at).await;
                 }
                 Ok(_) => return,
                 // An error of the schedule occurs again after the acquisition.
@@ -250,24 +250,24 @@ impl Driver<'_> {
 }
 
 /// Whether a request that records the start or the end of a run is sent again after `error`.
-fn may_retry(hold: &Hold, error: &Error) -> bool {
+fn may_retry(hold: &GuardInner, error: &Error) -> bool {
     matches!(error, Error::Unavailable { .. }) && hold.is_valid()
 }
 
 /// Records the end of the run and releases the lock. Without an exit code, the run is declined.
-pub(crate) async fn finish(hold: Hold, exit_code: Option<u8>) -> Result<(), Error> {
+pub(crate) async fn finish(hold: GuardInner, exit_code: Option<u8>) -> Result<(), Error> {
     let record = note_end(&hold, exit_code).await;
     hold.release_after_work().await.and(record)
 }
 
 /// Records the end of the run, retrying while the lease is valid.
-pub(crate) async fn note_end(hold: &Hold, exit_code: Option<u8>) -> Result<(), Error> {
-    let face = MutexInner::new(hold.core.clone(), Settings::default(), DEFAULT_EXPIRY);
+pub(crate) async fn note_end(hold: &GuardInner, exit_code: Option<u8>) -> Result<(), Error> {
+    let mutex = MutexInner::new(hold.client.clone(), Settings::default(), DEFAULT_EXPIRY);
     let (keys, key): (_, &Key) = (hold.keys(), hold.key());
     let command = Command::OnceEnd { token: hold.value().into(), exit_code };
-    let env = hold.core.env();
+    let env = hold.client.env();
     let reply = loop {
-        match face.ask(keys, command.clone()).await {
+        match mutex.ask(keys, command.clone()).await {
             Err(error) if may_retry(hold, &error) => {
                 env.sleep_until(env.now() + ONCE_RETRY_PAUSE).await;
             }

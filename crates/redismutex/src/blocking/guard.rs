@@ -2,7 +2,7 @@
 
 use super::wait;
 use crate::guard::guard_getters;
-use crate::hold::Hold;
+use crate::guard_inner::GuardInner;
 use crate::once::{finish, note_end};
 use crate::{Error, Fence, Key, Lease};
 use std::fmt;
@@ -25,7 +25,7 @@ use std::time::{Duration, SystemTime};
 /// # }
 /// ```
 #[must_use = "if unused the lock is released at once"]
-pub struct Guard(pub(super) Hold);
+pub struct Guard(pub(super) GuardInner);
 
 impl Guard {
     guard_getters!();
@@ -46,8 +46,8 @@ impl Guard {
     /// # Errors
     /// As [`crate::Guard::extend`].
     pub fn extend(&mut self, expiry: Duration) -> Result<(), Error> {
-        let core = self.0.core.clone();
-        wait(&core, self.0.extend(expiry))
+        let client = self.0.client.clone();
+        wait(&client, self.0.extend(expiry))
     }
 
     /// Records the exit code of the run that [`once`](super::RedisMutex::once) began under this
@@ -56,7 +56,7 @@ impl Guard {
     /// # Errors
     /// As [`crate::Guard::note_end`].
     pub fn note_end(&self, exit_code: u8) -> Result<(), Error> {
-        wait(&self.0.core, note_end(&self.0, Some(exit_code)))
+        wait(&self.0.client, note_end(&self.0, Some(exit_code)))
     }
 
     /// Releases the lock; the next waiter has it when this returns.
@@ -64,13 +64,13 @@ impl Guard {
     /// # Errors
     /// As [`crate::Guard::release`].
     pub fn release(self) -> Result<(), Error> {
-        let core = self.0.core.clone();
-        wait(&core, self.0.release())
+        let client = self.0.client.clone();
+        wait(&client, self.0.release())
     }
 
     pub(super) fn finish_work<T, E: From<Error>>(self, work: Result<T, E>) -> Result<T, E> {
-        let (core, was_valid) = (self.0.core.clone(), self.is_valid());
-        let released = match wait(&core, self.0.release_after_work()) {
+        let (client, was_valid) = (self.0.client.clone(), self.is_valid());
+        let released = match wait(&client, self.0.release_after_work()) {
             // The release goes on in the background, and the work is done.
             Err(Error::Interrupted) if was_valid => Ok(()),
             released => released,
@@ -113,7 +113,7 @@ pub struct Turn {
 }
 
 impl Turn {
-    pub(super) fn new(hold: Hold, due: SystemTime) -> Self {
+    pub(super) fn new(hold: GuardInner, due: SystemTime) -> Self {
         Self { guard: Guard(hold), due }
     }
 
@@ -137,8 +137,8 @@ impl Turn {
     /// # Errors
     /// As [`crate::Turn::finish`].
     pub fn finish(self, exit_code: u8) -> Result<(), Error> {
-        let core = self.guard.0.core.clone();
-        wait(&core, finish(self.guard.0, Some(exit_code)))
+        let client = self.guard.0.client.clone();
+        wait(&client, finish(self.guard.0, Some(exit_code)))
     }
 
     /// Releases the lock without using the turn, so that another host may run in the same period.
@@ -146,7 +146,7 @@ impl Turn {
     /// # Errors
     /// As [`crate::Turn::decline`].
     pub fn decline(self) -> Result<(), Error> {
-        let core = self.guard.0.core.clone();
-        wait(&core, finish(self.guard.0, None))
+        let client = self.guard.0.client.clone();
+        wait(&client, finish(self.guard.0, None))
     }
 }

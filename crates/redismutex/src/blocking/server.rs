@@ -26,12 +26,12 @@ pub struct Server {
 
 impl Server {
     pub(super) fn all_of(mutex: &RedisMutex) -> Result<Vec<Self>, Error> {
-        let core = &mutex.0.core;
-        core.ready().map_err(Error::of_start_error)?;
+        let client = &mutex.0.client;
+        client.ready().map_err(Error::of_start_error)?;
         in_time(mutex, async {
-            core.servers.connect().await?;
+            client.servers.connect().await?;
             let server = |node| Self { mutex: mutex.clone(), node };
-            Ok(core.servers.owners().into_iter().map(server).collect())
+            Ok(client.servers.owners().into_iter().map(server).collect())
         })
     }
 
@@ -79,11 +79,11 @@ fn in_time<T>(
     mutex: &RedisMutex,
     asked: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Error> {
-    let core = &mutex.0.core;
-    let until = core.env().now() + REPLY_TIMEOUT;
+    let client = &mutex.0.client;
+    let until = client.env().now() + REPLY_TIMEOUT;
     mutex.wait(async {
-        let silent = || Err(Fault::unknown(format!("no answer from {} in time", core.address())));
-        let answer = within(core.env(), until, asked).await.unwrap_or_else(silent);
+        let silent = || Err(Fault::unknown(format!("no answer from {} in time", client.address())));
+        let answer = within(client.env(), until, asked).await.unwrap_or_else(silent);
         answer.map_err(|fault| Error::of_fault(None, fault))
     })
 }

@@ -2,7 +2,7 @@
 
 use super::RedisMutex;
 use crate::Error;
-use crate::face::MutexInner;
+use crate::inner::MutexInner;
 use crate::net::config::pem::Pem;
 use crate::net::config::{ClientCertificate, Credentials, Topology};
 use crate::runtime::client::Client;
@@ -87,9 +87,9 @@ impl BuilderConfig {
             );
             return Err(Error::config(why));
         }
-        let core = Client::new(voters, reader)
+        let client = Client::new(voters, reader)
             .map_err(|error| Error::of_fault(None, Fault::not_sent(error.to_string())))?;
-        Ok(MutexInner::new(Arc::new(core), settings, default_expiry))
+        Ok(MutexInner::new(Arc::new(client), settings, default_expiry))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Connections to servers. `redismutex-core` decides what to send and what a reply means.
+//! Connections to servers. `redismutex-client` decides what to send and what a reply means.
 //!
 //! The connection is hand-written so that a waiting thread reads the socket itself
 //! (`docs/decisions/0001-own-connection.md`), and the RESP parser because every hand-off passes

@@ -51,11 +51,11 @@ fn is_interrupted() -> bool {
 }
 
 /// Runs the future to completion. `None` if the wait was interrupted.
-pub(crate) fn block_on<T>(core: &Client, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) fn block_on<T>(client: &Client, future: impl Future<Output = T>) -> Option<T> {
     let can_end = INTERRUPT.with_borrow(Option::is_some);
     let sleep = |me: &Arc<ThreadWaker>, until: Instant| {
         let until = if can_end { until.min(clock::now() + INTERRUPT_INTERVAL) } else { until };
-        match read_by_waiters(core) {
+        match read_by_waiters(client) {
             Some(connection) => connection.wait(me, until),
             None => park(me, until),
         }

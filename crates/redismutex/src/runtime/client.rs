@@ -191,12 +191,12 @@ impl Future for RestartAfterPanic {
 
 /// The connection that a blocked caller must read. In a cluster, the connection that the caller's
 /// future awaits.
-pub(crate) fn read_by_waiters(core: &Client) -> Option<Arc<Connection>> {
-    if !matches!(core.env().reader(), Reader::Waiters) {
+pub(crate) fn read_by_waiters(client: &Client) -> Option<Arc<Connection>> {
+    if !matches!(client.env().reader(), Reader::Waiters) {
         return None;
     }
-    if let Some(node) = core.servers.only_node() {
+    if let Some(node) = client.servers.only_node() {
         return node.current(Lane::Callers);
     }
-    core.servers.connection(waited_for()?)
+    client.servers.connection(waited_for()?)
 }

@@ -12,17 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A held lock, which is released on drop.
-pub(crate) struct Hold {
+pub(crate) struct GuardInner {
     /// `None` only during a drop or release. The metrics are dropped after the lock, so that a slow
     /// recorder cannot delay the release. Boxed because guards are moved often.
     held: Option<Box<(HeldLock<OsEnv>, HoldMetrics)>>,
-    pub(crate) core: Arc<Client>,
+    pub(crate) client: Arc<Client>,
 }
 
-impl Hold {
-    pub(crate) fn new(held: HeldLock<OsEnv>, core: Arc<Client>) -> Self {
+impl GuardInner {
+    pub(crate) fn new(held: HeldLock<OsEnv>, client: Arc<Client>) -> Self {
         let holding = HoldMetrics::new(&held.lease().label);
-        Self { held: Some(Box::new((held, holding))), core }
+        Self { held: Some(Box::new((held, holding))), client }
     }
 
     fn shared(&self) -> &Arc<Shared> {
@@ -30,7 +30,7 @@ impl Hold {
     }
 
     pub(crate) fn lease(&self) -> Lease {
-        Lease::new(self.shared().clone(), self.core.env().origin())
+        Lease::new(self.shared().clone(), self.client.env().origin())
     }
 
     pub(crate) fn keys(&self) -> &Arc<redismutex_core::protocol::LockKeys> {
@@ -60,7 +60,7 @@ impl Hold {
     /// Extracts the lock. `None` in a forked child, because the parent holds the lock.
     fn consume(mut self) -> Option<(HeldLock<OsEnv>, HoldMetrics)> {
         let held = self.held.take();
-        if self.core.env().is_of_this_process() {
+        if self.client.env().is_of_this_process() {
             return held.map(|held| *held);
         }
         std::mem::forget(held);
@@ -70,7 +70,7 @@ impl Hold {
     /// Releases the lock. `None` in a forked child.
     async fn release_raw(self) -> Option<ReleaseOutcome> {
         // This may be the last handle, and the watchdog has to retry a release that fails.
-        let _core = self.core.clone();
+        let _client = self.client.clone();
         let (held, _holding) = self.consume()?;
         Some(release(held).await)
     }
@@ -102,9 +102,9 @@ impl Hold {
     pub(crate) async fn extend(&mut self, expiry: Duration) -> Result<(), Error> {
         let settings = Settings { expiry, ..Settings::default() };
         settings.check_values().map_err(Error::config)?;
-        self.core.servers.check_expiry(expiry).map_err(Error::config)?;
+        self.client.servers.check_expiry(expiry).map_err(Error::config)?;
         let lease = self.lease();
-        let held = self.held.as_deref_mut().filter(|_| self.core.env().is_of_this_process());
+        let held = self.held.as_deref_mut().filter(|_| self.client.env().is_of_this_process());
         let Some((held, _)) = held else { return Err(Error::lost(self.key(), None)) };
         match extend(held, expiry).await {
             ExtendOutcome::Extended => Ok(()),
@@ -128,14 +128,14 @@ impl Hold {
     /// Leaves the release to the background, without any I/O here.
     pub(crate) fn release_later(self) {
         // This may be the last handle, and the watchdog must not end before it has the release.
-        let _core = self.core.clone();
+        let _client = self.client.clone();
         self.consume().into_iter().for_each(|(held, _holding)| held.release_later());
     }
 }
 
-impl Drop for Hold {
+impl Drop for GuardInner {
     fn drop(&mut self) {
-        if self.held.is_some() && !self.core.env().is_of_this_process() {
+        if self.held.is_some() && !self.client.env().is_of_this_process() {
             std::mem::forget(self.held.take());
         }
     }

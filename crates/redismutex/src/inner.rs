@@ -1,7 +1,7 @@
 //! The implementation that the async and the blocking `RedisMutex` share.
 
 use crate::error::Cause;
-use crate::hold::Hold;
+use crate::guard_inner::GuardInner;
 use crate::runtime::client::Client;
 use crate::runtime::telemetry::WaitMetrics;
 use crate::{Error, Inspection};
@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The state of a `RedisMutex`: servers and settings.
 #[derive(Clone)]
 pub(crate) struct MutexInner {
-    pub(crate) core: Arc<Client>,
+    pub(crate) client: Arc<Client>,
     pub(crate) settings: Arc<Settings>,
     /// The `expiry` of a mutex for which none is set.
     default_expiry: Duration,
@@ -31,8 +31,8 @@ pub(crate) struct MutexInner {
 const LISTED_WAITERS: usize = 100;
 
 impl MutexInner {
-    pub(crate) fn new(core: Arc<Client>, settings: Settings, default_expiry: Duration) -> Self {
-        Self { core, settings: Arc::new(settings), default_expiry, value: None }
+    pub(crate) fn new(client: Arc<Client>, settings: Settings, default_expiry: Duration) -> Self {
+        Self { client, settings: Arc::new(settings), default_expiry, value: None }
     }
 
     pub(crate) fn changed(mut self, change: impl FnOnce(&mut Settings)) -> Self {
@@ -51,33 +51,33 @@ impl MutexInner {
 
     /// Connects now, so that errors are reported now.
     pub(crate) async fn connected(self) -> Result<Self, Error> {
-        self.core.ready().map_err(Error::of_start_error)?;
-        self.core.servers.connect().await.map_err(|fault| Error::of_fault(None, fault))?;
+        self.client.ready().map_err(Error::of_start_error)?;
+        self.client.servers.connect().await.map_err(|fault| Error::of_fault(None, fault))?;
         Ok(self)
     }
 
-    pub(crate) async fn acquire(&self, key: &[u8]) -> Result<Hold, Error> {
+    pub(crate) async fn acquire(&self, key: &[u8]) -> Result<GuardInner, Error> {
         let (keys, token) = self.begin(key)?;
-        let servers = self.core.servers.clone();
+        let servers = self.client.servers.clone();
         let waiting = WaitMetrics::new(&keys.lock, &self.settings.label);
         // Pinned here: the future is large, and would be stored again wherever it is passed on.
         let acquired = pin!(acquire(servers, &self.settings, keys.clone(), token));
-        let acquired = waiting.until(self.core.env(), acquired, || self.last_grant(&keys)).await;
+        let acquired = waiting.until(self.client.env(), acquired, || self.last_grant(&keys)).await;
         let held = acquired.map_err(|failure| Error::of_acquire(&keys.lock, failure))?;
-        Ok(Hold::new(held, self.core.clone()))
+        Ok(GuardInner::new(held, self.client.clone()))
     }
 
     /// Validates an acquisition. Returns its keys and its owner token.
     fn begin(&self, key: &[u8]) -> Result<(Arc<LockKeys>, Arc<str>), Error> {
         self.settings.check_values().map_err(Error::config)?;
-        self.core.servers.check_expiry(self.settings.expiry).map_err(Error::config)?;
+        self.client.servers.check_expiry(self.settings.expiry).map_err(Error::config)?;
         let keys = keys_of(key)?;
         // The fork check must precede the use of the token buffer.
-        self.core.ready().map_err(Error::of_start_error)?;
+        self.client.ready().map_err(Error::of_start_error)?;
         Ok((keys, self.token()?))
     }
 
-    pub(crate) async fn try_acquire(&self, key: &[u8]) -> Result<Option<Hold>, Error> {
+    pub(crate) async fn try_acquire(&self, key: &[u8]) -> Result<Option<GuardInner>, Error> {
         let once = self.clone().changed(|settings| settings.block_time = Duration::ZERO);
         match once.acquire(key).await {
             Ok(hold) => Ok(Some(hold)),
@@ -92,7 +92,7 @@ impl MutexInner {
         match chosen {
             Some(value) if value.is_empty() => Err(Error::config("the owner token is empty")),
             Some(value) => Ok(value),
-            None => self.core.tokens.token().map_err(|error| {
+            None => self.client.tokens.token().map_err(|error| {
                 let why = format!("cannot get random bytes: {error}");
                 Error::of_fault(None, Fault::not_sent(why))
             }),
@@ -100,14 +100,14 @@ impl MutexInner {
     }
 
     /// Takes over the lock that is held under the owner token `value`, and replaces that token.
-    pub(crate) async fn adopt(&self, key: &[u8], value: &str) -> Result<Hold, Error> {
+    pub(crate) async fn adopt(&self, key: &[u8], value: &str) -> Result<GuardInner, Error> {
         if value.is_empty() {
             return Err(Error::config("the owner token is empty"));
         }
         let (keys, token) = self.begin(key)?;
-        let (lock, servers) = (keys.lock.clone(), self.core.servers.clone());
+        let (lock, servers) = (keys.lock.clone(), self.client.servers.clone());
         match adopt(servers, &self.settings, keys, value.into(), token).await {
-            Ok(held) => Ok(Hold::new(held, self.core.clone())),
+            Ok(held) => Ok(GuardInner::new(held, self.client.clone())),
             Err(AcquireError::Busy { .. }) => Err(Error::lost(&lock, None)),
             Err(failure) => Err(Error::of_acquire(&lock, failure)),
         }
@@ -115,8 +115,8 @@ impl MutexInner {
 
     pub(crate) fn wait_trouble(&self, key: &[u8]) -> Option<Cause> {
         // A forked child must not take a mutex that another thread held during the fork.
-        let is_ours = self.core.env().is_of_this_process();
-        let fault = is_ours.then(|| self.core.servers.wait_faults().of(&Key::new(key)));
+        let is_ours = self.client.env().is_of_this_process();
+        let fault = is_ours.then(|| self.client.servers.wait_faults().of(&Key::new(key)));
         fault.flatten().map(Cause)
     }
 
@@ -140,7 +140,7 @@ impl MutexInner {
             match release.step()? {
                 Step::Ask(request) => release.answered(self.reply(request).await?),
                 Step::Wait(pause) => {
-                    self.core.env().sleep_until(self.core.env().now() + pause).await;
+                    self.client.env().sleep_until(self.client.env().now() + pause).await;
                 }
                 Step::Done(was_held) => return Ok(was_held),
             }
@@ -154,8 +154,8 @@ impl MutexInner {
 
     /// Sends the request, and retries once in case the idle connection had died.
     async fn reply(&self, request: Request) -> Result<Result<Value, Fault>, Error> {
-        self.core.ready().map_err(Error::of_start_error)?;
-        let servers = &self.core.servers;
+        self.client.ready().map_err(Error::of_start_error)?;
+        let servers = &self.client.servers;
         let until = || servers.env().now() + REPLY_TIMEOUT;
         let first = servers.ask(Lane::Callers, request.clone(), until()).await.reply;
         match first {
