@@ -187,7 +187,7 @@ async fn acquire_in_one_round<E: Env>(
     let label = settings.label.clone();
     let requester =
         Requester { keys: keys.clone(), token: token.clone(), label, id, previous_token };
-    let channel = servers.standing_channel(keys);
+    let channel = servers.subscribed_channel(keys);
     let mut acquisition = Acquisition::new(requester, settings, started, channel);
     if servers.needs_acknowledgement() {
         acquisition.distrust_pushed_grants();

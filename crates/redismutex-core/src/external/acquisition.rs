@@ -181,7 +181,7 @@ impl Acquisition {
         let Some(sent_at) = self.sent_at.take() else { return };
         let parsed = reply.clone().and_then(|value| AcquireReply::parse(&value));
         self.is_in_doubt |= parsed.as_ref().is_err_and(Fault::may_have_run);
-        if parsed.as_ref().is_err_and(Fault::is_of_the_login) {
+        if parsed.as_ref().is_err_and(Fault::is_auth_failure) {
             // The login failed, so the request was not executed.
             self.expires_at = self.previous_expires_at;
         }

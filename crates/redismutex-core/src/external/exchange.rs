@@ -145,7 +145,7 @@ impl Exchange {
             self.digest_refused = Some(fault).filter(Fault::refuses_digests);
             return;
         }
-        if !fault.is_about_the_way() || self.request.needs_its_script() {
+        if !fault.is_command_refusal() || self.request.needs_its_script() {
             self.reply = Some(Err(fault));
             return;
         }

@@ -124,7 +124,7 @@ impl Fault {
     }
 
     /// Whether the server is a replica.
-    pub fn is_of_a_replica(&self) -> bool {
+    pub fn is_from_replica(&self) -> bool {
         matches!(&*self.code, "READONLY" | "MASTERDOWN")
     }
 
@@ -139,15 +139,15 @@ impl Fault {
     }
 
     /// Whether authentication failed, so that the server refuses every command.
-    pub fn is_of_the_login(&self) -> bool {
+    pub fn is_auth_failure(&self) -> bool {
         matches!(&*self.code, "NOAUTH" | "WRONGPASS" | "DENIED")
     }
 
     /// Whether the server refuses this command or script permanently, so that a fallback may
     /// succeed. An unfamiliar error does not count: fallbacks have weaker guarantees.
-    pub fn is_about_the_way(&self) -> bool {
+    pub fn is_command_refusal(&self) -> bool {
         let is_refusal = match self.kind {
-            FaultKind::Denied => !self.is_of_the_login(),
+            FaultKind::Denied => !self.is_auth_failure(),
             FaultKind::Nonsense => self.mentions(&REFUSALS) && !self.mentions(&PASSING),
             _ => false,
         };
@@ -156,7 +156,7 @@ impl Fault {
 
     /// Whether the server refuses EVALSHA. It may still accept EVAL.
     pub(crate) fn refuses_digests(&self) -> bool {
-        self.is_about_the_way() && self.mentions(&["evalsha"])
+        self.is_command_refusal() && self.mentions(&["evalsha"])
     }
 
     /// Whether an attempt to connect may have failed because no server was running.
@@ -280,9 +280,11 @@ mod tests {
 
     #[test]
     fn refused_login_is_not_about_the_way() {
-        let is_about_the_way = |error| Fault::of_server(error).is_about_the_way();
-        assert!(is_about_the_way("NOPERM no permissions to run the 'evalsha' command"));
-        assert!(!is_about_the_way("WRONGPASS invalid username-password pair or user is disabled."));
+        let is_command_refusal = |error| Fault::of_server(error).is_command_refusal();
+        assert!(is_command_refusal("NOPERM no permissions to run the 'evalsha' command"));
+        assert!(!is_command_refusal(
+            "WRONGPASS invalid username-password pair or user is disabled."
+        ));
     }
 
     #[test]
@@ -299,13 +301,13 @@ mod tests {
             ("ERR command timed out", false),
             ("no upstream host", false),
         ] {
-            assert_eq!(Fault::of_server(error).is_about_the_way(), is_permanent, "{error}");
+            assert_eq!(Fault::of_server(error).is_command_refusal(), is_permanent, "{error}");
         }
     }
 
     #[test]
     fn words_in_front_leave_the_code_alone() {
         let fault = Fault::of_server("READONLY You can't write").at("redis://a:1/0");
-        assert!(fault.is_of_a_replica() && fault.message.starts_with("redis://a:1/0: READONLY"));
+        assert!(fault.is_from_replica() && fault.message.starts_with("redis://a:1/0: READONLY"));
     }
 }

@@ -78,8 +78,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "server that is not ready counts as refusing for good",
         Slots,
         "engine/failover/history.rs",
-        "!fault.is_about_the_way()",
-        "!fault.is_about_the_way() && (is_own || fault.code.is_empty())",
+        "!fault.is_command_refusal()",
+        "!fault.is_command_refusal() && (is_own || fault.code.is_empty())",
     ),
     source(
         "acknowledgement is asked for and not read",
@@ -176,7 +176,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "node stays with a server that was demoted (L3)",
         Rough,
         "engine/failover/attempt.rs",
-        "fault.is_of_a_replica()",
+        "fault.is_from_replica()",
         "false",
     ),
     source(

@@ -40,7 +40,7 @@ pub(crate) trait Attempt {
 
     /// Closes the server's connections if `fault` shows a demotion. Returns `fault`.
     fn leave_if_replica(&self, fault: Fault) -> Fault {
-        if fault.is_of_a_replica() {
+        if fault.is_from_replica() {
             self.leave_replica();
         }
         fault

@@ -175,7 +175,7 @@ impl FailoverChecks {
     ) -> bool {
         let may_concern_era = || {
             let is_unknown = history::era(attempt, connection).is_none();
-            suspect_eras(attempt).is_some() && is_unknown && fault.is_about_the_way()
+            suspect_eras(attempt).is_some() && is_unknown && fault.is_command_refusal()
         };
         let retries = self.history_requests < MAX_HISTORY_REQUESTS
             && (&*fault.code == "SETTLING" || may_concern_era());

@@ -110,7 +110,7 @@ pub(super) fn learn(
             eras.home_moved(lane, id, slot, attempt.now());
             return Ok(());
         }
-        Err(fault) if !fault.is_about_the_way() => return Err(fault),
+        Err(fault) if !fault.is_command_refusal() => return Err(fault),
         Err(fault) => {
             warn_unknown(attempt, fault.at("the script that reads redismutex:{0}:era"));
             None

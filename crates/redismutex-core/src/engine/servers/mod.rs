@@ -99,9 +99,9 @@ impl<E: Env> Servers<E> {
     }
 
     /// This process's channel for a lock, if the subscription is active.
-    pub(crate) fn standing_channel(&self, keys: &LockKeys) -> Option<Arc<str>> {
+    pub(crate) fn subscribed_channel(&self, keys: &LockKeys) -> Option<Arc<str>> {
         let [route] = &*self.voters else { return None };
-        route.node(keys).standing_channel(|| route.channel(keys, &self.process))
+        route.node(keys).subscribed_channel(|| route.channel(keys, &self.process))
     }
 
     /// Checks that the failover pause of every server covers a lease of `expiry`.
@@ -144,7 +144,7 @@ impl<E: Env> Servers<E> {
     pub(crate) fn reaches(&self, keys: &LockKeys, connection: ConnectionId, listens: bool) -> bool {
         let [route] = &*self.voters else { return true };
         match listens && route.node(keys).open_connection(connection).is_some() {
-            true => self.standing_channel(keys).is_some(),
+            true => self.subscribed_channel(keys).is_some(),
             // A server that is importing the slot has answered, and publishes no messages yet.
             false => route.connection(connection).is_some(),
         }

@@ -312,7 +312,10 @@ impl<E: Env> Node<E> {
 
     /// This process's channel for a lock, if it is subscribed. Skips building the name if the
     /// process has never waited.
-    pub(crate) fn standing_channel(&self, channel: impl FnOnce() -> Arc<str>) -> Option<Arc<str>> {
+    pub(crate) fn subscribed_channel(
+        &self,
+        channel: impl FnOnce() -> Arc<str>,
+    ) -> Option<Arc<str>> {
         if lock(&self.state).channels.is_empty() {
             return None;
         }

@@ -85,5 +85,5 @@ fn waiter_is_reached_after_one_that_was_cancelled_while_it_subscribed() {
     let keys = LockKeys::of(b"key").unwrap();
     let next = pin!(node.subscribe(&keys.lock, channel.clone())).poll(&mut cx);
     assert!(matches!(next, Poll::Ready(Ok(Subscription::Stands(_)))));
-    assert!(node.standing_channel(|| channel).is_some());
+    assert!(node.subscribed_channel(|| channel).is_some());
 }

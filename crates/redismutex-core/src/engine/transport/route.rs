@@ -276,7 +276,7 @@ impl<E: Env> Route<E> {
         let Self::Cluster(cluster) = self else { return };
         match reply {
             Ok(reply) => cluster.learn(origin, reply),
-            Err(fault) if fault.is_about_the_way() => lock(&cluster.state).is_partial = false,
+            Err(fault) if fault.is_command_refusal() => lock(&cluster.state).is_partial = false,
             Err(_) => {}
         }
     }

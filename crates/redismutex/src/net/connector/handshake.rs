@@ -167,7 +167,7 @@ pub(crate) async fn authenticate(
         // Matches a prefix, because long tokens are quoted in part. Very short passwords would
         // match unrelated text.
         let password =
-            login.password.as_deref().filter(|it| it.len() > 3 && !fault.is_of_the_login());
+            login.password.as_deref().filter(|it| it.len() > 3 && !fault.is_auth_failure());
         let quoted = password.and_then(|it| fault.message.find(it.get(..8).unwrap_or(it)));
         if let Some(start) = quoted {
             fault.message.replace_range(start.., "***");
@@ -270,7 +270,7 @@ fn unless_refused(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
     let Err(fault) = reply else { return Ok(reply.ok()) };
     let is_about_the_key = matches!(&*fault.code, "WRONGTYPE" | "MOVED" | "ASK" | "CLUSTERDOWN");
     match fault.kind {
-        _ if is_about_the_key || fault.is_about_the_way() => Ok(None),
+        _ if is_about_the_key || fault.is_command_refusal() => Ok(None),
         FaultKind::Nonsense => Err(Fault { kind: FaultKind::Refusing, ..fault }),
         _ => Err(fault),
     }

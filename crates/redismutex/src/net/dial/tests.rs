@@ -62,7 +62,7 @@ fn every_address_is_tried_until_one_is_a_primary() {
         park_until(clock::now() + Duration::from_secs(30), options).expect("it ends")
     };
     let refused = open(&socket_addrs[..3]).err().expect("none of them grants locks");
-    assert!(refused.is_of_a_replica(), "it says more than silence: {refused}");
+    assert!(refused.is_from_replica(), "it says more than silence: {refused}");
     let connection = open(&socket_addrs).unwrap_or_else(|fault| panic!("{fault}"));
     connection.close("the test is over");
 }

@@ -126,7 +126,7 @@ impl<E: Env> Exchange<E> {
             _ => {}
         }
         let fault = self.target.leave_if_replica(fault);
-        if fault.is_about_the_way() && has_fallback {
+        if fault.is_command_refusal() && has_fallback {
             return self.try_next_dialect(connection, fault);
         }
         Some(self.fail(fault))
