@@ -8,6 +8,7 @@
 //! `cargo xtask simulate` runs many seeds, and `--seed N` prints the events of one seed.
 //! `docs/reliability.md` describes what the simulation covers.
 
+#![allow(missing_docs, reason = "not published: an item has a comment only if its name needs one")]
 #![allow(
     clippy::arc_with_non_send_sync,
     reason = "the engine shares by `Arc`, and a simulated world stays in one thread"

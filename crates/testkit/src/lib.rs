@@ -14,6 +14,7 @@
 //! - [`child`] runs parts of a test in child processes.
 //! - [`is_installed`] lets a test skip itself if a tool is missing.
 
+#![allow(missing_docs, reason = "not published: an item has a comment only if its name needs one")]
 #![allow(clippy::missing_panics_doc, reason = "helpers panic in order to fail the test")]
 
 mod admin;
