@@ -65,20 +65,6 @@ jobs:
       - uses: actions/checkout@v4
       - uses: EmbarkStudios/cargo-deny-action@v2
 
-  # Checks that the lists of the public API are up to date.
-  api-lists:
-    runs-on: ubuntu-24.04
-    env:
-      # The tool reads the rustdoc JSON of one Rust version.
-      RUSTUP_TOOLCHAIN: "1.95"
-    steps:
-      - uses: actions/checkout@v4
-      - uses: Swatinem/rust-cache@v2
-      - uses: taiki-e/install-action@v2
-        with:
-          tool: cargo-public-api@0.52
-      - run: cargo xtask api --check
-
   # Checks the API against the last release.
   api:
     runs-on: ubuntu-24.04

@@ -3,7 +3,6 @@
 //! This binary does not depend on the library, so it builds in seconds and runs even when the
 //! library does not compile.
 
-mod api;
 mod bench;
 mod check;
 mod demo;
@@ -71,8 +70,6 @@ cargo xtask <command>
 
   package                 the static program, its Debian package and its image: target/package/
     --target TRIPLE         for another architecture
-  api                     list the public API in crates/*/public-api.txt
-    --check                 only check whether the lists are up to date
   release                 build and verify all release artifacts
   site                    the documents as a searchable site in target/site/
 
@@ -126,10 +123,6 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
         "package" => {
             let target = option(args, "--target")?;
             Box::new(|| package::command(target))
-        }
-        "api" => {
-            let check = args.contains("--check");
-            Box::new(move || api::command(check))
         }
         "release" => Box::new(release::command),
         "site" => Box::new(site::command),
