@@ -109,8 +109,8 @@ async fn acquire_from<E: Env>(
     })
 }
 
-/// Acquires on a quorum, in rounds. Each round has a new owner token, so that the release of a
-/// minority's votes cannot affect the next round.
+/// Acquires on a quorum, in rounds. Each round has a new owner token, so that a late release of a
+/// failed round's votes cannot undo the votes of the next round.
 async fn acquire_on_quorum<E: Env>(
     previous_token: Option<Arc<str>>,
     servers: &Arc<Servers<E>>,
@@ -220,8 +220,8 @@ async fn acquire_in_one_round<E: Env>(
                 }
                 if let Some(mailbox) = &mailbox {
                     mailbox.relies_on(connection);
-                    // The connection may have closed before the mailbox was bound to it, or may not
-                    // be the subscribed one.
+                    // The mailbox misses a disconnect that came before `relies_on`, and the
+                    // connection may lack our subscription. Both cases count as a disconnect.
                     if let Some(connection) = connection
                         && !servers.reaches(keys, connection, acquisition.listens())
                     {
@@ -231,8 +231,8 @@ async fn acquire_in_one_round<E: Env>(
             }
             Step::Subscribe(until) => {
                 if let Some(mailbox) = &mailbox {
-                    // The connection may have closed. A mailbox without a connection is woken when
-                    // the primary changes.
+                    // The old connection may have closed, so unbind the mailbox. An unbound mailbox
+                    // is woken when the primary changes.
                     mailbox.relies_on(None);
                 }
                 let outcome = within(env, until, Box::pin(servers.subscribe(keys))).await;
@@ -266,7 +266,6 @@ async fn acquire_in_one_round<E: Env>(
     }
 }
 
-/// The next mail, or `None` at `until`.
 async fn mail<E: Env>(env: &E, mailbox: Option<&MailboxGuard>, until: Instant) -> Option<Mail> {
     match mailbox {
         Some(mailbox) => {

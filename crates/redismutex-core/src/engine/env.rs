@@ -28,10 +28,10 @@ pub struct ConnectOptions {
     pub channels: Vec<Arc<str>>,
     /// Receives pushed messages, and the notice that the connection has closed.
     pub inbox: Arc<Inbox>,
-    /// The previous connection supported push messages, so the handshake must not fall back to a
-    /// simpler one.
+    /// Whether the previous connection supported push messages. If so, the handshake must not fall
+    /// back to a connection without them.
     pub takes_messages: bool,
-    /// The previous attempt failed, or its connection closed soon.
+    /// Whether the previous attempt failed, or its connection closed soon after it opened.
     pub is_repeated: bool,
 }
 
@@ -78,9 +78,9 @@ pub trait Env: Clone + 'static {
 pub struct ServerFacts {
     /// `uptime_in_seconds`, which may be up to a second too long or too short.
     pub uptime: Option<Duration>,
-    /// The server answered LOADING.
+    /// Whether the server answered LOADING.
     pub is_loading: bool,
-    /// The server has `replica-read-only no`, so it would accept writes after a demotion.
+    /// Whether the server has `replica-read-only no`, and so accepts writes after a demotion.
     pub writes_as_replica: bool,
 }
 
@@ -131,8 +131,8 @@ pub trait Connection: 'static {
     /// When a reply was last read. Push messages do not count: they do not prove that requests
     /// arrive.
     fn last_reply(&self) -> Instant;
-    /// Reads without blocking, for a connection that is read only while a thread waits, or whose
-    /// runtime may be busy.
+    /// Reads the replies that have arrived, without blocking. Needed if the connection is read only
+    /// while a thread waits on it, or if its runtime may be busy.
     fn read_if_idle(&self);
     /// Flushes buffered requests.
     fn write_now(&self) {}

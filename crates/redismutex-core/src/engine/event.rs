@@ -35,9 +35,9 @@ pub enum EventKind {
         /// How long the acquisition waited.
         waited: Duration,
     },
-    /// The lock appears free, but the server may have lost grants and is still settling.
+    /// The lock appears free, but the server may have lost grants and is in its failover pause.
     Settling {
-        /// The rest of the settling period.
+        /// How long the pause still lasts.
         left: Duration,
     },
     /// An acquisition got a fault and keeps retrying. Reported once for each kind of fault.

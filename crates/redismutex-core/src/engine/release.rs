@@ -106,7 +106,7 @@ pub async fn extend<E: Env>(held: &mut HeldLock<E>, expiry: Duration) -> ExtendO
             held.renewal.reschedule();
         }
         let request = lease.request(&extension);
-        // Half of the remaining lease, which leaves time to reconnect.
+        // Wait for half of the remaining lease, which leaves time to reconnect.
         let timeout = lease.remaining(now) / 2;
         let timeout = timeout.clamp(SHORTEST_EXTENSION_TIMEOUT, REPLY_TIMEOUT);
         let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + timeout));

@@ -19,7 +19,6 @@ enum State {
 }
 
 pub(crate) struct SharedReply {
-    /// When the command was written.
     pub(crate) sent: Instant,
     state: Mutex<State>,
     wakers: Arc<Wakers>,
@@ -32,7 +31,7 @@ impl SharedReply {
         Arc::new(Self { sent, state, wakers, was_used: AtomicBool::new(false) })
     }
 
-    /// Whether the reply has arrived. Such a reply may be stale for a new caller.
+    /// Whether the reply has arrived. If so, it may be too old to share with a new caller.
     pub(crate) fn is_there(&self) -> bool {
         match &*lock(&self.state) {
             State::Missing(reply) => reply.is_there(),

@@ -13,7 +13,6 @@ pub(super) struct FaultReporter<'a, E: Env> {
     label: Arc<str>,
     id: WaiterId,
     is_clear: bool,
-    /// Suppresses repeated events.
     last_reported: Option<Fault>,
 }
 

@@ -15,7 +15,6 @@ use std::time::Duration;
 #[derive(Default)]
 pub(crate) struct Acknowledgements {
     asked: AtomicU64,
-    /// The last check of each lane.
     last: Mutex<[Option<Arc<ReplicaCheck>>; 2]>,
 }
 
@@ -27,13 +26,13 @@ pub(crate) struct ReplicaCheck {
 }
 
 impl Acknowledgements {
-    /// Call this when a request has been written: every WAIT from this number on covers it.
+    /// The number of the next WAIT. That WAIT and all later ones cover a request already written.
     pub(crate) fn next(&self) -> u64 {
         self.asked.load(Ordering::SeqCst)
     }
 
-    /// Returns a check on `connection` with a number of at least `next`, and sends one if
-    /// necessary.
+    /// Returns the lane's last check if it is on `connection` and its number is at least `next`.
+    /// Otherwise sends a new one.
     pub(crate) fn ask(
         &self,
         lane: Lane,
@@ -49,7 +48,7 @@ impl Acknowledgements {
         if let Some(check) = last.as_ref().filter(covers) {
             return check.clone();
         }
-        // Count first: a request that is written from now on may follow this WAIT.
+        // Increment before sending, so that a request written after this WAIT gets a higher number.
         let number = self.asked.fetch_add(1, Ordering::SeqCst);
         let replies = connection.send(&Acknowledged::ask(replicas, timeout)).into_iter();
         let replies = replies.map(|reply| SharedReply::new(reply, now)).collect();

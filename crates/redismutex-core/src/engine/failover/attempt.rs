@@ -23,7 +23,7 @@ pub(crate) trait Attempt {
     fn can_read_era(&self) -> bool;
     /// Whether the request takes a lock in a cluster slot that is being migrated.
     fn takes_in_moving_slot(&self) -> bool;
-    /// The server's cluster slots, in the order in which clients choose the home slot.
+    /// The server's cluster slots. The first is its home slot, whose era record covers the server.
     fn ranked_slots(&self) -> impl Iterator<Item = u16>;
     /// Sends CLUSTER SLOTS if the slot map is incomplete: the home slot depends on all slots.
     fn complete_slot_map(&mut self, connection: &Self::Connection) -> Option<Arc<SharedReply>>;
@@ -31,7 +31,7 @@ pub(crate) trait Attempt {
     fn refresh_slot_map(&mut self, connection: &Self::Connection) -> Option<Arc<SharedReply>>;
     /// Closes the connections to a server that has become a replica.
     fn leave_replica(&self);
-    /// Warns of the `cost` of a refused command.
+    /// Warns that a command was `refused`. `cost` says what does not work without it.
     fn degraded(&self, cost: &str, refused: Fault);
 
     fn home_slot(&self) -> Option<u16> {

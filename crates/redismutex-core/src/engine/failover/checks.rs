@@ -16,26 +16,23 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// A request asks a server for its history at most this many times.
+/// How often one request may ask a server for its replication id.
 const MAX_HISTORY_REQUESTS: u32 = 5;
 
-/// The failover state of one request to one server.
 #[derive(Default)]
 pub(crate) struct FailoverChecks {
-    /// The holder whose lock may be restored.
     pub(crate) holder: Option<RestoreClaim>,
-    /// The server's index in a quorum.
     pub(crate) voter: Option<usize>,
     history_requests: u32,
-    /// The next preflight has to ask for the history.
+    /// Whether the next preflight has to ask for the replication id.
     needs_history: bool,
-    /// The server seems to have forgotten the lock. A request restores the lock only once.
+    /// Whether the server seems to have forgotten the lock. Limits a request to one restore.
     is_missing: bool,
     /// `None` unless replicas have to acknowledge writes.
     write_point: Option<WritePoint>,
 }
 
-/// The state at the moment when the request was written.
+/// What was known when the request was written.
 struct WritePoint {
     /// The sequence number of the first WAIT that covers the write.
     first_wait: u64,
@@ -61,7 +58,7 @@ impl FailoverChecks {
             }
         }
         if attempt.takes_in_moving_slot() {
-            // Slots move in series, so both servers may have new home slots by now.
+            // Slots move one after another, so the home slots of both servers may have changed.
             return attempt.refresh_slot_map(connection).map(Preflight::SlotMap);
         }
         let (eras, now) = (suspect_eras(attempt)?, attempt.sent());
@@ -76,7 +73,7 @@ impl FailoverChecks {
         self.restore(attempt, connection, &era.report?.history, in_full)
     }
 
-    /// Asks for the history of the server and, in a cluster, then for that of the lock's slot.
+    /// Asks for the replication id. A cluster node is asked at its home slot, then at the lock's.
     fn ask_for_history<A: Attempt>(
         &mut self,
         attempt: &mut A,
@@ -113,7 +110,7 @@ impl FailoverChecks {
         let (keys, token, label) = (&lease.keys, &lease.token, &lease.label);
         let grant = Grant { keys, token, label, fence: lease.fence? };
         let record = era_of(attempt.eras()?.slot(keys));
-        // The holder relies on this much time: an earlier renewal may have been longer.
+        // Never restore less than `left`: the holder relies on it, even if this request is shorter.
         let left = length_for(now.until(lease.deadline()));
         let vote = self.voter.map_or(Vote::Sole, |it| lease.missing_votes.of(it, lease.deadline()));
         let restore = |expiry| {
@@ -124,7 +121,7 @@ impl FailoverChecks {
         match request.effect() {
             Effect::Lengthens => restore(expiry?.max(left)).map(Preflight::RestoreInstead),
             Effect::Replaces if self.is_missing => restore(expiry?).map(Preflight::RestoreInstead),
-            // Without a restore, the release could not hand the lock on during the pause.
+            // Restore first, or the release could not hand the lock on during the failover pause.
             Effect::Releases if !self.is_missing && request.kind().restore_ends_pause => {
                 let reply = restore(left)?;
                 self.is_missing = true;
@@ -146,8 +143,8 @@ impl FailoverChecks {
         });
     }
 
-    /// Whether to ask for the history and retry after [`Verdict::NotOurs`], because the server may
-    /// have forgotten the lock.
+    /// Whether to ask for the replication id and retry after [`Verdict::NotOurs`], because the
+    /// server may have forgotten the lock.
     pub(crate) fn retries_not_ours(&mut self, attempt: &impl Attempt) -> bool {
         let is_valid = self.holder.as_ref().is_some_and(|holder| holder.is_valid(attempt.now()));
         if suspect_eras(attempt).is_none() || !is_valid || self.is_missing {
@@ -158,15 +155,15 @@ impl FailoverChecks {
                 self.is_missing = true;
                 self.history_requests < MAX_HISTORY_REQUESTS
             }
-            // No restore was sent. Ask for the history, unless this release has already asked.
+            // No restore was sent, so ask for the replication id, unless this release already has.
             Effect::Releases => self.history_requests == 0,
             Effect::Takes | Effect::Records | Effect::Reads => false,
         };
         self.needs_history
     }
 
-    /// Whether to ask for the history and retry after `fault`: the gate has demanded that, or the
-    /// refusal of a gated script may concern only the era record.
+    /// Whether to ask for the replication id and retry after `fault`: the script replied SETTLING,
+    /// or it was refused, perhaps only because the user may not access the era record.
     pub(crate) fn retries_fault(
         &mut self,
         attempt: &impl Attempt,
@@ -183,7 +180,6 @@ impl FailoverChecks {
         retries
     }
 
-    /// Records the final verdict of the server.
     pub(crate) fn on_verdict(
         &self,
         attempt: &impl Attempt,
@@ -193,7 +189,7 @@ impl FailoverChecks {
         if let (Some(voter), Some(RestoreClaim { lease, .. })) = (self.voter, &self.holder) {
             lease.missing_votes.answered(voter, verdict != Verdict::NotOurs, lease.deadline());
         }
-        // A grant has passed the gate, so the slot is not paused. A busy reply proves nothing.
+        // The script grants nothing during a pause, so a grant proves that the slot is not paused.
         if verdict == Verdict::Granted
             && let Some(eras) = suspect_eras(attempt).filter(|eras| eras.is_by_slot())
         {
@@ -220,7 +216,6 @@ impl FailoverChecks {
         Step::Finish(response)
     }
 
-    /// Waits for the end of `phase`.
     pub(crate) fn poll(
         &mut self,
         attempt: &impl Attempt,
@@ -266,7 +261,7 @@ impl FailoverChecks {
         let may_ask = self.history_requests <= MAX_HISTORY_REQUESTS;
         let fault = match outcome {
             Ok(it) if it.replicas >= needed.into() && may_ask => {
-                // The script compares the confirmed history with the server's current one.
+                // `settle.lua` checks that the confirmed replication id is still the current one.
                 let settling = history::settle(attempt, connection, slot, Some(&it.history));
                 return settling.map_or(Step::Write, Step::Wait);
             }
@@ -287,7 +282,7 @@ impl FailoverChecks {
     ) -> Step {
         let needed = attempt.eras().map_or(0, |eras| eras.replicas);
         let era = self.write_point.as_ref().and_then(|written| written.era.clone());
-        // If scripts cannot read the history, only the role and the replicas are checked.
+        // If scripts cannot read the replication id, only the role and the replicas are checked.
         let has_history =
             suspect_eras(attempt).is_some() && !era.as_ref().is_some_and(Era::lacks_history);
         let before = era.and_then(|era| era.report);
@@ -297,7 +292,7 @@ impl FailoverChecks {
                 Fault::unknown("the server became a replica before the lease was acknowledged")
             }
             Ok(it) if has_history && before.is_none_or(|before| before.history != it.history) => {
-                // The server was demoted and promoted again, and may have lost the write.
+                // The replication id has changed, so the server may have lost the write.
                 if self.history_requests < MAX_HISTORY_REQUESTS {
                     self.needs_history = true;
                     return Step::Write;
@@ -311,7 +306,6 @@ impl FailoverChecks {
         Step::Finish(Response { reply: Err(fault), ..response })
     }
 
-    /// Continues a release after the reply to its restore.
     fn on_restore_reply(
         &mut self,
         attempt: &impl Attempt,

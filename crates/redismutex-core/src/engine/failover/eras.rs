@@ -1,4 +1,4 @@
-//! The client's knowledge of a server's history and failover pause, for each connection.
+//! What the client knows of a server's replication id and failover pause, for each connection.
 
 use crate::deployment::{self, DEFAULT_LONGEST_LEASE};
 use crate::engine::failover::acknowledgements::Acknowledgements;
@@ -14,22 +14,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The era record is rewritten at this interval while the server is in use. It expires after 30
-/// days, that of a cluster's slot after an hour; the scripts then ask for a new one.
+/// How often the era record is rewritten while the server is in use. An unused record expires after
+/// 30 days (an hour for a cluster slot), and the scripts then ask for a new one.
 const HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// An answer about the server's history is used for its slots for this long after it was read: the
+/// How long the report of a server's home slot is reused for its other slots. Short, because the
 /// server may lose its data while its connections stay open.
 const HISTORY_FRESH_FOR: Duration = Duration::from_millis(100);
 
-/// Servers report their uptime as the difference of two whole seconds.
+/// Servers subtract two times in whole seconds, so their uptime may be wrong by this much.
 const UPTIME_ERROR: Duration = Duration::from_secs(1);
 
-/// The `run_id` assumed before a restart that the client saw only as an outage.
+/// Stands in for the previous `run_id` if the server restarted before the client first connected.
 const UNKNOWN_RUN: &str = "unknown";
 
-/// The last history seen on any connection, by the slot of the era record. Shared by the servers of
-/// a cluster.
+/// The last replication id seen on any connection, by the slot of the era record. Shared by the
+/// servers of a cluster.
 pub(crate) type Histories = Arc<Mutex<HashMap<u16, Arc<str>>>>;
 
 /// The era records of one server, as last read on each of its connections.
@@ -40,16 +40,15 @@ pub(crate) struct Eras {
     pub(crate) acknowledgements: Acknowledgements,
     kind: Kind,
     histories: Histories,
-    /// Set after a restart, until the server reports that its pause is over.
+    /// Whether the server may be in its pause: set after a restart, cleared when the pause is over.
     may_settle: AtomicBool,
-    /// A refused write would not reveal a demotion, so the scripts have to check the role.
+    /// Whether the server accepts writes as a replica. If so, the scripts have to check its role.
     writes_as_replica: AtomicBool,
-    /// The warning that the server's history is not known has been logged.
     has_warned: AtomicBool,
     known: Mutex<Known>,
 }
 
-/// How a server may come to have forgotten grants.
+/// How a server may lose grants. This decides when scripts need the gate (their failover check).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// A replica takes over, and connections may stay open: the gate checks every grant.
@@ -67,8 +66,8 @@ enum Kind {
 struct Known {
     /// The server's last `run_id`, if INFO reports one.
     run: Option<Arc<str>>,
-    /// The `run_id` before a restart, until the server has reported its history. It differs from
-    /// every current history, so it can serve as the previous one.
+    /// The `run_id` before a restart, kept until the server reports its replication id. It equals
+    /// no replication id, so passing it as the previous one makes `settle.lua` see a change.
     run_before: Option<Arc<str>>,
     callers: OnConnection,
     background: OnConnection,
@@ -105,14 +104,13 @@ impl Known {
     }
 }
 
-/// One era record, as read on one connection.
 #[derive(Clone)]
 pub(crate) struct Era {
     /// `None`: no report, as when only a grant was seen. The history is empty if INFO is denied.
     pub(crate) report: Option<Arc<Settling>>,
-    /// The user may not access the era record.
+    /// Whether the user is denied access to the era record.
     pub(crate) is_refused: bool,
-    /// The server was not in its pause when it replied.
+    /// Whether the server was granting locks (not in its pause) when it replied.
     was_open: bool,
     pub(crate) settles_until: Instant,
     asked: Instant,
@@ -120,7 +118,7 @@ pub(crate) struct Era {
 }
 
 impl Era {
-    /// An era without a report. The gate demands a report if it needs one.
+    /// An era without a report. If a script needs a report, it replies SETTLING.
     fn unknown(now: Instant) -> Self {
         let (asked, answered, settles_until) = (now, now, now);
         Self { report: None, is_refused: false, was_open: true, settles_until, asked, answered }
@@ -159,32 +157,27 @@ impl Eras {
         }
     }
 
-    /// For a primary that a replica may replace.
     pub(crate) fn of_primary(deployment: Deployment) -> Self {
         Self::new(deployment, Kind::Replaced, Histories::default())
     }
 
-    /// For a standalone server.
+    /// For a standalone server outside a quorum.
     pub(crate) fn of_one(deployment: Deployment) -> Self {
         Self::new(deployment, Kind::Restarted, Histories::default())
     }
 
-    /// For a standalone server in a quorum.
     pub(crate) fn of_voter(deployment: Deployment) -> Self {
         Self::new(deployment, Kind::Votes, Histories::default())
     }
 
-    /// For one node of a cluster.
     pub(crate) fn of_slots(deployment: Deployment, histories: Histories) -> Self {
         Self::new(deployment, Kind::Slots, histories)
     }
 
-    /// Whether each slot has an era record of its own.
     pub(crate) fn is_by_slot(&self) -> bool {
         self.kind == Kind::Slots
     }
 
-    /// The scope of the era record outside a cluster.
     pub(crate) fn scope(&self) -> EraScope<'static> {
         if self.kind == Kind::Replaced { EraScope::Service } else { EraScope::Server }
     }
@@ -204,14 +197,14 @@ impl Eras {
         let has_started =
             facts.uptime.zip(young).is_some_and(|(uptime, young)| uptime < young + UPTIME_ERROR);
         let mut known = lock(&self.known);
-        // A client that knew an earlier run compares the runs instead.
+        // If an earlier `run_id` is known, `met` detects the restart by comparing the ids.
         if known.run.is_none() && (has_started || facts.is_loading) {
             self.may_settle.store(true, Ordering::Relaxed);
             known.run_before = Some(UNKNOWN_RUN.into());
         }
     }
 
-    /// Returns true once: the caller then warns that the server's history is not known.
+    /// Returns true only once, so that the warning of an unknown replication id is not repeated.
     pub(crate) fn should_warn(&self) -> bool {
         !self.has_warned.swap(true, Ordering::Relaxed)
     }
@@ -222,7 +215,7 @@ impl Eras {
         let mut known = lock(&self.known);
         let before = run.and_then(|run| known.run.replace(run.into()));
         if before.is_none() && settles {
-            // The era record shows that other clients used the server before the restart.
+            // On a first connection, only the era record reveals a restart that others have seen.
             self.may_settle.store(true, Ordering::Relaxed);
         }
         if let Some(before) = before.filter(|before| Some(&**before) != run) {
@@ -245,20 +238,18 @@ impl Eras {
         }
     }
 
-    /// The slot of the era record that applies to a lock.
     pub(crate) fn slot(&self, keys: &LockKeys) -> u16 {
         if self.is_by_slot() { keys.slot() } else { slot_of(b"0") }
     }
 
-    /// The era of `slot`, as read on this connection.
     pub(crate) fn on(&self, lane: Lane, connection: ConnectionId, slot: u16) -> Option<Era> {
         let known = lock(&self.known);
         let on = known.lane(lane);
         on.eras.get(&slot).filter(|_| on.id == Some(connection)).cloned()
     }
 
-    /// Whether this connection has a report, and neither lane knows of a running pause. Holders
-    /// send no restore then.
+    /// Whether this connection has read the era of `slot`, and neither lane knows of a running
+    /// pause. If so, holders send no restore.
     pub(crate) fn has_settled(
         &self,
         lane: Lane,
@@ -274,7 +265,7 @@ impl Eras {
         has_said && !settles(&known.callers) && !settles(&known.background)
     }
 
-    /// Whether the server was asked for any history on this connection.
+    /// Whether `settle.lua` has replied on this connection, for any slot.
     pub(crate) fn has_asked_on(&self, lane: Lane, connection: ConnectionId) -> bool {
         let known = lock(&self.known);
         let on = known.lane(lane);
@@ -292,12 +283,12 @@ impl Eras {
         }
     }
 
-    /// Whether `settle.lua` has to run before this request. A release and most acquires in a
-    /// cluster skip it, and rely on the gate.
+    /// Whether `settle.lua` has to run before this request. Releases, and most acquires in a
+    /// cluster, skip it and rely on the failover check in their own script.
     pub(crate) fn should_ask(&self, era: Option<&Era>, request: &Request, now: Instant) -> bool {
         let is_unknown = match request.effect() {
-            // An acknowledgement counts only with the history of the grant. And the pause covers an
-            // unusually long lease only if that lease was announced.
+            // A cluster acquire asks only if replicas must acknowledge it, which needs the
+            // replication id, or to announce a long lease, so that the pause covers it.
             Effect::Takes => {
                 !self.is_by_slot() || self.replicas > 0 || self.longest > DEFAULT_LONGEST_LEASE
             }
@@ -323,7 +314,7 @@ impl Eras {
     ) -> Option<Arc<SharedReply>> {
         let mut known = lock(&self.known);
         let pending = &mut known.on(lane, connection.id()).pending;
-        // Skip EVAL and the source.
+        // Compare only the arguments, without EVAL and the script's source.
         let args = command.get(2..)?;
         if let Some((same, reply)) = pending.get(&slot)
             && same == args
@@ -337,7 +328,7 @@ impl Eras {
         Some(reply)
     }
 
-    /// The replica argument of `settle.lua`. `followed`: the history that enough replicas have.
+    /// The replica argument of `settle.lua`. `followed`: a replication id that enough replicas use.
     pub(crate) fn confirmed<'a>(&self, followed: Option<&'a str>) -> Confirmed<'a> {
         match followed {
             _ if self.replicas == 0 => Confirmed::NotNeeded,
@@ -352,13 +343,13 @@ impl Eras {
         settling::settle(b"", self.longest(request), &known, self.confirmed(None), EraScope::Server)
     }
 
-    /// The last history that was seen for `slot`; empty if none.
+    /// The last replication id that was seen for `slot`; empty if none.
     pub(crate) fn last_history(&self, slot: u16) -> Arc<str> {
         let run_before = lock(&self.known).run_before.clone();
         run_before.or_else(|| lock(&self.histories).get(&slot).cloned()).unwrap_or_default()
     }
 
-    /// The last report of the home slot on this connection, if that was another slot than `slot`.
+    /// The last report of the home slot on this connection, unless that home slot is `slot`.
     pub(crate) fn former_home(
         &self,
         lane: Lane,
@@ -387,15 +378,15 @@ impl Eras {
         {
             lock(&self.histories).insert(slot, history.as_str().into());
         }
-        // Counted from the reply, so the pause may seem a little longer. A needless restore is
-        // harmless.
+        // The pause is counted from the reply, so it seems to end a little late. That can only
+        // cause a needless restore, which is harmless.
         let left = report.as_ref().map_or(Duration::ZERO, |report| report.left);
         let (settles_until, was_open) = (now + left, left.is_zero());
         let is_refused = report.is_none();
         let report = report.map(Arc::new);
         let of_server = report.clone().filter(|report| is_home && !report.history.is_empty());
         let era = Era { report, is_refused, was_open, settles_until, asked, answered: now };
-        // A client with a longer lease may lengthen the pause beyond this report.
+        // Only a report without a pause clears the flag: another client may lengthen the pause.
         self.may_settle.store(!was_open, Ordering::Relaxed);
         let mut known = lock(&self.known);
         if is_home {
@@ -408,7 +399,7 @@ impl Eras {
         on.eras.insert(slot, era);
     }
 
-    /// Records a grant without an earlier report, which proves that `slot` is not paused.
+    /// Records that `slot` is not paused, as a grant has proved. Keeps an earlier report.
     pub(crate) fn on_grant(&self, lane: Lane, connection: ConnectionId, slot: u16, now: Instant) {
         lock(&self.known).on(lane, connection).eras.entry(slot).or_insert(Era::unknown(now));
     }

@@ -1,4 +1,4 @@
-//! Asks a server for its history with `settle.lua`, and chooses the gate of a script from it.
+//! Asks a server for its replication id with `settle.lua`, and chooses a script's failover check.
 
 use crate::ConnectionId;
 use crate::engine::Connection;
@@ -10,8 +10,8 @@ use crate::protocol::settling::{self, EraScope, Settling};
 use crate::protocol::{Effect, Fault, Gate, Value, era_of};
 use std::sync::Arc;
 
-/// How many slots are searched for the server's record if its home slot has none. The former home
-/// slot is among them unless the server has about 30 times as many slots as before.
+/// If the home slot has no era record, this many slots are searched for the former home slot. That
+/// finds it unless the server now owns about 30 times as many slots as before.
 const FORMER_HOME_SLOTS: usize = 64;
 
 /// The server's eras, if the server may have forgotten grants and the script can check that.
@@ -19,13 +19,11 @@ pub(super) fn suspect_eras(attempt: &impl Attempt) -> Option<&Eras> {
     attempt.eras().filter(|eras| attempt.can_read_era() && eras.is_suspect())
 }
 
-/// The era of the request's lock, as the server reported it on this connection.
 pub(super) fn era(attempt: &impl Attempt, connection: ConnectionId) -> Option<Era> {
     let eras = suspect_eras(attempt)?;
     eras.on(attempt.lane(), connection, eras.slot(&attempt.request().keys))
 }
 
-/// The gate for the request's script on this connection.
 pub(crate) fn gate(attempt: &impl Attempt, connection: ConnectionId) -> Gate {
     match suspect_eras(attempt) {
         None => Gate::Off,
@@ -43,16 +41,15 @@ pub(crate) fn has_settled(attempt: &impl Attempt, connection: ConnectionId) -> b
     })
 }
 
-/// Whether the request takes the first lock over a connection to a cluster node. The scripts check
-/// the slot's era record, but a restart without data leaves no record: only a client that knew the
-/// earlier history can then start the pause.
+/// Whether this is the first acquire on a connection to a cluster node, which must run `settle.lua`
+/// first. A restart without data leaves no era record for the scripts to check, so only a client
+/// that knew the earlier replication id can start the pause.
 pub(super) fn is_first_acquire(attempt: &impl Attempt, connection: ConnectionId) -> bool {
     attempt.request().effect() == Effect::Takes
         && suspect_eras(attempt)
             .is_some_and(|eras| eras.is_by_slot() && !eras.has_asked_on(attempt.lane(), connection))
 }
 
-/// Sends `settle.lua` for `slot`, and waits for the reply. See [`send_settle`].
 pub(super) fn settle(
     attempt: &impl Attempt,
     connection: &impl Connection,
@@ -62,7 +59,7 @@ pub(super) fn settle(
     Some(Phase::Settling(send_settle(attempt, connection, slot, confirmed)?, slot))
 }
 
-/// Sends `settle.lua` for `slot`. `confirmed`: the history that enough replicas follow.
+/// Sends `settle.lua` for `slot`. `confirmed`: the replication id that enough replicas follow.
 pub(super) fn send_settle(
     attempt: &impl Attempt,
     connection: &impl Connection,
@@ -124,7 +121,7 @@ pub(super) fn learn(
     if report.as_ref().is_some_and(|report| !report.left.is_zero())
         && eras.on(lane, id, slot).is_none()
     {
-        // Every holder is about to restore its lock. A refusal of SCRIPT LOAD is harmless.
+        // All holders are about to restore their locks, so load the script. A refusal is harmless.
         drop(connection.send(&[settling::load()]));
     }
     let is_home = attempt.home_slot().is_none_or(|home| home == slot);

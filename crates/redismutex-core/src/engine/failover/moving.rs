@@ -11,9 +11,9 @@ use crate::protocol::settling::{self, Settling};
 use crate::protocol::{Fault, FaultKind, Value, Verdict};
 use std::sync::Arc;
 
-/// Checks the server's history if `reply` implies that the lock had no other holder: a grant, or an
-/// ASK redirect. The check follows the reply, because a failover could come between an earlier
-/// check and the request.
+/// Runs `settle.lua` if `reply` (a grant or an ASK redirect) implies that the lock had no holder:
+/// the server may have forgotten one. The check runs after the request, because a failover could
+/// happen between an earlier check and the request.
 pub(crate) fn verify(
     attempt: &impl Attempt,
     connection: &impl Connection,
@@ -55,7 +55,7 @@ pub(super) fn on_verified(
     let outcome = match (home, settle_reply) {
         (_, Err(fault)) if fault.is_redirect() => Err(no_era_record(attempt)),
         (Some(home), settle_reply) => history::learn(attempt, connection, home, settle_reply),
-        // The start of this pause is not recorded, so the pause may never end.
+        // Without a home slot, the start of the pause is not stored, so the pause may never end.
         (None, _) if left.is_some() => Err(no_era_record(attempt)),
         (None, settle_reply) => settle_reply.map(drop),
     };

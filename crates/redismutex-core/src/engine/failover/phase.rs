@@ -8,13 +8,12 @@ use crate::machine::Response;
 use crate::protocol::{Fault, Value};
 use std::sync::Arc;
 
-/// A failover check that waits for a reply.
 pub(crate) enum Phase {
     /// `settle.lua` reads the era record of this slot, before the request is written.
     Settling(Arc<SharedReply>, u16),
     /// WAIT counts the replicas, before the pause of this slot can begin.
     Confirming(Arc<ReplicaCheck>, u16),
-    /// WAIT counts the replicas that have the write behind this response.
+    /// WAIT counts the replicas that have received the write. The response is held back until then.
     Acknowledging(Arc<ReplicaCheck>, Response),
     /// `settle.lua` reads the home slot's era record, to validate this reply from a moving slot.
     Verifying(Arc<SharedReply>, Option<u16>, Read),

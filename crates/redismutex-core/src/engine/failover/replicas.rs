@@ -9,11 +9,10 @@ use crate::protocol::{Effect, Fault, FaultKind, Verdict};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout of WAIT is the length of the lease divided by this.
 const WAIT_TIMEOUT_DIVISOR: u32 = 10;
-/// Shorter than an acquire waits for a reply, so that the error can name the missing replicas.
+/// Below the reply timeout of an acquire, so that the error can name the missing replicas.
 const MAX_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The lease that determines the timeout for a request without a lease.
+/// Used to compute the timeout of WAIT if the request has no lease.
 const ASSUMED_LEASE: Duration = Duration::from_secs(1);
 
 /// Whether the caller will rely on a write that a failover could undo.
@@ -54,10 +53,9 @@ pub(super) fn confirm(
     })
 }
 
-/// The request's fault after WAIT or INFO has failed with `fault`.
 pub(super) fn wait_failed(fault: Fault) -> Fault {
     match fault.kind {
-        // The request itself was executed.
+        // Only WAIT was not sent: the request itself was executed.
         FaultKind::NotSent => Fault { kind: FaultKind::Unknown, ..fault },
         _ => fault.at("acknowledged_by needs WAIT and INFO"),
     }

@@ -4,12 +4,12 @@ use crate::Instant;
 use crate::engine::Lease;
 use std::sync::Arc;
 
-/// The holder behind a request. While its lease is valid, its lock may be restored on a server that
-/// has forgotten it.
+/// The holder that a request is made for. While its lease is valid, its lock may be restored on a
+/// server that has forgotten it.
 #[derive(Clone)]
 pub(crate) struct RestoreClaim {
     pub(crate) lease: Arc<Lease>,
-    /// The lease was valid when its release began, and is no longer renewed.
+    /// Whether the request is a release. Its lease has been ended, but counts until the deadline.
     pub(crate) releases: bool,
 }
 

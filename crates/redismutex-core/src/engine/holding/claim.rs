@@ -15,7 +15,6 @@ use std::time::Duration;
 pub struct Claim<E: Env> {
     servers: Arc<Servers<E>>,
     pending: PendingRelease,
-    /// The longest lease that was requested.
     longest: Duration,
     /// Whether a request may have taken the lock or created a queue entry.
     is_armed: bool,
@@ -27,7 +26,7 @@ pub struct Claim<E: Env> {
     ask: Option<Box<Dispatch<E>>>,
     /// Lets requests restore the lock on a server that has lost it.
     restore: Option<RestoreClaim>,
-    /// The guard's lease, until the end of the lock is reported.
+    /// The guard's lease; `None` once the release or loss of the lock has been reported.
     guard: Option<Arc<Lease>>,
 }
 
@@ -66,7 +65,6 @@ impl<E: Env> Claim<E> {
         self.pending.doubt
     }
 
-    /// The release that is needed if the claim ends now.
     pub(crate) fn pending(&self) -> PendingRelease {
         let in_flight = self.ask.as_ref().map_or(Doubt::None, |ask| ask.doubt());
         let until = self.servers.env().now() + self.longest + AFTER_LEASE;
@@ -86,7 +84,6 @@ impl<E: Env> Claim<E> {
         self.guard = Some(lease);
     }
 
-    /// Prevents a second report of the guard's release.
     pub(crate) fn mark_reported(&mut self) {
         self.guard = None;
     }
@@ -98,7 +95,6 @@ impl<E: Env> Claim<E> {
         self.pending.entry = entry.or(self.pending.entry.take());
     }
 
-    /// Sets whether later requests may restore the lock.
     pub(crate) fn set_restore(&mut self, restore: Option<RestoreClaim>) {
         self.restore = restore;
     }
@@ -115,7 +111,7 @@ impl<E: Env> Claim<E> {
             Err(fault) if fault.may_have_run() => {
                 self.pending.doubt = self.pending.doubt.and(doubt);
             }
-            // A connection executes requests in order, so the earlier ones have run.
+            // A connection executes requests in order, so this reply proves that earlier ones ran.
             Ok(_) if self.pending.doubt.is_cleared_by(&response) => {
                 self.pending.doubt = Doubt::None;
             }
@@ -125,8 +121,8 @@ impl<E: Env> Claim<E> {
         response
     }
 
-    /// Called after a grant. Keeps an entry that may still be queued: the release must remove the
-    /// entry, not hand the lock to it.
+    /// Called after a grant. Forgets the queue entry, unless it may still be in the queue: the
+    /// release must then remove it, or it would hand the lock to that entry.
     pub(crate) fn granted(&mut self) {
         if self.has_queue && self.pending.doubt == Doubt::None {
             self.pending.entry = None;
@@ -148,7 +144,6 @@ impl<E: Env> Claim<E> {
         self.is_armed = false;
     }
 
-    /// Disarms the claim. Returns whether a release is needed.
     fn take(&mut self) -> bool {
         let was_written =
             self.was_written || self.ask.as_ref().is_some_and(|ask| ask.was_written());

@@ -1,6 +1,6 @@
 //! The watchdog of one mutex: renews its leases and retries releases that failed.
 //!
-//! A single future with many requests in flight, so that a slow reply delays no other renewal.
+//! It is one future with many requests in flight, so that a slow reply delays no other renewal.
 
 use crate::engine::failover::restore_claim::RestoreClaim;
 use crate::engine::lease::background::Job;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// With more requests than this, no renewal is duplicated on the callers' connection.
+/// Up to this many requests, renewals may be duplicated on the callers' connection (`Work::Spare`).
 const MAX_RENEWALS_WITH_SPARE: usize = 10;
 const MAX_IN_FLIGHT: usize = 2000;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,7 +23,6 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Renews leases and sends late releases. Ends when its mutex was dropped and no release is left.
 pub struct Watchdog<E: Env> {
     servers: Arc<Servers<E>>,
-    /// Oldest first.
     in_flight: VecDeque<InFlight<E>>,
     round_trip: RoundTrip,
     sleep: Option<(Instant, E::Sleep)>,
@@ -34,7 +33,7 @@ struct InFlight<E: Env> {
     work: Work,
     since: Instant,
     timeout: Duration,
-    /// Not polled yet, so perhaps not sent.
+    /// Whether the request has not been polled yet, and so may not have been sent.
     is_new: bool,
 }
 
@@ -64,7 +63,7 @@ impl<E: Env> Watchdog<E> {
     /// Starts the due jobs and adopts the detached requests. Returns whether any job was due.
     fn start_due_jobs(&mut self, now: Instant) -> bool {
         let room = self.room();
-        // Before `take_detached`: this clears the check time, and a later request sets it again.
+        // `take_due` goes first: it clears the check time, which a later detached request sets.
         let mut due = self.servers.inbox().background.take_due(now, room);
         for Detached { ask, release } in self.servers.take_detached() {
             let work = release.map_or(Work::Discard, |(id, pending)| Work::Release(id, pending));
@@ -96,13 +95,13 @@ impl<E: Env> Watchdog<E> {
             Job::Renew(lease) => {
                 let replaces = self.servers.replaces_leases(&lease.keys);
                 let Some(extension) = lease.renew(now, replaces) else {
-                    // Released, or held for `max_hold`: the lease expires.
+                    // If the lock was released or has reached `max_hold`, stop renewing it.
                     return self.servers.inbox().background.cancel(id);
                 };
                 holder = Some(RestoreClaim { lease: lease.clone(), releases: false });
                 let request = lease.request(&extension);
                 let timeout = self.round_trip.renewal_timeout(lease.expiry(), lease.remaining(now));
-                // The lease may end before the background has a connection.
+                // The background lane may connect too late, so also renew on the callers' lane.
                 if has_few
                     && self.servers.has_callers_only(&lease.keys)
                     && let Some(spare) = lease.renew(now, replaces)
@@ -139,7 +138,7 @@ impl<E: Env> Watchdog<E> {
             let polled = if is_later { Poll::Pending } else { Pin::new(&mut it.ask).poll(cx) };
             let response = match polled {
                 Poll::Ready(response) => {
-                    // A failed request is no sample: it may have waited for a connection.
+                    // Failed requests are not measured, because they may have waited to connect.
                     if response.reply.is_ok() {
                         let took = response.sent.until(response.read).max(Duration::from_millis(1));
                         self.round_trip.measured(now, took);
@@ -208,8 +207,8 @@ impl<E: Env> Watchdog<E> {
                 background.reschedule(id, Job::Renew(lease.clone()), next);
                 Some(EventKind::Renewed)
             }
-            // A retry at the deadline cancels the job, unless another request has renewed the
-            // lease.
+            // If `when` is the deadline, the retry finds the lease expired and cancels the job,
+            // unless another request has renewed the lease.
             (ExtensionResult::RetryAt(when), Some(fault)) => {
                 background.reschedule(id, Job::Renew(lease.clone()), when);
                 Some(EventKind::RenewalFailed { fault, left: lease.remaining(now) })

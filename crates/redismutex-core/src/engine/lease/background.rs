@@ -24,10 +24,8 @@ pub struct Background(Mutex<State>);
 struct State {
     /// Ordered by due time, then by id.
     jobs: BTreeMap<(Instant, u64), Job>,
-    /// When each renewal is due, by its id.
     due: BTreeMap<u64, Instant>,
     last_id: u64,
-    /// Releases that are scheduled or in flight.
     pending_releases: usize,
     /// When the watchdog's timer fires; `None` while the watchdog runs.
     sleeps_until: Option<Instant>,
@@ -65,7 +63,6 @@ fn wake(waker: Option<Waker>) {
 }
 
 impl Background {
-    /// Renews a lease from `due` on. Returns the id for [`cancel`](Self::cancel).
     pub(crate) fn renew(&self, lease: Arc<Lease>, due: Instant) -> u64 {
         let mut state = lock(&self.0);
         let id = state.new_id();
@@ -76,7 +73,6 @@ impl Background {
         id
     }
 
-    /// Stops renewing a lease.
     pub(crate) fn cancel(&self, id: u64) {
         let mut state = lock(&self.0);
         let job = state.due.remove(&id).and_then(|due| state.jobs.remove(&(due, id)));
@@ -120,7 +116,6 @@ impl Background {
         wake(waker);
     }
 
-    /// Renews the leases that match `filter` immediately.
     pub(crate) fn renew_now(&self, filter: impl Fn(&Lease) -> bool) {
         let mut state = lock(&self.0);
         let State { jobs, due, .. } = &mut *state;
@@ -187,7 +182,6 @@ impl Background {
         drop(listed);
     }
 
-    /// Counts a release as finished.
     pub(crate) fn released(&self, given_up: bool) {
         let mut state = lock(&self.0);
         state.pending_releases -= 1;
@@ -213,8 +207,8 @@ impl Background {
         jobs
     }
 
-    /// Returns and records when the watchdog wakes: for the next job, but by `at_most`. Without
-    /// room for another request, jobs are ignored.
+    /// Returns and records when the watchdog wakes: when the next job or check is due, but no later
+    /// than `at_most`. Jobs are ignored unless the watchdog `has_room` for another request.
     pub(crate) fn sleep(&self, waker: &Waker, at_most: Instant, has_room: bool) -> Instant {
         let mut state = lock(&self.0);
         let next = state.jobs.first_key_value().filter(|_| has_room);

@@ -1,7 +1,7 @@
 //! Tracks the servers of a quorum that lack a lock which a majority has granted.
 //!
-//! Such a server cannot distinguish a missed grant from a forced release. The holder can, because
-//! no majority renews a released lock.
+//! Such a server cannot tell whether it missed the grant or the lock was released by force. The
+//! holder can tell, because a majority would not renew a released lock.
 
 use crate::Instant;
 use crate::engine::sync::lock;
@@ -9,7 +9,7 @@ use crate::protocol::settling::Vote;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// The earliest deadline that the lease had at a refusal, by server index.
+/// For each server (by index) that refused a renewal: the lease's earliest deadline at a refusal.
 #[derive(Default)]
 pub(crate) struct MissingVotes(Mutex<BTreeMap<usize, Instant>>);
 
@@ -20,14 +20,14 @@ impl MissingVotes {
         if has_lock {
             missing.remove(&voter);
         } else {
-            // An extension may have shortened the lease.
+            // Keep the minimum, because an extension may have moved the deadline earlier.
             let earliest = missing.entry(voter).or_insert(deadline);
             *earliest = deadline.min(*earliest);
         }
     }
 
-    /// Whether the server must restore the lock: a later deadline shows that a majority has renewed
-    /// it.
+    /// Returns `Vote::Owed` (the server must restore the lock) if the deadline has grown since the
+    /// server refused, because a majority has then renewed the lease.
     pub(crate) fn of(&self, voter: usize, deadline: Instant) -> Vote {
         match lock(&self.0).get(&voter) {
             Some(before) if *before < deadline => Vote::Owed,

@@ -61,7 +61,6 @@ impl Lease {
         Event { key: self.keys.lock.clone(), label: self.label.clone(), kind }
     }
 
-    /// The request that carries out `extension`.
     pub(crate) fn request(&self, extension: &Extension) -> Request {
         Request { keys: self.keys.clone(), command: extension.command(&self.token) }
     }
@@ -214,7 +213,6 @@ impl Lease {
 /// Completes when the lock is lost; never after a release or a leak.
 pub struct Lost {
     lease: Arc<Lease>,
-    /// The id of the registered waker.
     id: Option<u64>,
 }
 

@@ -21,7 +21,7 @@ const MIN_SPLIT_VOTE_TIMEOUT: Duration = Duration::from_millis(10);
 /// One request in flight to every server of a quorum.
 pub struct Votes<E: Env> {
     pub(crate) pending: Vec<Exchange<E>>,
-    /// The servers that have voted. `None`: duplicate servers do not matter.
+    /// The servers that have voted, to detect duplicates. `None` for a release.
     voted: Option<Vec<Connected<E>>>,
     ballot: Ballot,
     /// Failed requests that a server may still execute.
@@ -47,7 +47,7 @@ impl<E: Env> Votes<E> {
         };
         Self {
             pending: voters.iter().enumerate().map(exchange).collect(),
-            // A server that is reached under two names executes one release only.
+            // A release needs no duplicate check: a server with two names releases only once.
             voted: (request.effect() != Effect::Releases).then(Vec::new),
             ballot: Ballot::new(request, voters.len(), now),
             in_doubt: Vec::new(),
@@ -63,9 +63,9 @@ impl<E: Env> Votes<E> {
         self.was_written || self.unanswered().any(|it| it.written_on().is_some())
     }
 
-    /// A server that is reached under two names has one vote.
+    /// Turns `response` into a fault if the same server has already voted under another name.
     fn counted_once(&mut self, vote: &Exchange<E>, response: Response) -> Response {
-        // If one name does not answer, the other one may still vote.
+        // A fault is not a vote, so the server may still vote under its other name.
         let Some(voted) = self.voted.as_mut().filter(|_| response.reply.is_ok()) else {
             return response;
         };
@@ -84,8 +84,8 @@ impl<E: Env> Votes<E> {
         self.pending.iter().chain(&self.in_doubt)
     }
 
-    /// `detach` takes over each request that is still in flight at the decision, with the time at
-    /// which the vote began.
+    /// Polls for the decision. Once it is made, `detach` receives each request that is still in
+    /// flight, and the time at which the vote began.
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,8 +1,8 @@
 //! Waiting for a lock of a quorum.
 //!
-//! A quorum has no hand-off, so waiters poll. Clients publish on all servers when they release a
-//! lock, which shortens the pause before the next poll, and when a waiter acquires it, which saves
-//! the other waiters a request.
+//! A quorum has no hand-off, so waiters poll. Clients publish two notices on all servers: a
+//! release, so that waiters poll sooner, and a grant to a waiter, so that the other waiters can
+//! skip their request.
 
 use crate::engine::waiting::local_queue::{
     FIRST_PAUSE_AFTER_RELEASE, LastRelease, LocalQueues, LocalWaiter, Publish, ReleaseNotice,
@@ -19,25 +19,22 @@ use std::time::Duration;
 
 /// Subscriptions last for as long as the process, so all locks share this many channels.
 const CHANNELS: u16 = 16;
-/// Notified waiters spread their requests over a pause within these bounds. The pause grows for a
-/// waiter that loses the race, and shrinks if the lock was taken before the waiter sent a request.
+/// After a release, each waiter pauses for a random time up to `after_release`, which stays within
+/// these bounds. It grows if the waiter's request loses, and shrinks if the lock is taken earlier.
 const SHORTEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(320);
-/// After split votes, each further pause grows by this factor.
+/// The factor by which the pause between polls grows after a release, until it reaches `delay`.
 const BACK_OFF: u32 = 4;
 
 fn channel(keys: &LockKeys) -> Arc<str> {
     format!("redismutex:released:{}", keys.slot() % CHANNELS).into()
 }
 
-/// A waiter for a lock of a quorum.
 pub(crate) struct Waiter {
     pub(crate) position: LocalWaiter,
     /// The longest pause between two polls.
     delay: Duration,
-    /// The longest pause before the next poll.
     longest_pause: Duration,
-    /// The longest pause after the next release.
     after_release: Duration,
     random: Jitter,
 }
@@ -49,8 +46,8 @@ impl Waiter {
         Self { position, delay, longest_pause: delay, after_release, random }
     }
 
-    /// When to poll without a notice. Later waiters poll rarely, in case the future of the first is
-    /// no longer polled.
+    /// When to poll if no notice arrives. Waiters behind the first one still poll, though rarely,
+    /// because the first one's future may have stalled.
     fn next_poll(&mut self, now: Instant) -> Instant {
         let ahead = u32::try_from(self.position.ahead()).unwrap_or(u32::MAX);
         let pause = match ahead {
@@ -70,7 +67,6 @@ pub(crate) struct ReleaseChannel<'a, E: Env> {
 }
 
 impl<E: Env> ReleaseChannel<'_, E> {
-    /// Announces a pending release, unless that is done or not needed.
     pub(crate) fn announce_pending(&self, pending: &mut PendingRelease) {
         if pending.announcement == Announcement::Pending {
             pending.announcement = Announcement::Published;
@@ -86,8 +82,8 @@ impl<E: Env> ReleaseChannel<'_, E> {
         }
     }
 
-    /// Whether this process has just released the lock and other processes are subscribed. Their
-    /// waiters need time to react.
+    /// Whether this process has just released the lock and other processes are subscribed. If so,
+    /// their waiters need time to react.
     pub(crate) async fn has_remote_waiters(&self, keys: &LockKeys) -> bool {
         let Some(last) = self.local.last_release(&keys.lock) else { return false };
         if !last.is_recent(self.env.now()) {
@@ -95,8 +91,8 @@ impl<E: Env> ReleaseChannel<'_, E> {
         }
         let (until, mut publishes) = (last.at + FIRST_PAUSE_AFTER_RELEASE, last.publishes);
         let (majority, mut replies) = (publishes.len() / 2 + 1, 0);
-        // Each waiter subscribes on one server. The PUBLISH replies directly follow the release
-        // replies, and only a majority is awaited.
+        // PUBLISH returns the number of subscribers, and each waiter subscribes on only one server.
+        // The replies follow those of the release, so waiting for a majority of them is brief.
         let has_others = poll_fn(|cx| {
             let mut index = 0;
             while index < publishes.len() {
@@ -116,7 +112,6 @@ impl<E: Env> ReleaseChannel<'_, E> {
         within(self.env, until, has_others).await.unwrap_or(false)
     }
 
-    /// Announces that a waiter has acquired the lock for `expiry`.
     pub(crate) fn announce_grant(&self, keys: &LockKeys, expiry: Duration) {
         self.publish(keys, expiry);
     }
@@ -155,7 +150,7 @@ impl<E: Env> ReleaseChannel<'_, E> {
                 let (source, is_new) = source.unwrap_or_default();
                 waiter.position.relies_on(source);
                 if is_new && (source.is_some() || waiter.position.ahead() == 0) {
-                    // A release between the last request and the subscription was missed.
+                    // A release before the subscription would have been missed, so poll soon.
                     until = until.min(env.now() + waiter.random.spread(waiter.after_release));
                 }
             }

@@ -63,7 +63,6 @@ async fn connect_to_majority<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(),
     .await
 }
 
-/// The fault for a single server, or for a quorum without a reachable majority.
 fn unreachable(reached: usize, voters: usize, mut faults: Vec<Fault>) -> Fault {
     let message = quorum::too_few(reached, voters, "can be reached", faults.iter());
     let first = faults.swap_remove(0);

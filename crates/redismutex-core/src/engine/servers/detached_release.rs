@@ -40,14 +40,14 @@ impl<E: Env> Servers<E> {
                 let release = Some((background.track_release(), pending));
                 self.handover.push(Detached { ask, release }, now);
                 if is_awaited {
-                    // The release may need a retry, and waiters have already been notified.
+                    // Check at once: waiters are already notified, so a retry must not be delayed.
                     background.check_now();
                 }
             }
         }
     }
 
-    /// Reports the end of a dropped guard's lock, at the first response to its release.
+    /// Reports a dropped guard's lock as released, lost or not released. Only the first call does.
     pub(crate) fn report_guard_release(&self, pending: &mut PendingRelease, response: &Response) {
         let Some(guard) = pending.guard.take() else { return };
         let kind = match &response.reply {

@@ -23,11 +23,11 @@ use std::time::Duration;
 pub enum Dispatch<E: Env> {
     /// One server decides.
     One(Exchange<E>),
-    /// A quorum votes. Outvoted requests go to the `Handover`.
+    /// A quorum votes. Requests still in flight at the decision go to the `Handover`.
     Votes(Box<Votes<E>>, Arc<Handover<E>>),
 }
 
-/// The watchdog checks a release that no caller waits for after this time.
+/// How long after a detached request was sent the watchdog checks for its reply.
 const RELEASE_CHECK_DELAY: Duration = Duration::from_millis(200);
 
 /// A request in flight that no caller waits for. The watchdog retries a release until it succeeds.
@@ -95,7 +95,6 @@ impl<E: Env> Dispatch<E> {
         }
     }
 
-    /// Whether the request may have reached a server.
     pub(crate) fn was_written(&self) -> bool {
         match self {
             Self::One(exchange) => exchange.written_on().is_some(),
@@ -122,7 +121,7 @@ impl<E: Env> Dispatch<E> {
         }
     }
 
-    /// The result when the wait ends early.
+    /// The response to use if the caller stops waiting for the reply.
     pub(crate) fn given_up(&self, now: Instant) -> Response {
         match self {
             Self::One(exchange) => exchange.timed_out(),

@@ -19,9 +19,7 @@ use std::time::Duration;
 pub struct Servers<E: Env> {
     env: E,
     inbox: Arc<Inbox>,
-    /// The id of this process in channel names.
     process: Arc<str>,
-    /// One route, or one for each server of a quorum.
     voters: Vec<Route<E>>,
     handover: Arc<Handover<E>>,
     wait_faults: WaitFaults,
@@ -98,7 +96,6 @@ impl<E: Env> Servers<E> {
         Dispatch::new(&self.voters, &self.handover, lane, request, until, self.env.now())
     }
 
-    /// This process's channel for a lock, if the subscription is active.
     pub(crate) fn subscribed_channel(&self, keys: &LockKeys) -> Option<Arc<str>> {
         let [route] = &*self.voters else { return None };
         route.node(keys).subscribed_channel(|| route.channel(keys, &self.process))
@@ -139,13 +136,13 @@ impl<E: Env> Servers<E> {
     }
 
     /// Whether a waiter that queued over `connection` can still get the lock: the connection is
-    /// open and, if the waiter `listens`, carries our subscription. A slot's former owner accepts
-    /// subscriptions even as a replica.
+    /// open and, if the waiter `listens`, the slot's current owner has our subscription. A
+    /// subscription at a former owner does not count, though that accepts it even as a replica.
     pub(crate) fn reaches(&self, keys: &LockKeys, connection: ConnectionId, listens: bool) -> bool {
         let [route] = &*self.voters else { return true };
         match listens && route.node(keys).open_connection(connection).is_some() {
             true => self.subscribed_channel(keys).is_some(),
-            // A server that is importing the slot has answered, and publishes no messages yet.
+            // `connection` may lead to a server that imports the slot and does not publish yet.
             false => route.connection(connection).is_some(),
         }
     }

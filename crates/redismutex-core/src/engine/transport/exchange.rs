@@ -31,9 +31,8 @@ pub struct Exchange<E: Env> {
     deadline: Instant,
     sleep: Option<E::Sleep>,
     written_on: Option<ConnectionId>,
-    /// The server's refusal of EVALSHA.
     digest_refused: Option<Fault>,
-    /// The request may be part of a batch, whose reply may leave it undecided.
+    /// Whether the request may have been sent in a batch, which can leave it undecided.
     may_be_batched: bool,
     /// If false, the exchange only opens the connection, and writes nothing more.
     is_wanted: bool,
@@ -92,13 +91,11 @@ impl<E: Env> Exchange<E> {
         }
     }
 
-    /// Marks the exchange as the vote of the server with this index in a quorum.
     pub(crate) fn of_voter(mut self, index: usize) -> Self {
         self.failover.voter = Some(index);
         self
     }
 
-    /// Allows the exchange to restore the holder's lock on a server that has forgotten it.
     pub(crate) fn allow_restore(&mut self, holder: RestoreClaim) {
         self.failover.holder = Some(holder);
     }
@@ -118,8 +115,8 @@ impl<E: Env> Exchange<E> {
         self.target.dialect.has_queue()
     }
 
-    /// The other servers have decided. A request that takes the lock or shortens its lease is no
-    /// longer written: it could arrive after the release.
+    /// Called when the quorum has decided without this server. From then on, a request that takes
+    /// the lock or may shorten its lease is not written, because it could arrive after the release.
     pub(crate) fn outvoted(&mut self) {
         let Target { request, node, dialect, sent, .. } = &self.target;
         let may_shorten = match request.effect() {
@@ -137,7 +134,6 @@ impl<E: Env> Exchange<E> {
         }
     }
 
-    /// The connection that the current phase reads from.
     fn connection(&self) -> Option<&Arc<E::Connection>> {
         match &self.phase {
             Phase::Seeking(_) | Phase::Connecting(_) => None,
@@ -161,12 +157,11 @@ impl<E: Env> Exchange<E> {
             Phase::Failover(connection, phase::Phase::Settling(reply, _)) => {
                 Some((connection.id(), reply.sent))
             }
-            // The commands of the other phases were written later than `sent`.
+            // In the other phases, `sent` is not the time at which the command was written.
             _ => None,
         }
     }
 
-    /// The server that has replied, and the connection to it.
     pub(crate) fn answered_by(&self) -> Option<Connected<E>> {
         Some((self.target.node.clone(), self.connection()?.clone()))
     }
@@ -275,8 +270,8 @@ impl<E: Env> Exchange<E> {
     /// Writes the request or its preflight command. `in_full`: use EVAL instead of EVALSHA.
     fn write(&mut self, connection: Arc<E::Connection>, in_full: bool) -> Option<Response> {
         if !self.is_wanted {
-            // `connected` ends the exchange. A write could now shorten a longer lease, or take a
-            // lock that has been released.
+            // Skip the write: it could shorten a newer lease, or take a lock after its release.
+            // `reconnect` leads to `connected`, which ends the exchange.
             return self.reconnect();
         }
         self.target.sent = self.target.now();

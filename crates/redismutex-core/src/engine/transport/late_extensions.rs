@@ -1,5 +1,5 @@
-//! Extensions that a quorum decided without this server. Executed late, they can still shorten the
-//! lease on this server.
+//! Extensions that a quorum decided without this server's reply. If the server executes one late,
+//! it can still shorten the lease there.
 
 use crate::engine::sync::lock;
 use crate::machine::LATE_REPLY_WINDOW;
@@ -12,12 +12,12 @@ use std::time::Duration;
 pub(crate) struct LateExtensions(Mutex<Vec<LateExtension>>);
 
 struct LateExtension {
-    /// The owner token. The entry is dropped after the last user of the token.
+    /// The owner token. Weak, so that the entry can be removed once the token is no longer used.
     token: Weak<str>,
     length: Duration,
     connection: ConnectionId,
     sent: Instant,
-    /// When the extension was known to have been executed.
+    /// When a later reply proved that the extension was executed; `None` until then.
     over: Option<Instant>,
 }
 
@@ -41,9 +41,9 @@ impl LateExtensions {
         });
     }
 
-    /// Records the reply to a request from `sent`, which proves that `connection` has executed all
-    /// earlier requests. Returns whether an extension on another connection may have shortened a
-    /// lease of `length` since, or still may.
+    /// Whether a late extension on another connection may shorten the lease of `length` that was
+    /// requested at `sent`. Called at the reply, so it also marks the earlier extensions on
+    /// `connection` as executed.
     pub(crate) fn may_cut(
         &self,
         token: &Arc<str>,
@@ -57,7 +57,7 @@ impl LateExtensions {
         for it in late.iter_mut().filter(|it| is_before(it)) {
             it.over.get_or_insert(now);
         }
-        // Replies to earlier requests may still arrive.
+        // Keep executed entries for a while, because replies to older requests may still arrive.
         late.retain(|it| it.over.is_none_or(|over| now < over + LATE_REPLY_WINDOW));
         late.iter().any(|it| {
             let may_follow = !is_before(it) && it.over.is_none_or(|over| sent < over);

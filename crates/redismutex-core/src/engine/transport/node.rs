@@ -19,14 +19,12 @@ use std::sync::{Arc, Mutex};
 use std::task::Wake;
 use std::time::Duration;
 
-/// A connection is given up when a request had no reply for this long, and no other request had
-/// one either.
+/// A connection is closed if a request is waiting on it and no reply at all arrives for this long.
 const SILENT_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The capacity of `State::lock_only`. Forgetting a key costs one refused request.
 const MAX_LOCK_ONLY_KEYS: usize = 10_000;
 
-/// A server and an open connection to it.
 pub(crate) type Connected<E> = (Arc<Node<E>>, Arc<<E as Env>::Connection>);
 
 /// One server that grants locks.
@@ -36,7 +34,7 @@ pub struct Node<E: Env> {
     state: Mutex<State<E>>,
     /// Attempts to connect since a request last succeeded.
     dials: AtomicU32,
-    /// The server refuses EVALSHA and accepts EVAL.
+    /// Whether the server refuses EVALSHA but accepts EVAL.
     needs_source: AtomicBool,
     /// `None`: failover protection is off, and the server never pauses.
     eras: Option<Eras>,
@@ -49,37 +47,35 @@ struct State<E: Env> {
     /// The subscribed channels. In a cluster: one for each slot in which this process has waited.
     channels: BTreeSet<Arc<str>>,
     dialect: Dialect,
-    /// Plain commands were used that replace the length of a lease, and may be again.
+    /// Whether a dialect was ever used whose renewals overwrite the length of a lease.
     has_replaced_leases: bool,
     /// Locks whose companion keys the ACL denies, though it may allow those of other locks.
     lock_only: HashSet<Key>,
-    /// When the last attempt of either lane began, or is to begin.
+    /// When the last connection attempt of either lane began, or is scheduled to begin.
     last_dial: Instant,
-    /// A login has succeeded before, so a failed login may be transient.
+    /// Whether a login has ever succeeded. If so, a failed login is treated as transient.
     has_connected: bool,
     /// The start of the current outage: the first attempt to connect that found no server.
     down_since: Option<Instant>,
-    /// The last connection supported push messages.
+    /// Whether the last connection supported push messages.
     takes_messages: bool,
 }
 
 struct LaneState<E: Env> {
     connection: Option<Arc<E::Connection>>,
     last_dial: Option<Instant>,
-    /// When an attempt last succeeded.
     last_opened: Option<Instant>,
     dial: Option<Dial<E>>,
-    /// The number of callers that wait for the attempt.
     waiting: usize,
     wakers: Arc<Wakers>,
     /// How many attempts have ended, and how the last one failed.
     attempts: u64,
     failure: Option<Fault>,
-    /// No caller waited while the attempt failed: the next caller tries again instead of getting
-    /// that error.
+    /// Whether all callers have stopped waiting for the attempt. If it then fails, the next caller
+    /// tries again instead of getting the stale error.
     is_abandoned: bool,
-    /// The connection that left a request without a reply, and since when. The silence adds up over
-    /// requests with short timeouts.
+    /// The connection that left a request without a reply, and since when. Kept across requests, so
+    /// that several short timeouts add up to `SILENT_CONNECTION_TIMEOUT`.
     silent: Option<(ConnectionId, Instant)>,
 }
 
@@ -148,7 +144,6 @@ impl<E: Env> Node<E> {
         lock(&self.state).live(lane)
     }
 
-    /// The [`Lane::Callers`] connection, if it is open and has this id.
     pub(crate) fn open_connection(&self, id: ConnectionId) -> Option<Arc<E::Connection>> {
         self.current(Lane::Callers).filter(|it| it.id() == id)
     }
@@ -170,7 +165,6 @@ impl<E: Env> Node<E> {
         self.eras.as_ref()
     }
 
-    /// The dialect for requests about `key`.
     pub(crate) fn dialect(&self, key: &Key) -> Dialect {
         let state = lock(&self.state);
         match state.dialect {
@@ -181,7 +175,7 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Whether a request may replace the length of a lease, so that a late one may cut it.
+    /// Whether a request may overwrite the length of a lease, so that a late one may shorten it.
     pub(crate) fn replaces_leases(&self) -> bool {
         lock(&self.state).has_replaced_leases
     }
@@ -191,7 +185,7 @@ impl<E: Env> Node<E> {
         let is_news = {
             let mut state = lock(&self.state);
             state.has_replaced_leases |= dialect.replaces_leases();
-            // Scripts are allowed, and only this lock's companion keys are denied.
+            // With NOPERM, only this lock's companion keys are denied, so switch only this lock.
             if dialect == Dialect::LockOnly && &*refused.code == "NOPERM" {
                 if state.lock_only.len() == MAX_LOCK_ONLY_KEYS {
                     state.lock_only.clear();
@@ -212,19 +206,17 @@ impl<E: Env> Node<E> {
         self.degraded(key, &format!("{cost}{twice}"), refused.clone());
     }
 
-    /// Whether scripts have to be sent by EVAL.
     pub(crate) fn needs_source(&self) -> bool {
         self.needs_source.load(Ordering::Relaxed)
     }
 
-    /// EVAL succeeded after EVALSHA was `refused`.
+    /// Switches to EVAL, which has succeeded after EVALSHA was `refused`, and warns once.
     pub(crate) fn adopt_source(&self, key: &Key, refused: Fault) {
         if !self.needs_source.swap(true, Ordering::Relaxed) {
             self.degraded(key, "each request carries its whole script", refused);
         }
     }
 
-    /// Warns of the `cost` of a refused command.
     pub(crate) fn degraded(&self, key: &Key, cost: &str, refused: Fault) {
         let kind = EventKind::Degraded(refused.at(format_args!("{cost}: {}", self.env.address())));
         self.env.report(Event { key: key.clone(), label: "".into(), kind });
@@ -247,8 +239,8 @@ impl<E: Env> Node<E> {
     }
 
     /// Switches to a new primary: replies of the old one are ignored, and every waiter and holder
-    /// asks again. `finder`: the lane whose connection attempt found the new primary, and
-    /// continues.
+    /// asks again. Cancels all connection attempts except that of `finder`, the lane that found the
+    /// new primary.
     pub fn replaced(&self, why: &str, finder: Option<Lane>) {
         self.dials.store(0, Ordering::Relaxed);
         let abandoned = {
@@ -270,7 +262,7 @@ impl<E: Env> Node<E> {
         self.inbox.closed(None);
     }
 
-    /// Reads the callers' connection if no caller does.
+    /// Reads pending replies on the callers' connection, unless a caller is reading it.
     pub(crate) fn read_if_idle(&self) {
         if let Some(connection) = self.current(Lane::Callers) {
             connection.read_if_idle();
@@ -290,7 +282,7 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// When the first request was sent that had no reply over this connection.
+    /// When the oldest request was sent that has timed out since the connection's `last_reply`.
     fn silent_since(
         &self,
         connection: ConnectionId,
@@ -323,7 +315,6 @@ impl<E: Env> Node<E> {
         connection.is_subscribed(&channel).then_some(channel)
     }
 
-    /// Subscribes to the channel for a lock.
     pub(crate) async fn subscribe(
         self: &Arc<Self>,
         key: &Key,
@@ -344,7 +335,7 @@ impl<E: Env> Node<E> {
                 Err(_) => return Ok(Subscription::Impossible),
             }
         }
-        // Also if the channel was subscribed by a waiter that was cancelled before the reply.
+        // Record an existing subscription too: its waiter may have been cancelled before this line.
         lock(&self.state).channels.insert(channel.clone());
         Ok(Subscription::Stands(channel))
     }

@@ -46,8 +46,8 @@ pub struct Cluster<E: Env> {
     state: Mutex<State<E>>,
 }
 
-/// Of many requests that are redirected at the same time, one reloads the slot map; the others only
-/// follow the redirect.
+/// The minimum time between reloads of the slot map. Requests that are redirected in between only
+/// follow their redirect.
 const SLOT_MAP_RELOAD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The slot of rank `n` is `!(n × this)`, if that is a valid slot. An odd multiplier gives each
@@ -56,18 +56,16 @@ const SLOT_RANK_MULTIPLIER: u16 = 30_599;
 
 struct State<E: Env> {
     nodes: BTreeMap<String, Arc<Node<E>>>,
-    /// A cache of `nodes` by the id of their [`Lane::Callers`] connection.
     by_connection: BTreeMap<ConnectionId, Weak<Node<E>>>,
     /// The first slot of each range, the last one, and the owner's address.
     slots: BTreeMap<u16, (u16, String)>,
-    /// The owners of some slots were learned one by one, or are guesses: a server may have more.
+    /// Whether `slots` has guesses or owners from single redirects, and so may be incomplete.
     is_partial: bool,
     /// The targets of slot migrations that own no slot yet.
     targets: BTreeSet<String>,
     next_seed: usize,
     /// When the slot map was last reloaded after a redirect.
     asked_for_slots: Option<Instant>,
-    /// The last CLUSTER SLOTS and its connection.
     pending_slots: Option<(ConnectionId, Arc<SharedReply>)>,
 }
 
@@ -128,7 +126,7 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// The servers to choose from, if no owner of a slot is known yet.
+    /// The seeds to try, if this cluster has several and its slot map is still empty.
     pub(crate) fn seeds(&self, lane: Lane) -> Option<Seeds<E>> {
         let Self::Cluster(cluster) = self else { return None };
         let has_choice = cluster.seeds.len() > 1 && lock(&cluster.state).slots.is_empty();
@@ -152,7 +150,7 @@ impl<E: Env> Route<E> {
             .take(count)
     }
 
-    /// Whether all slots of each server are known, as far as this user may ask for them.
+    /// Whether the slot map is complete, or cannot be completed because CLUSTER SLOTS is refused.
     pub(crate) fn is_mapped(&self) -> bool {
         match self {
             Self::Server(_) => true,
@@ -176,7 +174,7 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// Fails for a lease that is longer than the servers wait for after a failover.
+    /// Fails if `expiry` is longer than the servers' pause after a failover.
     pub(crate) fn check_expiry(&self, expiry: Duration) -> Result<(), String> {
         match self {
             Self::Server(node) => node.eras().map_or(Ok(()), |eras| eras.check_expiry(expiry)),
@@ -212,7 +210,6 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// This process's channel for a lock.
     pub(crate) fn channel(&self, keys: &LockKeys, process: &str) -> Arc<str> {
         match self {
             Self::Server(_) => format!("redismutex:{process}").into(),
@@ -245,7 +242,6 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// The address in a redirect.
     pub(crate) fn redirect(&self, fault: &Fault) -> Option<String> {
         match self {
             Self::Server(_) => None,
@@ -271,7 +267,6 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// Stores a reply to CLUSTER SLOTS from `origin`.
     pub(crate) fn learn(&self, origin: &Arc<Node<E>>, reply: &Result<Value, Fault>) {
         let Self::Cluster(cluster) = self else { return };
         match reply {
@@ -301,8 +296,8 @@ impl<E: Env> Route<E> {
         self.at(origin, address)
     }
 
-    /// The owner of the lock's slot does not answer: the next request asks another server for the
-    /// new owner.
+    /// Records that `node`, the owner of the lock's slot, does not answer, so that the next request
+    /// asks another server for the new owner.
     pub(crate) fn unreachable(&self, keys: &LockKeys, node: &Arc<Node<E>>) {
         if let Self::Cluster(cluster) = self {
             cluster.unreachable(keys.slot(), node);

@@ -21,7 +21,7 @@ pub(super) struct Target<E: Env> {
     /// The refusal that led to a fallback dialect.
     pub(super) refused: Option<Fault>,
     pub(super) redirects: u32,
-    /// The last redirect was ASK, so ASKING precedes the request.
+    /// Whether the last redirect was ASK. If so, ASKING precedes the request.
     pub(super) asking: bool,
     pub(super) sent: Instant,
 }
@@ -35,8 +35,8 @@ impl<E: Env> Target<E> {
             && self.route.node(keys).dialect(&keys.lock) == Dialect::Scripts
     }
 
-    /// A release in a moving slot cannot reach the queue. Without a hint, waiters that queued
-    /// before the migration would sleep until the end of the lease.
+    /// Sends a hint to all waiters, because a release in a moving slot cannot reach the queue.
+    /// Otherwise those that queued before the migration would sleep until the lease ends.
     pub(super) fn wake_waiters_of_moving_slot(&self) {
         // Waiters subscribe at the owner of the slot, even if the lock key has already moved.
         if self.is_slot_moving()

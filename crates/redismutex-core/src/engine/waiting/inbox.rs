@@ -13,7 +13,6 @@ use std::sync::Arc;
 pub struct Inbox {
     /// The waiters in a server's queue.
     pub mailboxes: Arc<Mailboxes>,
-    /// The waiters of a quorum.
     pub(crate) local_queues: Arc<LocalQueues>,
     /// Renewals and late releases.
     pub background: Arc<Background>,
@@ -25,8 +24,8 @@ impl Inbox {
         self.mailboxes.is_empty() && self.local_queues.is_empty()
     }
 
-    /// Handles a Pub/Sub message. A grant for a waiter that is gone is released for the next
-    /// waiter.
+    /// Handles a Pub/Sub message. If it grants the lock to a waiter that is gone, the lock is
+    /// released, so that the next waiter gets it.
     pub fn message(&self, received: Instant, connection: ConnectionId, push: Push) {
         if push.is_for_all() {
             let notice =

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// After a release, waiters at first spread their requests over this time.
+/// The initial time over which waiters spread their requests after a release.
 pub(crate) const FIRST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(10);
 
 /// A notification for the first waiter of a lock.
@@ -27,24 +27,21 @@ pub(crate) enum ReleaseNotice {
 
 #[derive(Default)]
 struct WaiterState {
-    /// The latest unread notice.
     notice: Option<ReleaseNotice>,
     /// The connection that delivers the notices.
     source: Option<ConnectionId>,
     waker: Option<Waker>,
 }
 
-/// A recent release by this process.
 pub(crate) struct LastRelease {
     pub(crate) at: Instant,
     pub(crate) publishes: Vec<Publish>,
 }
 
-/// The PUBLISH of a release on one server.
 pub(crate) struct Publish {
     /// Whether this process is among the subscribers.
     pub(crate) is_subscribed: bool,
-    /// The number of subscribers.
+    /// The reply to PUBLISH: the number of subscribers.
     pub(crate) reply: Reply,
 }
 
@@ -55,7 +52,6 @@ impl LastRelease {
     }
 }
 
-/// The local queues of all locks.
 #[derive(Default)]
 pub(crate) struct LocalQueues {
     positions: Mutex<BTreeMap<(Key, WaiterId), WaiterState>>,
@@ -69,7 +65,6 @@ impl LocalQueues {
         LocalWaiter { queues: self.clone(), position: (key.clone(), id), has_lock: false }
     }
 
-    /// Whether the lock has a local waiter.
     pub(crate) fn has(&self, key: &Key) -> bool {
         lock(&self.positions)
             .range((key.clone(), WaiterId::NONE)..)
@@ -81,19 +76,16 @@ impl LocalQueues {
         lock(&self.positions).is_empty()
     }
 
-    /// Records a release by this process.
     pub(crate) fn released(&self, key: &Key, last: LastRelease) {
         let mut releases = lock(&self.releases);
         releases.retain(|_, it| it.is_recent(last.at));
         releases.insert(key.clone(), last);
     }
 
-    /// Removes and returns the last release of the lock by this process.
     pub(crate) fn last_release(&self, key: &Key) -> Option<LastRelease> {
         lock(&self.releases).remove(key)
     }
 
-    /// Notifies the first waiter of the lock.
     pub(crate) fn notify(&self, key: &Key, notice: ReleaseNotice) {
         let mut positions = lock(&self.positions);
         let first = positions
@@ -131,25 +123,21 @@ pub(crate) struct LocalWaiter {
 }
 
 impl LocalWaiter {
-    /// The number of local waiters ahead.
     pub(crate) fn ahead(&self) -> usize {
         let first = (self.position.0.clone(), WaiterId::NONE);
         lock(&self.queues.positions).range(first..self.position.clone()).count()
     }
 
-    /// Sets the connection that delivers the notices.
     pub(crate) fn relies_on(&self, connection: Option<ConnectionId>) {
         if let Some(position) = lock(&self.queues.positions).get_mut(&self.position) {
             position.source = connection;
         }
     }
 
-    /// The connection that delivers the notices.
     pub(crate) fn source(&self) -> Option<ConnectionId> {
         lock(&self.queues.positions).get(&self.position).and_then(|position| position.source)
     }
 
-    /// Polls for the next notice.
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<ReleaseNotice> {
         let mut positions = lock(&self.queues.positions);
         let Some(position) = positions.get_mut(&self.position) else { return Poll::Pending };
@@ -160,7 +148,6 @@ impl LocalWaiter {
         Poll::Pending
     }
 
-    /// Leaves the queue after acquiring the lock.
     pub(crate) fn leave_with_lock(mut self) {
         self.has_lock = true;
     }
@@ -176,7 +163,7 @@ impl Drop for LocalWaiter {
             was_first
         };
         if was_first {
-            // Only the first waiter gets notices, so update the next one.
+            // Only the first waiter gets notices, so tell the new first one the lock's state.
             let notice =
                 if self.has_lock { ReleaseNotice::Taken } else { ReleaseNotice::MayBeFree };
             self.queues.notify(&self.position.0, notice);

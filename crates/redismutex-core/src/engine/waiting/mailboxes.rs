@@ -28,7 +28,6 @@ struct Mailbox {
 struct Contents {
     message: Option<Message>,
     disconnected: bool,
-    /// The connection of the last reply.
     relies_on: Option<ConnectionId>,
     waker: Option<Waker>,
 }

@@ -21,7 +21,7 @@ impl<E: Env> Exchange<E> {
         value: Value,
         read: Instant,
     ) -> Option<Response> {
-        // A batch has left the request undecided.
+        // Nil from a batch means that the request was not decided, so send it again on its own.
         if std::mem::take(&mut self.may_be_batched) && value == Value::Nil {
             return self.write(connection, false);
         }
@@ -72,7 +72,7 @@ impl<E: Env> Exchange<E> {
         {
             node.adopt_source(&request.keys.lock, refused);
         }
-        // The other dialects have a warning of their own.
+        // Warn only for `Dialect::Scripts`: the other dialects have a warning of their own.
         if connection.server().is_none()
             && *dialect == Dialect::Scripts
             && request.effect() == Effect::Takes
@@ -104,15 +104,15 @@ impl<E: Env> Exchange<E> {
         }
         let has_fallback = target.request.kind().has_plain_fallback;
         match &*fault.code {
-            // The slot is moving, and its keys are on two servers. Redis 6.2 replies ASK even if
-            // the lock key is still here, so retry with the lock key alone.
+            // These codes mean that the slot is moving and its keys may be on two servers. Redis
+            // 6.2 replies ASK even if the lock key is still here, so retry with that key alone.
             "TRYAGAIN" | "ASK"
                 if target.dialect == Dialect::Scripts && !target.asking && has_fallback =>
             {
                 target.dialect = Dialect::LockOnly;
                 return self.write(connection, false);
             }
-            // The login has expired, as a token does. A new connection fetches new credentials.
+            // NOAUTH means that the login has expired. Reconnect once, to fetch new credentials.
             "NOAUTH" if !std::mem::replace(&mut self.has_reauthenticated, true) => {
                 connection.close("the login has expired");
                 return self.reconnect();
@@ -156,7 +156,7 @@ impl<E: Env> Exchange<E> {
         let refused = refused.get_or_insert(fault).clone();
         let Some(next) = dialect.next() else { return Some(self.fail(refused)) };
         *dialect = next;
-        // A read takes nothing that would have to be released, so it needs no probe.
+        // The probe tests whether a lock could be released. Reads and scripts do not need it.
         if request.effect() == Effect::Reads || next.script(request).is_some() {
             return self.write(connection, false);
         }

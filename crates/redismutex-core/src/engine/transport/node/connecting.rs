@@ -89,14 +89,14 @@ impl<E: Env> Node<E> {
             0 => Duration::ZERO,
             _ => (REDIAL_PAUSE * (1 + dials / DIALS_PER_STEP)).min(LONGEST_REDIAL_PAUSE),
         };
-        // Spreads processes that lost the same server.
+        // Jitter keeps processes that lost the same server from reconnecting all at once.
         let jitter = pause / 5 * (self.env.now().0 as u32 % 256) / 256;
         let own = state.lane(lane).last_dial.map_or(Instant(0), |last| last + DIAL_INTERVAL);
         let when = (state.last_dial + pause + jitter).max(own);
         if when <= self.env.now() {
             return self.dial(state, lane);
         }
-        // The other lane goes after this one.
+        // Reserve this time, so that the other lane schedules its attempt after this one.
         state.last_dial = when;
         state.lane(lane).dial = Some(Dial::Paused(self.env.sleep_until(when)));
     }
@@ -157,7 +157,7 @@ impl<E: Env> Node<E> {
             }
             Err(mut fault) => {
                 if may_pass && !fault.may_pass() {
-                    // The password may be in the middle of a rotation.
+                    // A login has worked before, so retry: the password may be in rotation.
                     fault.kind = FaultKind::Refusing;
                 }
                 it.failure = Some(fault);
@@ -214,7 +214,7 @@ impl<E: Env> Drop for Connecting<E> {
         it.is_abandoned |= it.waiting == 0 && it.dial.is_some();
         let wakers = it.wakers.clone();
         drop(state);
-        // Another caller has to poll the attempt now.
+        // This future may have been driving the attempt, so wake the other callers to take over.
         wakers.wake();
     }
 }

@@ -43,7 +43,7 @@ impl<E: Env> Cluster<E> {
                 return Err(Fault::not_sent(why));
             }
             Ok(slots) => self.learn(node, slots),
-            // This user may not read the slot map, and follows redirects instead.
+            // If this user may not read the slot map, rely on redirects instead.
             Err(fault) if &*fault.code == "NOPERM" => lock(&self.state).is_partial = false,
             Err(fault) => return Err(fault.clone()),
         }
@@ -74,7 +74,7 @@ impl<E: Env> Cluster<E> {
         self.known(&mut state, seed)
     }
 
-    /// A blocking caller needs this for every reply, so the cost must not grow with the shards.
+    /// Uses a cache, because a blocking caller looks up the connection for every reply.
     pub(super) fn connection(&self, id: ConnectionId) -> Option<Arc<E::Connection>> {
         let known = lock(&self.state).by_connection.get(&id).cloned();
         let node = known.or_else(|| {
@@ -120,7 +120,7 @@ impl<E: Env> Cluster<E> {
             return;
         }
         state.is_partial = true;
-        // The range is cut in up to three.
+        // Give `slot` to the new owner. The slots before and after it stay with the old owner.
         state.slots.remove(&first);
         if first < slot {
             state.slots.insert(first, (slot - 1, before.clone()));
@@ -141,7 +141,7 @@ impl<E: Env> Cluster<E> {
         let ranges: Vec<(u16, u16, E)> = ranges.iter().filter_map(range).collect();
         let mut state = lock(&self.state);
         if ranges.is_empty() {
-            // That server has left the cluster, or has not joined it yet.
+            // `origin` knows no slots, so it is not part of the cluster. Use the next seed.
             state.next_seed = state.next_seed.wrapping_add(1);
             return;
         }

@@ -1,4 +1,4 @@
-//! Connects to the servers in a cluster's URL, of which any may be dead or silent.
+//! Connects to the seeds (the servers in a cluster's URL), any of which may be dead or silent.
 
 use super::Cluster;
 use crate::engine::sync::lock;
@@ -52,8 +52,8 @@ impl<E: Env> Seeds<E> {
         }
     }
 
-    /// Records a seed's failure, so that the next seed is tried at once. Keeps a permanent fault,
-    /// such as a wrong password, in preference to a dead server.
+    /// Records a seed's failure, so that the next seed is tried at once. A permanent fault, such as
+    /// a wrong password, is kept for the error in preference to a transient one.
     pub(super) fn failed(&mut self, fault: Fault) {
         self.delay = None;
         self.fault = self.fault.take().into_iter().chain([fault]).min_by_key(Fault::may_pass);
