@@ -1,6 +1,5 @@
-//! A program that takes one lock by rslock, for the scoreboard: what
-//! `python/bench/scoreboard/holder.py` is for the libraries in Python. That file tells what the
-//! arguments and the answers mean.
+//! Holds one lock with rslock, for the scoreboard. The arguments and the output are those of
+//! `python/bench/scoreboard/holder.py`, which does the same for the Python libraries.
 
 use rslock::{Lock, LockManager};
 use std::future::Future;
@@ -9,7 +8,7 @@ use std::process::exit;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-/// The library's own default.
+/// The default of rslock.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 fn main() {
@@ -18,7 +17,7 @@ fn main() {
         panic!("LIBRARY URL KEY LEASE WAIT TASK")
     };
     let seconds = |text: &str| text.parse().ok().map(Duration::from_secs_f64);
-    // There is no renewal, and no default lease: each lock has to say how long it lasts.
+    // rslock has no renewal and no default lease, so report "missing" unless a lease is given.
     let (Some(lease), "hold" | "cancel") = (seconds(lease), &**task) else { say("missing") };
     let mut manager = LockManager::new(urls.split(',').collect());
     let runtime = Runtime::new().expect("a runtime");

@@ -1,4 +1,4 @@
-//! The floors: baselines that send the minimum that any lock needs, through redis-rs.
+//! Baselines that send, through redis-rs, only the commands that any lock needs.
 
 use redis::{Connection, Script};
 use std::time::{Duration, Instant};

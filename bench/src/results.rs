@@ -4,25 +4,21 @@ use crate::rounds::Compared;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Everything that one run measured.
 #[derive(Serialize, Deserialize)]
 pub struct Results {
     /// The hardware and the server's version.
     pub machine: String,
     /// The duration of the run.
     pub seconds: u64,
-    /// The results, in the order of measurement.
     pub rows: Vec<Row>,
 }
 
-/// One result.
 #[derive(Serialize, Deserialize)]
 pub struct Row {
     /// The name that selects the workload on the command line.
     pub workload: String,
     /// The variant of the workload.
     pub case: String,
-    /// The measurement.
     #[serde(flatten)]
     pub value: Value,
 }
@@ -33,17 +29,13 @@ pub struct Row {
 pub enum Value {
     /// A time beside that of a baseline.
     Comparison {
-        /// The name of the baseline.
         baseline: String,
-        /// Both times and their ratio.
         #[serde(flatten)]
         times: Compared,
     },
     /// A number without a baseline.
     Figure {
-        /// The number.
         amount: f64,
-        /// How many decimals to show.
         decimals: usize,
         /// The text after the number.
         unit: String,

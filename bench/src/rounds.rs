@@ -21,7 +21,7 @@ pub struct Compared {
 }
 
 impl Compared {
-    /// Summarises rounds, each the microseconds of redismutex and of the baseline.
+    /// Summarises `rounds`. Each is a pair of microseconds: redismutex, then the baseline.
     pub fn of(rounds: &[(f64, f64)]) -> Self {
         let of =
             |part: fn(&(f64, f64)) -> f64| median(&mut Vec::from_iter(rounds.iter().map(part)));

@@ -35,7 +35,6 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Starts a worker with this role.
     pub fn start(role: &str) -> Self {
         let program = std::env::current_exe().expect("this program has a path");
         let mut child = Command::new(program)
@@ -48,7 +47,6 @@ impl Worker {
         Self { child, lines }
     }
 
-    /// The process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
@@ -106,7 +104,6 @@ impl Pause {
         if busy { Self::Busy(length) } else { Self::Asleep(length) }
     }
 
-    /// Spins or sleeps.
     pub fn pass(self) {
         match self {
             Self::Asleep(length) => std::thread::sleep(length),

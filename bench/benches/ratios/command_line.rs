@@ -1,5 +1,5 @@
-//! Command line: `redismutex run KEY true` beside `flock FILE true`, and beside a process that does
-//! the same without a guardian.
+//! Command line: compares `redismutex run KEY true` with `flock FILE true`, and with a process that
+//! runs `true` under a lock but starts no guardian process.
 //!
 //! The program is the one that REDISMUTEX_PROGRAM names, or else target/release/redismutex.
 

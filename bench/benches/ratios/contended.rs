@@ -1,7 +1,7 @@
 //! Contended throughput: sixteen clients in four processes take one lock and do nothing under it.
-//! The clients are tasks of one runtime in each process, then threads.
+//! The clients are measured first as async tasks, and then as threads.
 //!
-//! The floor passes one element round sixteen lists, with a thread and a connection for each.
+//! The baseline passes one element around sixteen lists, each with its own thread and connection.
 
 use crate::Run;
 use redismutex::blocking::RedisMutex;
@@ -109,7 +109,7 @@ pub(crate) fn threads(words: &[String]) {
     });
 }
 
-/// A floor worker, with one connection for each thread because `BLPOP` blocks.
+/// The baseline worker. Each thread has its own connection, because `BLPOP` blocks.
 pub(crate) fn floor_worker(words: &[String]) {
     let client = redis::Client::open(&*words[0]).expect("a client");
     let process: usize = words[3].parse().expect("a number");

@@ -1,8 +1,8 @@
 //! Hand-off: from a release call in one process to the return of acquire in a waiting process.
 //!
 //! Two workers pass one lock back and forth, and record the time of each acquire and release. The
-//! floor passes a list element with `RPUSH` and `BLPOP`. Cold: both workers sleep before each turn.
-//! Warm: the holder spins briefly, so that the other worker is already waiting.
+//! baseline passes a list element with `RPUSH` and `BLPOP`. In a cold run, both sleep before each
+//! turn. In a warm run, the holder spins briefly, so that the other worker is already waiting.
 
 use crate::Run;
 use redismutex::blocking::RedisMutex;
@@ -14,10 +14,10 @@ use std::time::Duration;
 const WARM: Pause = Pause::Busy(Duration::from_micros(300));
 const COLD: Pause = Pause::Asleep(Duration::from_millis(10));
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause after a release. Without it, this worker would compete for the processors with the next
-/// holder: there may be two processors for three processes.
+/// The pause after a release. Without it, this worker would compete with the next holder for a CPU,
+/// because the two workers and the server may share two CPUs.
 const APART: Duration = Duration::from_micros(50);
-/// The worker that has the first turn.
+/// The id of the worker that has the first turn.
 const FIRST: &str = "1";
 
 pub(crate) fn run(run: &Run) {
@@ -52,7 +52,7 @@ fn handed(pair: &mut [Worker; 2]) -> Duration {
     pair.iter_mut().for_each(|worker| worker.say("go"));
     let mut events = Vec::new();
     for worker in pair {
-        // acquired, released, acquired, released, ...
+        // `times` alternates between the time of an acquire and the time of its release.
         let times = worker.numbers();
         let id = worker.id();
         events.extend(times.chunks_exact(2).map(|turn| (turn[0], turn[1], id)));
@@ -64,7 +64,6 @@ fn handed(pair: &mut [Worker; 2]) -> Duration {
     Duration::from_nanos(median(&mut times) as u64)
 }
 
-/// A blocking redismutex worker.
 pub(crate) fn worker(words: &[String]) {
     let mutex = RedisMutex::builder(&words[0]).block_time(TIMEOUT).connect().expect("a mutex");
     in_turns(
@@ -76,7 +75,6 @@ pub(crate) fn worker(words: &[String]) {
     );
 }
 
-/// An async redismutex worker.
 pub(crate) fn async_worker(words: &[String]) {
     let runtime = crate::runtime();
     let builder = redismutex::RedisMutex::builder(&words[0]).block_time(TIMEOUT);
@@ -85,7 +83,7 @@ pub(crate) fn async_worker(words: &[String]) {
     in_turns(words, get, |guard| runtime.block_on(guard.release()).expect("still mine"));
 }
 
-/// A floor worker. Each of the two workers has its own list.
+/// The baseline without a lock: waits with `BLPOP` on its own list, then pushes to the other's.
 pub(crate) fn floor_worker(words: &[String]) {
     let client = redis::Client::open(&*words[0]).expect("a client");
     let connection = RefCell::new(client.get_connection().expect("a connection"));
@@ -111,7 +109,7 @@ const LEAST: &str = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end 
     redis.call('SET', KEYS[1], next, 'PX', '7000') \
     return redis.call('PUBLISH', next, 'yours')";
 
-/// A floor worker that uses [`LEAST`] and one channel for each worker.
+/// The baseline that hands off with [`LEAST`]. Each worker waits on its own Pub/Sub channel.
 pub(crate) fn least_worker(words: &[String]) {
     let client = redis::Client::open(&*words[0]).expect("a client");
     let connection = RefCell::new(client.get_connection().expect("a connection"));
@@ -167,7 +165,7 @@ fn in_turns<T>(words: &[String], get: impl Fn(bool) -> T, give: impl Fn(T)) {
     }
 }
 
-/// Names for this worker and the other one.
+/// The list or channel names of this worker and of the other one.
 fn both(words: &[String]) -> [String; 2] {
     let name = |id: &str| format!("{id}{}", words[1]);
     if words[4] == FIRST { [name(FIRST), name("0")] } else { [name("0"), name(FIRST)] }

@@ -1,7 +1,6 @@
 //! Idle waiters: a hundred tasks wait for a held lock, then take it one after another.
 //!
-//! The floor passes one element through a hundred lists, a thread with a connection of its own at
-//! each.
+//! The baseline passes one element through a hundred lists, each with a thread and a connection.
 
 use crate::Run;
 use redismutex::{Guard, RedisMutex};
@@ -11,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 const WAITERS: u32 = 100;
-/// The time until all tasks are queued.
+/// Long enough for all tasks to join the queue.
 const SETTLED: Duration = Duration::from_millis(600);
 
 pub(crate) fn run(run: &Run) {
@@ -43,7 +42,7 @@ async fn requests(run: &Run, mutex: &RedisMutex) {
     run.figure("100 waiting", rate, 1, "requests/s, renewals included");
 }
 
-/// A guard, and a hundred tasks that are about to wait for its lock.
+/// Acquires a lock, and spawns a hundred tasks that wait for it.
 async fn crowd(mutex: &RedisMutex) -> (Guard, Vec<JoinHandle<()>>) {
     let key = random_key();
     let guard = mutex.acquire(&key).await.expect("a free lock");
@@ -57,7 +56,7 @@ async fn crowd(mutex: &RedisMutex) -> (Guard, Vec<JoinHandle<()>>) {
     (guard, (0..WAITERS).map(waiter).collect())
 }
 
-/// The mean time for each waiter, from the first release to the last.
+/// Releases `guard`, and returns the mean time per waiter until all have had the lock.
 async fn drain(guard: Guard, waiting: Vec<JoinHandle<()>>) -> Duration {
     let started = Instant::now();
     guard.release().await.expect("still ours");

@@ -37,7 +37,6 @@ const WORKLOADS: [Workload; 8] = [
     ("scale", scale::run),
 ];
 
-/// The settings and the rows of one run.
 struct Run {
     server: Server,
     rounds: usize,

@@ -99,7 +99,6 @@ pub(crate) async fn taken(mutex: &RedisMutex, keys: &[String]) -> Vec<redismutex
     guards
 }
 
-/// Acquires the keys with rslock.
 async fn taken_by(peer: &rslock::LockManager, keys: &[String]) -> Vec<rslock::Lock> {
     let lock = |key: &String| {
         let (peer, key) = (peer.clone(), key.clone());

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(600);
 const PAIRS: u32 = 1000;
 
-/// The `counts` that fit the duration of this run.
+/// Only the first of `counts` in a quick run, otherwise all.
 fn wanted<'a>(run: &Run, counts: &'a [usize]) -> &'a [usize] {
     if run.quick { &counts[..1] } else { counts }
 }
@@ -26,7 +26,7 @@ pub(crate) fn run(run: &Run) {
     for count in wanted(run, &[100, 1_000, 10_000]) {
         in_one_process(run, "waiters", "waiters", *count);
     }
-    // Each worker needs two pipes, which exceeds the usual soft limit of open files.
+    // Raise the limit of open files, because a thousand workers with two pipes each exceed it.
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).expect("the limit");
     setrlimit(Resource::RLIMIT_NOFILE, most, most).expect("up to the hard limit");
     for count in wanted(run, &[10, 100, 1_000]) {
@@ -34,17 +34,16 @@ pub(crate) fn run(run: &Run) {
     }
 }
 
-/// A server for one row: on a shared one, tables that shrink would hide what the row adds.
+/// Starts a server for one row. On a shared server, shrinking hash tables would hide memory growth.
 fn fresh_server() -> Server {
     let server = Server::start();
-    // Redis 7 allocates a histogram for each command at its first use. Older ones refuse this.
+    // Turn off Redis 7's latency histograms, which would count as growth. Older servers refuse.
     let client = redis::Client::open(server.url()).expect("a client");
     let mut connection = client.get_connection().expect("a connection");
     let _ = redis::cmd("CONFIG").arg(&["SET", "latency-tracking", "no"]).exec(&mut connection);
     server
 }
 
-/// The server's `used_memory`.
 fn used(server: &Server) -> u64 {
     let used = server.admin().info("memory", "used_memory");
     used.and_then(|used| used.parse().ok()).expect("the server's memory")
@@ -70,7 +69,7 @@ fn in_one_process(run: &Run, role: &str, name: &str, count: usize) {
     row(run, name, count, Duration::from_nanos(nanos / count as u64), memory, grown);
 }
 
-/// Many processes hold a lock each, and one more locks and releases.
+/// Measures acquire and release while `count` other processes hold one lock each.
 fn processes(run: &Run, count: usize) {
     let server = fresh_server();
     let before = used(&server);

@@ -1,6 +1,6 @@
 //! Server time: the server's CPU time for each request, which is steadier than any latency.
 //!
-//! Requests are pipelined, so the server spends little time on its sockets. The floor is the
+//! Requests are pipelined, so the server spends little time on its sockets. The baseline is the
 //! minimum that any lock needs.
 
 use crate::Run;
@@ -50,7 +50,7 @@ struct Bench {
     server: Server,
     url: String,
     keys: Arc<LockKeys>,
-    /// A subscriber, as every waiting process has one.
+    /// Keeps `CHANNEL` subscribed, as a waiting process would.
     _subscribed: std::net::TcpStream,
 }
 
@@ -139,7 +139,7 @@ impl Bench {
         })
     }
 
-    /// Acquire and release after the server has settled, when the script must check the era record.
+    /// Measures acquire and release with the failover check, which reads the era record.
     fn looking_pairs(&self) -> f64 {
         let settle = settle(ERA, EXPIRY, "", Confirmed::NotNeeded, EraScope::Server);
         let mut settled = redis::Cmd::new();
@@ -186,7 +186,7 @@ impl Bench {
         })
     }
 
-    /// Compares, sets and publishes.
+    /// The baseline for a hand-off: a script that only compares, sets and publishes.
     fn least_hand_offs(&self) -> f64 {
         let least = redis::Script::new(
             "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end \

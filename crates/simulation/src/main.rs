@@ -43,7 +43,7 @@ fn threads() -> u64 {
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from) as u64)
 }
 
-/// Handles the options about mutants and conditions. Returns `None` if there is none.
+/// Handles the options about mutants and conditions. Returns `None` if none of them is given.
 fn mutants() -> Option<ExitCode> {
     if let Some(to) = text("--copy") {
         return Some(match write_copy(Path::new(&to)) {
@@ -105,7 +105,7 @@ fn exit_code_of(seed: u64, verdict: Option<&str>) -> ExitCode {
     }
 }
 
-/// Runs seeds until all have run, `failovers` is reached, or a promise is broken.
+/// Runs `seeds` seeds. Stops early after `failovers` failovers, or when a promise is broken.
 fn many(first: u64, seeds: u64, failovers: u64, threads: u64) -> ExitCode {
     let begun = Instant::now();
     let (next, failed) = (AtomicU64::new(first), Mutex::new(None));

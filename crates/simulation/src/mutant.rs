@@ -9,22 +9,19 @@ use std::time::Duration;
 /// A deliberate bug that the simulation must detect.
 #[derive(Debug)]
 pub struct Mutant {
-    /// A short description of the bug.
     pub name: &'static str,
     /// The weather that exposes the bug.
     pub weather: Weather,
-    /// The change that introduces the bug.
     pub place: Place,
 }
 
-/// The change that a mutant makes.
 #[derive(Debug)]
 pub enum Place {
-    /// Replaces text in the Lua scripts.
+    /// Replaces the first text with the second in the Lua scripts.
     Script(&'static str, &'static str),
     /// Changes the behaviour of the simulated environment.
     World(Twist),
-    /// Replaces an expression in a file of the core.
+    /// Replaces an expression in the core. The fields are the file, the old and the new text.
     Source(&'static str, &'static str, &'static str),
 }
 
@@ -69,7 +66,6 @@ pub(crate) const fn source(
 }
 
 impl Mutant {
-    /// Applies this mutant to the source of a script.
     pub(crate) fn script(&self, source: &str) -> String {
         match self.place {
             Place::Script(from, to) => source.replace(from, to),

@@ -5,7 +5,7 @@ use crate::world::World;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The closures passed to these methods must not poll or drop a task, which would borrow again.
+/// A closure passed to these methods must not poll or drop a task: that would borrow `Sim` twice.
 #[derive(Clone)]
 pub(crate) struct Sim(Rc<RefCell<(World, Judge)>>);
 
@@ -19,7 +19,6 @@ impl Sim {
         self.with_both(|world, _| change(world))
     }
 
-    /// Reports an observation to the judge.
     pub(crate) fn judge<T>(&self, observe: impl FnOnce(&mut Judge, &World) -> T) -> T {
         self.with_both(|world, judge| observe(judge, world))
     }

@@ -9,7 +9,6 @@ pub struct Tally {
     pub(crate) simulated: Nanos,
     /// Events in virtual time: arrivals, timers, task polls and faults.
     pub events: u64,
-    /// Scripts that a server ran.
     pub scripts: u64,
     /// Locks that the engine acquired.
     pub acquisitions: u64,
@@ -24,14 +23,11 @@ pub struct Tally {
     pub(crate) renewals: u64,
     pub(crate) extensions: u64,
     pub(crate) losses: u64,
-    /// Processes that died.
     pub crashes: u64,
     pub(crate) pauses: u64,
     pub(crate) cuts: u64,
     pub(crate) stalls: u64,
-    /// Server restarts.
     pub restarts: u64,
-    /// Promotions of a replica.
     pub failovers: u64,
     /// The failovers at which a majority had to acknowledge each lease.
     pub(crate) acknowledged: u64,
@@ -55,13 +51,11 @@ impl Tally {
         self.simulated as f64 / SECOND as f64
     }
 
-    /// The total number of faults.
     pub fn faults(&self) -> u64 {
         let Self { crashes, pauses, cuts, stalls, restarts, failovers, refusals, .. } = self;
         crashes + pauses + cuts + stalls + restarts + failovers + refusals
     }
 
-    /// Adds another run.
     pub fn add(&mut self, other: &Self) {
         let sums: [(&mut u64, u64); 22] = [
             (&mut self.simulated, other.simulated),

@@ -23,7 +23,6 @@ pub(crate) const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// The clock of one process or server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     /// The reading at the start of the run.

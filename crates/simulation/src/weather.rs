@@ -8,7 +8,7 @@ pub enum Weather {
     /// Processes crash one after another. The first live waiter must retry when the lease expires.
     Deadly,
     /// Requests are delayed for seconds and arrive after the client has closed their connection.
-    /// Any lock that they acquire must be released.
+    /// The client must still release any lock that such a request acquires.
     Late,
     /// Processes crash and pause, connections break and stall, and the server restarts with its
     /// data. Every promise holds.
@@ -30,7 +30,7 @@ pub enum Weather {
     /// by a replica that lacks the latest grants.
     Slots,
     /// As [`Rough`](Self::Rough) without failovers, and every second process uses the driver for
-    /// the user's own client. No seed selects this weather by itself.
+    /// the user's own client. `Plan::of` never picks this weather.
     External,
 }
 
@@ -53,7 +53,7 @@ impl Weather {
         all.into_iter().find(|it| format!("{it:?}").eq_ignore_ascii_case(name))
     }
 
-    /// Whether servers may lose grants, and therefore settle.
+    /// Whether servers may lose grants, and therefore pause after a failover or restart.
     pub(crate) fn forgets_grants(self) -> bool {
         matches!(self, Self::Failovers | Self::Quorum | Self::Restarts | Self::Slots)
     }

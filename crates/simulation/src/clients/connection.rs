@@ -44,7 +44,7 @@ impl Connection for Link {
     }
 
     fn call(&self, script: Script, request: &Request, mode: CallMode) -> Reply {
-        // Every third connection sends each eligible request as a batch.
+        // To exercise the batch script, every third connection sends requests as batches of one.
         let is_alone = mode == CallMode::MayBatch && !self.wire.is_multiple_of(3);
         let mode = if is_alone { CallMode::ByDigest } else { mode };
         self.ask(Call::Script { script, mode, request: request.clone() })

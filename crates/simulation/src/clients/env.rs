@@ -46,7 +46,7 @@ impl SimEnv {
         self.sim.judge(observe)
     }
 
-    /// Opens a connection whose requests and attempts do not count as the engine's.
+    /// Opens a connection that the judge does not count towards the engine's limits.
     pub(super) fn dial_without_engine(&self) -> Dial {
         let (lane, channels, inbox) = (Lane::Callers, Vec::new(), Arc::default());
         self.dial(ConnectOptions {
@@ -175,7 +175,7 @@ impl Future for Sleep {
         let is_set = self.env.sim.with(|world| {
             world.timer_mut(set.timer).map(|timer| *timer = Timer::Wake(waker)).is_some()
         });
-        // The timer fired before the clock reached `when`, so set a new one.
+        // If the timer fired before the clock reached `when`, set a new one.
         if !is_set {
             let waker = cx.waker().clone();
             self.timer = Some(self.env.timer(self.when, Timer::Wake(waker)));

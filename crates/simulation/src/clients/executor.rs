@@ -21,7 +21,7 @@ struct Task {
     future: Option<Boxed>,
     waker: Waker,
     is_scheduled: bool,
-    /// The task never ends, and does not count as leftover work.
+    /// Whether the task may outlive the run without counting as leftover work.
     is_idle: bool,
 }
 
@@ -76,12 +76,10 @@ impl Tasks {
         self.tasks.borrow_mut().insert(task, it);
     }
 
-    /// Whether a process has tasks left.
     pub(crate) fn has_any(&self, process: usize) -> bool {
         self.tasks.borrow().values().any(|task| task.process == process && !task.is_idle)
     }
 
-    /// Schedules a poll for every woken task.
     pub(crate) fn schedule(&self, sim: &Sim) {
         for task in std::mem::take(&mut *lock(&self.woken)) {
             let mut tasks = self.tasks.borrow_mut();
@@ -124,7 +122,6 @@ impl Tasks {
         Some((process, it.future.take(), it.waker.clone()))
     }
 
-    /// Drops the tasks of a dead process.
     pub(crate) fn drop_tasks_of(&self, process: usize) {
         let dead: Vec<u64> = {
             let tasks = self.tasks.borrow();

@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The two methods that every operation of the driver has.
+/// A common interface for the state machines of `redismutex_core::external`.
 trait Operation {
     type Output;
 
@@ -134,7 +134,7 @@ impl ExternalWorker {
         }
     }
 
-    /// Renews in the background until the lease ends, or an extension starts a newer `schedule`.
+    /// Renews until the lease ends, or until an extension changes `schedule` from the value `own`.
     async fn renew(self, grant: Rc<Grant>, schedule: Rc<Cell<u32>>, own: u32) {
         let mut due = grant.renewal_due(self.env.now());
         loop {
@@ -202,7 +202,7 @@ impl ExternalWorker {
                 Step::Done(()) => break,
             }
         }
-        // The server was unreachable until the end of the lease.
+        // If the last release failed too, the lock can only expire, so the judge must allow that.
         if has_failed {
             self.env.judge(|judge, _| judge.exempt(token));
         }

@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For connecting, and for each reply.
+/// The timeout for connecting, and for each reply.
 const TIMEOUT: Duration = ms(1_000);
 
 pub(super) struct Pool {

@@ -57,7 +57,7 @@ impl Worker {
                 env.note(|| format!("notices that {} is lost", held.lease().token));
                 break;
             }
-            // Often repeated, because a cancelled extension may still be in flight.
+            // Sometimes extend again at once, to race with a cancelled extension still in flight.
             while env.draw(|rng, _| rng.chance(0.25)) {
                 let (length, timeout) = env.begin_extension(key, &held.lease().token);
                 env.cancel_after(timeout, extend(&mut held, length)).await;

@@ -52,7 +52,6 @@ impl SimEnv {
         self.sim.with(|world| world.note(|_| format!("p{} {}", self.process, line())));
     }
 
-    /// Picks a lock and creates an owner token.
     pub(super) fn random_lock(&self, prefix: &str) -> (usize, Arc<LockKeys>, Arc<str>) {
         self.sim.with(|world| {
             let key = world.rng.below(world.keys.len());
@@ -115,7 +114,7 @@ impl SimEnv {
     }
 }
 
-/// Picks a lock that is offered for adoption. Some are offered twice, as a job queue may do.
+/// Picks a lock that is offered for adoption. The offer may stay, as if a job were delivered twice.
 fn random_offered_lock(world: &mut World) -> Option<(usize, Arc<str>)> {
     let last = world.given.last().cloned()?;
     if world.rng.chance(0.5) {
@@ -126,7 +125,7 @@ fn random_offered_lock(world: &mut World) -> Option<(usize, Arc<str>)> {
 
 fn settings(rng: &mut Rng, plan: &Plan) -> Settings {
     let is_calm = plan.weather == Weather::Calm;
-    // Without faults, no lease may expire.
+    // Calm weather promises that no lease expires, so its leases must be long.
     let expiry = rng.between(ms(if is_calm { 2_000 } else { 20 }), plan.longest_expiry);
     let renew = is_calm || rng.chance(0.8);
     let mut block_time = match rng.below(7) {

@@ -1,7 +1,7 @@
 //! Counts requests.
 //!
-//! P5: for each wait and each held lock, a server gets a fixed number of requests, plus one per
-//! interval.
+//! P5: for each wait and each held lock, a server gets at most [`REQUESTS`] requests, plus one per
+//! lease length or polling delay, whichever is shorter.
 
 use super::Judge;
 use crate::time::{Nanos, nanos};
@@ -19,7 +19,6 @@ pub(super) struct Cost {
 }
 
 impl Judge {
-    /// Records a requested lease length or polling delay.
     pub(crate) fn record_interval(&mut self, world: &World, key: usize, interval: Duration) {
         let intervals = &mut self.cost.intervals;
         intervals.resize(world.keys.len(), Duration::MAX);
@@ -33,7 +32,6 @@ impl Judge {
         self.cost.allowed += servers * (REQUESTS + (world.now - begun) / interval);
     }
 
-    /// Checks the number of requests against the total allowance.
     pub(super) fn check_request_count(&mut self, world: &World) {
         let (sent, allowed) = (world.tally.requests, self.cost.allowed);
         self.tally.most_requests = sent * 100 / allowed.max(1);

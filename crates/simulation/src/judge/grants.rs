@@ -57,7 +57,7 @@ impl Observer for Judge {
             Some(Command::Acquire { token, .. }) => {
                 self.note_late(world, token);
                 let is_busy = reply.int().map_or(!reply.parts().is_empty(), |reply| reply < 0);
-                // A settling server answers "busy" even to the token in its record.
+                // Require `keeps_data`: during its failover pause, a server refuses the holder too.
                 if is_busy
                     && self.keeps_data
                     && holder_of(world, &world.keys[key]).as_deref() == Some(token.as_bytes())
@@ -94,8 +94,8 @@ impl Observer for Judge {
 }
 
 impl Judge {
-    /// Exempts a request that arrives after its process has stopped cleaning up. The process cannot
-    /// undo the lease or queue entry that such a request creates.
+    /// Exempts `token` from the leftover checks if its request arrives after its process has
+    /// stopped cleaning up, because nobody can undo that lease or queue entry.
     fn note_late(&mut self, world: &World, token: &Arc<str>) {
         if self.ended.get(token).is_some_and(|(.., until)| *until < world.now) {
             self.late.insert(token.clone());
@@ -114,7 +114,7 @@ impl Judge {
         let mut fences: Vec<_> = pushes.filter(|it| !it.is_hint()).map(|it| it.fence.0).collect();
         self.tally.by_message += fences.len() as u64;
         if let Some(Command::Acquire { .. }) = request.map(|it| &it.command) {
-            // A busy reply is the negated server time.
+            // A positive reply is a fence. A negative one means busy, and `try_from` drops it.
             fences.extend(reply.int().and_then(|fence| u64::try_from(fence).ok()));
         }
         let has_clocks_apart =

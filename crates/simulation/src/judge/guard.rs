@@ -1,4 +1,4 @@
-//! The judge's view of a held lock, for both drivers.
+//! Gives the judge one interface to the guards of the engine and of the external driver.
 
 use redismutex_core::engine::Lease;
 use redismutex_core::external::Grant;
@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// A held lock as its holder sees it, which the judge compares with the server's records.
 #[derive(Clone)]
 pub(crate) enum Guard {
     Engine(Arc<Lease>),
@@ -15,7 +16,7 @@ pub(crate) enum Guard {
     External(Rc<Grant>, Arc<str>),
 }
 
-/// Before every deadline: a `Grant` that is invalid at this instant has ended or is lost.
+/// An instant before every deadline. A `Grant` that is invalid even then was released or lost.
 const EPOCH: Instant = Instant(0);
 
 impl Guard {
@@ -56,7 +57,7 @@ impl Guard {
         }
     }
 
-    /// The loss that the holder can see. The engine needs its timer to report an expiry.
+    /// The loss that the holder can see. The engine sees an expiry only after its timer has fired.
     pub(super) fn loss(&self, now: Instant) -> Option<LossReason> {
         match self {
             Self::Engine(lease) => lease.loss(),
@@ -64,7 +65,7 @@ impl Guard {
         }
     }
 
-    /// The current lease length, which a `Grant` does not expose.
+    /// The current lease length; `None` for a `Grant`, which does not expose it.
     pub(super) fn expiry(&self) -> Option<Duration> {
         match self {
             Self::Engine(lease) => Some(lease.expiry()),

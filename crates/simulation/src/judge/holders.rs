@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The time allowed for reporting a loss; much more than the timer needs.
 const REPORTED_WITHIN: Nanos = MILLISECOND;
-/// Within this many leases, a holder renews three times as many times.
+/// After this many lease lengths, a holder must have collected every vote by its renewals.
 const RENEWED_OFTEN: Nanos = 2;
 
 pub(super) struct Holder {
@@ -29,7 +29,7 @@ pub(super) struct Holder {
 }
 
 impl Judge {
-    /// An acquisition returned a guard.
+    /// Checks a newly acquired guard, and starts to track it.
     pub(crate) fn on_acquired(
         &mut self,
         world: &World,
@@ -39,7 +39,7 @@ impl Judge {
         max_hold: Option<Duration>,
     ) {
         let number = world.unique();
-        // The clock of the process may be slow.
+        // Allow 1 % more, because the clock of the process may be slow.
         let hold_until =
             max_hold.map_or(Nanos::MAX, |longest| world.now + nanos(longest) * 101 / 100 + 1);
         let holder = Holder {
@@ -77,7 +77,6 @@ impl Judge {
         self.audit_later(world, number, 1);
     }
 
-    /// The holder has started an extension.
     pub(crate) fn on_extend(&mut self, world: &World, key: usize, token: &str, length: Duration) {
         self.tally.extensions += 1;
         self.record_interval(world, key, length);
@@ -88,7 +87,7 @@ impl Judge {
         }
     }
 
-    /// A guard is about to be released. Checks that no server has taken the lock away.
+    /// Before a release, checks that no server has taken the lock away from its guard.
     pub(crate) fn on_release_start(&mut self, world: &World, process: usize, guard: &Guard) {
         let mut holders = self.holders.values();
         if let Some(holder) = holders.find(|it| it.guard.token() == guard.token()) {
@@ -137,7 +136,7 @@ impl Judge {
         let process = &world.processes[holder.process];
         let end = process.clock.when(holder.guard.deadline());
         let able = end.max(process.paused_until) + REPORTED_WITHIN;
-        // A lock of the foreign client has no timer.
+        // Only the foreign client's guards lack a fence, and they have no deadline timer.
         let has_timer = holder.guard.fence().is_some();
         if world.now.min(end) > holder.hold_until {
             let text = format!("{} is held for longer than max_hold", holder.guard.token());
@@ -169,9 +168,9 @@ impl Judge {
             return;
         };
         let Some(expiry) = holder.guard.expiry().map(nanos) else { return };
-        // A request that takes as long as the lease may arrive after the record has expired.
+        // Skip short leases, whose record may expire while the renewal is in flight.
         let is_short = expiry < 2 * one_way(world);
-        // The watchdog may have to connect first.
+        // Allow an extra second, because the watchdog may have to connect first.
         let in_time = |since| since + RENEWED_OFTEN * expiry + SECOND < world.now;
         if is_short
             || !in_time(holder.extended)
@@ -204,7 +203,7 @@ impl Judge {
         }
     }
 
-    /// A release returned.
+    /// Checks the result of a release against what the server did.
     pub(crate) fn on_released(
         &mut self,
         world: &World,

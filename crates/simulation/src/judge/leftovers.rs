@@ -10,13 +10,13 @@ use crate::world::World;
 use crate::world::peers::is_era;
 use std::sync::Arc;
 
-/// The queue expires after two minutes, and the last fence ten minutes after the lease.
+/// Covers the queue's expiry (two minutes) and the last fence's (ten minutes after the lease).
 const LONGEST_TTL: Nanos = 12 * 60 * SECOND;
 /// The longest backoff between unanswered background releases.
 const LONGEST_PAUSE: Nanos = SECOND;
 
 impl Judge {
-    /// An acquisition or its guard has ended without a leak, so the lock must be released soon.
+    /// Schedules a check that `token`, which ended without a leak, soon stops holding the lock.
     pub(crate) fn expect_release(&mut self, world: &World, key: usize, token: &Arc<str>) {
         self.schedule_orphan_check(world, key, token.clone(), world.now, world.now);
     }
@@ -49,7 +49,7 @@ impl Judge {
         self.schedule(world, from + allowed, Check::Orphan { key, token, from });
     }
 
-    /// Exempts a token that no process will release. A delayed request may acquire with it again.
+    /// Exempts `token` from the leftover checks, because no process will release its lock.
     pub(crate) fn exempt(&mut self, token: Arc<str>) {
         self.late.insert(token);
     }
@@ -63,7 +63,7 @@ impl Judge {
         from: Nanos,
     ) {
         let Some((process, ended, _)) = self.ended.get(token).copied() else { return };
-        // The token was granted the lock again, and a later check covers that grant.
+        // If the token was granted the lock again, a later check covers that grant.
         if self.landed.get(token).is_some_and(|landed| *landed > from) {
             return;
         }
@@ -93,9 +93,9 @@ impl Judge {
                     format!("{} workers of p{number} never finished", process.active_workers);
                 return self.report(world, "P5 (every wait ends)", &text);
             }
-            // A server that was unresponsive for long may still hand the lock to a waiter that has
-            // left. The watchdog ends only when no release is pending, so any pending release
-            // arrived after its end. Such a lease is short.
+            // Tolerate pending releases: a slow server may hand the lock to a departed waiter after
+            // the watchdog has ended. The watchdog never ends with a release pending, so these came
+            // later, and their leases are short.
             let background = &process.inbox.background;
             let is_idle = process.inbox.is_empty()
                 && (background.is_idle() || background.pending_releases() > 0);
@@ -117,15 +117,15 @@ impl Judge {
             server.set_time(later);
             server.machine.keys()
         });
-        // Era records outlive all locks.
+        // Ignore era records, because they are meant to outlive all locks.
         if let Some(key) = left.find(|key| !is_era(key)) {
             let text = format!("{:?} is still there", String::from_utf8_lossy(&key));
             self.report(world, "P13 (nothing lives forever)", &text);
         }
     }
 
-    /// Entries of crashed processes stay until the queue expires. Live processes must remove
-    /// theirs.
+    /// Checks that no lock is held, and that no live process has left a queue entry. Entries of
+    /// crashed processes may stay until the queue expires.
     fn check_queues(&mut self, world: &World) {
         for keys in world.keys.clone() {
             if let Some(holder) = holder_of(world, &keys) {

@@ -25,7 +25,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use waits::Wait;
 
-/// The judge's state for one key.
 #[derive(Default)]
 struct Record {
     /// The last fence issued.
@@ -37,9 +36,9 @@ struct Record {
 
 /// A check that is scheduled for a later time.
 pub(crate) enum Check {
-    /// A guard's lease is about to end.
+    /// Checks a guard around its deadline.
     Audit { holder: u64 },
-    /// A lock should have been released by now.
+    /// Checks that a finished acquisition has released its lock.
     Orphan { key: usize, token: Arc<str>, from: Nanos },
 }
 
@@ -61,7 +60,7 @@ pub(crate) struct Judge {
     keeps_data: bool,
     /// Whether mutual exclusion is promised.
     is_exclusive: bool,
-    /// A process fell back to `Script::LockOnly`, so order is no longer promised.
+    /// Whether a process has fallen back to `Script::LockOnly`, which ignores the queue's order.
     is_unordered: bool,
     /// Whether holders keep locks that a server has forgotten.
     restores_locks: bool,
@@ -92,11 +91,11 @@ impl Judge {
             keeps_data: plan.weather != Weather::Forgetful && !plan.weather.forgets_grants(),
             is_exclusive: plan.weather != Weather::Forgetful,
             is_unordered: false,
-            // A restore orders holders by fence, and fences come from the servers' clocks.
+            // Restoring needs agreeing clocks: it orders holders by fence, which is server time.
             restores_locks: plan.weather.forgets_grants()
                 && plan.weather != Weather::Quorum
                 && !plan.has_clocks_apart
-                // Any holder loses a lease that no replica acknowledges.
+                // If replicas must acknowledge leases, even a live holder can lose its lease.
                 && plan.acknowledged_by == 0
                 && plan.without.is_none_or(|it| it == Condition::FormerPrimaryHasSynced),
             cost: Cost::default(),
@@ -124,7 +123,7 @@ impl Judge {
         }
     }
 
-    /// Records a broken promise.
+    /// Records a broken promise. Only the first one becomes the verdict.
     pub(crate) fn report(&mut self, world: &World, promise: &'static str, text: &str) {
         world.note(|_| format!("!! {promise}: {text}"));
         let verdict = || format!("{promise} broken at {} ms: {text}", world.now / MILLISECOND);
@@ -153,7 +152,6 @@ impl Judge {
     }
 }
 
-/// Formats a time in seconds.
 fn seconds(time: Nanos) -> String {
     format!("{:.3} s", time as f64 / 1e9)
 }

@@ -28,7 +28,7 @@ pub(super) struct Wait {
 
 /// The timeouts that may follow the block time: two requests and two subscriptions, 1 s each.
 const UNANSWERED: Nanos = 4 * SECOND;
-/// The allowance for eight polls of a task, each up to a second late.
+/// The allowance for scheduling delays: eight polls of a task, each up to a second late.
 const TURNS: Nanos = 8 * SECOND;
 /// The longest sleep of a waiter.
 const LONGEST_SLEEP: Nanos = 60 * SECOND;
@@ -46,7 +46,7 @@ fn stagger(ahead: u64) -> Nanos {
 }
 
 impl Judge {
-    /// Counts a connection attempt of the engine.
+    /// Counts a connection attempt of the engine against [`MOST_DIALS`].
     pub(crate) fn on_connect(&mut self, world: &World, process: usize, inbox: &Arc<Inbox>) {
         if !Arc::ptr_eq(inbox, &world.processes[process].inbox) {
             return;
@@ -95,12 +95,12 @@ impl Judge {
         number
     }
 
-    /// An acquisition has returned, or was dropped.
+    /// Checks the duration of a wait. `has_returned` is false if the acquisition was cancelled.
     pub(crate) fn on_wait_end(&mut self, world: &World, number: u64, has_returned: bool) {
         self.check_free_time(world, None);
         let Some(wait) = self.waits.remove(&number) else { return };
         self.add_allowance(world, wait.key, wait.begun);
-        // The clock of the process may be fast.
+        // Subtract 1 %, because the clock of the process may be fast.
         let until = world.now + nanos(wait.expiry + AFTER_LEASE) / 100 * 99;
         self.ended.insert(wait.token.clone(), (wait.process, world.now, until));
         if !has_returned {
@@ -110,7 +110,7 @@ impl Judge {
         let allowed = nanos(wait.block_time) + paused;
         let over = (world.now - wait.begun).saturating_sub(allowed);
         self.tally.longest_over = self.tally.longest_over.max(over);
-        // The clock of the process may be slow.
+        // Allow 1 % more, because the clock of the process may be slow.
         let slow = nanos(wait.block_time) / 100;
         let turns = if world.plan.late_turns > 0.0 { TURNS } else { SECOND };
         if over > UNANSWERED + turns + slow {
@@ -123,7 +123,7 @@ impl Judge {
     fn longest_free(&self, world: &World) -> Nanos {
         let one_way = one_way(world);
         if world.plan.weather == Weather::Calm {
-            // A busy reply, a subscription, and the first request that joins the queue.
+            // Allow time for a busy reply, a subscription, and the request that joins the queue.
             return 8 * one_way + SECOND / 100;
         }
         let stagger = stagger(self.longest_queue as u64);
@@ -148,8 +148,7 @@ impl Judge {
         let free_since = self.records[key].free_since;
         let idle = world.now.saturating_sub(free_since.max(wait.begun));
         let lease = nanos(world.plan.longest_expiry);
-        // The queue length is irrelevant: waiters die with their process, and only one process has
-        // died.
+        // Cap `ahead`, because the dead waiters in front all belong to the one crashed process.
         let bound = FIRST_RETRY + stagger(ahead.min(4)) + lease / 100 + 8 * one_way(world);
         if idle > bound {
             let text = format!(
@@ -162,7 +161,7 @@ impl Judge {
         }
     }
 
-    /// Notices a lock record that has expired since the last check.
+    /// If the lock record has expired since the last check, records when the lock became free.
     pub(super) fn free_if_ended(&mut self, world: &World, key: usize, is_free: bool) {
         if is_free && let Some(until_ms) = self.records[key].until_ms.take() {
             let ended = world.server().when_ms(until_ms + 1);

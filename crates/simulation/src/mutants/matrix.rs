@@ -30,7 +30,6 @@ pub struct Kills {
 }
 
 impl Kills {
-    /// Whether the mutant broke no promise.
     pub fn is_alive(&self) -> bool {
         self.by_promise.is_empty()
     }
@@ -41,7 +40,6 @@ impl Kills {
     }
 }
 
-/// Finds a mutant by name.
 pub fn mutant(name: &str) -> Option<&'static Mutant> {
     mutants().find(|mutant| mutant.name == name)
 }

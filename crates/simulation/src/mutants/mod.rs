@@ -13,7 +13,6 @@ mod settling;
 use crate::mutant::{Mutant, Twist, world};
 use crate::plan::Weather::{External, Failovers, Late, Rough};
 
-/// The mutants of the simulated environment.
 const WORLD: &[Mutant] = &[
     world("no timer watches the deadline", Rough, Twist::NoTimer),
     world("silence is success", Rough, Twist::SilenceIsSuccess),

@@ -1,7 +1,6 @@
 //! The preconditions of mutual exclusion across failovers. The simulation shows that each is
 //! necessary: removing it eventually makes two guards of one key valid at once.
 
-/// A condition of mutual exclusion across failovers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// A server that may have forgotten grants waits until they have expired.
@@ -14,15 +13,15 @@ pub enum Condition {
     EvenClocks,
     /// No server's clock jumps forward.
     SteadyClock,
-    /// A former primary stays unreachable until all clients know the new primary, unless a majority
-    /// acknowledges each lease.
+    /// A former primary stays unreachable until all clients know the new primary. This is not
+    /// needed if a majority acknowledges each lease.
     FormerPrimaryIsLeft,
     /// A former primary syncs with the new primary before it is promoted again. Otherwise a live
     /// holder may be wrongly informed that its lock was taken.
     FormerPrimaryHasSynced,
-    /// The first client of an empty server was connected before the data loss.
+    /// After a server loses all data, the first client to connect knew the server before.
     SomebodyRemembers,
-    /// A cluster node that may have forgotten grants migrates no slot until it has settled.
+    /// A cluster node that may have forgotten grants migrates no slot until they have expired.
     SettledBeforeMove,
     /// Clients may run INFO.
     Info,
@@ -47,7 +46,7 @@ impl Condition {
         Self::NoEviction,
     ];
 
-    /// All conditions, including the two that matter in few runs.
+    /// [`Self::ALL`], plus the two conditions whose removal rarely has an effect.
     pub fn every() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().chain([Self::FormerPrimaryHasSynced, Self::SettledBeforeMove])
     }

@@ -10,12 +10,9 @@ use crate::time::{Nanos, SECOND, WORST_PPM, ms};
 use redismutex_testkit::Rng;
 use std::time::Duration;
 
-/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The seed of all random choices.
     pub seed: u64,
-    /// The mix of faults.
     pub weather: Weather,
     pub(crate) processes: usize,
     /// The number of workers per process.
@@ -34,7 +31,7 @@ pub struct Plan {
     pub(crate) fault_interval: Duration,
     /// The fraction of processes that receive no Pub/Sub messages.
     pub(crate) pollers: f64,
-    /// Whether a script's message to its own connection follows the reply, as in newer servers.
+    /// Whether a script's Pub/Sub message to its own caller follows the reply, as in newer servers.
     pub(crate) messages_follow: bool,
     /// The probability that a woken task is polled late.
     pub(crate) late_turns: f64,
@@ -42,15 +39,15 @@ pub struct Plan {
     pub(crate) replicas: usize,
     /// The number of independent primaries (quorum, cluster or `Weather::Restarts`); otherwise 0.
     pub(crate) peers: usize,
-    /// Clients reach the primary through a fixed address, without Sentinels.
+    /// Whether clients reach the primary through a fixed address, without Sentinels.
     pub(crate) is_behind_address: bool,
     /// How many replicas must acknowledge a lease. If set, a partition may leave clients using the
     /// former primary.
     pub(crate) acknowledged_by: u32,
-    /// The first primary dies at its first grant, and most processes start later. Neither they nor
-    /// the new primary have any earlier state.
+    /// Whether the first primary dies at its first grant. Most processes then start later, so
+    /// neither they nor the new primary know of that grant.
     pub(crate) begins_with_failover: bool,
-    /// The clocks of the servers differ by seconds.
+    /// Whether the clocks of the servers differ by seconds.
     pub(crate) has_clocks_apart: bool,
     pub(crate) mutant: Option<&'static Mutant>,
     /// The precondition that this run violates.
@@ -58,7 +55,6 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan of a seed.
     pub fn of(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let weather = match rng.below(10) {
@@ -97,7 +93,7 @@ impl Plan {
             mutant: None,
             without: None,
         };
-        // Processes with many waiters, which all die in one crash.
+        // One plan in ten has processes with many waiters, so that one crash kills them all.
         let plan = match rng.below(10) {
             0 => Self {
                 processes: plan.processes.min(4),
@@ -139,7 +135,7 @@ impl Plan {
         }
     }
 
-    /// No foreign clients, no delays, and no lease short enough to expire.
+    /// Removes foreign clients and delays, and allows only leases that are too long to expire.
     fn calm(self) -> Self {
         Self {
             weather: Weather::Calm,
@@ -152,7 +148,7 @@ impl Plan {
         }
     }
 
-    /// Few workers and a short run, because the external driver polls every few milliseconds.
+    /// Uses few workers and a short run, because the external driver polls every few milliseconds.
     fn external(self) -> Self {
         Self {
             weather: Weather::External,
@@ -182,7 +178,7 @@ impl Plan {
         }
     }
 
-    /// Independent primaries without replicas.
+    /// Uses `peers` independent primaries without replicas.
     fn several(self, weather: Weather, peers: usize) -> Self {
         let begins_with_failover = self.seed % 7 < 2;
         Self { weather, peers, replicas: 0, begins_with_failover, ..self.forgetful_servers() }
@@ -193,7 +189,7 @@ impl Plan {
         let (length, longest_rest) = (15 * SECOND, self.longest_rest.max(ms(250)));
         let plan =
             Self { weather, peers, length, replicas: 0, longest_rest, ..self.forgetful_servers() };
-        // Some runs have few faults, so that every lock must collect every vote.
+        // Make faults rare in some runs, because P14 (all votes collected) needs a faultless run.
         let fault_interval = if plan.seed.is_multiple_of(4) {
             plan.fault_interval * 20
         } else {
@@ -202,8 +198,8 @@ impl Plan {
         Self { fault_interval, ..plan }
     }
 
-    /// Short leases and few workers. Each data loss blocks grants for the longest lease, and a run
-    /// should contain many losses.
+    /// Uses short leases and few workers. Each data loss blocks grants for the longest lease, so
+    /// only short leases let a run contain many losses.
     fn forgetful_servers(self) -> Self {
         Self {
             processes: 2 + self.processes % 3,
@@ -219,8 +215,8 @@ impl Plan {
         }
     }
 
-    /// All processes are fast and subscribed. The leases of a crashed process expire before the
-    /// next crash.
+    /// Makes all processes fast and subscribed, and spaces the crashes so that the leases of a
+    /// crashed process expire before the next crash.
     fn deadly(self) -> Self {
         let calm = self.calm();
         let (weather, fault_interval) = (Weather::Deadly, calm.longest_expiry * 3);
@@ -278,7 +274,7 @@ impl Plan {
         self.lacks(Condition::FormerPrimaryIsLeft) || self.acknowledged_by > 0
     }
 
-    /// The settling period; `None` if servers do not settle.
+    /// How long a server pauses its grants after a possible data loss; `None` if it never does.
     pub(crate) fn longest_lease(&self) -> Option<Duration> {
         let divisor = if self.lacks(Condition::LongestLease) { 10 } else { 1 };
         let settles = self.weather.forgets_grants() && !self.lacks(Condition::Settling);

@@ -22,12 +22,10 @@ use std::sync::Arc;
 /// retry together.
 const DRAIN_TIME: u64 = 200 * SECOND;
 
-/// How a run ended.
 #[derive(Debug)]
 pub struct Outcome {
     /// The first broken promise.
     pub verdict: Option<String>,
-    /// The counters of the run.
     pub tally: Tally,
     /// The last lines of the trace; empty without tracing.
     pub trace: String,
@@ -100,7 +98,6 @@ impl Run {
         SimEnv { sim: self.sim.clone(), process, endpoint }
     }
 
-    /// Starts a process and its workers.
     fn begin_process(&self) {
         let workers = self.sim.with(|world| world.plan.workers_of(world.processes.len()));
         if self.sim.with(|world| world.plan.is_external(world.processes.len())) {

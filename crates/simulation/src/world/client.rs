@@ -23,10 +23,9 @@ pub(crate) struct Client {
     pub(crate) lane: Lane,
     inbox: Arc<Inbox>,
     pub(crate) phase: Phase,
-    /// The result of the handshake.
     pub(crate) handshake: Option<Result<ServerInfo, Fault>>,
     pub(crate) dialler: Option<Waker>,
-    /// The slots of the outstanding replies, in order.
+    /// Where each outstanding reply goes, in the order of the requests.
     expected: VecDeque<ReplySlot>,
     pub(crate) channels: Vec<Arc<str>>,
     pub(crate) last_reply: Instant,
@@ -99,7 +98,6 @@ impl World {
         }
     }
 
-    /// Delivers a message to a process.
     pub(crate) fn deliver_to_process(&mut self, wire: usize, down: Downstream, landed: bool) {
         let process = self.wires[wire].process;
         if !self.processes[process].is_alive
@@ -168,7 +166,7 @@ impl World {
                 self.processes[self.wires[wire].process].known_servers.insert(server);
             }
             let it = &mut self.processes[self.wires[wire].process];
-            // Every waiter retries within a second, the longest backoff.
+            // Allow one second, the longest backoff, for every waiter to retry.
             let before = if it.reachable_since == Nanos::MAX { 0 } else { it.reachable_since };
             it.reachable_since = before.max(self.now + SECOND);
         }

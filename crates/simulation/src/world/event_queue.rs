@@ -28,12 +28,10 @@ impl<T> EventQueue<T> {
         self.order.push(Reverse((when, number, index)));
     }
 
-    /// The time and number of the first item.
     pub(crate) fn peek(&self) -> Option<(Nanos, u64)> {
         self.order.peek().map(|Reverse((when, number, _))| (*when, *number))
     }
 
-    /// Removes the first item, and returns it with its time and number.
     pub(crate) fn next(&mut self) -> Option<(Nanos, u64, T)> {
         let Reverse((when, number, index)) = self.order.pop()?;
         self.free.push(index);

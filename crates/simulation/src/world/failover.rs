@@ -86,7 +86,7 @@ impl World {
         let noticed = self.now + self.random_time(100, longest);
         let is_partitioned =
             self.plan.has_partitions() && (self.plan.acknowledged_by == 0 || self.rng.chance(0.7));
-        // Without Sentinels, clients would never leave a paused server.
+        // Behind a fixed address, never just pause the server: clients would not leave it.
         let dies = !is_partitioned && (self.plan.is_behind_address || self.rng.chance(0.5));
         self.note(|_| format!("** server {} {}", old + 1, if dies { "dies" } else { "stops" }));
         if dies {
@@ -94,7 +94,7 @@ impl World {
             self.servers[old].forget_scripts();
             self.servers[old].down_until = Nanos::MAX;
         } else {
-            // Otherwise only the Sentinels lose contact, and the server keeps serving clients.
+            // A partitioned server keeps serving clients, because only the Sentinels lose contact.
             if !is_partitioned {
                 self.servers[old].paused_until = noticed + SECOND;
             }
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    /// No replica is eligible, so the primary resumes or restarts with its data.
+    /// Ends a failover that found no eligible replica: the primary comes back with its data.
     fn keep_primary(&mut self) {
         self.is_failing_over = false;
         if self.server().down_until > self.now {
@@ -146,7 +146,7 @@ impl World {
         self.schedule(demoted, Event::Rejoin { server });
     }
 
-    /// A former primary becomes a replica.
+    /// Demotes a former primary to a replica.
     pub(crate) fn rejoin(&mut self, server: usize) {
         if server == self.primary {
             return;
@@ -165,7 +165,6 @@ impl World {
         self.note(|_| format!("** server {} is a replica now", server + 1));
     }
 
-    /// Delivers the Sentinels' announcement to a process.
     pub(crate) fn announce_to(&mut self, process: usize) {
         if !self.defer_if_paused(process, || Event::Announcement { process }) {
             let primary = self.primary;
@@ -203,7 +202,6 @@ impl World {
         primary
     }
 
-    /// Closes all connections of a server.
     pub(crate) fn end_connections(&mut self, server: usize) {
         for wire in 0..self.wires.len() {
             if self.wires[wire].is_served && self.wires[wire].server == server {

@@ -39,7 +39,7 @@ impl World {
             return None;
         }
         let process = *self.rng.pick(&alive);
-        // A lost connection may be replaced at once.
+        // Tell the judge, because a process may reconnect at once after a fault.
         self.disruptions += 1;
         let weather = self.plan.weather;
         if weather == Weather::Deadly {
@@ -98,7 +98,7 @@ impl World {
         None
     }
 
-    /// The server loses its data, while some holders are paused.
+    /// Restarts the server without data, and pauses some processes so that they notice late.
     fn lose_data_while_paused(&mut self) {
         self.end_connections(self.primary);
         let now = self.server().us(self.now);
@@ -119,7 +119,6 @@ impl World {
         }
     }
 
-    /// Pauses a process for at least `pause`.
     pub(crate) fn pause_for(&mut self, process: usize, pause: Nanos) {
         let until = self.now + pause;
         let it = &mut self.processes[process];
@@ -153,7 +152,7 @@ impl World {
         match self.rng.below(4) {
             0 => {}
             1 => return self.lose_data_while_paused(),
-            // The unreplicated grants of a former primary were never on this server.
+            // Do not copy from a former primary: this server never had its unreplicated grants.
             2 if self.servers[old].has_diverged => {}
             2 => self.server().machine.copy_data(&self.servers[old].machine),
             _ => return self.begin_without_data(),
@@ -258,7 +257,7 @@ impl World {
     /// Restarts the server with its data.
     pub(crate) fn restart(&mut self) {
         self.tally.restarts += 1;
-        // Where data may be lost, short outages matter most, because leases outlast them.
+        // If restarts lose data, keep outages short, so that leases are still valid afterwards.
         let longest = if self.plan.weather.forgets_grants() { 500 } else { 5_000 };
         let until = self.now + self.random_time(50, longest);
         self.note(|_| format!("** the server is down until {until}"));
@@ -274,7 +273,6 @@ impl World {
         }
     }
 
-    /// Makes the server refuse requests for a while.
     fn refuse(&mut self) {
         self.tally.refusals += 1;
         let allows_scripts = matches!(self.plan.weather, Weather::SetBack | Weather::External);

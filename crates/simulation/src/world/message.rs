@@ -15,7 +15,6 @@ pub(crate) enum Upstream {
     Closed,
 }
 
-/// A request to the server.
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Script {
@@ -38,7 +37,7 @@ pub(crate) enum Downstream {
     /// The handshake failed with this error. An empty error means that the server is down.
     Refused(String),
     Subscribed(Arc<str>),
-    /// The slot of the channel has moved.
+    /// The server has ended the subscription, because the channel's slot has moved.
     Unsubscribed(Arc<str>),
     Reply(Reply),
     Message(Vec<u8>),

@@ -32,9 +32,9 @@ use std::sync::Arc;
 use std::task::Waker;
 
 pub(crate) enum Event {
-    /// A message reaches a server. `landed`: it was already buffered there, and cannot be lost.
+    /// A message reaches a server. If `landed`, it is already buffered there and cannot be lost.
     ToServer { wire: usize, up: Upstream, landed: bool },
-    /// A message reaches a process. `landed`: it was already buffered there, and cannot be lost.
+    /// A message reaches a process. If `landed`, it is already buffered there and cannot be lost.
     ToProcess { wire: usize, down: Downstream, landed: bool },
     /// A timer fires, unless it was cancelled.
     Timer { process: usize, timer: u64 },
@@ -60,14 +60,13 @@ pub(crate) enum Event {
     Spawn,
 }
 
-/// The action of a timer.
 pub(crate) enum Timer {
     Wake(Waker),
     /// The deadline of a lease.
     Expire(Arc<Lease>),
 }
 
-/// Observes each request that the primary runs, unless there are several primaries.
+/// Observes each request that the primary runs. It is not called if there are several primaries.
 pub(crate) trait Observer {
     type Snapshot;
 
@@ -92,7 +91,7 @@ pub(crate) struct World {
     pub(crate) servers: Vec<Server>,
     /// The index of the primary. With several primaries, the target of the current fault.
     pub(crate) primary: usize,
-    /// The former primary has not been demoted yet.
+    /// Whether a failover has begun and the former primary is not yet demoted.
     pub(crate) is_failing_over: bool,
     /// The current owner of each slot that has moved.
     pub(crate) moved_slots: BTreeMap<u16, usize>,

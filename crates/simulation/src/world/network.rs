@@ -26,7 +26,6 @@ impl Pipe {
     }
 }
 
-/// A blocked WAIT command.
 pub(crate) struct BlockedWait {
     pub(crate) since: Nanos,
     pub(crate) replicas: usize,
@@ -39,7 +38,7 @@ pub(crate) struct Wire {
     pub(crate) server: usize,
     up: Pipe,
     down: Pipe,
-    /// The server still considers the connection open.
+    /// Whether the server still considers the connection open.
     pub(crate) is_served: bool,
     /// The subscriptions, as the server sees them.
     pub(crate) channels: Vec<Arc<str>>,

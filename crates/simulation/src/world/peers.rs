@@ -48,7 +48,7 @@ impl World {
                     SurvivingData::Nothing,
                 ]);
                 self.restart_peer(kept);
-                // The replacement process then connects to a settling server.
+                // Sometimes crash the process too, so its successor connects during the pause.
                 if self.plan.weather == Weather::Restarts && self.rng.chance(0.5) {
                     return Some(self.crash(process));
                 }

@@ -21,7 +21,6 @@ pub(crate) struct Process {
     pub(crate) paused: Nanos,
     /// The time from which the process can expect replies again.
     pub(crate) reachable_since: Nanos,
-    /// The number of unfinished workers.
     pub(crate) active_workers: usize,
     pub(crate) known: SentinelView,
     /// The servers whose replication id the process has seen.
@@ -32,8 +31,8 @@ pub(crate) struct Process {
 #[derive(Default)]
 pub(crate) struct SentinelView {
     pub(crate) primary: usize,
-    /// An unhandled change of primary, with the lane whose connection attempt discovered it, if
-    /// any.
+    /// `Some` if the primary has changed and `follow` has not reacted yet. The inner value is the
+    /// lane that found the change while connecting, or `None` for an announcement.
     pub(crate) news: Option<Option<Lane>>,
     pub(crate) waker: Option<Waker>,
     /// Whether a `follow` task handles changes of primary.
@@ -59,7 +58,6 @@ impl SentinelView {
 }
 
 impl World {
-    /// Adds a process and returns its index.
     pub(crate) fn new_process(&mut self, active_workers: usize) -> usize {
         let start = self.rng.number() % (1 << 50);
         let clock = Clock { start, ppm: self.rng.rate(self.plan.worst_ppm()) };
@@ -97,7 +95,6 @@ impl World {
         }
     }
 
-    /// Reads the clock of a process.
     pub(crate) fn clock(&self, process: usize) -> Instant {
         self.processes[process].clock.read(self.now)
     }

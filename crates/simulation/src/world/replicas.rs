@@ -38,7 +38,7 @@ impl World {
         let Some(primary) = self.servers[server].follows else { return };
         let down_until = self.servers[primary].down_until.max(self.servers[primary].paused_until);
         if down_until == Nanos::MAX {
-            // The primary is dead. The next primary starts with a full sync.
+            // The primary is dead, so skip the sync. Its successor starts with a full sync.
             return;
         }
         if down_until > self.now {
@@ -120,7 +120,6 @@ impl World {
         }
     }
 
-    /// Answers a WAIT that has timed out.
     pub(crate) fn end_wait(&mut self, wire: usize, since: Nanos) {
         let until = self.server_of(wire).paused_until;
         if self.now < until {

@@ -166,7 +166,7 @@ impl World {
                 }
             }
             Weather::Failovers if !published.is_empty() && self.rng.chance(0.1) => {
-                // The new holder cannot reach the next primary for a second.
+                // Fail over after a hand-off, and keep the new holder offline for a second.
                 self.lose_primary();
                 let listeners = published.first().and_then(|it| {
                     self.servers[server].listeners.get(std::str::from_utf8(&it.channel).ok()?)
@@ -180,7 +180,7 @@ impl World {
                 self.restart_peer(SurvivingData::Nothing);
                 self.pause_some();
             }
-            // The first process has read the server's replication id, and crashes with the server.
+            // Process 0 alone may know the server's replication id, so crash it with the server.
             Weather::Slots if is_first && process > 0 => {
                 self.primary = server;
                 self.restart_peer(SurvivingData::Nothing);
@@ -229,7 +229,6 @@ impl World {
         }
     }
 
-    /// Closes the server's end of a connection.
     pub(crate) fn close_at_server(&mut self, wire: usize) {
         let it = &mut self.wires[wire];
         if !std::mem::replace(&mut it.is_served, false) {

@@ -37,8 +37,8 @@ impl Refusal {
         Self::All("MISCONF Redis is configured to save RDB snapshots"),
         Self::Memory,
         Self::Closes,
-        // Must be last, because two weathers exclude it. `Weather::SetBack`: the fallback uses the
-        // server's time as the fence. `Weather::External`: the pool runs scripts only.
+        // Must be last, because two weathers skip it: in `SetBack` the scriptless fallback would
+        // take its fence from the set-back clock, and in `External` the pool only runs scripts.
         Self::All("NOPERM this user has no permissions to run the 'evalsha' command"),
     ];
 }
@@ -72,7 +72,7 @@ pub(crate) struct Server {
     pub(crate) listeners: BTreeMap<Arc<str>, Vec<usize>>,
     /// The index of this replica's primary.
     pub(crate) follows: Option<usize>,
-    /// This former primary has not yet synced with the new primary.
+    /// Whether this is a former primary that has not yet synced with the new primary.
     pub(crate) has_diverged: bool,
     /// The time of the last sync.
     pub(crate) synced: Nanos,
@@ -80,14 +80,14 @@ pub(crate) struct Server {
     pub(crate) cut_off_until: Nanos,
     /// The primary's messages since the last sync; `None` if the replica is up to date.
     pub(crate) missed: Option<Vec<Published>>,
-    /// The server restarted without an era record, and no client has read its replication id since.
+    /// Whether the server restarted without an era record, and no client has read its id since.
     pub(crate) has_no_era: bool,
-    /// No slot moves away before this time, because the new owner would not settle for grants that
-    /// this server has lost.
+    /// No slot moves away before this time, because the new owner would not wait for the grants
+    /// that this server has lost to expire.
     pub(crate) keeps_slots_until: Nanos,
     /// The last snapshot.
     pub(crate) disk: Option<Simulated>,
-    /// The parity of the processes that cannot reach this server, and the end of that partition.
+    /// The processes with `index % 2` equal to the first field are cut off until the second field.
     pub(crate) cut_off_from: (usize, Nanos),
 }
 
@@ -98,8 +98,8 @@ impl Server {
         Self::with_clock(0, Clock { start, ppm: rng.rate(plan.worst_ppm()) }, plan.mutant)
     }
 
-    /// Expiry is replicated as an absolute time, so in most runs replicas share the primary's
-    /// clock.
+    /// Creates a replica. In most runs it shares the primary's clock, because expiries are
+    /// replicated as absolute times.
     pub(crate) fn replica_of(server: &Self, number: usize, plan: &Plan) -> Self {
         let apart = if plan.has_clocks_apart { number as u64 * SECOND } else { 0 };
         let clock = Clock { start: server.clock.start - apart, ..server.clock };
@@ -187,7 +187,7 @@ impl Server {
     /// Whether a new client must run the settle script.
     pub(crate) fn settles(&self, now: Nanos) -> bool {
         let (record, now_us) = (self.machine.peek(ERA), self.us(now));
-        // Rounded as in INFO. The clock may have been set back.
+        // Round as INFO does, and saturate because the clock may have been set back.
         let uptime = (now_us / 1_000_000).saturating_sub(self.started_us / 1_000_000);
         let history = self.machine.replication().history;
         record.is_some_and(|(record, _)| {

@@ -8,7 +8,7 @@ use redismutex_core::protocol::slot_of;
 use redismutex_testkit::Reply;
 
 const SLOTS: u16 = 16_384;
-/// The highest-ranked home slots (see `docs/protocol.md`).
+/// The likeliest home slots, where a node keeps its own era record (see `docs/protocol.md`).
 const HOME_SLOTS: [u16; 4] = [4337, 8675, 13013, 4104];
 const FIRST_PORT: usize = 7_000;
 
@@ -58,7 +58,6 @@ impl World {
         self.moved(wire, key)
     }
 
-    /// The reply to CLUSTER SLOTS.
     fn slots(&self) -> Reply {
         let mut ranges: Vec<(u16, u16, usize)> = Vec::new();
         let changes = self.moved_slots.keys().flat_map(|slot| [*slot, slot + 1]);
@@ -77,7 +76,7 @@ impl World {
         Reply::Array(ranges.into_iter().map(range).collect())
     }
 
-    /// Moves the slot of a lock, or a home slot, to the other server with all its keys.
+    /// Moves the slot of a lock, or one of [`HOME_SLOTS`], to the other server with all its keys.
     pub(crate) fn move_slot(&mut self) {
         let key = self.rng.below(self.keys.len() + 1);
         let (slot, name) = match self.keys.get(key) {

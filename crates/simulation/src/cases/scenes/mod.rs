@@ -22,7 +22,6 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// The longest lease.
 const LONGEST: Duration = ms(3_000);
 
 /// Plays all scenes. Returns the description and the broken promise of each scene that fails.
@@ -44,7 +43,7 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
     let outvoted = play(plan(Weather::Quorum), misses_a_vote);
     let rivals = play(plan(Weather::Quorum), share_the_last_vote);
     let behind_address = Plan { is_behind_address: true, ..plan(Weather::Failovers) };
-    // The result depends on the order of packets and on the drift of the server's clock.
+    // The result depends on packet order and on the server's clock drift, so try several seeds.
     let extended = [7, 34, 36].into_iter().map(|seed| Plan { seed, ..behind_address.clone() });
     let extended = extended.map(|plan| play(plan, restores_what_was_extended));
     let extended = extended.max_by_key(|it| it.verdict.is_some()).expect("the list is not empty");
@@ -114,7 +113,7 @@ impl Worker {
 }
 
 impl World {
-    /// Kills the primary and promotes a replica without replicating first.
+    /// Kills the primary and promotes a replica, which may lack the latest writes.
     fn replace_primary(&mut self) {
         let old = self.primary;
         self.end_connections(old);
@@ -170,8 +169,8 @@ async fn both<A, B>(first: impl Future<Output = A>, second: impl Future<Output =
     poll_fn(polled).await
 }
 
-/// The primary dies with the reply to a release, after a second process has acquired the lock. The
-/// new primary still has the first holder's record.
+/// The primary executes a release and grants the lock to `second`, but dies before its reply
+/// reaches `first`. The new primary still has the lock record of `first`.
 async fn repeats_release_elsewhere([first, second, third]: [Worker; 3]) {
     let held = first.acquires("first", ms(1_000)).await;
     pause(&first.env, ms(5_000)).await;
@@ -259,8 +258,8 @@ async fn misses_a_vote([first, second, third]: [Worker; 3]) {
     third.finishes(None).await;
 }
 
-/// Another holder has a majority. Each attempt of the waiters wins the remaining vote and releases
-/// it.
+/// Another holder has two of the three votes. Each waiter repeatedly wins the third vote, and
+/// releases it because one vote is no majority.
 async fn share_the_last_vote([first, second, third]: [Worker; 3]) {
     first.with(|world| {
         let lock = world.keys[0].lock.as_bytes();

@@ -14,11 +14,11 @@ use std::time::Duration;
 const OLD: usize = 0;
 const NEW: usize = 1;
 const REPLICA: usize = 2;
-/// Longer than the settling period.
+/// Longer than the pause in which a new primary grants no lock.
 const BLOCK_TIME: Duration = ms(8_000);
 
-/// Returns each scene's outcome with the failure that it detects. `plan` has no Sentinels, which
-/// would announce the failover.
+/// Plays each scene, and returns the bug that it looks for with its outcome. `plan` must have no
+/// Sentinels, because they would announce the failover.
 pub(super) fn play_all(plan: &Plan) -> [(&'static str, Outcome); 4] {
     let acknowledged = || Plan { acknowledged_by: 1, ..plan.clone() };
     [
@@ -37,7 +37,7 @@ impl World {
     }
 }
 
-/// `stale` is connected to the old primary, and `holder` gets the lock from the new one.
+/// Fails over so that `stale` stays on the old primary, while `holder` locks on the new one.
 async fn split(stale: &Worker, holder: &Worker) -> Option<HeldLock<SimEnv>> {
     stale.releases(stale.acquires("before", BLOCK_TIME).await).await;
     stale.with(|world| world.switch_to(NEW));
@@ -53,8 +53,8 @@ async fn is_reinstated([stale, holder, idle]: [Worker; 3]) {
     idle.finishes(None).await;
 }
 
-/// As `is_reinstated`, but between a grant and its WAIT, which then counts the replicas of the new
-/// replication id.
+/// As `is_reinstated`, but the promotion falls between a grant and its WAIT. So WAIT counts
+/// replicas that acknowledge a different replication id.
 async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
     let held = split(&stale, &holder).await;
     let reinstate = async {
@@ -74,7 +74,7 @@ async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
     idle.finishes(None).await;
 }
 
-/// No replica acknowledges a grant of the old primary, unless `Twist::ReplicaReturns` is set.
+/// The old primary grants the lock, but gets no acknowledgement without `Twist::ReplicaReturns`.
 async fn grants([stale, holder, idle]: [Worker; 3]) {
     let held = split(&stale, &holder).await;
     stale.with(|world| {

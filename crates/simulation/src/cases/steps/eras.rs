@@ -1,4 +1,4 @@
-//! Cases about the start and the length of the settling period.
+//! Cases about settling: when a server pauses its grants after a possible data loss, and how long.
 
 use super::{Case, LONGEST, Steps};
 use crate::time::{MILLISECOND, SECOND, ms, nanos};
@@ -37,14 +37,14 @@ fn rounds_its_uptime_down(steps: &mut Steps) -> bool {
     steps.acquires("next").is_none()
 }
 
-/// A replica has restarted as a primary, long before the Sentinels name it.
+/// A replica restarted as a primary long before the Sentinels chose it, so its uptime is no guide.
 fn ignores_uptime_in_a_service(steps: &mut Steps) -> bool {
     steps.now += 10 * nanos(LONGEST);
     steps.send(settle(ERA, LONGEST, "the old primary's", Confirmed::NotNeeded, EraScope::Service));
     steps.acquires("next").is_none()
 }
 
-/// Attaching the first replica has erased the evidence of the server's promotion.
+/// The server has a replica, so INFO no longer shows whether the server was recently promoted.
 fn ignores_uptime_with_replicas(steps: &mut Steps) -> bool {
     steps.now += 10 * nanos(LONGEST);
     let masked = Replication { replicas: 1, has_backlog: true, ..Replication::default() };
@@ -64,7 +64,7 @@ fn settles_in_slot_that_moved(steps: &mut Steps) -> bool {
     steps.acquires_by(Script::Acquire(Gate::Slot), None, "next").is_none()
 }
 
-/// A server restarts empty, and then receives a new home slot.
+/// A server restarts empty, and then its home slot (the slot with its era record) changes.
 fn settles_in_new_home_slot(steps: &mut Steps) -> bool {
     let before = slot_of(ERA) + 1;
     steps.send(settle(
@@ -78,7 +78,7 @@ fn settles_in_new_home_slot(steps: &mut Steps) -> bool {
     steps.acquires("next").is_none()
 }
 
-/// The era record was lost, and the first client has short leases only.
+/// The era record was lost. The first client asks for a short pause, the second for a long one.
 fn lengthens_its_pause(steps: &mut Steps) -> bool {
     steps.fails_over();
     steps.settles_for(ms(10), "", Confirmed::NotNeeded);
@@ -87,7 +87,7 @@ fn lengthens_its_pause(steps: &mut Steps) -> bool {
     steps.acquires("next").is_none()
 }
 
-/// The increase of the longest lease was not replicated to the new primary.
+/// A client raised the longest lease on the old primary, but that write was not replicated.
 fn settles_for_declared_lease(steps: &mut Steps) -> bool {
     steps.settles_for(ms(10), "", Confirmed::NotNeeded);
     steps.fails_over();

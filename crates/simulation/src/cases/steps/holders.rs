@@ -23,7 +23,7 @@ impl Steps {
     }
 }
 
-/// A renewal without a write would succeed on a replica, and a following WAIT would return at once.
+/// A renewal must fail on a replica, so it must always write, even if the lease would not grow.
 fn renews_by_a_write(steps: &mut Steps) -> bool {
     steps.begins();
     let demoted = Replication { is_primary: false, ..Replication::default() };
@@ -37,19 +37,19 @@ fn compares_fences(steps: &mut Steps) -> bool {
     !steps.restores("earlier", Fence(fence - 1), &history)
 }
 
-/// The release is a retry: the old primary had already handed the lock over.
+/// The release of "first" is a retry: the old primary had already handed the lock to "second".
 fn restores_after_earlier_release(steps: &mut Steps) -> bool {
     let (history, fence) = steps.fails_over_with_holder();
     steps.releases("first") && steps.restores("second", Fence(fence + 1), &history)
 }
 
-/// Only the grant record shows that the lock record is older than the holder's grant.
+/// The lock record of "first" is stale, and only the grant record shows that "third" came later.
 fn restores_after_foreign_release(steps: &mut Steps) -> bool {
     let (history, fence) = steps.fails_over_with_holder();
     !steps.releases("second") && steps.restores("third", Fence(fence + 2), &history)
 }
 
-/// The holder does not know yet that the server has settled.
+/// The holder tries to restore its lock, unaware that the server's failover pause is over.
 fn restores_own_record(steps: &mut Steps) -> bool {
     let (history, fence) = steps.begins();
     fence.is_some_and(|fence| steps.restores("first", fence, &history))

@@ -1,5 +1,5 @@
-//! Steps: a fixed sequence of requests to one server, without the engine. Each script mutant that
-//! needs such a sequence has a case here.
+//! Fixed sequences of requests to one server, without the engine. They detect the script mutants
+//! that need an exact order of requests.
 
 mod eras;
 mod holders;
@@ -27,7 +27,6 @@ use std::time::Duration;
 /// The matrix column for mutants that only a case detects.
 pub(crate) const STEPS: &str = "steps";
 
-/// The longest lease.
 const LONGEST: Duration = ms(3_000);
 
 /// Returns whether the server behaves correctly.
@@ -56,8 +55,8 @@ const CASES: [(&str, Case); 16] = [
     ("a holder is enough for a server that votes", settles_as_voter),
 ];
 
-/// Runs all cases and scenes. Returns the description of each failure with the broken promise, or
-/// with `steps` for a case that runs scripts only.
+/// Runs all cases and scenes. Returns each failure's description and the promise that it broke. A
+/// case checks no promise, so it has [`STEPS`] instead.
 pub fn wrong_steps(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String)> {
     let cases = CASES.iter().chain(eras::CASES).chain(holders::CASES).chain(queue::CASES);
     let wrong = cases.filter(|(_, case)| !case(&mut Steps::new(mutant)));
@@ -104,7 +103,7 @@ impl Steps {
         self.acquires_by(Script::Acquire(Gate::Server), None, token)
     }
 
-    /// With a `giver`, adopts the lock of that owner token.
+    /// Acquires with `script`. If `giver` is set, adopts the lock that this owner token holds.
     fn acquires_by(&mut self, script: Script, giver: Option<&str>, token: &str) -> Option<Fence> {
         let (expiry, token, label) = (LONGEST, Arc::from(token), Arc::from(""));
         let entry = waiter_entry(expiry, Err(LONGEST), 1, &token, &label);
@@ -118,7 +117,7 @@ impl Steps {
     }
 
     fn releases(&mut self, token: &str) -> bool {
-        // A restore of this token may be in flight.
+        // Send an `entry`, as a client does if a restore of this token may be in flight.
         let entry = Some(Arc::default());
         let command = Command::Release { token: token.into(), entry };
         self.run(Script::Release(Gate::Server), command) == Some(Value::Int(1))
@@ -136,7 +135,7 @@ impl Steps {
         reply.map(|reply| reply.history).unwrap_or_default()
     }
 
-    /// Settles the server, and then the slot of the lock.
+    /// Runs the settle script for the server, and then for the slot of the lock.
     fn settles_slot(&mut self, known: &str) {
         let argv = settle(ERA, LONGEST, known, Confirmed::NotNeeded, EraScope::Server);
         let reply = self.send(argv).and_then(|reply| Settling::parse(&reply));
@@ -152,7 +151,7 @@ impl Steps {
         self.server.machine.set_replication(Replication { history, ..Replication::default() });
     }
 
-    /// Restores the lock of a holder whose guard is valid.
+    /// Restores a holder's lock after a failover. Returns whether the server accepted it.
     fn restores(&mut self, token: &str, fence: Fence, history: &str) -> bool {
         self.restores_as(token, fence, history, Vote::Sole)
     }
@@ -168,7 +167,7 @@ impl Steps {
         self.server.machine.peek(b"key").map(|(holder, _)| holder)
     }
 
-    /// Grants the lock to "first" on a settled server. Returns the replication id and the fence.
+    /// Grants the lock to "first" before any failover. Returns the replication id and the fence.
     fn begins(&mut self) -> (String, Option<Fence>) {
         let history = self.settles("", Confirmed::NotNeeded);
         (history, self.acquires("first"))
@@ -183,7 +182,7 @@ impl Steps {
     }
 }
 
-/// The waiter may already have held the lock, and another client may hold it now.
+/// No hand-off during the failover pause: the queue may be stale, and the lock held by another.
 fn hands_nothing_on(steps: &mut Steps) -> bool {
     steps.begins();
     steps.acquires("waiter");
@@ -192,7 +191,7 @@ fn hands_nothing_on(steps: &mut Steps) -> bool {
     steps.releases("first") && steps.holder().is_none()
 }
 
-/// The old primary may have ended the grant early and granted the lock to another client.
+/// After a failover, even "first" is refused: the old primary may have granted its lock to another.
 fn grants_no_old_grant(steps: &mut Steps) -> bool {
     steps.begins();
     steps.fails_over();
@@ -200,7 +199,7 @@ fn grants_no_old_grant(steps: &mut Steps) -> bool {
     steps.acquires("first").is_none()
 }
 
-/// Another client may have adopted the lock on the old primary.
+/// After a failover, an adoption is refused: another may have adopted the lock on the old primary.
 fn waits_before_it_is_adopted(steps: &mut Steps) -> bool {
     steps.begins();
     steps.fails_over();
@@ -217,14 +216,14 @@ fn stays_released(steps: &mut Steps) -> bool {
     has_released && !steps.restores("first", fence, &history) && steps.holder().is_none()
 }
 
-/// Every grant that a settled server has forgotten has expired.
+/// A restore outside the failover pause is refused, because every forgotten grant has expired.
 fn stays_lost(steps: &mut Steps) -> bool {
     let (history, fence) = steps.begins();
     let Some(fence) = fence else { return false };
     steps.releases("first") && !steps.restores("first", fence, &history)
 }
 
-/// The old primary may still grant the lock and get an acknowledgement.
+/// Until replicas confirm the new primary, it must not grant, because the old primary still can.
 fn waits_for_replicas(steps: &mut Steps) -> bool {
     let (_, fence) = steps.begins();
     steps.fails_over();
@@ -241,7 +240,7 @@ fn settles_without_record(steps: &mut Steps) -> bool {
     steps.acquires("next").is_none()
 }
 
-/// The client has not noticed the failover yet.
+/// The server must refuse a grant after a failover, even if no client has noticed the failover yet.
 fn checks_replication_id(steps: &mut Steps) -> bool {
     steps.begins();
     let has_released = steps.releases("first");
@@ -256,7 +255,7 @@ fn settles_for_earlier_client(steps: &mut Steps) -> bool {
     steps.acquires("next").is_none()
 }
 
-/// The first client after the restart had never seen this server.
+/// The first client after the restart is new, so only the second one can detect the data loss.
 fn settles_for_second_client(steps: &mut Steps) -> bool {
     let (known, _) = steps.begins();
     steps.forgets();
@@ -282,7 +281,7 @@ fn settles_for_longest_lease(steps: &mut Steps) -> bool {
     has_released && steps.acquires("next").is_none()
 }
 
-/// The client that has this vote may still win a majority.
+/// A restore must not take another client's vote, because that client may still win a majority.
 fn leaves_votes_alone(steps: &mut Steps) -> bool {
     let (_, fence) = steps.begins();
     steps.fails_over();
@@ -291,14 +290,14 @@ fn leaves_votes_alone(steps: &mut Steps) -> bool {
     !steps.restores_as("elsewhere", Fence(fence + 1), &history, Vote::OneOfSeveral)
 }
 
-/// The holder has not noticed that its lock was released by force.
+/// A restore must not bring back a vote that was released by force without the holder's knowledge.
 fn leaves_released_votes_alone(steps: &mut Steps) -> bool {
     let (history, fence) = steps.begins();
     let Some(fence) = fence else { return false };
     steps.releases("first") && !steps.restores_as("first", fence, &history, Vote::OneOfSeveral)
 }
 
-/// The server may have forgotten a vote on which another holder still relies.
+/// A restore must not end a voter's pause, because another holder may rely on a forgotten vote.
 fn settles_as_voter(steps: &mut Steps) -> bool {
     steps.fails_over();
     let history = steps.settles("", Confirmed::NotNeeded);
@@ -307,8 +306,8 @@ fn settles_as_voter(steps: &mut Steps) -> bool {
         && steps.acquires("next").is_none()
 }
 
-/// The holder's fence came from the servers that voted first, so this server has stored a greater
-/// fence.
+/// A restore of a vote must accept a smaller fence than this server has stored, because the holder
+/// took its fence from the servers that voted first.
 fn votes_again(steps: &mut Steps) -> bool {
     let Some(Fence(fence)) = steps.begins().1 else { return false };
     steps.now += 4 * SECOND;
