@@ -19,7 +19,7 @@ fn main() -> ExitCode {
     let mut cause = error.source();
     while let Some(error) = cause {
         let more = error.to_string();
-        // Some errors already include their source in their message.
+        // Skip a source that the message already includes.
         if !text.contains(&more) {
             text = format!("{text}: {more}");
         }
@@ -64,7 +64,7 @@ fn contend(
         let waiting = now();
         let guard = mutex.acquire(key)?;
         let acquired = now();
-        // A worker that loses the lock, which a failover may cause, stops at once.
+        // Simulate work by waiting, and stop at once if a failover takes the lock away.
         let is_lost = guard.lost_within(rng.between(500, 3_500));
         let fence = guard.fence().map_or("-".to_owned(), |fence| fence.0.to_string());
         let releasing = now();
@@ -73,7 +73,7 @@ fn contend(
             _ => {}
         }
         let released = now();
-        // Unbuffered, so that the record survives a crash, and outside the critical section.
+        // Log after the release, to keep the hold short, and unbuffered, to survive a crash.
         writeln!(file, "{waiting} {acquired} {releasing} {released} {fence}")?;
         thread::sleep(rng.between(0, 6_000));
     }
@@ -92,7 +92,6 @@ fn now() -> u64 {
     now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }
 
-/// A xorshift random number generator.
 struct Rng(u64);
 
 impl Rng {

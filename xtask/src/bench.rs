@@ -5,13 +5,13 @@ use std::process::Command;
 
 use crate::run::{self, Result, cargo};
 
-/// Measures and writes the page. `quick` prints rough figures and keeps nothing. `only_page`
-/// writes the page from `bench/results.json` without measuring.
+/// Runs the benchmarks and writes the page. `quick` prints rough figures and saves nothing.
+/// `only_page` writes the page from `bench/results.json` without measuring.
 pub(crate) fn command(quick: bool, only_page: bool) -> Result {
     if only_page {
         return write_page();
     }
-    // The command-line workload runs this program.
+    // One benchmark runs the `redismutex` program, so build it first.
     run::run(cargo().args(["build", "--release", "-p", "redismutex-cli"]))?;
     if quick {
         return run::run(&mut bench("--quick"));

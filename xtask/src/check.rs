@@ -21,14 +21,14 @@ pub(crate) fn command() -> Result {
         // `--examples` keeps the features that dev-dependencies enable.
         format!("{WORKSPACE} --features redismutex-cli/pictures,xtask/servers --bins --examples"),
         "-p redismutex-python".to_owned(),
-        // Separate, because libfuzzer-sys enables a feature of `cc`, which recompiles all C code.
+        // Linted separately: libfuzzer-sys enables a feature of `cc` that recompiles all C code.
         "-p redismutex -p redismutex-fuzz --features redismutex-fuzz/harness".to_owned(),
         "-p redismutex --no-default-features".to_owned(),
     ];
     for selection in lints {
         run_cargo(&format!("clippy --quiet {selection} -- -D warnings"))?;
     }
-    // No `--bins`: the command line's pages would overwrite the library's, which has the same name.
+    // No `--bins`: the `redismutex` program's pages would overwrite those of the library.
     run_cargo(&format!("doc --quiet --no-deps {WORKSPACE} --lib --examples --bin xtask"))
 }
 

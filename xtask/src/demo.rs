@@ -63,7 +63,7 @@ impl Options {
 pub(crate) fn command(options: &Options) -> Result {
     options.check()?;
     let dir = root().join("target/demo");
-    // Two demos at once would disturb each other's times, and share this directory.
+    // Run one demo at a time: two would share `dir` and distort each other's timings.
     let _lock = FileLock::wait(&dir.join(".lock"), || {
         println!("waiting for another demo to end");
     })?;

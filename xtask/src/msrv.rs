@@ -16,11 +16,11 @@ pub(crate) fn command() -> Result {
     let mut check = program("rustup");
     check.args(["run", version, "cargo", "check", "--locked", "--all-features"]);
     check.args(PACKAGES.iter().flat_map(|package| ["-p", package]));
-    // A separate target directory keeps the newer compiler's artifacts.
+    // Use a separate target directory, so that the normal build is not invalidated.
     run::run(check.args(["--target-dir", "target/msrv"]))
 }
 
-/// The core must not use sockets, threads or clocks, not even through a dependency.
+/// Builds the core for WebAssembly, to check that it needs no sockets, threads or clocks.
 pub(crate) fn wasm() -> Result {
     const TARGET: &str = "wasm32-unknown-unknown";
     run::run(program("rustup").args(["target", "add", TARGET]))?;

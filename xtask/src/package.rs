@@ -28,7 +28,7 @@ pub(crate) fn command(target: Option<String>) -> Result {
     let options = ["--release", "--locked", "-p", "redismutex-cli", "--target", &target];
     run(cargo().arg("build").args(options))?;
     let (dir, built) = (root().join(DIR), built()?.join(&target));
-    // Leftovers of an earlier build would be packaged too.
+    // Start with an empty directory, or leftovers of an earlier build would be packaged.
     let _ = fs::remove_dir_all(&dir);
     let tree = dir.join("tree");
     let installed = tree.join("usr/bin/redismutex");

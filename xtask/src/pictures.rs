@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::run::{self, Result, cargo, root};
 
-/// Draws all pictures into `docs/images/`; with `check`, returns whether that would change any.
+/// Draws all pictures into `docs/images/`. With `check`, only fails if one is out of date.
 pub(crate) fn command(check: bool) -> Result {
     let kept = root().join("docs/images");
     if !check {

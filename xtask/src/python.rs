@@ -1,4 +1,4 @@
-//! The Python steps of the gate: builds the wheel, installs it in `target/venv` and tests it.
+//! The Python steps of `cargo xtask test`: builds the wheel and tests it in `target/venv`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,14 +17,14 @@ const CHECKS: &[&str] = &[
     "python -m mypy.stubtest redismutex._core",
 ];
 
-/// Most tests mainly wait, so there are more workers than cores.
+/// Uses more workers than cores, because the tests mostly wait.
 const TESTS: &str = "pytest -q -rs -n 6 --dist worksteal python/tests";
 
 const QUICK_TESTS: &str = "pytest -q -rs -n 6 python/tests/test_seed.py \
                            python/tests/test_holding.py python/tests/test_asyncio.py \
                            python/tests/test_released.py";
 
-/// The dev profile shares dependencies with the Rust tests, and checks for overflows.
+/// Uses the dev profile, which shares dependencies with the Rust tests and checks for overflows.
 const BUILD: &str = "maturin build -m python/Cargo.toml --out target/wheels";
 
 /// Older versions of redis-py, and the tests that must pass with each.
@@ -33,11 +33,10 @@ const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/
                           python/tests/test_keys_and_functions.py \
                           python/tests/test_mixed_fleet.py python/tests/test_threads.py";
 
-/// A version that the package refuses, and the test of its message.
+/// An unsupported APScheduler, and the test of the error message for it.
 const APSCHEDULER_4: &str = "apscheduler==4.0.0a6";
 const WITH_APSCHEDULER_4: &str = "pytest -q python/tests/test_apscheduler_version.py";
 
-/// Runs the package's tests.
 pub(crate) fn test() -> Result {
     let venv = Venv::with_package()?;
     venv.run(TESTS)?;
@@ -50,20 +49,19 @@ pub(crate) fn quick_test() -> Result {
     Venv::with_package()?.run(QUICK_TESTS)
 }
 
-/// Runs the gate's tests of Celery and APScheduler under faults with 1 000 jobs each.
+/// Runs the fault tests of Celery and APScheduler with 1 000 jobs each.
 pub(crate) fn frameworks() -> Result {
     let mut pytest =
         Venv::with_package()?.command("pytest -q -s python/tests/test_frameworks_under_faults.py");
     run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000"))
 }
 
-/// Runs the linters and the type checker.
 pub(crate) fn check() -> Result {
     let venv = Venv::with_package()?;
     CHECKS.iter().try_for_each(|line| venv.run(line))
 }
 
-/// Writes docs/scoreboard.md, for which other lock libraries are fetched.
+/// Writes `docs/scoreboard.md`, which needs downloads of other lock libraries.
 pub(crate) fn scoreboard() -> Result {
     let venv = Venv::with_package()?;
     run::run(cargo().args([
@@ -79,7 +77,6 @@ pub(crate) fn scoreboard() -> Result {
     run::run(scoreboard.env("HOLD_RSLOCK", holder))
 }
 
-/// The environment under `target/venv`.
 struct Venv(PathBuf);
 
 impl Venv {
@@ -120,10 +117,9 @@ impl Venv {
         fs::write(&stamp, wanted).map_err(|e| format!("cannot write {}: {e}", stamp.display()))
     }
 
-    /// Builds the wheel and returns the file.
     fn build_wheel(&self) -> Result<PathBuf> {
         let wheels = root().join("target/wheels");
-        // A wheel of an earlier version must not be mistaken for the new one.
+        // Delete old wheels, so that none is mistaken for the new one.
         let _ = fs::remove_dir_all(&wheels);
         self.run(BUILD)?;
         let mut files = fs::read_dir(&wheels).map_err(|e| e.to_string())?.flatten();

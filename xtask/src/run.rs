@@ -12,7 +12,6 @@ pub(crate) type Result<T = ()> = std::result::Result<T, String>;
 pub(crate) const WORKSPACE: &str = "--workspace --exclude redismutex-python \
     --features redismutex/metrics,redismutex/tokio-util,redismutex/tracing";
 
-/// The workspace's root.
 pub(crate) fn root() -> PathBuf {
     // Cargo sets the variable at run time. The compiled-in path is for a binary that is run
     // directly.
@@ -40,8 +39,8 @@ pub(crate) fn program(name: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// The Cargo that runs xtask, without xtask's own package variables: some build scripts rerun when
-/// these change, which would rebuild half of the workspace.
+/// A command for the Cargo that runs xtask. It unsets xtask's `CARGO_PKG_*` and `CARGO_MANIFEST_*`,
+/// because build scripts that watch them would rebuild half of the workspace.
 pub(crate) fn cargo() -> Command {
     let mut cargo = program(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in std::env::vars_os() {

@@ -28,8 +28,7 @@ pub(crate) fn command() -> Result {
     Err(format!("no server at all to test against. This installs one: {INSTALL}"))
 }
 
-/// `cargo xtask servers --more`: the servers that the gate does not need. Fails if one is
-/// unavailable.
+/// `cargo xtask servers --more`: fetches the optional servers. Fails if one is unavailable.
 pub(crate) fn more() -> Result {
     let more = [Flavor::REDIS_7_2, Flavor::REDIS_8, Flavor::VALKEY_9_0];
     let fetched = more.map(|flavor| report(&flavor));

@@ -14,7 +14,7 @@ const GENERATOR: &str = "zensical==0.1.6";
 /// Builds the site. A broken link or anchor fails the build.
 pub(crate) fn command() -> Result {
     let input = root().join("target/site-input");
-    // A page that was deleted must not survive in the site.
+    // Start with an empty directory, so that deleted pages leave the site.
     let _ = fs::remove_dir_all(&input);
     for page in pages::all(&root())? {
         write(&input.join("docs").join(&page.place), page.content)?;
@@ -22,7 +22,7 @@ pub(crate) fn command() -> Result {
     write(&input.join("zensical.toml"), read(&root().join("docs/zensical.toml"))?)?;
     let config = input.join("zensical.toml");
     run::run(program(generator()?).args(["build", "--strict", "--clean", "-f"]).arg(config))?;
-    // The generator can only write next to its input.
+    // Move the result into place, because the generator can only write next to its input.
     let site = root().join("target/site");
     let _ = fs::remove_dir_all(&site);
     fs::rename(input.join("site"), &site).map_err(|error| error.to_string())?;
@@ -31,7 +31,7 @@ pub(crate) fn command() -> Result {
     Ok(())
 }
 
-/// Checks that the search index has the title of each question.
+/// Checks that the search index has every question of `docs/questions.md`.
 fn questions_are_found(site: &Path) -> Result {
     let text = |file: &Path| read(file).map(|text| String::from_utf8_lossy(&text).into_owned());
     let (index, page) =

@@ -4,8 +4,8 @@ use std::process::Command;
 
 use crate::run::{self, Result, cargo, root};
 
-/// Kills holders and connections at random and checks the history, for `seconds`. Then hosts run
-/// `once` for 200 periods while they are killed, by the library and by the command line.
+/// Kills holders and connections at random for `seconds`, and checks for overlapping holds. Then
+/// tests `once`, in the library and the command line, for 200 periods while hosts are killed.
 pub(crate) fn chaos(seconds: u64) -> Result {
     run::run(&mut long_test("chaos", &["--release"], FOR_LONG, seconds))?;
     run::run(&mut long_test("once", &["--release"], "", seconds))?;
@@ -14,7 +14,7 @@ pub(crate) fn chaos(seconds: u64) -> Result {
     run::run(hosts.args(["--", "--ignored", "--nocapture"]))
 }
 
-/// Runs the chaos test for ten seconds, with the binary that the gate has built.
+/// Runs the chaos test for ten seconds, with an already built test `binary`.
 pub(crate) fn short_chaos(binary: &mut Command) -> Result {
     run::run(for_seconds(binary, FOR_LONG, 10))
 }
@@ -58,7 +58,7 @@ pub(crate) fn simulate(options: &[(&str, Option<u64>)], weather: Option<String>)
     run::run(&mut simulation)
 }
 
-/// Runs the mutants and writes the guarantee that each breaks into `docs/appendix/mutants.md`.
+/// Simulates each mutant (a deliberate bug) and writes the results to `docs/appendix/mutants.md`.
 pub(crate) fn mutants() -> Result {
     let copy = root().join("target/mutants");
     run::run(simulation().arg("--copy").arg(&copy))?;
@@ -89,7 +89,7 @@ pub(crate) fn failovers(count: u64) -> Result {
     let mut test = cargo();
     test.args(["test", "-p", "redismutex", "--test", "failovers", "--"]);
     test.args(["--ignored", "--nocapture", "--test-threads=1"]);
-    // Half of them in a cluster, and half with Sentinels.
+    // The count applies to the cluster and to Sentinel separately, so each gets half.
     test.env("FAILOVERS", (count / 2).to_string());
     test.stdout(std::process::Stdio::piped());
     let output = test.spawn().and_then(std::process::Child::wait_with_output);
@@ -115,7 +115,7 @@ fn simulation() -> std::process::Command {
     cargo
 }
 
-/// Optimizing across crates takes longer than it saves here.
+/// Builds without LTO, which would take longer than it saves at run time.
 const QUICK_BUILD: [(&str, &str); 2] =
     [("CARGO_PROFILE_RELEASE_LTO", "false"), ("CARGO_PROFILE_RELEASE_INCREMENTAL", "true")];
 
@@ -127,7 +127,7 @@ pub(crate) fn fuzz(seconds: u64) -> Result {
     let corpus = root().join("target/fuzz/corpus");
     std::fs::create_dir_all(&corpus).map_err(|error| format!("{}: {error}", corpus.display()))?;
     let mut fuzz = cargo();
-    // The parsers have no unsafe code, and without a sanitizer a stable compiler will do.
+    // No sanitizer: the parsers have no unsafe code, and a sanitizer needs a nightly compiler.
     fuzz.args([
         "fuzz",
         "run",

@@ -50,13 +50,12 @@ pub fn role() -> Option<String> {
 
 /// In a child: sends one line to the parent.
 pub fn say(what: &str) {
-    // The harness may have left a line unfinished.
+    // Start with a newline, because the test harness may have left a line unfinished.
     println!("\n{MARK}{what}");
 }
 
-/// Runs one test of the current test program, by its full path such as `module::worker`, in a
-/// process of its own. It is killed when the returned value is dropped, and when this process
-/// ends.
+/// Runs one test of this test program, named like `module::worker`, in a child process. The child
+/// is killed when the returned value is dropped or this process ends.
 #[must_use]
 pub fn spawn(test: &str, role: &str, env: &[(&str, &str)]) -> Process {
     let program = env::current_exe().expect("a test program knows its own path");
@@ -71,7 +70,7 @@ pub fn spawn(test: &str, role: &str, env: &[(&str, &str)]) -> Process {
     let heard = Arc::new(Messages::default());
     let hearing = Arc::clone(&heard);
     thread::spawn(move || hearing.listen(BufReader::new(output)));
-    // Forwarded to this test's output, which the harness shows only on failure.
+    // Copy the child's stderr to this test's output, which is shown only on failure.
     thread::spawn(move || {
         let lines = BufReader::new(errors).lines().map_while(Result::ok);
         lines.for_each(|line| println!("{line}"));
@@ -101,7 +100,6 @@ impl Process {
         self.heard.wait(timeout, |lines| lines.iter().any(|line| line == what))
     }
 
-    /// All messages so far.
     #[must_use]
     pub fn said(&self) -> Vec<String> {
         self.heard.lines().0.clone()
@@ -121,7 +119,6 @@ impl Process {
         PausedProcess(self)
     }
 
-    /// Sends SIGCONT.
     pub fn resume(&self) {
         self.signal(Signal::SIGCONT);
     }
@@ -165,7 +162,6 @@ impl Drop for Process {
 pub struct PausedProcess<'a>(&'a Process);
 
 impl PausedProcess<'_> {
-    /// Resumes the process.
     pub fn resume(self) {
         drop(self);
     }
@@ -177,7 +173,7 @@ impl Drop for PausedProcess<'_> {
     }
 }
 
-/// A worker's messages, and whether its stdout is still open.
+/// A worker's messages, and whether its stdout has closed.
 #[derive(Default)]
 struct Messages {
     lines: Mutex<(Vec<String>, bool)>,
@@ -202,7 +198,7 @@ impl Messages {
         self.changed.notify_all();
     }
 
-    /// Waits until `done` or the end of the output.
+    /// Waits until `done` holds, the output ends or `timeout` passes. Returns `done`'s result.
     fn wait(&self, timeout: Duration, done: impl Fn(&[String]) -> bool) -> bool {
         let deadline = Instant::now() + timeout;
         let mut lines = self.lines();

@@ -52,7 +52,7 @@ impl Middleman {
             .replace("SERVER", &server.port().to_string());
         fs::write(&config, text).expect("the server's directory can be written to");
         let log = server.dir().join("envoy.log");
-        // Several Envoys on one machine need distinct base ids.
+        // Several Envoys on one machine need distinct base ids, hence `--use-dynamic-base-id`.
         let args = ["-c", shown(&config), "--log-path", shown(&log), "--concurrency", "1"];
         let args = [&args[..], &["--use-dynamic-base-id", "-l", "warning"]].concat();
         Some(Self::start(&program, &args, port))

@@ -13,7 +13,7 @@ pub fn random_key() -> String {
 #[must_use]
 pub fn random_key_named(prefix: &str) -> String {
     static COUNT: AtomicU64 = AtomicU64::new(0);
-    // The hasher has a random seed. The process id and the counter differ for each call on a host.
+    // The process id and the counter make the input unique; the hasher adds a random seed.
     let seed = (std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
     format!("{prefix}:{:016x}", RandomState::new().hash_one(seed))
 }

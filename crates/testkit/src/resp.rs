@@ -8,11 +8,8 @@ use std::fmt;
 /// and a double, big number or verbatim string a [`Bulk`](Self::Bulk).
 #[derive(Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// No value.
     Nil,
-    /// An integer.
     Int(i64),
-    /// A string of bytes.
     Bulk(Vec<u8>),
     /// A status such as `OK`.
     Simple(String),
@@ -44,7 +41,7 @@ impl Reply {
         }
     }
 
-    /// The parts of an array or push; none for anything else.
+    /// The parts of an array or push; empty for anything else.
     #[must_use]
     pub fn parts(&self) -> &[Reply] {
         match self {
@@ -53,7 +50,6 @@ impl Reply {
         }
     }
 
-    /// Whether this is an error reply.
     #[must_use]
     pub fn is_error(&self) -> bool {
         matches!(self, Reply::Error(_))

@@ -13,7 +13,6 @@ pub struct Rng {
 }
 
 impl Rng {
-    /// Always the same numbers for the same seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { seed, state: seed.wrapping_mul(STEP) ^ 0x5bd1_e995 }
@@ -25,7 +24,6 @@ impl Rng {
         Self::new(RandomState::new().hash_one(std::process::id()))
     }
 
-    /// The initial seed.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.seed
@@ -60,7 +58,7 @@ impl Rng {
         self.part() < of_one
     }
 
-    /// A log-uniform duration.
+    /// A random duration in the range, with every order of magnitude equally likely.
     pub fn between(&mut self, shortest: Duration, longest: Duration) -> Duration {
         let (low, high) = (shortest.as_secs_f64().ln(), longest.as_secs_f64().ln());
         Duration::from_secs_f64((low + (high - low) * self.part()).exp())

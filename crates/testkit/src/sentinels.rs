@@ -12,13 +12,12 @@ const QUORUM: usize = 2;
 const PERIODS: [&str; 4] = ["PUBLISH-PERIOD", "2000", "INFO-PERIOD", "10000"];
 /// Shorter periods, so that the sentinels discover each other quickly at the start.
 const QUICK_PERIODS: [&str; 4] = ["PUBLISH-PERIOD", "50", "INFO-PERIOD", "100"];
-/// On a busy machine a sentinel would enter TILT mode and do nothing for 30 s.
+/// Turns off TILT mode, in which a sentinel on a busy machine would do nothing for 30 s.
 const NO_TILT: [&str; 2] = ["TILT-TRIGGER", "600000"];
 
-/// After this time a failover has been aborted: `failover-timeout` plus a margin.
+/// When to retry a failover that has not finished: `failover-timeout` plus a margin.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How to start [`Sentinels`].
 #[derive(Clone, Debug)]
 pub struct Builder {
     servers: ServerBuilder,
@@ -32,7 +31,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Which servers to run, and sentinels of the same kind.
+    /// The server version, which the sentinels run too.
     #[must_use]
     pub fn flavor(mut self, flavor: Flavor) -> Self {
         self.servers = self.servers.flavor(flavor);
@@ -69,7 +68,7 @@ impl Builder {
         self
     }
 
-    /// The only user of the primary and its replicas; `default` for a password alone.
+    /// Requires this login on the primary and its replicas. Use `default` for a password alone.
     #[must_use]
     pub fn login(mut self, user: &str, password: &str) -> Self {
         self.servers = self.servers.login(user, password);
@@ -77,7 +76,7 @@ impl Builder {
         self
     }
 
-    /// The only user of the sentinels; `default` for a password alone.
+    /// Requires this login on the sentinels. Use `default` for a password alone.
     #[must_use]
     pub fn sentinel_login(mut self, user: &str, password: &str) -> Self {
         self.sentinels = self.sentinels.login(user, password);
@@ -142,14 +141,13 @@ impl Builder {
 /// Running servers that sentinels watch under the name of [`SERVICE`](Self::SERVICE).
 #[derive(Debug)]
 pub struct Sentinels {
-    // Dropped first, so that stopping the servers starts no failover.
+    // Declared first and so dropped first, so that stopping the servers starts no failover.
     sentinels: Vec<Server>,
     quick: bool,
     servers: Vec<Server>,
 }
 
 impl Sentinels {
-    /// The name under which the sentinels know the primary.
     pub const SERVICE: &'static str = "locks";
 
     /// A primary with one replica, watched by three sentinels of which two must agree.
@@ -158,7 +156,6 @@ impl Sentinels {
         Self::builder().start()
     }
 
-    /// Starts a deployment with other settings.
     #[must_use]
     pub fn builder() -> Builder {
         Builder {
@@ -219,7 +216,7 @@ impl Sentinels {
     /// Waits until all other servers replicate from the current primary.
     pub fn wait_until_linked(&self) {
         until("all servers follow the primary", || {
-            // A sentinel that has not ended its last failover misses the next one.
+            // Wait for the sentinels too: one that is still busy with a failover misses the next.
             self.sentinels.iter().try_for_each(|sentinel| self.is_known_to(sentinel))?;
             self.agreed()?.is_followed_by(self.servers.iter())
         });
@@ -231,8 +228,8 @@ impl Sentinels {
     /// [`quick`](Builder::quick). [`Server::wait_until_linked`] waits for its demotion.
     pub fn failover(&self) -> &Server {
         let old = self.primary();
-        // With short periods, the other sentinels would demote the new primary before the leader
-        // announces it.
+        // Restore the default periods. With short ones, the other sentinels would demote the new
+        // primary before the leader announces it.
         self.tune(&PERIODS);
         let mut again = Instant::now();
         let new = until(&format!("the sentinels replace {old:?}"), || {
@@ -241,11 +238,11 @@ impl Sentinels {
             {
                 return Ok(primary);
             }
-            // On a busy machine the sentinels may silently abort the failover.
+            // A busy machine may silently abort the failover, so the command is repeated.
             let mut answer = None;
             if Instant::now() >= again {
                 let reply = self.awake()?.ask(&["SENTINEL", "FAILOVER", Self::SERVICE])?;
-                // `NOGOODSLAVE` means that the sentinel's information on the replicas is too old.
+                // Retry a refusal such as `NOGOODSLAVE` (stale data on the replicas) at once.
                 let begun = !reply.is_error() || format!("{reply:?}").contains("INPROG");
                 again = Instant::now() + if begun { FAILOVER_TIMEOUT } else { Duration::ZERO };
                 answer = Some(reply);
@@ -284,7 +281,7 @@ impl Sentinels {
         port.ok_or_else(|| format!("{sentinel:?} names {reply:?}"))
     }
 
-    /// Redis 6.2 has no such command and takes a few seconds longer.
+    /// Sets the sentinels' timers. Redis 6.2 lacks `SENTINEL DEBUG`, so errors are ignored.
     fn tune(&self, periods: &[&str]) {
         for sentinel in &self.sentinels {
             let _ = sentinel.ask(&[&["SENTINEL", "DEBUG"], periods].concat());

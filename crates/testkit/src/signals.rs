@@ -11,7 +11,6 @@ pub(crate) fn send(child: &Child, signal: Signal) {
     kill(pid, signal).unwrap_or_else(|error| panic!("{signal} for process {pid}: {error}"));
 }
 
-/// Sends SIGKILL and reaps the child.
 pub(crate) fn kill9(mut child: Child) {
     // Both fail only for a process that has already been waited for.
     let _ = child.kill();

@@ -1,16 +1,15 @@
-//! Import direction inside the library (public API → runtime → net → sys), and the boundary between
-//! the engine and the protocol.
+//! Checks that the library imports only downwards (public API → runtime → net → sys), and that the
+//! engine names no details of the protocol.
 //!
-//! Between crates the compiler checks it, and the core's `clippy.toml` keeps sockets, threads and
-//! clocks out of the core.
+//! The compiler checks the direction between crates, and the core's `clippy.toml` keeps sockets,
+//! threads and clocks out of the core.
 
 use std::path::Path;
 
 /// The library's layers, lowest first. The public API is above them.
 const LAYERS: &[&str] = &["sys", "net", "runtime"];
 
-/// The lines of a file that import from a layer above its own, and what. `file` is its path below
-/// `src/`.
+/// The line number and module of each import from a higher layer. `file` is relative to `src/`.
 pub(crate) fn upward(file: &Path, text: &str) -> Vec<(usize, String)> {
     let own = file.iter().next().and_then(|first| height(&first.to_string_lossy()));
     let Some(own) = own else { return Vec::new() };

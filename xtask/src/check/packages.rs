@@ -6,7 +6,7 @@ const PUBLISHED: &[&str] =
     &["redismutex-core", "redismutex-macros", "redismutex", "redismutex-tower", "redismutex-cli"];
 /// The licences require these files in every package.
 const NEEDED: &[&str] = &["LICENSE-APACHE", "LICENSE-MIT"];
-/// Tests and benchmarks depend on unpublished crates.
+/// Tests and benchmarks must not be packaged, because they depend on unpublished crates.
 const UNWANTED: &[&str] = &["tests/", "benches/"];
 
 pub(super) fn check() -> Result {
@@ -19,7 +19,7 @@ pub(super) fn check() -> Result {
     Ok(())
 }
 
-/// The first problem in a list of files, one on each line.
+/// The first problem in `list`, which has one file name on each line.
 fn fault(list: &str) -> Option<String> {
     let is_there = |needed: &&&str| list.lines().any(|file| file == **needed);
     if let Some(missing) = NEEDED.iter().find(|needed| !is_there(needed)) {

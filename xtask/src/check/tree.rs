@@ -16,7 +16,7 @@ const UNOWNED_URLS: &[&str] =
 /// A source file with more lines gets a note.
 const LONG: usize = 400;
 
-/// Comments and Markdown are wrapped here; rustfmt and ruff wrap the code.
+/// The line width of comments and Markdown. Code is left to rustfmt and ruff.
 const PROSE_WIDTH: usize = 100;
 
 /// Every file below `root`, as relative paths.
@@ -37,7 +37,7 @@ fn collect(dir: &Path, found: &mut Vec<PathBuf>) {
             SKIPPED.iter().any(|skip| name == *skip) || name.to_string_lossy().ends_with("_cache");
         match kind {
             Ok(kind) if kind.is_dir() && !skipped => collect(&entry.path(), found),
-            // In a worktree, `.git` is a file that contains a local path.
+            // Skip a file named `.git`: in a worktree it contains a local path.
             Ok(kind) if kind.is_file() && name != ".git" => found.push(entry.path()),
             _ => {}
         }
@@ -66,7 +66,7 @@ fn names(line: &str, path: &str) -> bool {
     })
 }
 
-/// The lines of comments and of Markdown that are too wide. Examples, tables and links may be.
+/// The lines of comments and Markdown that are too wide. Examples, tables and links are exempt.
 pub(crate) fn too_wide(file: &Path, text: &str) -> Vec<usize> {
     let mark = match file.extension().and_then(|end| end.to_str()) {
         Some("rs") => "//",
@@ -89,7 +89,7 @@ pub(crate) fn too_wide(file: &Path, text: &str) -> Vec<usize> {
     wide
 }
 
-/// The number of lines, if the file is source and has too many. `compat/` has frozen copies.
+/// The line count of a source file that is too long. The frozen copies in `compat/` are exempt.
 pub(crate) fn too_long(file: &Path, text: &str) -> Option<usize> {
     let source = file.extension().is_some_and(|end| end == "rs" || end == "py");
     let lines = text.lines().count();

@@ -12,13 +12,13 @@ use crate::run::Result;
 pub(crate) struct Hold {
     /// The worker's index, from 0.
     pub(crate) worker: usize,
-    /// `acquire` called.
+    /// When `acquire` was called.
     pub(crate) waiting: u64,
-    /// `acquire` returned.
+    /// When `acquire` returned.
     pub(crate) acquired: u64,
-    /// `release` called: from here on the worker no longer touches what the lock protects.
+    /// When `release` was called, which is the end of the critical section.
     pub(crate) releasing: u64,
-    /// `release` returned.
+    /// When `release` returned.
     pub(crate) released: u64,
     pub(crate) fence: Option<u64>,
 }
@@ -31,13 +31,12 @@ pub(crate) struct History {
     pub(crate) failover: Option<u64>,
 }
 
-/// The drawn length of the failover's gap, in average turns.
+/// The pause of a failover is drawn as long as this many average holds.
 const TURNS_PER_GAP: u64 = 4;
-/// The number of turns in that average.
+/// How many holds before the failover are averaged for [`TURNS_PER_GAP`].
 const TURNS: usize = 16;
 
 impl History {
-    /// Reads one file per worker.
     pub(crate) fn read(files: &[PathBuf]) -> Result<Self> {
         let mut holds = Vec::new();
         for (worker, file) in files.iter().enumerate() {
@@ -66,7 +65,7 @@ impl History {
         self.holds[at].acquired.saturating_sub(self.holds[at - 1].releasing)
     }
 
-    /// A copy with the failover's gap shortened, which would otherwise fill the timeline.
+    /// A copy in which the failover's pause is shortened, so that it does not fill the timeline.
     pub(crate) fn folded(&self) -> Self {
         let (workers, failover) = (self.workers, self.failover);
         let mut holds = self.holds.clone();
@@ -95,15 +94,15 @@ impl History {
         found
     }
 
-    /// The time from the call of `release` to the return of the `acquire` that comes next, for each
-    /// `acquire` that was already waiting when `release` was called: only those are hand-offs.
+    /// The time from the previous `release` call until hold `at` was acquired. `None` if its worker
+    /// was not yet waiting at that call, because that is no hand-off.
     pub(crate) fn hand_off(&self, at: usize) -> Option<u64> {
         let before = &self.holds[at.checked_sub(1)?];
         let hold = &self.holds[at];
         (hold.waiting < before.releasing).then(|| hold.acquired.saturating_sub(before.releasing))
     }
 
-    /// Each hold is compared with the latest end of all before it, not only with its neighbour's.
+    /// Compares each hold with the earlier hold that ends last, which may not be its neighbour.
     fn overlaps(&self) -> Vec<String> {
         let mut last = &self.holds[0];
         let mut found = Vec::new();
@@ -127,7 +126,6 @@ impl History {
         wrong.map(|pair| format!("fence {} was followed by {}", pair[0], pair[1])).collect()
     }
 
-    /// The number of acquisitions of each worker.
     fn counts(&self) -> Vec<usize> {
         let mut counts = vec![0; self.workers];
         for hold in &self.holds {

@@ -39,7 +39,6 @@ impl Paint {
         if self.colours { format!("\x1b[1m{text}\x1b[0m") } else { text.to_owned() }
     }
 
-    /// A tick or a cross for the result of a check.
     pub(crate) fn mark(&self, good: bool) -> String {
         match (self.colours, good) {
             (true, true) => "\x1b[32m✓\x1b[0m".to_owned(),
@@ -60,7 +59,6 @@ pub(crate) fn duration(ns: u64) -> String {
     }
 }
 
-/// "1 process" or "N processes".
 pub(crate) fn processes(count: usize) -> String {
     if count == 1 { "1 process".to_owned() } else { format!("{count} processes") }
 }

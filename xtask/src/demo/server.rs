@@ -95,7 +95,7 @@ impl Private {
 
 impl Drop for Private {
     fn drop(&mut self) {
-        // At the end of its stdin the keeper stops the server and exits.
+        // Closing the keeper's stdin makes it stop the server and exit.
         drop(self.keeper.stdin.take());
         let _ = self.keeper.wait();
     }
@@ -114,7 +114,7 @@ fn private_dir() -> io::Result<PathBuf> {
 fn start_keeper(binary: &Path, dir: &Path) -> io::Result<Child> {
     let mut keeper = Command::new(std::env::current_exe()?);
     keeper.arg("keep-server").arg(binary).arg(dir);
-    // A separate process group, so that the keeper survives Ctrl-C and stops the server.
+    // In its own process group, the keeper survives Ctrl-C and can still stop the server.
     keeper.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).spawn()
 }
 

@@ -21,7 +21,6 @@ impl Kind {
         }
     }
 
-    /// A description for the user.
     pub(crate) fn about(self) -> &'static str {
         match self {
             Self::Sentinel => "a private primary with a replica and three Sentinels",

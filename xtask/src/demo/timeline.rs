@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 use super::history::{History, Hold};
 use super::paint::{Paint, duration};
 
-/// The width of an average hold: enough for its number.
+/// The columns for a hold of average length: enough to print its number in it.
 const COLUMNS_PER_HOLD: u64 = 6;
 
-/// The length of the table, which limits the holds in the timeline.
+/// The most rows in the table, and so the most holds in the timeline.
 const ROWS: usize = 16;
 
 /// The holds that are shown before a failover's gap.
@@ -27,7 +27,6 @@ struct Window {
     shown: std::ops::Range<usize>,
 }
 
-/// Draws the timeline and the table of its holds.
 pub(crate) fn draw(history: &History, paint: &Paint) -> String {
     let window = Window::of_middle(history, paint);
     format!("{}\n{}", rows(history, paint), table(history, &window, paint))
@@ -105,8 +104,8 @@ enum Activity {
     Holds(usize),
 }
 
-/// A column shows the instant of its left edge, so two holds can stand in the same column only if
-/// both held at that instant.
+/// Draws one worker's row. Each column shows the instant at its left edge, so two rows have a hold
+/// in the same column only if the holds really overlapped.
 fn row(history: &History, window: &Window, worker: usize, paint: &Paint) -> String {
     let end = window.begin + window.step * window.columns as u64;
     let own: Vec<(usize, &Hold)> = history
@@ -137,7 +136,7 @@ fn row(history: &History, window: &Window, worker: usize, paint: &Paint) -> Stri
     .collect()
 }
 
-/// A hold, with its number in the table where there is room.
+/// Draws a hold, labelled with its row number in the table if that fits.
 fn block(place: usize, window: &Window, length: usize, paint: &Paint) -> String {
     let number =
         window.shown.contains(&place).then(|| (place - window.shown.start + 1).to_string());
@@ -146,12 +145,12 @@ fn block(place: usize, window: &Window, length: usize, paint: &Paint) -> String 
     number + &rest
 }
 
-/// Without colours, the block needs visible characters.
+/// A filled bar: spaces if a background colour shows them, else `█`.
 fn full(paint: &Paint, length: usize) -> String {
     if paint.colours { " ".repeat(length) } else { "█".repeat(length) }
 }
 
-/// Replaces the time axis: marks the failover's gap and gives its real duration.
+/// Replaces the time axis with a mark for the failover's pause and its real duration.
 fn gap(original: &History, drawn: &History, window: &Window, at: usize) -> String {
     let column = |time: u64| (time.saturating_sub(window.begin) / window.step) as usize;
     let begin = column(drawn.holds[at - 1].releasing).min(window.columns);
@@ -193,7 +192,7 @@ fn table(history: &History, window: &Window, paint: &Paint) -> String {
         );
         let waited = duration(hold.acquired - hold.waiting);
         let held = duration(hold.releasing - hold.acquired);
-        // A dash means that the lock was free before this hold.
+        // A dash means that there was no hand-off: this worker came after the previous release.
         let hand_off = history.hand_off(place).map_or("–".to_owned(), duration);
         let fence = hold.fence.map_or("none".to_owned(), |fence| fence.to_string());
         let _ = writeln!(out, "  {number:>3}  {name}{waited:>10}{held:>10}{hand_off:>10}  {fence}");

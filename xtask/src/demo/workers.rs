@@ -42,7 +42,7 @@ pub(crate) fn contend(
     let mut workers = Workers(Vec::new());
     for (file, seed) in files.iter().zip(1_u64..) {
         let mut command = Command::new(worker);
-        // Consecutive seeds would give similar sequences at first.
+        // Spread the seeds, because consecutive ones give similar sequences at first.
         command
             .args([url, &key, &(seed * 0x9E37_79B9).to_string(), &options.seconds.to_string()])
             .arg(file);

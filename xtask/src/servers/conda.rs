@@ -1,7 +1,7 @@
 //! Servers from [conda-forge](https://conda-forge.org), which builds every version for every
 //! system.
 //!
-//! Needs Python with pip or venv, and nothing of conda's.
+//! Needs Python with pip or venv, but no conda installation.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,9 +13,7 @@ use crate::run::{self, Result, is_executable, program, root};
 pub(crate) struct Flavor {
     /// Its directory under `target/servers/`.
     pub(crate) name: &'static str,
-    /// The server's file name.
     program: &'static str,
-    /// The package, pinned.
     package: &'static str,
 }
 

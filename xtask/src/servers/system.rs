@@ -45,8 +45,8 @@ pub(crate) fn install_tools() -> Result {
     run::run(apt().arg("update"))?;
     run::run(apt().args(["install", "-y", "--no-install-recommends"]).args(&missing))?;
     if missing.contains(&"redis-server") {
-        // The package starts a server on the default port, which would hide a test that forgot to
-        // start its own.
+        // Stop the server that the package starts on the default port: a test that forgot to start
+        // its own would pass by using it.
         let _ = run::quietly(run::program("service").args(["redis-server", "stop"]));
     }
     Ok(())

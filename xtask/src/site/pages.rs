@@ -18,7 +18,6 @@ const FROM_OUTSIDE: &[(&str, &str)] = &[
     ("SECURITY.md", "security.md"),
 ];
 
-/// One file of the site's input.
 pub(super) struct Page {
     /// The path in the site.
     pub(super) place: String,

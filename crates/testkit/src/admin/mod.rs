@@ -19,14 +19,13 @@ pub(crate) use questions::field;
 /// Longer than any deliberate pause in a test.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A blocking connection to one server, RESP2 until `HELLO 3` is sent.
+/// A blocking connection to one server. It speaks RESP2 until `HELLO 3` is sent.
 ///
-/// The methods panic on connection errors, and the helpers also on error replies.
-/// [`try_cmd`](Self::try_cmd) does not.
+/// Methods such as [`get`](Self::get) panic on connection errors and error replies,
+/// [`cmd`](Self::cmd) only on connection errors, and [`try_cmd`](Self::try_cmd) on neither.
 pub struct Admin(Mutex<Connection>);
 
 impl Admin {
-    /// Connects to a server's unix socket.
     pub fn connect_unix(path: impl AsRef<Path>) -> io::Result<Self> {
         let socket = UnixStream::connect(path)?;
         Ok(Self::over(Socket::Unix(socket)))
@@ -100,7 +99,6 @@ impl fmt::Debug for Admin {
     }
 }
 
-/// Formats a command for messages.
 pub(crate) fn shown<A: AsRef<[u8]>>(args: &[A]) -> String {
     let words: Vec<String> =
         args.iter().map(|arg| arg.as_ref().escape_ascii().to_string()).collect();
@@ -145,7 +143,6 @@ impl Connection {
     }
 }
 
-/// Whether the message confirms a subscribe or unsubscribe command.
 pub(crate) fn confirms_subscription(message: &Reply) -> bool {
     let kind = message.parts().first().and_then(Reply::text);
     kind.is_some_and(|kind| kind.ends_with("subscribe"))

@@ -4,7 +4,6 @@ use super::{Admin, shown};
 use crate::resp::Reply;
 
 impl Admin {
-    /// Sends a command that must succeed.
     fn must<A: AsRef<[u8]>>(&self, args: &[A]) -> Reply {
         match self.cmd(args) {
             Reply::Error(error) => panic!("{} was refused: {error}", shown(args)),
@@ -17,7 +16,6 @@ impl Admin {
         reply.int().unwrap_or_else(|| panic!("{} answered {reply:?}, no number", shown(args)))
     }
 
-    /// `GET`.
     pub fn get(&self, key: &str) -> Option<String> {
         self.must(&["GET", key]).text()
     }
@@ -27,7 +25,6 @@ impl Admin {
         self.number(&["PTTL", key])
     }
 
-    /// `EXISTS`.
     pub fn exists(&self, key: &str) -> bool {
         self.number(&["EXISTS", key]) == 1
     }
@@ -70,17 +67,14 @@ impl Admin {
         usize::try_from(killed).unwrap_or(0)
     }
 
-    /// `SCRIPT FLUSH`.
     pub fn script_flush(&self) {
         self.must(&["SCRIPT", "FLUSH"]);
     }
 
-    /// Deletes every key of every database.
     pub fn flush_all(&self) {
         self.must(&["FLUSHALL"]);
     }
 
-    /// `CONFIG SET`.
     pub fn config_set(&self, name: &str, value: &str) {
         self.must(&["CONFIG", "SET", name, value]);
     }

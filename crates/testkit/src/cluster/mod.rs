@@ -27,7 +27,6 @@ pub enum Failover {
     Takeover,
 }
 
-/// The running nodes of a cluster.
 #[derive(Debug)]
 pub struct Cluster {
     servers: Vec<Server>,
@@ -40,7 +39,6 @@ impl Cluster {
         Self::builder().start()
     }
 
-    /// Starts a cluster with other settings.
     #[must_use]
     pub fn builder() -> Builder {
         Builder::default()
@@ -59,7 +57,6 @@ impl Cluster {
         &self.servers
     }
 
-    /// The slot of a key.
     #[must_use]
     pub fn slot(&self, key: &str) -> u16 {
         let awake = self.servers.iter().find(|server| server.is_awake()).expect("a node runs");
@@ -73,7 +70,6 @@ impl Cluster {
         until(&format!("all nodes name one owner of slot {slot}"), || self.agreed_owner(slot))
     }
 
-    /// The primary of a key's slot.
     #[must_use]
     pub fn owner_of_key(&self, key: &str) -> &Server {
         self.owner(self.slot(key))
@@ -88,7 +84,7 @@ impl Cluster {
         keys.find(ours).unwrap_or_else(|| panic!("{primary:?} has too few slots: {slots:?}"))
     }
 
-    /// All nodes of this member's shard, the primary first.
+    /// All nodes of `member`'s shard, the primary first.
     #[must_use]
     pub fn shard(&self, member: &Server) -> Vec<&Server> {
         let (nodes, own) = self.nodes_and_entry(member);
@@ -129,7 +125,7 @@ impl Cluster {
             if replica.says_primary()? && self.agreed_owner(slot)?.port() == replica.port() {
                 return Ok(replica);
             }
-            // On a busy machine the nodes may silently abort the failover.
+            // A busy machine may silently abort the failover, so ask again every 10 s.
             let mut answer = None;
             if !replica.says_primary()? && Instant::now() >= again {
                 answer = Some(replica.ask(&command)?);
@@ -169,8 +165,7 @@ impl Cluster {
         self.nodes_and_entry(primary).1.slots
     }
 
-    /// The list of nodes and the entry of `server`, from `server` itself or else from another
-    /// responsive node.
+    /// All nodes, and `server`'s own entry. Asks `server`, or another node if it is down or paused.
     fn nodes_and_entry(&self, server: &Server) -> (Vec<Node>, Node) {
         until(&format!("a node lists {server:?}"), || {
             let witness = Some(server).filter(|server| server.is_awake());

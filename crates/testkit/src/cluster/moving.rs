@@ -78,10 +78,10 @@ impl Moving<'_> {
     /// agree.
     pub fn end(self) {
         let (slot, owner) = (self.slot.to_string(), id(self.to));
-        // Clients may write keys at the old owner until the slot is reassigned.
+        // Retry, because clients may write new keys at the old owner until the slot is reassigned.
         until("the old owner lets go of the slot", || {
             self.move_keys();
-            // The new owner first, or the two nodes would redirect clients to each other.
+            // Tell the new owner first, or the two nodes would redirect clients to each other.
             for server in [self.to, self.from] {
                 let reply = server.ask(&["CLUSTER", "SETSLOT", &slot, "NODE", &owner])?;
                 if reply.is_error() {

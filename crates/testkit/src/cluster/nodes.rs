@@ -2,7 +2,6 @@
 
 use std::ops::RangeInclusive;
 
-/// One line of `CLUSTER NODES`.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) id: String,
@@ -47,7 +46,7 @@ fn node(line: &str) -> Option<Node> {
     let flags = words.next()?.split(',').map(str::to_string).collect();
     let primary = words.next().filter(|id| *id != "-").map(str::to_string);
     let connected = words.nth(3)? == "connected";
-    // Migrating and importing slots are in brackets.
+    // Skip the slots in brackets, which are being migrated or imported.
     let slots = words.filter(|word| !word.starts_with('[')).map(range).collect::<Option<_>>()?;
     Some(Node { id, port, flags, primary, connected, slots })
 }

@@ -7,7 +7,6 @@ use crate::server::Builder as ServerBuilder;
 use crate::wait::until;
 use crate::{Flavor, Server};
 
-/// How to start a [`Cluster`].
 #[derive(Clone, Debug)]
 pub struct Builder {
     servers: ServerBuilder,
@@ -28,7 +27,6 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// Which servers to run.
     #[must_use]
     pub fn flavor(mut self, flavor: Flavor) -> Self {
         self.servers = self.servers.flavor(flavor);
@@ -87,10 +85,9 @@ fn spread_slots(primaries: &[Server]) {
     }
 }
 
-/// Joins the nodes with `CLUSTER MEET`.
 fn introduce(servers: &[Server]) {
     for (at, server) in servers.iter().enumerate() {
-        // Distinct epochs save the nodes from resolving a collision first.
+        // Give each node its own epoch, so that they need not resolve a collision first.
         server.must(&["CLUSTER", "SET-CONFIG-EPOCH", &(at + 1).to_string()]);
     }
     for other in &servers[1..] {

@@ -1,8 +1,8 @@
 //! Checks a history for two simultaneous holders of one lock.
 //!
-//! A [`Belief`] lasts from `acquired` to the first of: the last deadline, the call of release, the
-//! notice of loss, and the death of the process. The end is exclusive, so a lock may change holders
-//! in one instant.
+//! A [`Belief`] is the time in which a client thinks that it holds a lock. It ends at the deadline,
+//! the release, the notice of loss or the death of the process, whichever is first. The end is
+//! exclusive, so a lock may change holders in one instant.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
@@ -26,13 +26,13 @@ pub fn check(events: &[Event]) -> Report {
 
 type Attempt<'a> = (u32, &'a str, &'a str);
 
-/// The state after a prefix of the events.
+/// What the events so far have shown.
 #[derive(Default)]
 struct Checker<'a> {
     waiting: HashMap<Attempt<'a>, u64>,
     /// Every attempt that was successful so far.
     successful: HashSet<Attempt<'a>>,
-    /// Beliefs that may still change.
+    /// The holds that no release, loss or kill has ended yet.
     open: HashMap<Attempt<'a>, Belief>,
     closed: Vec<Belief>,
     acquired: BTreeMap<u32, usize>,
@@ -51,8 +51,8 @@ impl<'a> Checker<'a> {
             }
             Kind::Killed => self.killed(event),
             Kind::Renewed | Kind::Lost | Kind::Released => {
-                // One thread may release while another learns of the loss. Only the first ends the
-                // belief.
+                // One thread may release while another learns of the loss, so a second end of the
+                // same hold is valid, and ignored.
                 if !self.successful.contains(&attempt) {
                     self.nonsense.push(event.to_string());
                 } else if event.kind == Kind::Renewed {
@@ -97,8 +97,8 @@ impl<'a> Checker<'a> {
             return;
         };
         if belief.until_ns <= event.t_ns {
-            // The old deadline has passed, so a second interval starts. That is no new grant, so it
-            // has no fence to compare.
+            // The renewal came after the old deadline, so a second interval starts. It is not a new
+            // grant, so it has no fence to compare.
             let anew = Belief { from_ns: event.t_ns, fence: None, ..belief.clone() };
             self.closed.push(std::mem::replace(belief, anew));
         }
@@ -157,9 +157,9 @@ fn find_overlaps(beliefs: &[Belief], found: &mut Vec<Overlap>) {
     }
 }
 
-/// `beliefs` must be sorted by start time. Two grants have a known order only if one belief ended
-/// before the other began. An empty belief has no known grant time, so its fence is compared only
-/// with later ones.
+/// Finds fences that did not grow. `beliefs` must be sorted by start time. Two grants are compared
+/// only if one hold ended before the other began. A hold of zero length may have been granted much
+/// earlier than recorded, so it is never reported as stale.
 fn find_stale_fences(beliefs: &[Belief], found: &mut Vec<StaleFence>) {
     let mut running = BinaryHeap::new();
     let mut greatest: Option<u64> = None;

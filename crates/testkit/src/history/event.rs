@@ -6,7 +6,6 @@
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
-/// The type of an [`Event`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// The attempt starts to acquire.
@@ -21,7 +20,7 @@ pub enum Kind {
     Released,
     /// The attempt has given up.
     Failed,
-    /// The process is dead, which ends all its beliefs. Recorded afterwards by the killing process.
+    /// The process is dead, which ends all its holds. The process that killed it records this.
     Killed,
 }
 
@@ -46,16 +45,12 @@ impl Kind {
 pub struct Event {
     /// The time, in nanoseconds of the monotonic clock.
     pub t_ns: u64,
-    /// The process id.
     pub pid: u32,
-    /// The type of event.
     pub kind: Kind,
-    /// The lock's key.
     pub key: String,
-    /// The attempt's id, unique in its process, such as a worker number and a counter. The owner
-    /// token cannot serve, because [`Kind::Wait`] has none yet.
+    /// The attempt's id, unique in its process, such as a worker number and a counter. It is not
+    /// the owner token, which does not exist yet at [`Kind::Wait`].
     pub owner: String,
-    /// The grant's fencing token, if it has one.
     pub fence: Option<u64>,
     /// The end of the lease, in nanoseconds of the monotonic clock. `None` for no expiry.
     pub deadline_ns: Option<u64>,
@@ -78,7 +73,6 @@ impl fmt::Display for Event {
     }
 }
 
-/// A line that cannot be parsed as an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadLine(String);
 

@@ -22,8 +22,8 @@ fn nanos(duration: Duration) -> u64 {
 
 /// Converts a remaining time into a deadline.
 ///
-/// If the process were stopped between reading the clock and calling `remaining`, the deadline
-/// would be wrong. So both are repeated until they happen close together.
+/// A pause between reading the clock and calling `remaining` would make the deadline too early, so
+/// both are repeated until they happen close together.
 pub fn deadline_ns(remaining: impl Fn() -> Duration) -> u64 {
     const MAX_READ_GAP_NS: u64 = 100_000;
     const TRIES: usize = 100;
@@ -52,7 +52,7 @@ pub struct Recorder {
 impl Recorder {
     /// Creates an empty history.
     pub fn create(path: impl AsRef<Path>) -> io::Result<Self> {
-        // Truncate here, then reopen in append mode, which sharing requires.
+        // Truncate, then reopen in append mode, so that processes do not overwrite each other.
         File::create(&path)?;
         Self::append(path)
     }
@@ -63,37 +63,33 @@ impl Recorder {
         Ok(Self { file, pid: std::process::id() })
     }
 
-    /// Records [`Kind::Wait`].
     pub fn wait(&self, key: &str, owner: &str) {
         self.write(Kind::Wait, key, owner, None, None);
     }
 
-    /// Records [`Kind::Acquired`]; see [`deadline_ns`].
+    /// Compute the last argument with [`deadline_ns`].
     pub fn acquired(&self, key: &str, owner: &str, fence: Option<u64>, deadline_ns: Option<u64>) {
         self.write(Kind::Acquired, key, owner, fence, deadline_ns);
     }
 
-    /// Records [`Kind::Renewed`].
     pub fn renewed(&self, key: &str, owner: &str, deadline_ns: u64) {
         self.write(Kind::Renewed, key, owner, None, Some(deadline_ns));
     }
 
-    /// Records [`Kind::Lost`].
     pub fn lost(&self, key: &str, owner: &str) {
         self.write(Kind::Lost, key, owner, None, None);
     }
 
-    /// Records [`Kind::Released`]. Call this before the release.
+    /// Call this before the release.
     pub fn released(&self, key: &str, owner: &str) {
         self.write(Kind::Released, key, owner, None, None);
     }
 
-    /// Records [`Kind::Failed`].
     pub fn failed(&self, key: &str, owner: &str) {
         self.write(Kind::Failed, key, owner, None, None);
     }
 
-    /// Records [`Kind::Killed`]. Call this only once the process is certainly dead.
+    /// Call this only once the process is certainly dead.
     pub fn killed(&self, pid: u32) {
         let (key, owner) = (String::new(), String::new());
         let (kind, fence, deadline_ns) = (Kind::Killed, None, None);

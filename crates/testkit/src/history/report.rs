@@ -6,13 +6,9 @@ use std::time::Duration;
 /// An interval in which one attempt believed that it held a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Belief {
-    /// The lock's key.
     pub key: String,
-    /// The process id.
     pub pid: u32,
-    /// The attempt's id.
     pub owner: String,
-    /// The grant's fencing token.
     pub fence: Option<u64>,
     /// The start, in nanoseconds of the monotonic clock.
     pub from_ns: u64,
@@ -47,7 +43,6 @@ pub struct Overlap {
 }
 
 impl Overlap {
-    /// The duration of the overlap.
     #[must_use]
     pub fn length(&self) -> Duration {
         let until = self.first.until_ns.min(self.second.until_ns);
@@ -66,9 +61,8 @@ impl fmt::Display for Overlap {
 /// A later grant whose fencing token is not greater than that of an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaleFence {
-    /// The greatest fence of a belief that had ended before.
+    /// The greatest fence among the holds that ended before `later` began.
     pub before: u64,
-    /// The later belief.
     pub later: Belief,
 }
 
@@ -82,13 +76,11 @@ impl fmt::Display for StaleFence {
 /// The violations and statistics of a history.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Report {
-    /// All overlaps. Of several earlier holders, each overlap names the one that ends last.
+    /// If a holder overlaps several earlier ones, only the one that ends last is listed.
     pub overlaps: Vec<Overlap>,
-    /// Every grant whose fence is not greater than all before.
     pub stale_fences: Vec<StaleFence>,
     /// Inconsistent events, such as a release without an acquire. These are bugs of the test.
     pub nonsense: Vec<String>,
-    /// How often a lock was acquired.
     pub acquisitions: usize,
     /// The longest time from `wait` to `acquired`.
     pub longest_wait: Duration,
@@ -100,7 +92,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether the history has no violation.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.overlaps.is_empty() && self.stale_fences.is_empty() && self.nonsense.is_empty()

@@ -18,7 +18,7 @@ pub(super) fn run(link: &Link) {
     let (buf, out, arrived) = (Vec::new(), Vec::new(), Instant::now());
     let mut pump = Pump { link, server, buf, out, arrived, silent: false };
     while let Ok(ControlFlow::Continue(())) = pump.step() {}
-    // The FIN is subject to delays and blackholes, like data.
+    // Pass the server's close on, after the same delays and blackholes as data.
     if link.pass(Direction::ToClient, Instant::now()).is_ok() {
         link.close();
     }
@@ -29,7 +29,7 @@ struct Pump<'a> {
     server: &'a TcpStream,
     /// Bytes that are not parsed yet.
     buf: Vec<u8>,
-    /// To write with the next flush.
+    /// The bytes for the next flush.
     out: Vec<u8>,
     /// The time of the last read.
     arrived: Instant,
@@ -44,7 +44,7 @@ impl Pump<'_> {
         let taken = link::read(self.server, &mut chunk);
         self.arrived = Instant::now();
         if taken == 0 {
-            // Forward an incomplete reply unchanged.
+            // The server has closed its side, so forward any incomplete reply as it is.
             self.out.append(&mut self.buf);
             self.flush()?;
             return Ok(ControlFlow::Break(()));
@@ -71,7 +71,7 @@ impl Pump<'_> {
     }
 
     fn message(&mut self, message: &Reply, raw: &[u8]) -> Result<(), Closed> {
-        // Release the mutex before waiting: the other pump needs it for every request.
+        // Unlock `pending` before a rule can block: the request thread needs it for every request.
         let classify = self.link.pending().classify(message);
         match classify {
             MessageKind::Answer(Plan::Act(rule)) => self.answer(&rule, raw),
@@ -85,7 +85,7 @@ impl Pump<'_> {
     }
 
     fn answer(&mut self, rule: &Arc<ActiveRule>, raw: &[u8]) -> Result<(), Closed> {
-        // Earlier messages are not affected by the rule.
+        // Send the earlier messages first, so that the rule does not affect them.
         self.flush()?;
         if rule.action() == Action::DropReply {
             self.silent = true;
@@ -157,7 +157,7 @@ impl Pump<'_> {
     fn flush(&mut self) -> Result<(), Closed> {
         if !self.out.is_empty() && !self.silent {
             self.link.pass(Direction::ToClient, self.arrived)?;
-            // The other pump passes the client's close on to the server.
+            // If the client is gone, only stop writing: the request thread tells the server.
             self.silent = self.link.write(&self.link.client, &self.out).is_err();
         }
         self.out.clear();

@@ -37,7 +37,7 @@ impl Link {
         server.set_nodelay(true)?;
         let _ = self.server.set(server);
         if self.is_closed() {
-            // An earlier `close` could not include this socket.
+            // The link was closed before it had this socket, so close the socket now.
             self.close();
         }
         Ok(())
@@ -56,7 +56,6 @@ impl Link {
         self.closed.load(Ordering::SeqCst)
     }
 
-    /// Ends the connection for both sides.
     pub(super) fn close(&self) {
         self.end(Shutdown::Both);
     }
@@ -78,14 +77,13 @@ impl Link {
         self.shared.update(|_| ());
     }
 
-    /// Blocks this pump until `Proxy::let_go`.
+    /// Blocks the calling thread until `Proxy::let_go`.
     pub(super) fn hold(&self, armed: &ActiveRule) -> Result<(), Closed> {
         let before = self.shared.look(|state| state.releases);
         self.shared.fired(armed);
         self.shared.pause(self, None, |state| state.releases > before)
     }
 
-    /// Blocks this pump for `delay`.
     pub(super) fn delay(&self, armed: &ActiveRule, delay: Duration) -> Result<(), Closed> {
         self.shared.fired(armed);
         self.shared.pause(self, Some(Instant::now() + delay), |_| false)
@@ -100,7 +98,7 @@ impl Link {
         self.shared.pause(self, None, |state| !state.modes.stuck(direction))
     }
 
-    /// Writes, at once or byte by byte.
+    /// Writes byte by byte in drip mode, otherwise at once.
     pub(super) fn write(&self, mut socket: &TcpStream, bytes: &[u8]) -> io::Result<()> {
         if !self.shared.look(|state| state.modes.drip) {
             return socket.write_all(bytes);

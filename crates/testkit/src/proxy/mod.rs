@@ -51,7 +51,6 @@ impl Proxy {
         format!("redis://{}/0", self.address)
     }
 
-    /// Where the proxy listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -69,7 +68,7 @@ impl Proxy {
         self.shared.add_rule(rule)
     }
 
-    /// Removes every rule. What is held stays held until [`let_go`](Self::let_go).
+    /// Removes every rule. Messages that are already held still wait for [`let_go`](Self::let_go).
     pub fn clear_rules(&self) {
         self.shared.clear_rules();
     }
@@ -166,7 +165,6 @@ impl Proxy {
         self.shared.look(|state| state.connections)
     }
 
-    /// How many connections are open now.
     #[must_use]
     pub fn open_connections(&self) -> usize {
         self.shared.links().len()
@@ -217,16 +215,15 @@ fn accept_all(listener: &TcpListener, shared: &Arc<Shared>) {
     }
 }
 
-/// Serves one connection from its first byte to its end.
 fn serve(shared: &Arc<Shared>, client: TcpStream) {
     let link = Arc::new(Link::new(Arc::clone(shared), client));
     if !shared.register(&link) {
         return;
     }
     if let Err(error) = connect(shared, &link) {
-        // A direct connection to the server would get a reset too.
+        // Reset the client, as an unreachable server would.
         link.reset();
-        // Tests often stop the server on purpose. Report other errors.
+        // A refusal is not reported, because tests often stop the server on purpose.
         if error.kind() != io::ErrorKind::ConnectionRefused {
             eprintln!("fault proxy: cannot reach {}: {error}", shared.target());
         }
@@ -235,7 +232,7 @@ fn serve(shared: &Arc<Shared>, client: TcpStream) {
     let for_replies = Arc::clone(&link);
     let replies = thread::spawn(move || down::run(&for_replies));
     up::run(&link);
-    // The other thread's reset needs the last reference to the socket.
+    // Drop before joining: a reset is sent only when the last reference to the socket is gone.
     drop(link);
     let _ = replies.join();
 }

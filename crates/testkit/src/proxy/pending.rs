@@ -11,19 +11,16 @@ use super::rule::ActiveRule;
 use crate::admin::confirms_subscription;
 use crate::resp::Reply;
 
-/// The handling of an expected reply.
+/// What to do with a reply when it arrives.
 #[derive(Clone, Default)]
 pub(super) enum Plan {
-    /// Forward the reply.
     #[default]
     Pass,
-    /// Discard the reply: the client did not send the request.
+    /// Discard the reply, because it answers the proxy's duplicate of a request.
     Discard,
-    /// Carry out the rule's action.
     Act(Arc<ActiveRule>),
 }
 
-/// The classification of a message from the server.
 pub(super) enum MessageKind {
     Answer(Plan),
     Push,
@@ -41,7 +38,7 @@ struct Expected {
 #[derive(Default)]
 pub(super) struct Pending {
     queue: VecDeque<Expected>,
-    /// From the first subscription on, a RESP2 connection may get messages in the form of arrays.
+    /// Whether the client has ever subscribed. If so, a RESP2 array may be a Pub/Sub message.
     has_subscribed: bool,
 }
 
@@ -66,7 +63,7 @@ impl Pending {
                     }
                     MessageKind::Answer(plan)
                 }
-                // The further confirmations of an `UNSUBSCRIBE` without arguments.
+                // The extra confirmations of an `UNSUBSCRIBE` without arguments count as pushes.
                 _ => MessageKind::Push,
             };
         }

@@ -62,7 +62,6 @@ impl Matcher {
         Self(Kind::Push(bytes.as_ref().to_vec()))
     }
 
-    /// Messages that match either matcher.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self(Kind::Either(Box::new(self), Box::new(other)))
@@ -103,11 +102,10 @@ fn contains(hay: &[u8], needle: &[u8]) -> bool {
 /// place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The request is lost, and so is all that the client sends after it on this connection. The
-    /// other direction goes on.
+    /// The request and all later ones on this connection are lost. Replies still get through.
     DropRequest,
-    /// The request is carried out, but its reply is lost, and so is all that the server sends
-    /// after it on this connection. The other direction goes on.
+    /// The request is executed, but its reply and all that the server sends later on this
+    /// connection are lost. Requests still get through.
     DropReply,
     /// The request, and what follows it, arrives this much later.
     DelayRequest(Duration),
@@ -152,7 +150,6 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Begins a rule for every message that matches.
     pub fn when(matcher: Matcher) -> When {
         When { matcher, turn: Turn::Every }
     }
@@ -179,7 +176,6 @@ impl When {
         self
     }
 
-    /// Completes the rule with its action.
     #[must_use]
     pub fn then(self, action: Action) -> Rule {
         Rule { matcher: self.matcher, turn: self.turn, action }
@@ -236,12 +232,11 @@ impl ActiveRule {
 #[derive(Clone)]
 pub struct RuleHandle {
     pub(super) armed: Arc<ActiveRule>,
-    /// Weak, so that a forgotten handle keeps no proxy state.
+    /// Weak, so that a leftover handle does not keep the proxy's state alive.
     pub(super) shared: Weak<Shared>,
 }
 
 impl RuleHandle {
-    /// How many messages have matched.
     #[must_use]
     pub fn matched(&self) -> usize {
         self.armed.matched.load(Ordering::SeqCst)

@@ -10,14 +10,10 @@ use super::rule::{ActiveRule, Rule, RuleHandle};
 
 const LOG_LIMIT: usize = 100_000;
 
-/// A direction of traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From clients to the server.
     ToServer,
-    /// From the server to clients.
     ToClient,
-    /// Both directions.
     Both,
 }
 
@@ -67,7 +63,7 @@ pub(super) struct State {
     links: Vec<Weak<Link>>,
 }
 
-/// The connection is closed, so there is nothing left to wait for.
+/// The error of a wait that ended because the connection was closed.
 pub(super) struct Closed;
 
 pub(super) struct Shared {
@@ -150,7 +146,6 @@ impl Shared {
         state: MutexGuard<'a, State>,
         at_most: Option<Duration>,
     ) -> MutexGuard<'a, State> {
-        // Without a deadline, recheck once a second.
         let at_most = at_most.unwrap_or(Duration::from_secs(1));
         self.changed.wait_timeout(state, at_most).unwrap_or_else(PoisonError::into_inner).0
     }

@@ -1,5 +1,5 @@
 //! Forwards requests from client to server. Actions on replies are queued in
-//! [`Pending`](super::pending::Pending) for the other pump.
+//! [`Pending`](super::pending::Pending) for the thread that forwards replies.
 
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
@@ -11,15 +11,13 @@ use super::rule::{Action, ActiveRule};
 use super::shared::{Closed, Direction};
 use crate::resp;
 
-/// The reason that forwarding stops.
 enum Stop {
     /// The client has closed its side.
     ClientGone,
-    /// The connection is closed.
     Closed,
     /// All further data is discarded.
     Silent,
-    /// The reply to the last request ends the connection.
+    /// The connection is to be closed when the reply to the last request arrives.
     LastRequest,
 }
 
@@ -54,7 +52,7 @@ pub(super) fn run(link: &Link) {
         Stop::Silent => discard(&link.client),
         Stop::ClientGone => {}
     }
-    // The FIN is subject to delays and blackholes, like data.
+    // Pass the client's close on, after the same delays and blackholes as data.
     if link.pass(Direction::ToServer, Instant::now()).is_ok() {
         let _ = server.shutdown(Shutdown::Write);
     }
@@ -84,7 +82,7 @@ impl Pump<'_> {
         let taken = link::read(&self.link.client, &mut chunk);
         self.arrived = Instant::now();
         if taken == 0 {
-            // Forward an incomplete request unchanged.
+            // The client has closed its side, so forward any incomplete request as it is.
             self.out.append(&mut self.buf);
             self.flush()?;
             return Err(Stop::ClientGone);
@@ -116,7 +114,7 @@ impl Pump<'_> {
         match shared.rule_for(|rule| rule.applies_to_request(&args)) {
             None => self.forward(args, raw, Plan::Pass),
             Some(rule) => {
-                // Earlier requests are not affected by the rule.
+                // Send the earlier requests first, so that the rule does not affect them.
                 self.flush()?;
                 self.act(&rule, args, raw)?;
             }
@@ -153,7 +151,7 @@ impl Pump<'_> {
                 self.flush()?;
                 return Err(Stop::LastRequest);
             }
-            // Send a harmless command and replace its reply, which keeps the replies in order.
+            // Send `PING` instead and replace its reply, which keeps the replies in order.
             Action::Refuse(_) | Action::Answer(_) => {
                 let raw = resp::encode(&["PING"]);
                 self.forward(vec![b"PING".to_vec()], &raw, Plan::Act(Arc::clone(rule)));
@@ -179,7 +177,7 @@ impl Pump<'_> {
         self.link.pass(Direction::ToServer, self.arrived)?;
         // Log before writing: a test that has a reply must find the request in the log.
         self.link.shared.log_all(std::mem::take(&mut self.sending));
-        // The other pump notices a dead server, and may still have replies to deliver.
+        // If the server is gone, leave the link open: the reply thread may have more to deliver.
         self.link.write(self.server, &self.out).map_err(|_| Stop::Silent)?;
         self.out.clear();
         Ok(())

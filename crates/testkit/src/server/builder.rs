@@ -15,7 +15,6 @@ use super::{Flavor, Login, Server, spawn};
 /// The number of start attempts if the port is in use.
 const TRIES: usize = 5;
 
-/// How to start a [`Server`].
 #[derive(Clone, Debug)]
 pub struct Builder {
     flavor: Flavor,
@@ -42,7 +41,6 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// Which server to run.
     #[must_use]
     pub fn flavor(mut self, flavor: Flavor) -> Self {
         self.flavor = flavor;
@@ -63,22 +61,20 @@ impl Builder {
         self
     }
 
-    /// The server's only user; `default` for a password alone. [`Server::admin`] and
-    /// [`Server::url`] use this login. Letters and digits only.
+    /// Requires this login, of letters and digits only. Use `default` for a password alone.
+    /// [`Server::admin`] and [`Server::url`] log in with it.
     #[must_use]
     pub fn login(mut self, user: &str, password: &str) -> Self {
         self.login = Some(Login::new(user, password));
         self
     }
 
-    /// Runs the server as a Sentinel.
     #[must_use]
     pub fn sentinel(mut self) -> Self {
         self.options = &["--sentinel"];
         self
     }
 
-    /// Enables cluster mode.
     pub(crate) fn cluster(mut self) -> Self {
         self.cluster = true;
         self
@@ -93,8 +89,8 @@ impl Builder {
 
     /// Starts the server and waits until it responds.
     ///
-    /// Panics if there is no such server, or, with the end of the log, after ten seconds without a
-    /// response.
+    /// Panics if the binary is missing, or if the server does not respond within ten seconds. The
+    /// message then has the end of the log.
     #[must_use]
     pub fn start(self) -> Server {
         let Some(binary) = self.flavor.find() else {
@@ -156,7 +152,7 @@ impl Builder {
             text.push_str("appendonly yes\nappendfsync always\n");
         }
         if self.cluster {
-            // Replicas stay with their shard, and the other shards work on when one is dead.
+            // Keep replicas with their shard, and keep the other shards working if one is dead.
             text.push_str(
                 "cluster-enabled yes\ncluster-announce-ip 127.0.0.1\n\
                  cluster-allow-replica-migration no\ncluster-require-full-coverage no\n",

@@ -9,7 +9,7 @@ use std::sync::Once;
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// A server version to test against. `cargo xtask servers` downloads Valkey 9.1 and Redis 6.2, and
-/// `--more` the other versions. The variable of a variant overrides its download.
+/// `--more` the others. Each variant names the environment variable that overrides its path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Flavor {
     /// `REDISMUTEX_SERVER`, else `valkey-server` or `redis-server` on the `PATH`, else a download.
@@ -67,7 +67,7 @@ impl Flavor {
         }
     }
 
-    /// A download's overriding variable, and its path below `target/servers`.
+    /// The environment variable that overrides the download, and its path below `target/servers`.
     fn download(self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Any | Self::Redis70 => None,
@@ -98,7 +98,6 @@ impl Flavor {
         found
     }
 
-    /// Advice for a missing server.
     pub(super) fn remedy(self) -> String {
         if let Some((variable, file)) = self.download() {
             return format!("put it at target/servers/{file}, or set {variable}");
@@ -153,7 +152,7 @@ pub fn is_installed(program: &str) -> bool {
     let found = on_path(program).is_some();
     if !found {
         assert!(env::var_os("CI").is_none(), "CI is set, but {program} is not installed");
-        // Bypasses the harness, which hides the output of passing tests.
+        // Write to stderr directly, because the harness hides `eprintln!` in passing tests.
         let notice = format!("{program} is not installed: the tests that need it are left out\n");
         let _ = std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes());
     }
@@ -165,8 +164,8 @@ fn downloaded(file: &str) -> Option<PathBuf> {
     path.is_file().then_some(path)
 }
 
-/// xtask's file lock serialises the downloads of concurrent test binaries. After a failure, which
-/// xtask prints, the tests report the missing server.
+/// Runs `cargo xtask servers` if there is no server at all. Concurrent calls are safe, because
+/// xtask takes a file lock. If it fails, the tests report the missing server.
 fn fetch_if_none() {
     let is_missing = |flavor: &Flavor| flavor.locate().is_none();
     if named_by("REDISMUTEX_SERVER").is_none() && Flavor::PARTICULAR.iter().all(is_missing) {

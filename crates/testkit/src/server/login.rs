@@ -4,7 +4,6 @@ use std::io;
 
 use crate::{Admin, Reply};
 
-/// A server's only user.
 #[derive(Clone, Debug)]
 pub(crate) struct Login {
     pub(crate) user: String,

@@ -29,11 +29,10 @@ pub(crate) use spawn::{bound_command, spawn};
 
 use crate::{Admin, signals};
 
-/// A running server of its own, on a unix socket and on a loopback port.
+/// A private server, on a unix socket and on a loopback port.
 ///
-/// Nothing is saved to disk unless asked for, nothing is evicted. The process is killed and its
-/// directory removed on drop; where `setpriv` is installed it also dies with the test process,
-/// however that ends.
+/// By default it saves nothing to disk and evicts nothing. Dropping it kills the process and
+/// removes its directory. If `setpriv` is installed, it also dies when the test is killed.
 pub struct Server {
     /// `None` between [`kill9`](Self::kill9) and [`restart`](Self::restart).
     process: Mutex<Option<Child>>,
@@ -53,7 +52,6 @@ impl Server {
         Self::builder().start()
     }
 
-    /// Starts a server with other settings.
     #[must_use]
     pub fn builder() -> Builder {
         Builder::default()
@@ -78,13 +76,11 @@ impl Server {
         self.port.as_ref().expect("this server was built with tcp(false)").number()
     }
 
-    /// The TCP address, for example as the target of a proxy.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.port()))
     }
 
-    /// The unix socket.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.dir.path().join(spawn::SOCKET)
@@ -102,7 +98,7 @@ impl Server {
         self.process().as_ref().expect("the server does not run").id()
     }
 
-    /// `7.0.15`: Valkey's own version on Valkey, Redis's on Redis.
+    /// The version, such as `7.0.15`. On Valkey, this is Valkey's own version.
     #[must_use]
     pub fn version(&self) -> String {
         let admin = self.admin();
@@ -170,7 +166,6 @@ impl Server {
         Paused(self)
     }
 
-    /// Resumes a paused server.
     pub fn resume(&self) {
         self.signal(Signal::SIGCONT);
         self.paused.store(false, Ordering::SeqCst);
@@ -204,7 +199,6 @@ impl Drop for Server {
 pub struct Paused<'a>(&'a Server);
 
 impl Paused<'_> {
-    /// Resumes the server.
     pub fn resume(self) {
         drop(self);
     }

@@ -12,7 +12,7 @@ use nix::sys::socket::{
 ///
 /// Another test could take a free port before the server starts or after it crashes, so a socket
 /// stays bound to the port. The socket never listens, so connections are refused while the server
-/// is down. Both set `SO_REUSEADDR`, so Linux lets the server bind too.
+/// is down. Linux lets the server bind too, because both sockets set `SO_REUSEADDR`.
 #[derive(Debug)]
 pub(crate) struct Port {
     number: u16,
@@ -21,7 +21,7 @@ pub(crate) struct Port {
 
 /// The offset from a node's port to its cluster bus port.
 const BUS_PORT_OFFSET: u16 = 10_000;
-/// About four in five free ports have a free bus port.
+/// The attempts to find a free port whose bus port is free too. About four in five succeed.
 const TRIES: usize = 100;
 
 impl Port {
@@ -45,7 +45,7 @@ impl Port {
     /// Port 0 selects any free port.
     fn reserve_number(number: u16) -> io::Result<Self> {
         let kept = socket(AddressFamily::Inet, SockType::Stream, SockFlag::empty(), None)?;
-        // Not SOCK_CLOEXEC, which macOS lacks.
+        // Set with `fcntl`, because macOS lacks `SOCK_CLOEXEC`.
         fcntl(&kept, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC))?;
         setsockopt(&kept, sockopt::ReuseAddr, &true)?;
         bind(kept.as_raw_fd(), &SockaddrIn::new(127, 0, 0, 1, number))?;

@@ -17,8 +17,8 @@ impl Server {
         Self::builder().replica_of(primary)
     }
 
-    /// Makes the server a replica of `primary`, also after a restart, and waits until it is in
-    /// sync. Its clients stay connected.
+    /// Makes the server a replica of `primary` and waits until it is in sync. The role survives a
+    /// restart, and clients stay connected.
     pub fn follow(&self, primary: &Self) {
         let port = primary.port().to_string();
         self.must(&["REPLICAOF", "127.0.0.1", &port]);
@@ -47,7 +47,7 @@ impl Server {
             && is("master_port", &port)
             && is("master_link_status", "up")
             && is("master_sync_in_progress", "0");
-        // A replica may briefly report a link that the primary has already closed.
+        // Ask the primary too: a replica may briefly report a link that the primary has closed.
         let listed = format!("port={},state=online", self.port());
         let known = linked && primary.replication()?.contains(&listed);
         known.then_some(()).ok_or(info)
@@ -75,8 +75,8 @@ impl Server {
         self.must(&["CONFIG", "SET", "masterauth", ""]);
     }
 
-    /// Makes a replica a primary (`REPLICAOF NO ONE`), also after a restart. The old primary keeps
-    /// its role, and unreplicated writes are lost.
+    /// Makes a replica a primary (`REPLICAOF NO ONE`). The new role survives a restart. The old
+    /// primary stays a primary, and unreplicated writes are lost.
     pub fn promote(&self) {
         self.must(&["REPLICAOF", "NO", "ONE"]);
         self.must(&["CONFIG", "REWRITE"]);

@@ -30,7 +30,7 @@ pub(super) fn start(binary: &Path, options: &[&str], dir: &Path) -> Result<Child
     let mut command = bound_command(binary);
     command.args(is_kvrocks(binary).then_some("-c"));
     command.arg(dir.join(CONFIG)).args(options).stdin(Stdio::null());
-    // The server prints configuration errors before it opens its log.
+    // Send stdout and stderr to the log, because configuration errors are printed there.
     let early = fs::OpenOptions::new().create(true).append(true).open(dir.join(LOG));
     let early = early.map_err(|error| failed(format!("has no log: {error}")))?;
     let early_too = early.try_clone().map_err(|error| failed(format!("has no log: {error}")))?;
@@ -65,14 +65,14 @@ fn wait_until_ready(child: &mut Child, socket: &Path) -> Result<(), String> {
     Err(format!("does not answer PING within {START_TIMEOUT:?}"))
 }
 
-/// Any reply except `LOADING` counts, because the server may require a password.
+/// Whether the server is up. An error reply such as `NOAUTH` counts, but `LOADING` does not.
 fn answers(socket: &Path) -> bool {
     let timeout = Duration::from_secs(1);
     let ping = || {
         let admin = Admin::connect_unix(socket)?;
         let pong = admin.try_cmd_within(timeout, &["PING"])?;
-        // Let the server close first, so that tests never count this connection. Sentinel has no
-        // `QUIT`.
+        // Wait for the server to close this connection, so that no test counts it as a client.
+        // Sentinel has no `QUIT`, so an error skips the wait.
         if !admin.try_cmd_within(timeout, &["QUIT"])?.is_error() {
             let _ = admin.read(timeout);
         }
@@ -124,14 +124,14 @@ type Order = (Command, Sender<io::Result<Child>>);
 
 /// Starts a process from a thread that lives as long as this process.
 ///
-/// The parent-death signal of [`bound_command`] fires when the spawning *thread* exits, so a server
-/// that tests share would die with the first test.
+/// The parent-death signal of [`bound_command`] fires when the spawning *thread* exits. Spawned
+/// from a test's thread, a shared server would die when that test ends.
 pub(crate) fn spawn(command: Command) -> io::Result<Child> {
     static NURSERY: LazyLock<Mutex<Sender<Order>>> = LazyLock::new(|| {
         let (orders, incoming) = mpsc::channel::<Order>();
         thread::spawn(move || {
             for (mut command, answer) in incoming {
-                // The receiver is gone only if the caller is.
+                // Sending fails only if the caller no longer waits.
                 let _ = answer.send(command.spawn());
             }
         });

@@ -65,7 +65,7 @@ pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
     answer.unwrap_or_else(Reply::Error)
 }
 
-/// Most names in scripts are already in upper case.
+/// Allocates only if needed: most names in scripts are already in upper case.
 fn upper_case(name: &[u8]) -> Cow<'_, [u8]> {
     match name.iter().any(u8::is_ascii_lowercase) {
         true => name.to_ascii_uppercase().into(),

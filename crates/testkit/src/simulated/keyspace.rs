@@ -7,7 +7,6 @@ use std::rc::Rc;
 use super::channels::Channels;
 use super::{Members, Published, Replication};
 
-/// The value of a key.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
     Text(Vec<u8>),
@@ -21,7 +20,6 @@ struct Entry {
     until_ms: Option<u64>,
 }
 
-/// The `WRONGTYPE` error.
 pub(super) struct WrongType;
 
 /// The whole state of a simulated server.
@@ -74,7 +72,6 @@ impl Keyspace {
         }
     }
 
-    /// The sorted set, created if missing.
     pub(super) fn sorted_or_new(&mut self, key: &[u8]) -> Result<&mut Sorted, WrongType> {
         if !self.exists(key) {
             self.put(key, Value::Sorted(Sorted::default()), None);

@@ -18,8 +18,8 @@ pub(super) struct Scripts {
     loaded: Vec<(Function, Box<str>)>,
 }
 
-/// An interpreter and its compiled scripts, shared by all servers of a thread. Scripts cannot leave
-/// state in it.
+/// An interpreter and its compiled scripts. All servers of a thread can share it, because scripts
+/// cannot set globals.
 struct Interpreter {
     lua: Lua,
     compiled: RefCell<HashMap<String, Function>>,
@@ -123,7 +123,6 @@ fn bind(lua: &Lua, state: Rc<RefCell<Rc<RefCell<Keyspace>>>>) -> mlua::Result<()
     lua.load(NO_GLOBALS).exec()
 }
 
-/// An argument of `redis.call`.
 enum Argument {
     Text(BorrowedBytes),
     Number(String),
@@ -155,7 +154,6 @@ impl Argument {
     }
 }
 
-/// Converts a reply to a Lua value.
 fn value(lua: &Lua, answer: &Reply) -> mlua::Result<Value> {
     Ok(match answer {
         Reply::Nil => Value::Boolean(false),
@@ -170,13 +168,12 @@ fn value(lua: &Lua, answer: &Reply) -> mlua::Result<Value> {
     })
 }
 
-/// Converts a script's return value to a reply.
 fn reply(returned: Value) -> mlua::Result<Reply> {
     Ok(match returned {
         Value::Nil | Value::Boolean(false) => Reply::Nil,
         Value::Boolean(true) => Reply::Int(1),
         Value::Integer(number) => Reply::Int(number),
-        // Redis truncates.
+        // Redis drops the fraction.
         Value::Number(number) => Reply::Int(number as i64),
         Value::String(text) => Reply::Bulk(text.as_bytes().to_vec()),
         Value::Table(table) => table_reply(&table)?,

@@ -94,7 +94,7 @@ fn word(argument: &Reply) -> &[u8] {
     }
 }
 
-/// A reply as a script sees it. Integers are floats, which Lua 5.4 would print as `1.0`.
+/// A reply as a Lua expression. Integers become floats, which Lua 5.4 prints as `1.0`.
 fn expression(reply: &Reply) -> String {
     match reply {
         Reply::Nil => "false".to_owned(),
@@ -110,7 +110,7 @@ fn table(expressions: impl Iterator<Item = String>) -> String {
     format!("{{{}}}", expressions.collect::<Vec<_>>().join(","))
 }
 
-/// Rust's ASCII escapes are also Lua's.
+/// A Lua string literal. Lua understands the escapes of `escape_ascii`.
 fn string(bytes: &[u8]) -> String {
     format!("\"{}\"", bytes.escape_ascii())
 }

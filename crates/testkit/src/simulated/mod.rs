@@ -23,9 +23,7 @@ pub use replication::Replication;
 /// A published Pub/Sub message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
-    /// The channel's name.
     pub channel: Vec<u8>,
-    /// The payload.
     pub message: Vec<u8>,
     /// Whether it goes to subscribers of `SSUBSCRIBE` only.
     pub sharded: bool,
@@ -38,7 +36,6 @@ pub type Members = Rc<Vec<(f64, Rc<[u8]>)>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loaded(usize);
 
-/// A simulated server.
 pub struct Simulated {
     state: Rc<RefCell<Keyspace>>,
     scripts: Scripts,
@@ -68,7 +65,6 @@ impl Simulated {
         self.state.borrow_mut().now_us = us;
     }
 
-    /// Compiles a script.
     pub fn load(&mut self, source: &str) -> Loaded {
         Loaded(self.scripts.load(source))
     }
@@ -79,7 +75,6 @@ impl Simulated {
         self.scripts.run(script.0, keys, args)
     }
 
-    /// Runs a plain command.
     #[must_use]
     pub fn command(&self, words: &[&[u8]]) -> Reply {
         commands::run(&mut self.state.borrow_mut(), words)
@@ -91,33 +86,27 @@ impl Simulated {
         std::mem::take(&mut self.state.borrow_mut().published)
     }
 
-    /// Adds a subscriber to a channel.
     pub fn subscribe(&self, channel: &[u8]) {
         self.state.borrow_mut().channels.subscribe(channel);
     }
 
-    /// Removes a subscriber from a channel.
     pub fn unsubscribe(&self, channel: &[u8]) {
         self.state.borrow_mut().channels.unsubscribe(channel);
     }
 
-    /// The number of subscribers of a channel.
     #[must_use]
     pub fn listeners(&self, channel: &[u8]) -> usize {
         self.state.borrow().channels.listeners(channel)
     }
 
-    /// Adds a subscriber to a sharded channel.
     pub fn subscribe_sharded(&self, channel: &[u8]) {
         self.state.borrow_mut().shard_channels.subscribe(channel);
     }
 
-    /// Removes a subscriber from a sharded channel.
     pub fn unsubscribe_sharded(&self, channel: &[u8]) {
         self.state.borrow_mut().shard_channels.unsubscribe(channel);
     }
 
-    /// The number of subscribers of a sharded channel.
     #[must_use]
     pub fn listeners_sharded(&self, channel: &[u8]) -> usize {
         self.state.borrow().shard_channels.listeners(channel)
@@ -128,12 +117,10 @@ impl Simulated {
         self.state.borrow_mut().refused = refused;
     }
 
-    /// Sets the role and the replication ids.
     pub fn set_replication(&self, replication: Replication) {
         self.state.borrow_mut().replication = replication;
     }
 
-    /// The role and the replication ids.
     #[must_use]
     pub fn replication(&self) -> Replication {
         self.state.borrow().replication.clone()
@@ -162,7 +149,6 @@ impl Simulated {
         self.state.borrow_mut().clear();
     }
 
-    /// All keys that have not expired.
     #[must_use]
     pub fn keys(&self) -> Vec<Vec<u8>> {
         self.state.borrow_mut().live_keys()

@@ -1,22 +1,19 @@
 //! The simulated server's `INFO replication`. The simulation itself copies data to replicas.
 
-/// A server's replication state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replication {
-    /// A replica refuses every write.
+    /// If false, the server is a replica and refuses every write.
     pub is_primary: bool,
     /// The replication id, `master_replid`: 40 hexadecimal digits.
     pub history: String,
     /// The previous replication id, `master_replid2`: 40 zeros if there is none.
     pub history_before: String,
-    /// How many replicas are connected.
     pub replicas: usize,
     /// Whether the server has a replication backlog, which its first replica creates.
     pub has_backlog: bool,
 }
 
 impl Default for Replication {
-    /// A new primary without replicas.
     fn default() -> Self {
         Self {
             is_primary: true,
