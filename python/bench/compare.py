@@ -32,8 +32,7 @@ def report(what: str, ratio: float) -> None:
 
 
 def timed(work: Callable[[], None], count: int, conn: redis.StrictRedis) -> tuple[float, float]:
-    """Microseconds for one, by the clock and of both processors, this program's and the
-    server's."""
+    """The wall-clock time and the CPU time (client plus server) of one call, in microseconds."""
     busy, begin = cpu_seconds(conn), time.perf_counter()
     for _ in range(count):
         work()
@@ -52,13 +51,13 @@ def pairs(server: Server) -> None:
     for name, of_server in (("one core", cores[0]), ("two cores", cores[-1])):
         if name == "two cores" and len(cores) < 2:
             continue
-        # A thread that begins later has the core of the one that started it.
+        # New threads inherit the CPU affinity, so pinning the existing ones is enough.
         pin(server.process.pid, {of_server})
         pin(os.getpid(), {cores[0]})
         (theirs, their_cpu), (ours, our_cpu), (through, _) = pair_times(server)
         print(f"acquire + release on {name}: redis-py's Lock {theirs:.0f} us, redismutex {ours:.0f} us")
         report("  ratio", ours / theirs)
-        # Steadier than the clock where other programs run.
+        # On a busy machine, CPU time varies less than wall-clock time.
         print(f"  of processor time {our_cpu / their_cpu:.2f} ({their_cpu:.0f} us and {our_cpu:.0f} us)")
         print(f"  through the client {through:.0f} us, ratio {through / theirs:.2f}")
     pin(server.process.pid, set(cores))
@@ -71,7 +70,7 @@ def pin(process: int, cores: set[int]) -> None:
 
 
 def pair_times(server: Server) -> list[tuple[float, float]]:
-    """The medians of redis-py's Lock, of ours and of ours through the client."""
+    """Median (wall, CPU) times of redis-py's Lock, the native and the client transport."""
     conn = server.client()
     lock, mutex = conn.lock("bench:theirs", timeout=7), RedisMutex(conn)
     through = RedisMutex(conn, transport="client")
@@ -94,8 +93,7 @@ def pair_times(server: Server) -> list[tuple[float, float]]:
 
 
 def contention(server: Server) -> None:
-    """Many threads that want one lock through a client that polls, and through our own
-    connection."""
+    """Counts the acquisitions of threads that compete for one lock, for each transport."""
     conn = server.client()
     ways: dict[str, Callable[[], object]] = {"1.0.0": lambda: as_in_1_0_0(conn, "bench:old")}
     for transport in ("client", "native"):
@@ -110,7 +108,7 @@ def contention(server: Server) -> None:
     report(f"  through the client {client:.0f}, ratio", client / old)
 
 
-# Each takes turns with the parent: it waits for what the parent gives, and writes when it had it.
+# Child programs that wait for the parent's RPUSH or release, then print the time they woke up.
 WAITERS = {
     "floor": """
 import sys, time, redis
@@ -146,8 +144,8 @@ def hand_offs(server: Server) -> None:
 
 
 def one_kind(server: Server, name: str) -> list[float]:
-    """Microseconds from the call that gives to the return of the one that waits; both clocks are
-    the machine's."""
+    """Microseconds from the parent's release or RPUSH until the waiting child wakes up. Both
+    processes read the same system clock."""
     conn = server.client()
     mutex = RedisMutex(conn, block_time=60, expiry=60)
     command = [sys.executable, "-c", WAITERS[name], str(server.port), str(HAND_OFFS)]

@@ -37,11 +37,11 @@ impl Block {
     }
 }
 
-/// Releases the lock if a foreign exception ended the method, which may not have run at all.
+/// Releases the lock if `done` failed with anything but a `MutexError`, such as an interrupt.
 fn unless_interrupted(block: &Bound<'_, Block>, done: PyResult<Bound<'_, PyAny>>) -> PyResult<()> {
     let Err(error) = done else { return Ok(()) };
     if !is_ours(block.py(), &error) {
-        // The first exception is the one to raise.
+        // A failure here is ignored, so that `error` is the one raised.
         let _ = block.call_method0("_give_back");
     }
     Err(error)
@@ -92,7 +92,6 @@ impl Finalizer {
         Self(Mutex::new(Some(work)))
     }
 
-    /// Calls `work` now, at most once.
     fn run(&self, py: Python<'_>) -> PyResult<()> {
         let work = lock(&self.0).take();
         work.map_or(Ok(()), |work| work.call0(py).map(drop))
@@ -111,7 +110,7 @@ impl Drop for Finalizer {
             return;
         }
         Python::attach(|py| {
-            // Objects are also collected while an exception propagates.
+            // Set any propagating exception aside, so that `work` can run.
             let pending_error = PyErr::take(py);
             if let Err(error) = self.run(py) {
                 error.write_unraisable(py, None);

@@ -8,7 +8,6 @@ use redismutex::{Holder, LastRun, Schedule};
 use redismutex_core::protocol;
 use std::time::{Duration, SystemTime};
 
-/// A key: `str` or `bytes`.
 pub(crate) struct KeyBytes(pub(crate) Vec<u8>);
 
 impl<'py> FromPyObject<'_, 'py> for KeyBytes {
@@ -28,7 +27,6 @@ impl<'py> FromPyObject<'_, 'py> for KeyBytes {
     }
 }
 
-/// A time in seconds.
 #[derive(Clone, Copy)]
 pub(crate) struct Seconds(pub(crate) Duration);
 
@@ -95,7 +93,6 @@ pub(crate) fn last_run_parts(run: LastRun) -> LastRunParts {
     (due, started, ended, run.exit_code, run.tries, run.label, run.is_running)
 }
 
-/// `LastRunParts` from the server's record.
 pub(crate) fn recorded_run_parts(run: protocol::LastRun, is_running: bool) -> LastRunParts {
     let (due, started) = (seconds_of_ms(run.due_ms), seconds_of_ms(run.started_ms));
     let ended = run.ended.map(|(when, _)| seconds_of_ms(when));

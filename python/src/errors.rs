@@ -4,7 +4,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
 use redismutex::{Error, Key};
 
-/// Builds the exception class `name` of `redismutex.errors`.
+/// An instance of the exception `name` from `redismutex.errors`.
 pub(crate) fn exception(py: Python<'_>, name: &str, message: String, key: Option<&Key>) -> PyErr {
     instantiate(py, name, message, key).map_or_else(|error| error, PyErr::from_value)
 }
@@ -15,13 +15,12 @@ fn instantiate<'py>(
     message: String,
     key: Option<&Key>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    // Not cached: a second interpreter in the process (mod_wsgi) has classes of its own to catch.
+    // Not cached, because each interpreter in a process (mod_wsgi) has its own exception classes.
     py.import("redismutex.errors")?
         .getattr(name)?
         .call1((message, key.map(|key| key_object(py, key))))
 }
 
-/// The exception for an error of the library.
 pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     let name = match error {
         Error::BlockTimeExceeded { .. } => "BlockTimeExceedError",
@@ -38,7 +37,7 @@ pub(crate) fn is_ours(py: Python<'_>, error: &PyErr) -> bool {
     ours.is_ok_and(|ours| error.is_instance(py, &ours))
 }
 
-/// An operation on a lock that was released, or that the parent process holds.
+/// The error for a lock that was released, or that the parent process holds.
 pub(crate) fn not_held(py: Python<'_>, key: &Key) -> PyErr {
     exception(py, "LockLost", format!("{key:?} is not held here any more"), Some(key))
 }
@@ -47,12 +46,11 @@ pub(crate) fn already_released(py: Python<'_>, key: &Key) -> PyErr {
     exception(py, "MutexUnlockError", format!("{key:?} was released already"), Some(key))
 }
 
-/// A forked child used a mutex of its parent.
+/// The error for a forked child that uses a mutex of its parent.
 pub(crate) fn forked(py: Python<'_>) -> PyErr {
     exception(py, "_Forked", "made before a fork, in the parent process".to_owned(), None)
 }
 
-/// The key as `str` if it is UTF-8, else as `bytes`.
 fn key_object<'py>(py: Python<'py>, key: &Key) -> Bound<'py, PyAny> {
     match std::str::from_utf8(key.as_bytes()) {
         Ok(text) => PyString::new(py, text).into_any(),

@@ -42,7 +42,6 @@ impl Frontend for Interpreter<'_> {
     }
 }
 
-/// The operations on the user's private server.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct PrivateServer;
 
@@ -113,7 +112,7 @@ fn open(py: Python<'_>) -> PyResult<LocalServer<Interpreter<'_>>> {
 
 fn to_exception(py: Python<'_>, error: Error) -> PyErr {
     let class = match error {
-        // Also restores an exception that a callback raised.
+        // If a Python callback raised, this conversion restores its exception.
         Error::Io(error) => return error.into(),
         Error::Directory(_) | Error::NoProgram => "MutexConfigError",
         Error::Unavailable(_) => "MutexUnavailableError",

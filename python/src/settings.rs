@@ -8,7 +8,7 @@ use redismutex::unstable::{self, UrlSummary};
 /// Returns the user name and password.
 type Credentials = dyn Fn() -> Result<(Option<String>, Option<String>), String> + Send + Sync;
 
-/// A URL without its logins and parameters. Raises `ValueError`, which repeats nothing of it.
+/// The URL without credentials and parameters. A `ValueError` never quotes the URL.
 #[pyfunction]
 pub(crate) fn url_address(url: &str) -> PyResult<String> {
     UrlSummary::parse(url).map(|url| url.address).map_err(PyValueError::new_err)
@@ -29,7 +29,7 @@ pub(crate) struct Server {
     pub(crate) others: Vec<String>,
     username: Option<String>,
     password: Option<String>,
-    /// Called for user and password at every connection.
+    /// Returns the user name and password; called for each new connection.
     credentials: Option<Py<PyAny>>,
     pub(crate) tls_roots: Option<Vec<u8>>,
     /// A certificate chain and its key, as PEM.
@@ -46,7 +46,6 @@ pub(crate) struct Failover {
     pub(crate) acknowledged_by: Option<u32>,
 }
 
-/// How a mutex behaves.
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
 pub(crate) struct Settings {

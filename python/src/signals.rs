@@ -54,7 +54,7 @@ pub(crate) fn interruptible_until<T: Send>(
             }
             let error = Python::attach(|py| py.check_signals()).err();
             let is_raised = error.is_some();
-            // A later check finds no signal, and must not overwrite the exception.
+            // Store only an exception, so that a later check cannot overwrite it with `None`.
             if is_raised {
                 seen.set(error);
             }

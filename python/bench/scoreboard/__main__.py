@@ -26,16 +26,16 @@ import redismutex  # noqa: E402
 PEERS = ROOT / "target/peers"
 PAGE = ROOT / "docs/scoreboard.md"
 RSLOCK = Path(os.environ.get("HOLD_RSLOCK", ROOT / "target/debug/examples/hold_rslock"))
-#: Most cases wait for leases.
+#: How many libraries are tested in parallel; most cases only wait for leases to end.
 AT_ONCE = 3
-#: Some errors show whole objects.
+#: Observations are cut to this length, because some error messages print whole objects.
 LONGEST = 140
 
 
 class Library(NamedTuple):
     name: str
     version: str
-    #: As holder.py and pip know it; `None`: it is not in Python.
+    #: The package name for holder.py and pip; `None` for a Rust library.
     package: Optional[str]
 
     @property
@@ -51,12 +51,12 @@ class Library(NamedTuple):
         return cases.Field([sys.executable, str(HERE / "holder.py"), self.package], environment)
 
     def place(self) -> Path:
-        """Each has a directory of its own: they want different versions of redis-py."""
+        """Installs the library in its own directory, because each needs another redis-py."""
         wanted = f"{self.package}".split("==")[0] + f"=={self.version}"
         place = PEERS / wanted
         if not place.exists():
             pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
-            # It complains that it does not fit what is installed elsewhere.
+            # stderr is hidden because pip warns of conflicts with unrelated installed packages.
             subprocess.run([*pip, "--target", str(place), wanted], check=True, stderr=subprocess.DEVNULL)
         return place
 
@@ -111,7 +111,7 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
         lines += [*wrapped(f"**{title}**"), ""]
         for library, (good, what) in zip(LIBRARIES, row):
             if good is not None:
-                # The port is another one in each run.
+                # The port changes with each run, so keep it out of the page.
                 what = re.sub(r"127\.0\.0\.1:\d+", "HOST:PORT", what)
                 lines += wrapped(f"- {library.title}: {textwrap.shorten(what, LONGEST, placeholder=' …')}", "  ")
         lines.append("")

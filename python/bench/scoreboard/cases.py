@@ -21,12 +21,12 @@ from proxy import Proxy
 from conftest import Server
 
 KEY = "scoreboard"
-#: For what takes a moment: processes that wake, on a machine that may be busy.
+#: Seconds of slack for a process to wake up on a busy machine.
 MOMENT = 2.0
 
 
 class Missing(Exception):
-    """The library has no such thing."""
+    """The library lacks the feature under test."""
 
 
 class Said(NamedTuple):
@@ -55,7 +55,7 @@ class Holder:
             self._all.put(said)
 
     def says(self, patience: float = 10) -> Optional[str]:
-        """`None`: nothing, for so long."""
+        """The process's next line; `None` if it prints nothing for `patience` seconds."""
         try:
             what = self._own.get(timeout=patience).what
         except queue.Empty:
@@ -75,14 +75,14 @@ class Holder:
         self.process.wait()
         self._listener.join()
         for pipe in (self.process.stdin, self.process.stdout):
-            # It may have died with a line on its way.
+            # Closing stdin fails if the process died before a buffered line was sent.
             with contextlib.suppress(OSError):
                 if pipe:
                     pipe.close()
 
 
 class Field:
-    """A server of its own, and processes that use one library."""
+    """A fresh server, and the holder processes of one library."""
 
     def __init__(self, command: list[str], environment: dict[str, str]) -> None:
         self._command, self._environment = command, environment
@@ -95,7 +95,7 @@ class Field:
     def holder(
         self, lease: Optional[float], wait: Optional[float] = 5, task: str = "hold", url: str = "", key: str = KEY
     ) -> Holder:
-        """Ready to begin."""
+        """Starts a holder process, which then waits for `go()`."""
         times = ["-" if it is None else str(it) for it in (lease, wait)]
         command = [*self._command, url or self.server.url, key, *times, task]
         holder = Holder(command, self._environment, self.said)
@@ -112,7 +112,7 @@ class Field:
         return holder
 
     def is_free(self, within: float = 0) -> bool:
-        """Whether somebody else gets the lock."""
+        """Whether a new holder gets the lock in `within` seconds."""
         other = self.holder(10, within)
         other.go()
         gets_it = other.says(within + 5) == "got"
@@ -120,8 +120,7 @@ class Field:
         return gets_it
 
     def lock(self) -> Optional[str]:
-        """The lock's name on the server; `None` if it is free. Some libraries put a word before
-        it."""
+        """The lock's key on the server, which some libraries prefix; `None` if it is free."""
         names = (name for name in self.admin.scan_iter() if name.endswith(KEY))
         return next((name for name in names if self.admin.type(name) == "string"), None)
 
@@ -133,7 +132,7 @@ class Field:
         return self._proxies[-1]
 
     def know_scripts(self) -> None:
-        """So that the next request for a lock is the one that takes it."""
+        """Loads the library's scripts, so that the next acquire succeeds at its first request."""
         other = self.holder(10, key="another")
         other.go()
         other.says()
@@ -253,7 +252,7 @@ def broken_renewal(field: Field) -> Outcome:
     lease = 4
     proxy = field.proxy()
     field.held(lease, task="renew", url=proxy.url)
-    # Every renewal that is due in the first lease meets it, whether at a third or at two thirds.
+    # The outage lasts from 1 s to 3 s, so it hits a renewal at a third or two thirds of the lease.
     time.sleep(1)
     proxy.cut(lease / 2)
     time.sleep(lease)

@@ -29,13 +29,13 @@ Seconds = Optional[float]
 
 
 class Missing(Exception):
-    """The library has no such thing."""
+    """The library lacks the feature under test."""
 
 
 class Lock(NamedTuple):
     acquire: Callable[[], Any]
     release: Callable[[], Any]
-    #: What its documentation enters with `with`.
+    #: Returns the object that the library's documentation uses in a `with` statement.
     block: Callable[[], AbstractContextManager[Any]]
 
 
@@ -56,7 +56,7 @@ def python_redis_lock(urls: list[str], key: str, lease: Seconds, wait: Seconds, 
     import redis_lock
 
     lock = redis_lock.Lock(one(urls), key, expire=lease and int(lease), auto_renewal=renew)
-    # Whole seconds, and no zero.
+    # This library takes a timeout only in whole seconds, and refuses 0.
     how = {"blocking": False} if wait == 0 else {"timeout": wait and int(wait)}
     return Lock(lambda: lock.acquire(**how), lock.release, lambda: lock)
 
@@ -82,7 +82,7 @@ def redismutex_1(urls: list[str], key: str, lease: Seconds, wait: Seconds, renew
     if wait == 0:
         settings["blocking"] = False
     elif lease is not None:
-        # No more than the expiry.
+        # 1.0.0 refuses a `block_time` above the expiry.
         settings["block_time"] = min(wait or lease, lease)
     mutex = RedisMutex(one(urls), **settings)
 
@@ -102,7 +102,7 @@ def redismutex_2(urls: list[str], key: str, lease: Seconds, wait: Seconds, renew
     from redismutex import RedisMutex
 
     settings: dict[str, Any] = {"block_time": wait, **({} if lease is None else {"expiry": lease})}
-    # Without renewal, an expiry below the wait is refused.
+    # `RedisMutex` refuses a `block_time` above `expiry` unless `renew` is on, so long waits renew.
     waits_longer = wait is None or wait > (lease or 7)
     mutex = RedisMutex(urls if len(urls) > 1 else urls[0], renew=renew or waits_longer, **settings)
     guards: list[Any] = []
@@ -147,7 +147,7 @@ async def cancelled(acquire: Any) -> str:
         say("cancelled")
     else:
         say("got")
-    # What it cleans up in the background needs the loop.
+    # Keep the event loop running, because the library may clean up in the background.
     await asyncio.get_running_loop().run_in_executor(None, sys.stdin.readline)
     return "over"
 
@@ -199,5 +199,5 @@ if __name__ == "__main__":
         say("missing")
     except Exception as error:
         say(f"{type(error).__name__}: {error}".replace("\n", " "))
-    # Threads of a library must not keep it.
+    # Exit at once, even if a library has left threads running.
     os._exit(0)

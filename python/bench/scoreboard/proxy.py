@@ -10,22 +10,22 @@ from typing import Optional
 
 
 class Proxy:
-    """Passes everything on, until told otherwise."""
+    """Forwards all traffic, until a fault is set up."""
 
     def __init__(self, port: int) -> None:
         self._to = port
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"redis://127.0.0.1:{self._listener.getsockname()[1]}/1"
         self._connections: list[socket.socket] = []
-        #: The first reply for which this is true is lost, with its connection.
+        #: Checked for each reply. The first time it is true, the reply and connection are dropped.
         self.loses_reply_if: Optional[Callable[[], bool]] = None
-        #: The first reply for which this is true comes half a second late.
+        #: Checked for each reply. The first time it is true, the reply is delayed by 0.5 s.
         self.delays_reply_if: Optional[Callable[[], bool]] = None
         self._is_cut = False
         threading.Thread(target=self._accept, daemon=True).start()
 
     def cut(self, seconds: float) -> None:
-        """Ends all connections, and every new one for so long."""
+        """Closes all connections, and closes new ones for `seconds`."""
         self._is_cut = True
         for connection in self._connections:
             close(connection)

@@ -70,7 +70,7 @@ _MODULES = ("aio", "decorators", "local")
 
 
 def __getattr__(name: str) -> Any:
-    # asyncio and subprocess take longer to import than all the rest.
+    # These modules load lazily: they import asyncio and subprocess, which are slow to import.
     from importlib import import_module
 
     if name in _MODULES:

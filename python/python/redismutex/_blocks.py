@@ -36,7 +36,7 @@ _blocks: ContextVar[tuple[tuple[Flow, weakref.ref[Any]], ...]] = ContextVar("red
 
 
 def enter_block(guard: Any) -> None:
-    """Records that the running flow has entered a `with` block of `guard`."""
+    """Records that the running thread or task has entered a `with` block of `guard`."""
     if not _is_with_statement(sys._getframe(1)):
         return
     unreleased = [block for block in _blocks.get() if not getattr(block[1](), "_done", True)]
@@ -56,7 +56,6 @@ def enclosing_tokens(name: Name) -> list[str]:
 
 
 def self_wait_error(key: Key, waits: bool) -> MutexLockError:
-    """The error for a thread or task that tries to acquire a lock that it already holds."""
     message = (
         f"{key!r} is held by this thread or task already, which would wait for itself: the lock is not "
         "reentrant, so acquire it once, outside of the recursive or nested call"
@@ -72,5 +71,5 @@ def handle_release_error(error: Optional[BaseException], failure: MutexError, on
         if hasattr(error, "add_note"):
             error.add_note(f"and the lock could not be released: {failure}")
     elif on_lost != "log" or not isinstance(failure, LockLost):
-        # With `on_lost="log"`, the guard has already logged the loss.
+        # A loss under `on_lost="log"` is not raised, because the guard has already logged it.
         raise failure

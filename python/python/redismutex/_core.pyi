@@ -240,8 +240,6 @@ class Dialect:
 
 @final
 class Run:
-    """A call of a Lua script."""
-
     @property
     def source(self) -> str | None:
         """The source to send with `EVAL`; `None` to try `EVALSHA` with `digest`."""
@@ -324,7 +322,7 @@ class Acquisition:
 
     def answered(self, reply: Any) -> None: ...
     def look(self) -> None:
-        """Makes the next step a request, because the lock may be free."""
+        """Makes the next step a request. Call it when the lock may have become free."""
 
     def defer_queue(self) -> None:
         """Sends requests without a queue entry until `join_queue` is called."""
@@ -333,8 +331,8 @@ class Acquisition:
         """Queues as a waiter that is woken on `channel`, or as one that polls."""
 
     def without_scripts(self) -> None:
-        """Switches to plain commands. Call it before passing on the reply that revealed the
-        refusal."""
+        """Switches to plain commands. If a reply shows that the server refuses scripts, call this
+        before `answered`."""
 
     def cleanup(self) -> Cleanup | None:
         """The operation that releases a possible grant; `None` if there cannot be a grant."""
@@ -440,8 +438,6 @@ def inspected(key: Name, reply: Any) -> HolderParts | None: ...
 
 @final
 class PrivateServer:
-    """The operations on the user's private server."""
-
     OPTIONS: ClassVar[list[str]]
 
     @staticmethod

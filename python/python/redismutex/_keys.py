@@ -19,7 +19,6 @@ KeyLike = Union[Key, float, "UUID", "PurePath", "Enum", tuple[Any, ...]]
 
 
 def as_bytes(key: Key) -> bytes:
-    """The key as it is sent to the server."""
     name = key_name(key)
     return name if isinstance(name, bytes) else name.encode(errors="surrogatepass")
 
@@ -31,8 +30,8 @@ def key_name(key: object) -> Name:
     if isinstance(key, (bytearray, memoryview)):
         return bytes(key)
     name = f"{key}" if isinstance(key, int) else str(key)
-    # None and booleans are mistakes. A memory address or the order of a set differs between
-    # processes, so each process would lock a different key.
+    # `None` or a boolean is probably the caller's bug. A memory address or the order of a set
+    # differs between processes, so each process would lock a different key.
     if key is None or isinstance(key, (bool, set, frozenset)) or " at 0x" in name:
         raise TypeError(
             "a key is str, bytes, a number, or an object whose str() is the same in every process, "

@@ -21,7 +21,7 @@ LONG_WAIT_SECONDS = 1.0
 
 
 def now() -> float:
-    """The lease clock, in seconds. Tests may freeze or patch `time.monotonic`."""
+    """The clock that measures leases, in seconds. Not `time.monotonic`, which tests may patch."""
     return _core.now() / 1e9
 
 
@@ -29,13 +29,13 @@ _logged: weakref.WeakKeyDictionary[Any, set[str]] = weakref.WeakKeyDictionary()
 
 
 def once(owner: object, message: str, level: int = logging.WARNING, topic: str = "") -> None:
-    """Logs a fallback once per connection pool or client, because a program may create a mutex for
-    each call. Messages with the same `topic` count as one."""
+    """Logs `message` once per `owner`, a connection pool or client, because a program may create a
+    mutex for each call. Messages with the same `topic` count as one."""
     topic = topic or message
     try:
         logged = _logged.setdefault(owner, set())
     except TypeError:
-        # A wrapper that cannot be hashed or weakly referenced.
+        # `owner` cannot be hashed or weakly referenced, so log once per class instead.
         logged = _logged.setdefault(type(owner), set())
     if topic not in logged:
         logged.add(topic)

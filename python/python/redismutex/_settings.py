@@ -83,7 +83,6 @@ def _expiry(name: str, value: Any) -> float:
 
 
 def count(name: str, value: Any) -> int:
-    """Validates a non-negative integer setting."""
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 2**32:
         raise MutexConfigError(f"{name} must be a non-negative integer, not {value!r}")
     return value
@@ -246,7 +245,7 @@ class Settings:
         lasts = self._expiry if isinstance(expiry, AsSet) else expiry
         return {
             "block_time": longest,
-            # The last attempt is at the end of `block_time` anyway.
+            # Cap `delay` at `block_time`, because the last attempt is made then anyway.
             "delay": min(delay, longest) if longest >= _core.SHORTEST_DELAY else delay,
             "expiry": None if isinstance(lasts, UnsetInt) else _expiry("expiry", lasts),
             "renew": self._renew,
@@ -267,7 +266,6 @@ def failover(
     after_restart: Optional[AfterRestart] = None,
     acknowledged_by: Optional[int] = None,
 ) -> Failover:
-    """Validates the failover settings."""
     longest = None if longest_lease is None else _expiry("longest_lease", longest_lease)
     if after_restart not in (None, "settle", "grant_at_once"):
         raise MutexConfigError(f"after_restart is 'settle' or 'grant_at_once', not {after_restart!r}")
@@ -278,7 +276,7 @@ def failover(
 
 
 def refuse_through_client(settings: Failover, reason: str) -> None:
-    """Raises `MutexConfigError` if a failover setting is given: the client transport has none."""
+    """Raises `MutexConfigError` for any failover setting, which only native connections support."""
     if settings != NO_FAILOVER:
         raise MutexConfigError(
             "longest_lease, after_restart and acknowledged_by need the native transport, but locks go through "

@@ -45,7 +45,7 @@ class Server(TypedDict):
     tls_roots: Optional[bytes]
     tls_client: Optional[tuple[bytes, bytes]]
     failover: Failover
-    # `_core` ignores the remaining fields. The client's key mapping, unless it is plain UTF-8.
+    # `_core` ignores the fields from here on. `names` is the client's key mapping, if it has one.
     names: Optional[Callable[[Union[str, bytes]], bytes]]
     # The context-local proxy that the user passed, if any.
     proxy: Any

@@ -29,7 +29,7 @@ __all__ = ["Acquisition", "Guard", "HeldMutex", "Lost", "RedisMutex", "Turn"]
 
 T = TypeVar("T")
 Transport = Union[NativeTransport, ClientTransport]
-# Each task has its own stack, so one constant serves as the flow of every hold.
+# Each task has its own `HoldStack`, so this one constant can stand in for every `Flow`.
 _TASK = object()
 
 
@@ -245,7 +245,7 @@ class RedisMutex(AsyncView, BaseMutex):
         """Whether this task is inside an `async with` block of this lock, from any mutex object."""
         tokens = enclosing_tokens(name)
         if tokens:
-            # The acquisition reports server errors. A mock's reply raises `TypeError`.
+            # Ignore errors: the acquisition reports them itself. `TypeError` comes from a mock.
             with contextlib.suppress(MutexError, TypeError):
                 holder = await self._transport().holder(name)
                 return holder is not None and holder[0] in tokens
@@ -298,7 +298,6 @@ class RedisMutex(AsyncView, BaseMutex):
 
 
 def _task() -> Optional[asyncio.Task[Any]]:
-    """The running task; `None` outside of an event loop too."""
     try:
         return asyncio.current_task()
     except RuntimeError:

@@ -100,14 +100,14 @@ class _Candidate(threading.Thread):
         self._watermark = watermark
         self._poll = min(_POLL_SECONDS, watermark.lifetime / 4)
         self._ended = threading.Event()
-        # The lock, while jobs may start.
+        # Set only while this process may start jobs.
         self._guard: Optional[Guard] = None
 
     def on_event(self, event: Any) -> None:
         if event.code == EVENT_SCHEDULER_SHUTDOWN:
             self.end()
         elif self._ended.is_set():
-            # The scheduler is being started again.
+            # The scheduler is being restarted, so remove this thread's listener and patches.
             self._scheduler.remove_listener(self.on_event)
             vars(self._scheduler).pop("shutdown", None)
             for store in self._scheduler._jobstores.values():
@@ -123,8 +123,8 @@ class _Candidate(threading.Thread):
                 self.start()
 
     def _shut_down(self, *args: Any, **kwargs: Any) -> None:
-        """Replaces `scheduler.shutdown`, which could break a pass that has already claimed its
-        jobs."""
+        """Replaces `scheduler.shutdown`. Waits for the lock of the job stores, so that jobs that
+        are already claimed still get submitted."""
         with self._scheduler._jobstores_lock:
             self._ended.set()
         type(self._scheduler).shutdown(self._scheduler, *args, **kwargs)
@@ -164,15 +164,15 @@ class _Candidate(threading.Thread):
         finally:
             with contextlib.suppress(SchedulerNotRunningError):
                 self._scheduler.pause()
-            # The scheduler holds this while it submits jobs.
+            # Taking this lock waits until the scheduler has finished submitting jobs.
             with self._scheduler._jobstores_lock:
                 self._guard = None
             while self._has_running_jobs() and not guard.lost.wait(0.05):
                 pass
 
     def _is_ending(self) -> bool:
-        # During interpreter exit, thread pools refuse new jobs, and `atexit` runs only after the
-        # running jobs have ended.
+        # `end` runs from `atexit` only after the running jobs have ended, but thread pools refuse
+        # new jobs earlier, so check their `_shutdown` flag too.
         exits = concurrent.futures.thread._shutdown and isinstance(self._scheduler, BlockingScheduler)
         return self._ended.is_set() or exits or not self._scheduler.running or _has_closed_loop(self._scheduler)
 
@@ -193,7 +193,7 @@ class _Candidate(threading.Thread):
                 self._watermark.write(now.timestamp())
             else:
                 jobs = [job for job in jobs if _advance_stored(store, job, now)]
-            # If the lock is still held, the next leader will see the write.
+            # Check again: the next leader sees the write only if it was made under the lock.
             self._check_lock()
         return jobs
 
@@ -238,13 +238,12 @@ def _advance_stored(store: Any, job: Any, now: datetime) -> bool:
 
 
 def _shut_down_asyncio(executor: Any, wait: bool = True) -> None:
-    """Cancels coroutine jobs only. A cancelled thread job would count as ended while still
-    running."""
+    """Shuts the executor down, but cancels only coroutine jobs. A cancelled thread job would count
+    as ended while it still runs."""
     executor._pending_futures = {one for one in executor._pending_futures if isinstance(one, asyncio.Task)}
     type(executor).shutdown(executor, wait)
 
 
 def _has_closed_loop(owner: Any) -> bool:
-    """Whether the asyncio loop of a scheduler or an executor was closed."""
     loop = getattr(owner, "_eventloop", None)
     return loop is not None and bool(loop.is_closed())

@@ -38,7 +38,7 @@ _POLL_SECONDS = 1.0
 # Set on a requeued delivery that saw a holder with its own tag. The value is that tag.
 _DUPLICATE_HEADER = "redismutex_duplicate_of"
 
-# `celery report`, `celery inspect conf` and Flower print every setting that this does not match.
+# Hide `mutex_conn`, which may hold a password, from `celery report`, `inspect conf` and Flower.
 celery_utils.HIDDEN_SETTINGS = re.compile(f"{celery_utils.HIDDEN_SETTINGS.pattern}|MUTEX_CONN", re.IGNORECASE)
 
 
@@ -83,7 +83,7 @@ class MutexTask(Task):  # type: ignore[misc]
         if isinstance(cls.mutex_settings, Mapping):
             _settings(cls.mutex_settings)
         if callable(cls.mutex_key):
-            # The function receives only the task's arguments, without `self`.
+            # `staticmethod`, so that the function gets the task's arguments without `self`.
             cls.mutex_key = staticmethod(cls.mutex_key)
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
@@ -110,7 +110,7 @@ class MutexTask(Task):  # type: ignore[misc]
             try:
                 result = run(*args, **kwargs)
             except (Ignore, Reject):
-                # After `replace` or a requeue, the same id is delivered again and must run.
+                # Not marked as finished: after `replace` or a requeue, the same id must run again.
                 raise
             except Exception:
                 delivery.mark_finished(guard)
@@ -136,7 +136,7 @@ class MutexTask(Task):  # type: ignore[misc]
         call = inspect.signature(self.run).bind(*args, **kwargs)
         call.apply_defaults()
         try:
-            # The broker's serialization, so that equal calls get equal keys.
+            # Use the broker's JSON, with sorted keys, so that equal calls get equal keys.
             text: str = dumps(call.arguments, sort_keys=True)  # type: ignore[no-untyped-call]
         except TypeError as error:
             raise MutexConfigError(f"no key can be made of the arguments of {self.name}: set mutex_key") from error
@@ -144,8 +144,8 @@ class MutexTask(Task):  # type: ignore[misc]
 
 
 class _TaggedMutex(RedisMutex):
-    """Appends the task's identity to each owner token. The label would not do: users can set it,
-    and servers without scripts do not store it."""
+    """Appends the task's identity to each owner token. The label cannot carry it: users can set the
+    label, and servers without scripts do not store it."""
 
     _tag = ""
 
@@ -170,12 +170,12 @@ class _Delivery:
         if not self._from_broker:
             return
         request._mutex_called = True
-        # With "retry", a task whose sender still runs is retried later, which blocks no worker.
+        # With "retry", do not wait for the sender: a later retry keeps the worker free.
         ids = [request.id] if task.mutex_on_busy == "retry" else [request.id, request.parent_id]
         self._predecessors = [f":{_digest(one)}:" for one in ids if one is not None]
         self._tag = mutex._tag = f":{_digest(request.id)}:{request.retries}"
         self._marker = f"redismutex-finished{self._tag}"
-        # A task that sends itself under its own id is new work each time.
+        # If a task sends itself under its own id, each delivery is new work, not a duplicate.
         self._has_duplicates = bool(request.retries) or request.parent_id != request.id
         self._saw_duplicate = request.get(_DUPLICATE_HEADER) == self._tag
 
@@ -224,7 +224,7 @@ class _Delivery:
                 if holder is not None and holder.value.endswith(self._tag):
                     self._saw_duplicate |= self._has_duplicates
                 elif holder is not None:
-                    # The marker may expire during the wait for this holder.
+                    # Check now, because the finished marker may expire while this holder runs.
                     self._ignore_if_finished()
                 if holder is None or not self._is_predecessor(holder):
                     return None
@@ -236,7 +236,7 @@ class _Delivery:
 
     def _is_predecessor(self, holder: Holder) -> bool:
         if ":" not in holder.value:
-            # Earlier releases write no tag, only their default label.
+            # Older versions of redismutex write no tag, so compare their default label.
             return holder.label == self.name
         return any(tag in holder.value for tag in self._predecessors)
 

@@ -275,7 +275,6 @@ class _MutexCache:
         self._made: tuple[Any, Any] = (None, None)
 
     def locate(self, key: Key) -> tuple[Any, Key]:
-        """The mutex and the key to lock."""
         # Django's error page and Sentry leave out this frame, whose `conn` may hold a password.
         __traceback_hide__ = True
         conn = self._decorator.conn
@@ -295,7 +294,7 @@ def _name(function: Any) -> str:
 
 
 def _log_done(function: Any, key: Key, done: Done) -> None:
-    # Not a warning: every host but one skips. The mutex has already logged a missed run.
+    # INFO, because a skip is normal on all hosts but one. `skipped` has warned of a missed run.
     if not done.missed:
         logger.info("skipped %s: %r had its run of this period, by %r", _name(function), key, done.last.label)
 

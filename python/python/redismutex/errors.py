@@ -29,7 +29,7 @@ class MutexError(Exception):
         self.key = key
 
     def __reduce__(self) -> tuple[type[MutexError], tuple[str, Optional[Key]]]:
-        # Task queues carry errors from process to process.
+        # Keeps `key` when a task queue pickles the error.
         return type(self), (str(self), self.key)
 
 
@@ -91,8 +91,8 @@ def _unavailable(message: str, key: Optional[Key]) -> MutexUnavailableError:
 
 
 class _SelfWaitError(MutexLockError, BlockTimeExceedError):
-    """The caller would wait for a lock that it already holds. Also a timeout, so that handlers of
-    the timeout catch it."""
+    """The caller would wait for a lock that it already holds. Also a `BlockTimeExceedError`, so
+    that handlers of that error catch it."""
 
 
 class _Forked(MutexError):

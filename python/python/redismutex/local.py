@@ -17,8 +17,8 @@ from ._log import logger
 
 __all__ = ["local_server", "stop_local_server"]
 
-# The server outlives its first client by days, so it gets the user's hard limits. The shell exits
-# at once, which leaves this process no child to wait for.
+# Raises the soft limits to the hard ones, because the server long outlives its first client. The
+# shell exits at once, which leaves this process no child to wait for.
 _LAUNCHER = """
 umask 077
 for limit in d f n t v; do ulimit -S -$limit "$(ulimit -H -$limit)"; done 2>/dev/null

@@ -282,7 +282,6 @@ class RedisMutex(BlockingView, BaseMutex):
         blocking: Union[bool, AsSet],
         wrap: Callable[[Guard], T],
     ) -> T:
-        """Acquires the lock and returns `wrap(guard)`."""
         token, since = self._token(), _log.now()
         waits, settings = self._call_settings(block_time, expiry, blocking)
         if self._is_inside_block_of(name):
@@ -302,7 +301,7 @@ class RedisMutex(BlockingView, BaseMutex):
         """Whether the caller is inside a `with` block of this lock, from any mutex object."""
         tokens = enclosing_tokens(name)
         if tokens:
-            # The acquisition reports server errors. A mock's reply raises `TypeError`.
+            # Ignore errors: the acquisition reports them itself. `TypeError` comes from a mock.
             with contextlib.suppress(MutexError, TypeError):
                 holder = self._run(lambda ready: ready.holder(name))
                 return holder is not None and holder[0] in tokens
@@ -311,8 +310,8 @@ class RedisMutex(BlockingView, BaseMutex):
     def _request_grant(
         self, work: Callable[[Transport], G], settings: Optional[NativeSettings], wrap: Callable[[G], T]
     ) -> T:
-        """Returns `wrap(grant)` for the grant from `work`. On an exception, such as a signal
-        handler's, releases the grant explicitly, because the traceback would keep it alive."""
+        """Returns `wrap(grant)` for the grant from `work`. If anything raises, such as a signal
+        handler, releases the grant, which the traceback would otherwise keep alive."""
         grant = None
         try:
             grant = self._run(work, settings)

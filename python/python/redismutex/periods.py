@@ -142,13 +142,11 @@ def skipped(key: Key, outcome: SkippedRun) -> Done:
 
 
 def due_since(run: LeaseView) -> datetime:
-    """The due time of the run under this lock."""
     assert run.due is not None, "only a lock from once() has a due time"
     return at(run.due)
 
 
 def at(time: float) -> datetime:
-    """Converts a Unix time to a UTC `datetime`."""
     return datetime.fromtimestamp(time, timezone.utc)
 
 

@@ -25,9 +25,9 @@ __all__ = ["measure"]
 
 Attributes = dict[str, str]
 
-# The SDK never drops a series, so further labels are counted as "others".
+# The SDK never drops a time series, so labels beyond this number are counted as "others".
 _MAX_LABELS = 256
-# In seconds, from a round trip to a long job. The SDK's default is made for milliseconds.
+# In seconds, from a round trip to a long job. The SDK's default buckets assume milliseconds.
 _BUCKETS = (
     *(0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5),
     *(1, 2.5, 5, 10, 30, 60, 300, 900, 3600, 21600),
@@ -43,7 +43,7 @@ def _histogram(meter: Meter, name: str, description: str) -> Histogram:
 
 
 def _without_task_id(label: str) -> str:
-    """`MutexTask` labels its lock `name[id]`. The id is `None` where a task is called directly."""
+    """Strips the `[id]` that `MutexTask` appends to its label; `[None]` in a direct call."""
     task = getattr(sys.modules.get("celery"), "current_task", None)
     if task:
         label = label.removesuffix(f"[{task.request.id}]")
@@ -51,7 +51,7 @@ def _without_task_id(label: str) -> str:
 
 
 class _Instruments:
-    """The instruments. Their Prometheus names equal those of the Rust library."""
+    """The metrics, which have the same Prometheus names as those of the Rust library."""
 
     def __init__(self, provider: Optional[MeterProvider]) -> None:
         meter = get_meter("redismutex", __version__, provider)

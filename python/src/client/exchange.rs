@@ -23,7 +23,6 @@ impl Dialect {
         Self(Arc::new(if has_scripts { KnownDialect::default() } else { without() }))
     }
 
-    /// Whether waiters can join the server's queue.
     #[getter]
     fn has_queue(&self) -> bool {
         self.0.has_queue()
@@ -35,15 +34,13 @@ impl Dialect {
     }
 }
 
-/// A script to be run.
 #[pyclass(frozen, get_all, module = "redismutex._core")]
 pub(crate) struct Run {
     /// The script in full, to be sent by `EVAL`; `None`: the server may know its digest.
     source: Option<&'static str>,
     digest: &'static str,
-    /// KEYS; the first is the lock.
+    /// The first key is the lock.
     keys: Vec<Py<PyBytes>>,
-    /// ARGV.
     args: Vec<Py<PyBytes>>,
 }
 
@@ -57,7 +54,6 @@ pub(crate) struct Change {
     unless_lasting: Option<u64>,
 }
 
-/// What the client sends next.
 #[derive(IntoPyObject)]
 pub(crate) enum Action<'py> {
     Run(Run),
@@ -65,7 +61,7 @@ pub(crate) enum Action<'py> {
     Change(Change),
 }
 
-/// One request, with its retries in other dialects.
+/// One request, which is repeated with simpler commands if the server refuses a script.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Exchange(Mutex<external::Exchange>);
 
@@ -111,13 +107,12 @@ impl Exchange {
     }
 }
 
-/// Why there is no reply.
+/// An error, passed to `answered` instead of a reply.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Fault(protocol::Fault);
 
 #[pymethods]
 impl Fault {
-    /// An error reply.
     #[staticmethod]
     fn of_server(error: &str) -> Self {
         Self(protocol::Fault::of_server(error))

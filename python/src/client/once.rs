@@ -11,7 +11,6 @@ use redismutex_core::engine::lock;
 use redismutex_core::external::{self, Begun};
 use std::sync::Mutex;
 
-/// A call of `once` in progress.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Once(Mutex<external::Once>);
 
@@ -41,13 +40,11 @@ impl Once {
             .map_err(|error| step_error(py, error))
     }
 
-    /// Raises for a schedule that is invalid.
     #[staticmethod]
     fn check(py: Python<'_>, when: ScheduleArgs) -> PyResult<()> {
         when.schedule(py).map(drop)
     }
 
-    /// The next step. The result is an `Outcome`.
     fn step<'py>(&self, py: Python<'py>, is_first: bool) -> PyResult<Bound<'py, PyAny>> {
         let step = lock(&self.0).step(clock::now(), is_first);
         let started = map(step, |started| match started {
@@ -65,12 +62,11 @@ impl Once {
         lock(&self.0).answered(clock::now(), reply.0);
     }
 
-    /// The lock may be free: the next step is a request.
+    /// Makes the next step a request. Called when the lock may have become free.
     fn look(&self) {
         lock(&self.0).look(clock::now());
     }
 
-    /// The cleanup for a call that is abandoned.
     fn cleanup(&self) -> Option<Cleanup> {
         lock(&self.0).cleanup(clock::now()).map(|cleanup| Cleanup(Mutex::new(cleanup)))
     }

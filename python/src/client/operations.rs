@@ -18,7 +18,6 @@ pub(crate) fn now() -> u64 {
     clock::now().0
 }
 
-/// An acquisition in progress.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Acquisition(Mutex<external::Acquisition>);
 
@@ -43,7 +42,6 @@ impl Acquisition {
         started.map(|started| Self(Mutex::new(started))).map_err(|error| step_error(py, error))
     }
 
-    /// The next step. The result is a `Grant`.
     fn step<'py>(&self, py: Python<'py>, is_first: bool) -> PyResult<Bound<'py, PyAny>> {
         let step = lock(&self.0).step(clock::now(), is_first);
         step_object(py, map(step, |grant| Grant::new(grant, None)))
@@ -53,7 +51,7 @@ impl Acquisition {
         lock(&self.0).answered(clock::now(), reply.0);
     }
 
-    /// The lock may be free: the next step is a request.
+    /// Makes the next step a request. Called when the lock may have become free.
     fn look(&self) {
         lock(&self.0).look(clock::now());
     }
@@ -73,13 +71,11 @@ impl Acquisition {
         lock(&self.0).without_scripts(clock::now());
     }
 
-    /// The cleanup for an acquisition that is abandoned.
     fn cleanup(&self) -> Option<Cleanup> {
         lock(&self.0).cleanup(clock::now()).map(|cleanup| Cleanup(Mutex::new(cleanup)))
     }
 }
 
-/// A lock that is held.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Grant {
     grant: external::Grant,
@@ -111,7 +107,6 @@ impl Grant {
         if self.process.is_this() { self.grant.remaining(clock::now()).as_secs_f64() } else { 0.0 }
     }
 
-    /// Why the last renewal failed, if it did.
     fn renewal_fault(&self) -> Option<String> {
         self.grant.renewal_fault().map(|fault| fault.to_string())
     }
@@ -124,7 +119,6 @@ impl Grant {
         !self.process.is_this() || self.grant.loss(clock::now()).is_some()
     }
 
-    /// Seconds until the next renewal.
     fn renewal_due(&self) -> f64 {
         self.grant.renewal_due(clock::now()).as_secs_f64()
     }
@@ -166,7 +160,6 @@ impl NoteEnd {
     }
 }
 
-/// A renewal or an extension in progress.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Extension(Mutex<external::Extension>);
 
@@ -184,7 +177,6 @@ impl Extension {
     }
 }
 
-/// A release in progress.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Release(Mutex<external::Release>);
 
@@ -248,13 +240,11 @@ impl ForcedRelease {
     }
 }
 
-/// The request that inspects `key`.
 #[pyfunction]
 pub(crate) fn inspect(py: Python<'_>, key: KeyBytes) -> PyResult<Request> {
     external::inspect(&key.0).map(Request).map_err(|error| step_error(py, error))
 }
 
-/// Reads the holder from the reply to `inspect`.
 #[pyfunction]
 pub(crate) fn inspected(
     py: Python<'_>,

@@ -10,11 +10,9 @@ pub(crate) fn step_error(py: Python<'_>, error: Error) -> PyErr {
     to_exception(py, &error.into())
 }
 
-/// A request, to be made with an `Exchange`.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Request(pub(crate) protocol::Request);
 
-/// The result of a finished operation.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Done {
     #[pyo3(get)]

@@ -53,7 +53,6 @@ macro_rules! guard_class {
                 self.lease.remaining().as_secs_f64()
             }
 
-            /// Why the last renewal failed, if it did.
             fn renewal_fault(&self) -> Option<String> {
                 self.lease.renewal_fault().map(|cause| cause.to_string())
             }

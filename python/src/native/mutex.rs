@@ -6,7 +6,7 @@ macro_rules! configure_builder {
         let credentials = $server.credentials();
         let $crate::settings::Server { url, others, tls_roots, tls_client, failover, .. } = $server;
         let mut builder = others.into_iter().fold($builder(url), |builder, url| builder.node(url));
-        // `build` checks the failover settings against the expiry. `configured` sets the rest.
+        // Set the expiry here, because `build` checks the failover settings against it.
         if let Some(expiry) = $expiry {
             builder = builder.expiry(expiry.0);
         }
@@ -49,7 +49,7 @@ macro_rules! mutex_methods {
             use $crate::settings::Settings;
 
             impl $class {
-                /// A handle for one call. Without a `token`, each acquisition makes its own.
+                /// The mutex for one call. Without a `token`, it generates its own.
                 fn handle(&self, py: Python<'_>, token: Option<String>) -> PyResult<$mutex> {
                     if !self.context.owner.is_in_this_process() {
                         return Err($crate::errors::forked(py));

@@ -31,7 +31,7 @@ impl<M: Send> Drop for ConnectionOwner<M> {
     fn drop(&mut self) {
         let mutex = self.mutex.take();
         if !self.process.is_this() {
-            // The parent's threads do not exist here, and their mutexes stay locked.
+            // In a forked child, a drop could block forever on a mutex that the parent had locked.
             return std::mem::forget(mutex);
         }
         spawn(move || drop(mutex));
@@ -49,7 +49,7 @@ pub(crate) fn release_in_background(guard: Guard) {
     });
 }
 
-/// Further guards are left to the watchdog, which the exit does not wait for.
+/// Beyond this many threads, the watchdog releases dropped guards; exit does not wait for it.
 const MAX_THREADS: u64 = 64;
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -62,7 +62,7 @@ fn spawn(work: impl FnOnce() + Send + 'static) {
     // If no thread can be started, the closure is dropped here, with its guard or mutex.
     let _ = thread::Builder::new().name("redismutex-leave".into()).spawn(work);
     if IS_EXITING.load(Ordering::SeqCst) {
-        // The exit hook has run already. The thread may need the GIL.
+        // The exit hook has already run, so wait here, if possible without the GIL.
         Python::attach(|py| {
             if is_finalizing(py) { wait_for_the_threads() } else { py.detach(wait_for_the_threads) }
         });
@@ -71,7 +71,7 @@ fn spawn(work: impl FnOnce() + Send + 'static) {
 
 /// Whether Python is finalizing. A thread that releases the GIL then cannot take it again.
 fn is_finalizing(py: Python<'_>) -> bool {
-    // Objects are also dropped while an exception propagates.
+    // Set any propagating exception aside, so that Python can be called.
     let pending_error = PyErr::take(py);
     let finalizing =
         py.import("sys").and_then(|sys| sys.call_method0("is_finalizing")?.is_truthy());
@@ -81,8 +81,8 @@ fn is_finalizing(py: Python<'_>) -> bool {
     finalizing.unwrap_or(true)
 }
 
-/// The process id in the high half, and its number of helper threads in the low half, so a forked
-/// child counts none. A mutex could be locked at the moment of a fork.
+/// The process id in the high 32 bits and its helper thread count in the low 32, so that a forked
+/// child counts none. An atomic, because a mutex could be locked at the moment of a fork.
 static HELPER_THREADS: AtomicU64 = AtomicU64::new(0);
 
 /// Counts one helper thread while it lives.
@@ -121,7 +121,7 @@ impl Drop for HelperThread {
 
 /// Set at exit. From then on, each drop waits for its helper thread.
 static IS_EXITING: AtomicBool = AtomicBool::new(false);
-/// The total wait that is left at exit: a little more than closing a silent connection takes.
+/// How long the exit may still wait. It starts above the time to close an unresponsive connection.
 static EXIT_BUDGET_MS: AtomicU32 = AtomicU32::new(2000);
 const POLL_INTERVAL_MS: u32 = 1;
 

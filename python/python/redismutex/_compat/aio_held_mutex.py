@@ -18,8 +18,6 @@ if TYPE_CHECKING:
 
 
 class AsyncView(LockView[Guard]):
-    """The methods of `LockView` that are specific to asyncio."""
-
     __slots__ = ()
 
     @property

@@ -133,8 +133,6 @@ class HeldMutexBase(LockView[G], Generic[M, G]):
 
 
 class BlockingView(LockView[Guard]):
-    """The methods of `LockView` that are specific to the blocking mutex."""
-
     __slots__ = ()
 
     @property

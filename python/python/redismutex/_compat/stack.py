@@ -82,14 +82,14 @@ class HoldStack(Generic[G]):
     __slots__ = ("__weakref__", "_holds", "blocks", "last_release", "reference")
 
     def __init__(self) -> None:
-        # The keys are all holds. A value keeps a hold alive whose `HeldMutex` was dropped without a
-        # `with` block, because `release_lock()` may follow. An entered hold belongs to its block,
-        # so the lock is released even if an exception interrupts `__exit__`.
+        # Every hold is a key, by weak reference. The value is the hold itself if its `HeldMutex`
+        # was dropped without a `with` block, to keep it for `release_lock()`. Otherwise it is
+        # `None`, so the lock is released even if an exception interrupts `__exit__`.
         self._holds: dict[weakref.ref[Hold[G]], Optional[Hold[G]]] = {}
         #: The holds entered by `with mutex:`, innermost last.
         self.blocks: list[Hold[G]] = []
-        #: The flow that last released one of its own locks, and when; infinity after a failed
-        #: acquisition.
+        #: The flow that last released one of its own locks, and when. A failed acquisition counts
+        #: as a release at time infinity.
         self.last_release: tuple[object, float] = (None, 0)
         self.reference: weakref.ref[HoldStack[G]] = weakref.ref(self)
 
@@ -120,8 +120,8 @@ class HoldStack(Generic[G]):
         return found
 
     def innermost(self, flow: object) -> Optional[Hold[G]]:
-        """The last hold of `flow`. A caller without a flow gets the only hold, if there is exactly
-        one: each notebook cell runs in a new context."""
+        """The last hold of `flow`. If `flow` is `None` and there is exactly one hold, returns that
+        hold, because each notebook cell runs in a new context."""
         holds = self.holds
         if flow is None:
             return holds[0] if len(holds) == 1 else None
@@ -183,7 +183,6 @@ class HoldStack(Generic[G]):
         return hold.guard
 
     def clear(self) -> list[G]:
-        """Empties the stack and returns its guards."""
         guards = [hold.guard for hold in self.holds]
         self._holds.clear()
         self.blocks.clear()

@@ -19,7 +19,7 @@ from ..mutex import RedisMutex
 
 # The share of its time limit that a delivery may spend waiting; the rest is for the body.
 _WAIT_SHARE = 0.1
-# Names the wait that a requeued message continues, and the seconds that it has lasted so far.
+# The header of a requeued message that holds its wait's id and the seconds waited so far.
 _WAITED_HEADER = "redismutex_waited"
 
 
@@ -39,7 +39,7 @@ def time_limited_wait(task: Any, key: Key, headers: Callable[[], dict[str, Any]]
     deadline: float = time.monotonic() + limit * _WAIT_SHARE
 
     def requeue() -> NoReturn:
-        # `Reject` would need `acks_late`, and `retry` would use up an attempt.
+        # Send a new message, because `Reject` needs `acks_late` and `retry` uses up an attempt.
         task.signature_from_request().apply_async(headers={**(task.request.headers or {}), **headers()})
         logger.warning("requeued %s: its time limit is too short to wait for %r", log_name(task), key)
         raise Ignore
@@ -53,7 +53,7 @@ def time_limited_wait(task: Any, key: Key, headers: Callable[[], dict[str, Any]]
     try:
         yield time_left
     except SoftTimeLimitExceeded:
-        # A limit on the worker's command line is not visible to the task.
+        # `limit` misses a time limit from the worker's command line, so that one may still fire.
         requeue()
 
 
@@ -79,7 +79,7 @@ def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Key) -> Optional[
             try:
                 return mutex.acquire(key, blocking=True, block_time=block_time)
             except BlockTimeExceedError as error:
-                # A `MutexLockError` means that this thread holds the lock itself.
+                # Retry until the deadline, unless this thread holds the lock (`MutexLockError`).
                 if isinstance(error, MutexLockError) or time.monotonic() >= deadline:
                     raise
 
@@ -90,7 +90,7 @@ def _task_of(function: Any) -> Any:
     task = None if state is None else state.get_current_task()
     if task is None or task.request.is_eager or inspect.unwrap(task.run) is not inspect.unwrap(function):
         return None
-    # A recursive call may share the request, and must not requeue a body that has begun.
+    # Only the first call counts: a recursive call must not requeue a body that has begun.
     called = vars(task.request).setdefault("_redismutex_called", [])
     if function in called:
         return None

@@ -13,7 +13,7 @@ from .._settings import seconds
 from ..errors import MutexConfigError
 from ..guard import Holder
 
-# A killed process blocks other processes for at most this long.
+# The default lease, and so the longest time that a killed process blocks the others.
 _EXPIRY_SECONDS = 30.0
 
 
@@ -52,6 +52,6 @@ def connect(kind: Any, conn: Any, settings: Mapping[str, Any]) -> Any:
 
 
 def log_skip(name: str, key: Optional[Key], holder: Optional[Holder]) -> None:
-    """Logs a warning, which is visible at the default level of Python and of a Celery worker."""
+    """Logs the skip as a warning, so that Python and Celery show it at their default level."""
     label = repr(holder.label) if holder is not None and holder.label else "another client"
     logger.warning("skipped %s: %r is held by %s", name, key, label)

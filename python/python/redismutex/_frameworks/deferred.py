@@ -9,7 +9,7 @@ from typing import Any, Optional
 
 
 def deferred_function(function: Any) -> Optional[str]:
-    """Why calling `function` would not run its body; `None` if there is no visible reason."""
+    """Returns "is a generator" if calling `function` would not run its body, else `None`."""
     function = inspect.unwrap(function, stop=lambda one: not _is_context_manager(one))
     if _is(inspect.isgeneratorfunction, function) or _is(inspect.isasyncgenfunction, function):
         return "is a generator"
@@ -35,7 +35,7 @@ def deferred_result(result: Any) -> Optional[str]:
     if kind.__module__ == "contextlib" and hasattr(result, "gen"):
         return "a context manager"
     if callable(getattr(kind, "add_done_callback", None)):
-        # An asyncio task or a `concurrent.futures.Future`.
+        # `result` is an asyncio task or a `concurrent.futures.Future`.
         if result.done():
             return None
         result.cancel()
@@ -54,8 +54,8 @@ def _is_streamed(response: Any) -> bool:
 
 
 def _is_context_manager(function: Any) -> bool:
-    """Whether `contextlib` made `function`. Other decorators may exhaust the generator that they
-    wrap."""
+    """Whether `contextlib` made `function`. Only such wrappers are unwrapped, because other
+    decorators may run the generator to its end."""
     return getattr(function, "__globals__", {}).get("__name__") == "contextlib"
 
 

@@ -37,7 +37,7 @@ class Watermark:
         self._read_at: Optional[float] = None
         #: Seconds for which a value stays on the server.
         self.lifetime = seconds("expiry", self._mutex.expiry)
-        #: Unix time. No fire time up to this one may run.
+        #: The watermark as a Unix time. Jobs that were due up to this time must not run again.
         self.value = 0.0
 
     def read(self) -> None:
@@ -63,7 +63,7 @@ class Watermark:
         self._read_at = started
 
     def keep_current(self) -> None:
-        """The leader's substitute for `read`: no other process writes."""
+        """Marks `value` as current without a `read`, since only the leader (the caller) writes."""
         self._read_at = _log.now()
 
     def write(self, value: float) -> None:

@@ -36,8 +36,6 @@ _TRANSPORTS = ("auto", "native", "client")
 
 
 class BaseMutex(Settings):
-    """The configuration that the blocking and the asyncio mutex share."""
-
     def __init__(
         self,
         redis_conn: Any,
@@ -157,16 +155,15 @@ class BaseMutex(Settings):
             try:
                 self._select_transport()
             except MutexConfigError:
-                # The next acquisition raises the error.
+                # Do not raise from a property; the next acquisition raises the same error.
                 return self._transport_name
         return self._transport_name
 
     def _begin(self) -> None:
-        """Initializes a subclass's state. An `__init__` in the subclass would hide the settings
-        from editors and type checkers."""
+        """Initializes a subclass's state. Subclasses override this instead of `__init__`, so that
+        editors and type checkers still show the settings."""
 
     def _select_transport(self) -> None:
-        """Selects the transport for the current client and socket patches."""
         sockets = patches.state()
         self._server, self._transport_name = _select_transport(self.redis, self._wanted, self._failover)
         self._check_client()
@@ -196,7 +193,6 @@ class BaseMutex(Settings):
         return token
 
     def _prefixed_name(self, key: KeyLike) -> Name:
-        """The lock's key in Redis."""
         name = key_name(key)
         if not self._prefix:
             return name
@@ -222,7 +218,7 @@ class BaseMutex(Settings):
         expiry: Union[Seconds, AsSet],
         blocking: Union[bool, AsSet],
     ) -> tuple[bool, Optional[NativeSettings]]:
-        """Whether one call waits, and its settings; `None` for the settings of the mutex."""
+        """Returns whether this call waits, and its own settings (`None` if it overrides none)."""
         if isinstance(blocking, AsSet):
             # A nonzero `block_time` for one call implies `blocking`.
             waits = self._blocking or (not isinstance(block_time, AsSet) and block_time != 0)
@@ -263,7 +259,7 @@ class BaseMutex(Settings):
     def __repr__(self) -> str:
         name = f"{type(self).__module__}.{type(self).__qualname__}"
         if "_patch_state" not in vars(self):
-            # The constructor has raised, and an error report is printing its local variables.
+            # Error reports may call `repr` on a mutex whose constructor has raised.
             return f"<{name} without a server>"
         place = self.redis if self._server is None else self._server["url"]
         return f"<{name} {self.transport} {detection.describe(place)}>"

@@ -9,7 +9,7 @@ from typing import Optional
 
 _ASSIGNABLE = ("blocking", "block_time", "delay", "expiry", "renew", "max_hold", "prefix", "label", "on_lost")
 _CONSTRUCTOR_ONLY = ("longest_lease", "after_restart", "acknowledged_by")
-# difflib's ratio for one wrong letter in five.
+# The lowest difflib ratio that counts as a typo: one wrong letter in five.
 _SIMILARITY = 0.8
 
 

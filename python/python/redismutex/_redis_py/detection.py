@@ -59,7 +59,7 @@ class Unsupported:
 
 
 class _Secret(str):
-    """Text that may hold a password. Error reports show the `repr` of local variables."""
+    """A string whose `repr` is masked, because error reports show local variables."""
 
     def __repr__(self) -> str:
         return "'***'"
@@ -71,7 +71,6 @@ def is_url(connection: object) -> bool:
 
 
 def is_quorum(connection: object) -> bool:
-    """Whether `connection` is a list of independent servers."""
     return isinstance(connection, (list, tuple)) and len(connection) > 0
 
 
@@ -113,7 +112,6 @@ def from_url(url: str) -> Server:
 
 
 def from_quorum(connections: Any) -> Server:
-    """Combines independent servers, each given as a URL or a client."""
     servers = [from_url(one) if is_url(one) else from_client(one) for one in connections]
     urls = []
     for one, server in zip(connections, servers):
@@ -181,7 +179,7 @@ def _from_endpoint(endpoint: Union[topology.Endpoint, str], module: str) -> Unio
     if isinstance(endpoint, str):
         return Unsupported(endpoint)
     known = _NEUTRAL_SETTINGS | _ENDPOINT_SETTINGS | (_TLS_KNOWN if endpoint.encrypted else set())
-    # None, False and 0 are the values of unused options.
+    # A falsy value (`None`, `False`, 0) means that the option is unused, so it is ignored.
     unsupported = sorted(key for key, value in endpoint.settings.items() if key not in known and value)
     if unsupported:
         return Unsupported(f"it has been given {', '.join(unsupported)}")
@@ -233,7 +231,7 @@ class Credentials:
         return (found[0], found[1] or "") if len(found) == 2 else (None, found[0])
 
     def __repr__(self) -> str:
-        # Part of `identity`. The id is unique because each connection keeps its provider alive.
+        # `identity` uses this text. The id is not reused, since a connection keeps its provider.
         return f"Credentials({id(self.provider)})"
 
 

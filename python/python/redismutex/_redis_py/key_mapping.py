@@ -14,7 +14,6 @@ from ..errors import MutexConfigError
 from . import patches, proxies
 
 _PROBE = "redismutex:probe"
-# The deepest nesting of wrappers that is followed.
 _MAX_DEPTH = 4
 
 
@@ -31,7 +30,7 @@ class KeyMapper:
         if not self.renames:
             return self._encode(key)
         try:
-            # Probed on each call, because a prefix may depend on the tenant of the request.
+            # Probe on each call, because the prefix may vary, for example by tenant.
             return self._encode(_set_target(self._client, key).name)
         except _ProbeError as error:
             # Raise the error of the client's own `set`: many prefixing wrappers reject bytes.
@@ -45,8 +44,8 @@ def key_mapper(client: Any, renames: bool) -> Optional[KeyMapper]:
 
 
 def renaming_target(client: Any) -> Any:
-    """The inner client, if `client` renames keys or sends scripts elsewhere than `SET`. `None` if
-    it does neither, or if the probe fails."""
+    """The inner client that gets `SET`, if `client` renames keys or routes scripts differently from
+    `SET`. `None` if it does neither, or if the probe fails."""
     try:
         written = _set_target(client, _PROBE)
         if written.name == _PROBE and written == _script_target(client, _PROBE):
@@ -179,7 +178,7 @@ def _intercept(client: Any, call: Callable[[Any], Any]) -> _Intercepted:
     try:
         result = call(_disconnected_copy(client))
         if hasattr(result, "send"):
-            # A coroutine. It never suspends, so one step runs it.
+            # `result` is a coroutine that never suspends, so one `send` runs it.
             try:
                 result.send(None)
             finally:
@@ -196,7 +195,7 @@ def _disconnected_copy(client: Any, depth: int = 0) -> Any:
     if patches.is_mock(client) or depth > _MAX_DEPTH:
         raise _ProbeError
     state = _state(client)
-    # Prepared before the copy exists: a half-built copy could close the real connections in
+    # Build the replacements before `twin`: a half-built copy could close the real connections in
     # `__del__`.
     nowhere = {
         name: _disconnected_copy(proxies.unwrap(one), depth + 1) for name, one in state.items() if _is_client(one)
@@ -216,7 +215,7 @@ def _is_client(thing: Any) -> bool:
     try:
         return callable(getattr(thing, "evalsha", None))
     except Exception:
-        # A context proxy that is unbound at the moment.
+        # A context-local proxy raises while it is unbound.
         return False
 
 

@@ -28,8 +28,6 @@ _CONNECTION_METHODS = (
 
 @dataclass(frozen=True)
 class ClientProfile:
-    """The result of inspecting a client."""
-
     #: The client to send commands through.
     client: Any
     #: Maps keys to their names on the server; `None` if they are unchanged.
@@ -54,7 +52,7 @@ def profile(connection: Any) -> ClientProfile:
     # alike. So bypass the wrapper and map the keys here.
     base = _base(target)
     if base is None:
-        # A cluster client.
+        # `target` is a cluster client, which has no single pool to build a new client on.
         return ClientProfile(rebind(target, library_class(target)), key_mapper(client, True), override)
     single = _single_connection_reason(target)
     bare = rebind(target, base) if single else base(connection_pool=target.connection_pool)
@@ -79,8 +77,8 @@ def is_mocked(connection: Any) -> bool:
 
 
 def replaced(connection: Any) -> frozenset[str]:
-    """The overridden methods among `set`, `get` and `delete`, provided that the override of `set`
-    may decide the outcome. A subclass whose `set` only forwards the command does not count."""
+    """Which of `set`, `get` and `delete` are overridden. Empty unless `set` is patched, or is
+    overridden by a subclass that does not forward the command."""
     client = proxies.unwrap(connection)
     base = library_class(client)
     if base is None or _overridden(client, ("set",), _library(base)) is None:

@@ -21,7 +21,7 @@ _TRACERS = {
 
 
 def greenlets() -> Optional[str]:
-    """Describes a gevent or eventlet patch. A native connection would block every greenlet."""
+    """Names the gevent or eventlet patch, if any. A native connection would block all greenlets."""
     monkey = sys.modules.get("gevent.monkey")
     if monkey is not None and monkey.is_module_patched("socket"):
         return "gevent has patched the sockets"
@@ -37,7 +37,7 @@ def sockets() -> Optional[str]:
         return greenlets()
     if socket.socket.__module__ != "socket":
         return f"{_owner(socket.socket)} has replaced socket.socket"
-    # The check of `connect` alone would miss a replacement of the whole class.
+    # The class is the original, but its `connect` may still be patched.
     if socket.socket.connect is not _socket.socket.connect:
         return f"{_owner(socket.socket.connect)} has replaced socket.socket.connect"
     if not is_defined_in(socket.getaddrinfo, "socket"):
@@ -116,7 +116,6 @@ def _origin(function: FunctionType) -> str:
 
 
 def _untraced(function: Any) -> Any:
-    """Strips instrumentation wrappers from `function`."""
     while not is_mock(function):
         # A wrapt wrapper copies the name of the wrapped function; `_self_wrapper` reveals its
         # origin.

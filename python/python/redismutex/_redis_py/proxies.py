@@ -6,7 +6,6 @@ import sys
 from types import GetSetDescriptorType
 from typing import Any
 
-# The deepest nesting of proxies that is followed.
 _MAX_DEPTH = 8
 
 

@@ -76,7 +76,7 @@ class TlsFallback:
             probe.holder(key)
         except (MutexConfigError, MutexUnavailableError) as error:
             if self._is_about_tls(error, probe):
-                # If the client fails too, the native connection reports the cause.
+                # If the client cannot connect either, stay native, so that its error is raised.
                 with suppress(Exception):
                     self._connect_as_client()
                     self._fall_back(error)
@@ -93,12 +93,12 @@ class TlsFallback:
             connection.disconnect()
 
     def _is_about_tls(self, error: Exception, probe: Any) -> bool:
-        """`probe` is `None` if the certificate files were refused before connecting."""
+        """Whether `error` is about certificates. `probe` is `None` if it could not be built."""
         if probe is not None and isinstance(error, MutexConfigError):
             # The server itself refused the request, so the handshake worked.
             _refusals[_pool(self._client)] = None
             return False
-        # A reset during the handshake may be transient. A rejected certificate is permanent.
+        # Match only rejected certificates, because a reset during the handshake may be transient.
         return probe is None or any(it in str(error) for it in ("TLS: invalid peer", "HandshakeFailure"))
 
     def _fall_back(self, error: Exception) -> None:
@@ -117,7 +117,7 @@ class AsyncTlsFallback(TlsFallback):
             await probe.holder(key)
         except (MutexConfigError, MutexUnavailableError) as error:
             if self._is_about_tls(error, probe):
-                # If the client fails too, the native connection reports the cause.
+                # If the client cannot connect either, stay native, so that its error is raised.
                 with suppress(Exception):
                     await self._connect_as_client()
                     self._fall_back(error)

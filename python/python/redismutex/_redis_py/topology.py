@@ -37,7 +37,7 @@ def from_cluster(client: Any) -> Union[Endpoint, str]:
     if getattr(client, "user_on_connect_func", None) is not None:
         return "it has been given redis_connect_func"
     settings = dict(getattr(client, "connection_kwargs", None) or manager.connection_kwargs)
-    # redis-py's own hook, which sends `READONLY` for replicas.
+    # Any hook left here is redis-py's own, which only sends `READONLY` to replicas.
     settings.pop("redis_connect_func", None)
     kind = settings.pop("connection_class", None)
     encrypted = bool(settings.pop("ssl", False)) or (kind is not None and "SSL" in kind.__name__)
@@ -79,6 +79,5 @@ def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str
 
 
 def host_port(host: Any, port: Any) -> str:
-    """Formats `host:port` for a URL."""
     name = str(host or "localhost")
     return f"{f'[{name}]' if ':' in name else quote(name)}:{int(port or 6379)}"

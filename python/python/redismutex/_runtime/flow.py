@@ -29,7 +29,7 @@ class Flow:
 
 def _task() -> Optional[weakref.ref[Any]]:
     """The running task, as a weak reference because the task's context owns the `Flow`."""
-    # A program that has not imported asyncio has no tasks, and should not pay for the import.
+    # Look asyncio up instead of importing it: if it is not loaded, there are no tasks.
     current_task = getattr(sys.modules.get("asyncio.tasks"), "current_task", None)
     try:
         task = current_task and current_task()
@@ -66,8 +66,7 @@ def pool_call_end(caller: Optional[FrameType]) -> Callable[[], bool]:
     """Returns a predicate for whether the thread pool call that runs `caller` has ended. Outside a
     pool, the predicate is always false."""
     if caller is not None and caller.f_globals.get("__name__", "").partition(".")[0] in ("anyio", "trio"):
-        # The worker thread of anyio or trio called `acquire_lock` directly, so the call ends with
-        # it.
+        # A worker of anyio or trio called `acquire_lock` directly, so its call ends on return.
         return lambda: True
     work_item = getattr(sys.modules.get("concurrent.futures.thread"), "_WorkItem", None)
     while work_item is not None and caller is not None:

@@ -37,11 +37,11 @@ class MonitoredLease:
             return False
         left = guard.remaining()
         if left <= 0:
-            # Not a loss if the grant was released because it never reached the caller.
+            # `remaining()` is also 0 after a background release, which is not a loss.
             if guard._grant.is_lost():
                 _log.lost(guard)
             return False
-        # A renewal is due after a third of the lease, except for the last lease before `max_hold`.
+        # Renewal is due at a third, so under half left is a failure, unless `max_hold` stopped it.
         last = self._hold_until is not None and _log.now() + self.expiry > self._hold_until
         failing = left < self.expiry / 2 and not last
         if failing != self._failing:
@@ -87,7 +87,6 @@ _monitor = ProcessLocal(LeaseMonitor)
 
 
 def monitor(guard: Holding, max_hold: Optional[float]) -> MonitoredLease:
-    """Starts monitoring the renewed lease of `guard`."""
     lease = MonitoredLease(guard, max_hold)
     _monitor().add(lease)
     return lease

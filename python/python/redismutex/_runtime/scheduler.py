@@ -19,9 +19,9 @@ from .threads import ProcessLocal, new_queue, start
 #: Returns the seconds until its next run, or `None` when finished.
 Work = Callable[[], Optional[float]]
 
-# Bounds `drain`: the server may be unresponsive, and the client may have no timeout.
+# `drain` gives up after this time, because a client without a timeout may hang.
 _DRAIN_TIMEOUT_SECONDS = 1.0
-# An idle server thread exits after this time, because there may be a client per request.
+# An idle worker thread exits after this time, since a program may make a client per request.
 _IDLE_SECONDS = 1.0
 # The heap is compacted when its stale entries outnumber the live jobs by this many.
 _MAX_CANCELLED = 64
@@ -43,7 +43,6 @@ class Job:
         self._scheduler.reschedule(self, pause)
 
     def cancel(self) -> None:
-        """Ends the job and drops its reference to the work."""
         self._scheduler.cancel(self)
 
 
@@ -52,10 +51,10 @@ class Scheduler:
     unresponsive server therefore blocks only its own jobs."""
 
     def __init__(self) -> None:
-        # Safe to `put` from a finalizer.
+        # A queue whose `put` is safe in a finalizer.
         self._new: queue.SimpleQueue[tuple[float, Job]] = new_queue()
         self._started = False
-        # Changed only by atomic operations, which a finalizer cannot interrupt.
+        # Needs no lock: each change is one atomic operation, which a finalizer cannot interrupt.
         self._live: set[Job] = set()
         # The queue of due jobs for each server thread. Finalizers never take `_due_lock`.
         self._due: dict[int, Any] = {}
@@ -92,7 +91,7 @@ class Scheduler:
         # A thread started during interpreter shutdown never runs, and up to Python 3.11 `start`
         # hangs.
         if not self._started and not sys.is_finalizing():
-            # If the interpreter is shutting down, the lease is left to expire.
+            # `start` raises during interpreter shutdown; the lease is then left to expire.
             with contextlib.suppress(RuntimeError):
                 start(self._run, "redismutex-background")
                 # Set last, because a signal handler may raise earlier. A second timer thread is
@@ -129,7 +128,7 @@ class Scheduler:
             try:
                 start(partial(self._serve, server, self._due[server]), "redismutex-server")
             except RuntimeError:
-                # The interpreter is shutting down.
+                # No thread can start during interpreter shutdown, so run the job here.
                 self._run_job(job)
 
     def _serve(self, server: int, due: Any) -> None:
@@ -145,7 +144,7 @@ class Scheduler:
                         del self._due[server]
                         return
             self._run_job(job)
-            # The job may hold the last reference to a client.
+            # Drop the job before waiting, so that it does not keep its client alive.
             del job
 
     def _run_job(self, job: Job) -> None:

@@ -18,7 +18,7 @@ class _ExitHooks:
 
     def run(self) -> None:
         if sys.is_finalizing():
-            # A leftover interpreter is being finalized, and a thread that waits now would hang.
+            # The hooks wait for other threads, which would hang during finalization.
             return
         for hook in self.hooks:
             hook()
@@ -29,12 +29,11 @@ atexit.register(_exit_hooks.run)
 
 
 def at_exit(hook: Hook) -> None:
-    """Registers `hook` to run when the process exits."""
     _exit_hooks.hooks.append(hook)
 
 
 def _at_end_of_child(exit_hooks: _ExitHooks) -> None:
-    """Before Python 3.13, a `multiprocessing` child runs its own finalizers instead of `atexit`."""
+    """Registers the hooks with `multiprocessing`, whose children skip `atexit` before 3.13."""
     sys.modules["multiprocessing.util"].Finalize(None, exit_hooks.run, exitpriority=0)
 
 

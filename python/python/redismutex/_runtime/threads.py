@@ -25,8 +25,8 @@ _POLL_SECONDS = 0.005
 
 
 def _greenlet_library() -> Optional[str]:
-    """The library that has patched sockets but not threads:
-    `gevent.monkey.patch_all(thread=False)`."""
+    """Returns "gevent" or "eventlet" if it has patched sockets but not threads, as
+    `gevent.monkey.patch_all(thread=False)` does."""
     library = socket.socket.__module__.partition(".")[0]
     alone = library in ("gevent", "eventlet") and isinstance(threading.get_ident, BuiltinFunctionType)
     return library if alone else None

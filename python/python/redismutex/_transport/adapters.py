@@ -49,7 +49,7 @@ class ProxyTransport:
     def __init__(self, proxy: Any, make_transport: Callable[[Any, Any], Any], settings: Any = None) -> None:
         self._proxy = proxy
         self._make_transport = make_transport
-        # One mutex may serve several applications, in several threads at once.
+        # Cached per client, because one mutex may serve several applications at once.
         self._transport_for = lru_cache(maxsize=32)(lambda client: make_transport(client, settings))
 
     def configured(self, settings: NativeSettings) -> ProxyTransport:

@@ -95,7 +95,6 @@ def to_server(loop: LoopConnections, server: Server, settings: NativeSettings) -
 
 
 def through(client: Any, settings: NativeSettings) -> Any:
-    """The client transport for an asyncio client."""
     return through_client(_awaited, client, settings)
 
 

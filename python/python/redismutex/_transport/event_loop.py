@@ -18,15 +18,15 @@ class _PendingFutures(set["asyncio.Future[None]"]):
 
 
 class LoopConnections:
-    """One event loop's reactor and connections. The loop owns this, so `_loop` is weak."""
+    """One event loop's reactor and connections. `_loop` is weak, since the loop owns this."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = weakref.ref(loop)
         self._reactor = _core.Reactor()
         self._mutexes: dict[Any, _core.AsyncMutex] = {}
         awaited = _PendingFutures()
-        # Only the loop's reader keeps the futures alive, so closing the loop frees its tasks'
-        # locks.
+        # Weak: only the reader callback below owns the futures, so closing the loop drops their
+        # tasks and releases their locks.
         self._awaited = weakref.ref(awaited)
         bell = self._reactor.fileno()
         loop.add_reader(bell, self._turn, bell, awaited)
@@ -37,7 +37,7 @@ class LoopConnections:
         return with_key_mapping(self._connected(server, settings), server["names"])
 
     def _connected(self, server: Server, settings: NativeSettings) -> _core.AsyncMutex:
-        """Created on first use and kept for the lifetime of the loop."""
+        """The connection to `server`, created on first use and kept as long as the loop."""
         identity = detection.identity(server)
         mutex = self._mutexes.get(identity)
         if mutex is None:
@@ -103,7 +103,6 @@ def running() -> asyncio.AbstractEventLoop:
 
 
 def current() -> LoopConnections:
-    """The connections of the running loop."""
     loop = running()
     ours = _loops.get(loop)
     if ours is None:

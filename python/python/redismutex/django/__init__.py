@@ -96,7 +96,7 @@ class _LazyClient(SimpleLazyObject):  # type: ignore[misc]
         self.__dict__["_using"] = using
 
     def _locate_lock(self, key: Key) -> tuple[Any, Key]:
-        """A sharded cache has no single client, so a decorator takes the lock of `cache_lock`."""
+        """A sharded cache has no single client, so the key is mapped as in `cache_lock`."""
         return _Cache(self._using)._locate_lock(key) if _is_sharded(self._using) else (self, key)
 
 

@@ -15,7 +15,6 @@ struct State {
     wakers: Vec<Waker>,
 }
 
-/// What becomes of the guard.
 #[derive(Clone, Copy)]
 enum Disposal {
     /// A task waits to release it.

@@ -32,11 +32,11 @@ impl Context {
     }
 }
 
-/// A connection that an event loop reads, and settings.
+/// A connection that an event loop drives, with lock settings.
 #[pyclass(frozen, weakref, module = "redismutex._core")]
 pub(crate) struct AsyncMutex {
     mutex: RedisMutex,
-    // Declared last, so the connection is dropped after the handle.
+    // Declared last, so that the connection is dropped after `mutex`.
     context: Context,
 }
 
@@ -64,7 +64,6 @@ mutex_methods!(AsyncMutex, RedisMutex, run, {
 });
 
 guard_class!(AsyncGuard, Guard, {
-    /// Completes when the lock is lost.
     fn lost(&self) -> Operation {
         let lost = self.lease.lost();
         self.context.spawn(async move {

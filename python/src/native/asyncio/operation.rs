@@ -26,7 +26,7 @@ impl Operation {
         self.task.start(awaited);
     }
 
-    /// Cancels it, and releases what it has acquired.
+    /// Cancels the operation, and releases any lock that it has acquired.
     fn cancel(&self) {
         lock(&self.task.awaited).take();
         let dropped = self.task.drop_all();

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Wake, Waker};
 
-/// Limits one turn, so that other callbacks of the loop are not starved.
+/// The most passes over the ready queue in one `turn`, so that other callbacks are not starved.
 const ROUNDS: usize = 16;
 
 /// The waker of a connection that has bytes to write.
@@ -58,7 +58,7 @@ struct Changes {
 }
 
 impl Changes {
-    /// Replaces an earlier change for `fd` in the same turn.
+    /// Records whether to watch `fd` for writing, replacing an earlier change in the same turn.
     fn write(&mut self, fd: RawFd, wanted: bool) {
         let (now, before) = match wanted {
             true => (&mut self.write, &mut self.written),

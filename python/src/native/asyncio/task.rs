@@ -12,12 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// An entry of the ready queue.
 pub(crate) enum Woken {
     Task(Arc<Task>),
     /// This connection may have something to write.
     Flush(RawFd),
-    /// A connection was opened.
     Opened(Connection),
 }
 
@@ -45,7 +43,7 @@ impl ReadyQueue {
 
     pub(crate) fn notify(&self) {
         if !self.is_notified.swap(true, Ordering::SeqCst) {
-            // A full socket is readable already.
+            // If the socket is full, the loop will wake anyway, so the error is ignored.
             let _ = (&self.notify_socket).write(&[1]);
         }
     }
@@ -65,8 +63,8 @@ pub(crate) struct Task {
     work: Mutex<Option<Work>>,
     pub(crate) outcome: Mutex<Option<Outcome>>,
     queued: AtomicBool,
-    /// The loop's future that the coroutine awaits, by weak reference: Python's garbage collector
-    /// does not see what is held here.
+    /// A weak reference to the asyncio future that the coroutine awaits. It is weak because
+    /// Python's garbage collector cannot see references held in Rust.
     pub(crate) awaited: Mutex<Option<Py<PyAny>>>,
 }
 
@@ -117,7 +115,6 @@ impl Task {
         true
     }
 
-    /// Completes the loop's future.
     pub(crate) fn complete(&self, py: Python<'_>) -> PyResult<()> {
         if let Some(awaited) = lock(&self.awaited).take() {
             let awaited = awaited.bind(py).call0()?;

@@ -18,7 +18,7 @@ pub(crate) type Finish = fn(Guard) -> Result<(), Error>;
 pub(crate) struct GuardCell {
     /// Locked during each call. `None` after a release or a leak.
     guard: Mutex<Option<Guard>>,
-    /// Locked for moments only, in which no signal handler runs.
+    /// Locked only briefly, and never while a signal handler can run.
     usage: Mutex<Usage>,
     /// Set by a release on another thread, to cancel the running call.
     finishing: Arc<AtomicBool>,
@@ -100,7 +100,7 @@ impl GuardCell {
         guard.map(finish).transpose().map(|ended| ended.is_some())
     }
 
-    /// Takes no lock: in a forked child, a thread of the parent may have left it locked.
+    /// Takes the guard without locking: in a forked child, the mutex may be locked forever.
     pub(crate) fn take(&mut self) -> Option<Guard> {
         self.guard.get_mut().unwrap_or_else(PoisonError::into_inner).take()
     }

@@ -20,11 +20,11 @@ struct Context {
     owner: Arc<ConnectionOwner<blocking::RedisMutex>>,
 }
 
-/// A connection and settings.
+/// A native connection, with lock settings.
 #[pyclass(frozen, weakref, module = "redismutex._core")]
 pub(crate) struct Mutex {
     mutex: blocking::RedisMutex,
-    // Declared last, so the connection is dropped after the handle.
+    // Declared last, so that the connection is dropped after `mutex`.
     context: Context,
 }
 

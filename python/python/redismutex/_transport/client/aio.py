@@ -53,7 +53,7 @@ async def drive(work: Generator[Action, Any, T]) -> T:
         except BaseException as error:
             failure = error
         if _cancelled() > cancelled and not isinstance(failure, asyncio.CancelledError):
-            # The client swallowed the cancellation, or turned it into another error.
+            # If the client swallowed a cancellation or changed its type, raise it again.
             cancelled = _cancelled()
             failure = asyncio.CancelledError()
 
@@ -129,8 +129,8 @@ class ClientTransport(BaseClientTransport):
         if cleanup is not None:
             cleaning = _in_background(drive(commands.run(self._dialect, cleanup, propagate=False)))
             if not cleanup.is_in_doubt and not isinstance(error, MutexUnavailableError):
-                # The cancelling caller may check the lock or stop the loop right away, so wait for
-                # the cleanup. The timeout covers an unresponsive server.
+                # Wait for the cleanup, because the caller may check the lock or stop the loop right
+                # away. The timeout covers an unresponsive server.
                 await asyncio.wait({cleaning}, timeout=_CLEANUP_TIMEOUT_SECONDS)
 
 

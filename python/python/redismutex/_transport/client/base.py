@@ -22,8 +22,6 @@ Work = Generator[Action, Any, Any]
 
 
 class BaseClientTransport:
-    """Runs lock operations through one client."""
-
     def __init__(self, client: Any, settings: NativeSettings, dialect: Optional[Dialect] = None) -> None:
         self._dialect = dialect or Dialect(client)
         self._settings = settings
@@ -134,7 +132,7 @@ class BaseClientGrant:
         if (yield from commands.run(self._dialect, self._grant.extend(expiry))) is None:
             raise LockLost(f"{self._key!r} is no longer ours", self._key)
         if self._renewer is not None:
-            # The new lease may end before the planned renewal.
+            # Reschedule, because a shortened lease may end before the planned renewal.
             self._renewer.reschedule(self._grant.renewal_due())
 
     def _note_end(self, exit_code: int) -> Work:

@@ -21,7 +21,7 @@ from .waiters import Waiter, pool_of, wake
 
 Action = Union[Callable[[], Any], float]
 
-# A waiter whose subscription takes longer polls instead.
+# If subscribing takes longer than this, the waiter polls instead.
 _SUBSCRIBE_TIMEOUT_SECONDS = 1.0
 _CLIENT_ERRORS = (
     "ConnectionError", "TimeoutError", "OSError",
@@ -58,7 +58,7 @@ def _fault(error: Exception) -> Optional[_core.Fault]:
         return _core.Fault.of_server(f"{code} {text}")
     names = {cls.__name__ for cls in type(error).__mro__}
     if "InvalidResponse" in names:
-        # The text quotes the bytes that did not parse. The client has closed the connection.
+        # Omit `text`, which quotes the unparsed bytes. The client has closed the connection.
         return _core.Fault.unknown("the server's reply is not RESP")
     if "ResponseError" in names:
         # Clients strip the code `ERR`, but keep codes for which they have no class. For an error
@@ -67,13 +67,13 @@ def _fault(error: Exception) -> Optional[_core.Fault]:
         return _core.Fault.of_server(text if has_code else f"ERR {text}")
     if names.isdisjoint(_CLIENT_ERRORS) or "DataError" in names:
         return None
-    # Not a refusal by the server, so no reason to stop using scripts.
+    # A connection error leaves the outcome unknown, and does not disable scripts.
     return _core.Fault.unknown(f"{type(error).__name__}: {text}")
 
 
 def _forget_frames(error: Exception) -> None:
-    """redis-py before version 4 keeps its exceptions in a reference cycle. The traceback would keep
-    the caller's dropped guard, and so its lock, until the next garbage collection."""
+    """Drops the traceback. redis-py before version 4 keeps exceptions in a reference cycle, so the
+    traceback would keep a dropped guard, and its lock, until the next garbage collection."""
     error.__traceback__ = None
 
 
@@ -95,9 +95,9 @@ class Dialect:
         self.client: Any = client
         self._is_mocked = overrides.is_mocked(client)
         self._replaced = frozenset() if self._is_mocked else overrides.replaced(client)
-        # A test that mocks `SET` does not mock scripts.
+        # Use no scripts if `set` is mocked or replaced, because they would bypass it.
         self._known = _core.Dialect(not (self._is_mocked or self._replaced))
-        #: Whether a connection made from the client's pool reaches the server of its commands.
+        #: Whether a new connection from the client's pool reaches the same server as its commands.
         self.can_subscribe: bool = overrides.is_plain(client)
         if self._replaced:
             _log.once(pool_of(client), "the client's set was replaced: waiters have no order and get no fence")
@@ -114,7 +114,7 @@ class Dialect:
         while (task := exchange.step()) is not None:
             try:
                 if was_refused:
-                    # A refusal by an overridden `set` is final: there may be no real server.
+                    # A replaced `set` refused the lock. Send no more: there may be no server.
                     reply: Any = 0 if isinstance(task, _core.Change) else -1
                 elif isinstance(task, _core.Run):
                     reply = yield partial(self._run, task)
@@ -123,7 +123,7 @@ class Dialect:
                 else:
                     reply = yield partial(self._send, task)
                     if task[0] == b"SET":
-                        # A mock returns another mock.
+                        # `bool`, because a mocked `set` returns another mock.
                         reply = bool(reply)
                         was_refused = not reply and bool(self._replaced)
             except Exception as error:
@@ -144,8 +144,8 @@ class Dialect:
         words = [len(script.keys), *script.keys, *script.args]
         if script.source is None:
             return self.client.evalsha(script.digest, *words)
-        # An inspected value may be binary, and a client with `decode_responses` would fail halfway
-        # through the reply.
+        # Skip decoding: the lock's value may be binary, and a client with `decode_responses` would
+        # fail halfway through the reply.
         return self.client.execute_command("EVAL", script.source, *words, NEVER_DECODE=True)
 
     def _send(self, words: list[bytes]) -> Any:
@@ -163,7 +163,7 @@ class Dialect:
 
     def _change(self, change: _core.Change) -> Generator[Action, Any, int]:
         if self._is_mocked:
-            # There may be no server, or the server may lack the key that the mock granted.
+            # A mock may have no real key to compare, so only `DEL` succeeds, unchecked.
             if change.words[0] != b"DEL":
                 return 0
             yield partial(self.client.delete, change.lock)
@@ -239,11 +239,11 @@ def acquire(
         # Join before the first request, because a wake-up may arrive before the reply.
         waiter.join()
         if is_behind and not dialect.has_queue:
-            # Without a queue on the server, only the in-process queue keeps waiters in order.
+            # The server has no queue, so wait behind the earlier local waiters first.
             yield partial(waiter.wait, pause)
     is_deferred = False
     if listener is not None and isinstance(acquirer, _core.Acquisition):
-        # Subscribe only after finding the lock busy.
+        # If not subscribed yet, put off subscribing and queueing until the lock proves busy.
         is_deferred = not listener.use()
         if is_deferred:
             acquirer.defer_queue()
@@ -266,7 +266,7 @@ def acquire(
             listener = yield from _subscribe(dialect, listener, waiter, settings["block_time"])
             acquirer.join_queue(None if listener is None else listener.channel)
         elif listener is not None and not listener.is_subscribed and pause < step:
-            # No message can come until the listener has reconnected.
+            # The listener is reconnecting and receives nothing, so poll.
             yield partial(waiter.wait, pause)
             acquirer.look()
         elif (yield partial(waiter.wait, step)):

@@ -18,7 +18,7 @@ from ... import _log
 from ..._runtime.threads import ProcessLocal, start
 from .waiters import wait_queues
 
-# An unused subscription is closed after this time: there may be a client for each request.
+# An unused subscription is closed after this time, since a program may make a client per request.
 _IDLE_SECONDS = 5.0
 _READ_TIMEOUT_SECONDS = 1.0
 _RECONNECT_SECONDS = 0.25
@@ -29,11 +29,11 @@ class Listener:
 
     def __init__(self) -> None:
         self.channel = f"redismutex:{os.urandom(8).hex()}"
-        #: The server has confirmed the subscription.
+        #: Whether the server has confirmed the subscription.
         self.is_subscribed = False
-        #: The first attempt to subscribe has not ended yet.
+        #: Whether the first attempt to subscribe is still running.
         self.is_connecting = False
-        #: The server does not allow the subscription.
+        #: Whether the server has refused `SUBSCRIBE`.
         self.is_refused = False
         self._is_running = False
         self._used_at = 0.0
@@ -96,11 +96,11 @@ class Listener:
                 if message is None or message["channel"] != channel:
                     continue
                 if message["type"] == "subscribe":
-                    # Also sent after the client's automatic reconnect, which may have lost
-                    # messages.
+                    # This also follows an automatic reconnect, so waiters wake and retry in case a
+                    # message was lost.
                     self._set_subscribed(pool, True)
                 elif message["type"] == "message":
-                    # <id> <time> <fence> <expiry> <length of token> <token><key>
+                    # The message is: <id> <time> <fence> <expiry> <length of token> <token><key>
                     *_, length, rest = message["data"].split(b" ", 5)
                     wait_queues().wake_waiter((id(pool), rest[int(length) :]), rest[: int(length)])
         finally:
@@ -117,7 +117,7 @@ class Listener:
 
     def _stop_if_idle(self, pool: Any, idle_seconds: float) -> bool:
         if self._process != os.getpid():
-            # Greenlets survive a fork.
+            # Greenlets survive a fork, so the child must stop the parent's listener.
             return True
         with self._lock:
             is_idle = _log.now() - self._used_at >= idle_seconds and not wait_queues().has_pool(id(pool))
@@ -137,7 +137,7 @@ class _SingleConnection:
         return self._connection
 
     def release(self, _: Any) -> None:
-        """`Listener` closes the connection."""
+        """Does nothing, because `Listener` closes the connection."""
 
 
 def _is_permanent(error: Exception) -> bool:
@@ -158,8 +158,8 @@ def listener_of(client: Any) -> Optional[Listener]:
 
 
 def _after_fork_in_child() -> None:
-    """Closes the inherited sockets, which would keep a dead parent's waiters in the queue. redis-py
-    calls `shutdown` only in the process that opened a socket."""
+    """Closes the inherited sockets, which would keep a dead parent's waiters in the queue. The
+    parent is unaffected: redis-py calls `shutdown` only in the process that opened a socket."""
     for listener in list(_all):
         if listener._connection is not None:
             with contextlib.suppress(Exception):

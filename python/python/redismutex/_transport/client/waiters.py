@@ -52,7 +52,7 @@ class Waiter:
         raise NotImplementedError
 
     def wait(self, seconds: float) -> Any:
-        """Waits up to `seconds` and returns whether it was woken. A coroutine for asyncio."""
+        """Waits up to `seconds` for `wake`; returns whether it came. Async in `TaskWaiter`."""
         raise NotImplementedError
 
     def wake(self) -> bool:
@@ -76,8 +76,6 @@ class ThreadWaiter(Waiter):
 
 
 class WaitQueues:
-    """The queues of all locks in this process."""
-
     def __init__(self) -> None:
         # Reentrant, because a signal handler may acquire or release while its thread holds this.
         self._mutex = threading.RLock()
@@ -123,7 +121,6 @@ class WaitQueues:
                 waiter.wake()
 
     def wake_pool(self, pool: int) -> None:
-        """Wakes the waiters of all locks of a connection pool."""
         for lock in list(self._queues):
             if lock[0] == pool:
                 self.wake_waiter(lock, b"")

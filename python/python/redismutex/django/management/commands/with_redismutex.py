@@ -73,7 +73,7 @@ class _Terminated(SystemExit):
 def _run(guard: Guard, words: list[str]) -> None:
     lost = f"{words[0]} was left without its lock: {guard.key!r} was lost"
     ended = threading.Event()
-    # `call_command` in another thread must not signal the whole process.
+    # Watch for a loss only on the main thread: otherwise SIGTERM would end the host program.
     if threading.current_thread() is threading.main_thread():
         threading.Thread(target=_stop_on_loss, args=(guard, ended, lost), daemon=True).start()
     try:
@@ -86,7 +86,7 @@ def _run(guard: Guard, words: list[str]) -> None:
         except LockLost:
             raise CommandError(lost, returncode=_EXIT_LOST) from None
         except MutexError as error:
-            # Keep the command's exit code.
+            # Only warn, so that the command's exit code is kept.
             sys.stderr.write(f"the lock was not released, and will expire: {error}\n")
 
 
@@ -117,7 +117,7 @@ def _unwind_on_signals() -> Iterator[None]:
     try:
         yield
     except _Terminated as terminated:
-        # Service managers treat death by SIGTERM as a clean stop, but exit code 143 as a failure.
+        # Re-raise the signal: service managers see that as a clean stop, but exit 143 as failure.
         signal.raise_signal(terminated.number)
         raise
     finally:
