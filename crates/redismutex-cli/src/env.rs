@@ -7,7 +7,7 @@ pub(crate) const FENCE: &str = "REDISMUTEX_FENCE";
 pub(crate) const EXPIRES_AT: &str = "REDISMUTEX_EXPIRES_AT";
 /// The owner tokens of all locks that the command runs under, outermost first.
 pub(crate) const HELD: &str = "REDISMUTEX_HELD";
-/// Marks the background run of `hold`, which has the user's command line. Holds the shell's PID.
+/// Set to the shell's PID when `redismutex hold` starts itself again in the background.
 pub(crate) const HOLD_FOR: &str = "REDISMUTEX_HOLD_FOR";
 
 pub(crate) fn is_background_hold() -> bool {

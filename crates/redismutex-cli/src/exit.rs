@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 /// The signal that ended the command or the wait. [`finish`] raises it again.
 static FATAL_SIGNAL: AtomicI32 = AtomicI32::new(0);
 
-/// The lock is busy (see `--conflict-exit-code`), or another subcommand has a negative result.
+/// The lock is busy (see `--conflict-exit-code`). Other subcommands use it for a negative result.
 pub(crate) const BUSY: u8 = 1;
 /// A usage error. clap exits with the same code.
 pub(crate) const USAGE: u8 = 2;
@@ -19,12 +19,12 @@ pub(crate) const USAGE: u8 = 2;
 pub(crate) const UNAVAILABLE: u8 = 69;
 /// `EX_SOFTWARE` of sysexits.h, for errors without a specific code.
 pub(crate) const OTHER: u8 = 70;
-/// The first number after those of sysexits.h, used by no shell and no common tool.
+/// The first code above those of sysexits.h. No shell or common tool uses it.
 pub(crate) const LOST: u8 = 79;
-/// This code and the next two follow the shell convention.
+/// Shells use this code and the next two with the same meanings.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 pub(crate) const NOT_FOUND: u8 = 127;
-/// The signal number is added to this base.
+/// A command that is killed by signal N exits with this code plus N.
 pub(crate) const SIGNALLED: u8 = 128;
 
 const TABLE: &[(&str, &str)] = &[
@@ -77,7 +77,6 @@ pub(crate) fn finish(code: u8) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// An error message with its exit code.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) code: u8,
@@ -89,7 +88,6 @@ impl Failure {
         Self { code, message: message.into() }
     }
 
-    /// Prints the message and returns the exit code.
     pub(crate) fn report(&self) -> u8 {
         print_error(&self.message);
         self.code
@@ -106,13 +104,13 @@ impl From<redismutex::Error> for Failure {
         let code = match &error {
             Error::BlockTimeExceeded { .. } => BUSY,
             Error::Lost { .. } => LOST,
-            // Without a key, the error is about a setting.
+            // A `Config` error that names no key is about an option.
             Error::Config { key: None, .. } => USAGE,
             Error::Config { .. } | Error::Denied { .. } | Error::Forked => OTHER,
             _ => UNAVAILABLE,
         };
         let message = match &error {
-            // The cause is clear without the library's prefix.
+            // Only the cause is shown, because the library's prefix would add nothing.
             Error::Unavailable { key: None, cause, .. } => cause.to_string(),
             _ => error.to_string(),
         };
@@ -120,8 +118,8 @@ impl From<redismutex::Error> for Failure {
     }
 }
 
-/// Dies of the signal, so that the parent sees it: Ctrl-C ends a shell loop only then. Returns if
-/// the signal cannot kill this process.
+/// Kills this process with the signal, because a shell leaves a loop on Ctrl-C only if its child
+/// died of SIGINT. Returns if the signal cannot kill this process.
 fn reraise(number: i32) {
     if std::process::id() == 1 {
         // PID 1 cannot be killed by a signal that it raises.
@@ -131,7 +129,7 @@ fn reraise(number: i32) {
     let _ = nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_CORE, 0, 0);
     let _ = SigSet::all().thread_unblock();
     let _ = emulate_default_handler(number);
-    // A signal without a handler takes effect at once.
+    // If we are still alive, the signal is one without a handler, so raising it is enough.
     let _ = raise(number);
 }
 
@@ -141,7 +139,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Prints to standard error, ignoring write errors.
+/// Unlike `eprintln!`, does not panic if standard error is closed.
 pub(crate) fn print_error(sentence: &str) {
     let _ = writeln!(io::stderr(), "redismutex: {sentence}");
 }

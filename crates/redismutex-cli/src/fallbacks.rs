@@ -5,7 +5,7 @@ use std::fmt;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
-/// The message of the library's event. [`report`] already covers its other warnings.
+/// The only warning of the library that is printed here, because [`report`] covers the others.
 const MESSAGE: &str = "the server refuses some commands";
 
 /// Installs a `tracing` subscriber that prints the warning to standard error.
@@ -50,7 +50,7 @@ impl Subscriber for Printer {
         }
     }
 
-    // No span is enabled.
+    // `enabled` rejects all spans, so the remaining methods are stubs.
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
         span::Id::from_u64(1)
     }

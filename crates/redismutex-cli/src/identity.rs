@@ -13,8 +13,8 @@ pub(crate) fn label(program: &OsStr) -> String {
     format!("{host}:{} {name}", std::process::id())
 }
 
-/// An owner token of our own making, so that we find ourselves in the queue; `None` where the
-/// system gives no randomness: the library has words for that.
+/// A new owner token. Choosing it here lets the status line find our place in the queue. `None` if
+/// the system has no random numbers, which the library then reports.
 pub(crate) fn token() -> Option<String> {
     redismutex::unstable::new_token().ok()
 }

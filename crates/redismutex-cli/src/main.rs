@@ -30,7 +30,7 @@ fn main() -> ExitCode {
 }
 
 fn dispatch(command: Command) -> u8 {
-    // The background process of `hold` parses the same line again.
+    // The background run of `redismutex hold` has the same arguments, and must not warn again.
     if let Some(warning) = command.key_warning().filter(|_| !env::is_background_hold()) {
         report::warn(&warning, command.has_json_errors());
     }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// How often to check whether signalled processes have exited.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A PID with its start time, which stays unique when PIDs are reused.
+/// A PID and its start time, which together identify a process even if the PID is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
     pid: i32,
@@ -105,7 +105,7 @@ impl ProcessSet {
         self.add(&stats, orphans, roots);
     }
 
-    /// Sends SIGTERM to the processes that `discover` adds.
+    /// Calls `discover`, and sends SIGTERM only to the processes that it has added.
     pub(crate) fn terminate_new(&mut self, discover: impl Fn(&mut Self)) {
         let known = self.0.len();
         discover(self);
@@ -141,8 +141,8 @@ impl ProcessSet {
         }
     }
 
-    /// Sends SIGTERM, and SIGKILL after `kill_after`. `discover` adds new descendants before each
-    /// signal. `adopt` adds processes that were started just before the SIGTERM.
+    /// Sends SIGTERM, and SIGKILL after `kill_after`. `discover` is called before each signal to
+    /// add new descendants. `adopt` is called after SIGTERM to add the processes it missed.
     pub(crate) fn end(
         mut self,
         kill_after: Duration,
@@ -163,7 +163,7 @@ impl ProcessSet {
 
     pub(crate) fn signal(&self, number: i32) {
         for process in self.alive() {
-            // A process that cannot be signalled must not keep the signal from the others.
+            // Errors are ignored, so that the remaining processes still get the signal.
             let _ = signal_to(Pid::from_raw(process.pid), number);
         }
     }

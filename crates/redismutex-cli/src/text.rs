@@ -77,7 +77,7 @@ pub(crate) fn fit_start(text: &str, most: usize) -> String {
     first(text.chars(), most.saturating_sub(1)).into_iter().chain(ellipsis.chars()).collect()
 }
 
-/// The first of `characters` that fit into `most` columns.
+/// The longest prefix of `characters` that fits into `most` columns.
 fn first(characters: impl Iterator<Item = char>, most: usize) -> Vec<char> {
     let mut taken = 0;
     let fits = |character: &char| {
@@ -87,7 +87,7 @@ fn first(characters: impl Iterator<Item = char>, most: usize) -> Vec<char> {
     characters.take(2 * most).take_while(fits).collect()
 }
 
-/// `0.4s`, `12s`, `3m 05s`, `2h 10m`, `4d 3h`.
+/// Formats a duration as `0.4s`, `12s`, `3m 05s`, `2h 10m` or `4d 3h`.
 pub(crate) fn span(span: Duration) -> String {
     let seconds = span.as_secs();
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
@@ -100,7 +100,7 @@ pub(crate) fn span(span: Duration) -> String {
     }
 }
 
-/// `2026-12-25T03:00:00Z`.
+/// Formats a time as `2026-12-25T03:00:00Z`.
 pub(crate) fn time(time: SystemTime) -> String {
     jiff::Timestamp::try_from(time).map_or_else(|_| "never".to_owned(), |time| time.to_string())
 }
@@ -127,8 +127,8 @@ pub(crate) fn is_dumb() -> bool {
     std::env::var_os("TERM").is_none_or(|term| term == "dumb" || term.is_empty())
 }
 
-/// The display name of a holder or waiter. Never the owner token, which proves ownership. The value
-/// of another program's key may also be a secret.
+/// The display name of a holder or waiter. The key's value is never shown, because an owner token
+/// proves ownership and another program's value may be a secret.
 pub(crate) fn client_name(label: Option<&str>, is_ours: bool) -> String {
     match (label, is_ours) {
         (Some(label), _) => clean(label),

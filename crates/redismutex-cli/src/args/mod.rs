@@ -266,7 +266,7 @@ pub(crate) struct PicturesArgs {
 fn key_parser() -> impl TypedValueParser<Value = OsString> {
     OsStringValueParser::new().try_map(|key| match UrlSummary::parse(&key.to_string_lossy()) {
         _ if key.is_empty() => Err("the key must not be empty"),
-        // `ls` would show the password to everybody.
+        // A URL used as a key would show its password to anyone who runs `redismutex ls`.
         Ok(url) if url.has_password => Err("this is a server's URL: put it into REDISMUTEX_URL"),
         _ => Ok(key),
     })

@@ -65,8 +65,7 @@ impl OnceArgs {
             if let Some(late) = self.max_late {
                 schedule = schedule.max_late(late)?;
             }
-            // Rejects dates that never come, such as 30 February. The local clock suffices for
-            // that.
+            // `due_at` fails for a date like 30 February. The local clock is enough to find that.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             schedule.due_at(u64::try_from(now.as_millis()).unwrap_or(u64::MAX))?;
             Ok(schedule)

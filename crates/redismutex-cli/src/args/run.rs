@@ -121,7 +121,7 @@ pub(crate) struct BusyArgs {
 
 impl BusyArgs {
     pub(crate) fn timeout(&self) -> Duration {
-        // Five years stand in for "no limit".
+        // Without `--wait` there is no limit, which five years (`LONGEST / 2`) stand for.
         let wait = if self.nonblock { Duration::ZERO } else { self.wait.unwrap_or(LONGEST / 2) };
         // A wait below the shortest poll interval counts as no wait.
         if wait < SHORTEST_DELAY { Duration::ZERO } else { wait }

@@ -1,8 +1,8 @@
 //! Tells the holder which shell evaluates the output of `hold`.
 //!
-//! Behind `timeout`, `sudo` or a wrapper script, the parent of `hold` is not that shell, and the
-//! process tree does not show which ancestor is. So the output ends with a command that the shell
-//! runs. It connects to the holder, which then watches the parent of its peer.
+//! If `hold` runs under `timeout`, `sudo` or a wrapper script, its parent is not that shell, and
+//! the process tree does not show which ancestor is. So the output ends with a command that
+//! connects to the holder. The parent of that command is the shell, and the holder watches it.
 
 use super::backup::Backup;
 use super::shell::Shell;
@@ -17,7 +17,6 @@ use std::time::Duration;
 
 /// The hidden subcommand that the shell runs.
 pub(super) const ATTACH: &str = "__attach";
-/// The variable with the name of the holder's socket.
 pub(super) const SOCKET: &str = "REDISMUTEX_HOLD_SOCKET";
 const ACCEPTED: &str = "ok\n";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,14 +27,13 @@ pub(super) struct WatchedShells {
     pub(super) shells: Vec<Shell>,
     /// `None` once the holder has exited normally.
     pub(super) backup: Option<Backup>,
-    /// A shell has evaluated the output.
+    /// Whether a shell has evaluated the output of `hold`.
     pub(super) is_attached: bool,
-    /// The holder is ending, so no shell may attach.
+    /// Whether the holder is exiting, after which no shell may attach.
     pub(super) is_closed: bool,
 }
 
 impl WatchedShells {
-    /// Sends the current `shells` to the backup.
     pub(super) fn back_up(&mut self) {
         if let Some(backup) = &mut self.backup {
             backup.watch(&self.shells);
@@ -55,7 +53,7 @@ pub(super) fn listen(watched: Arc<Mutex<WatchedShells>>) -> io::Result<String> {
     std::thread::Builder::new().name("attach".into()).spawn(move || {
         crate::signals::block_uncommon();
         for stream in listener.incoming().map_while(Result::ok) {
-            // The peer reports a refusal.
+            // If the peer is refused, it prints the error itself.
             let _ = accept(&stream, &watched);
         }
     })?;
@@ -66,10 +64,10 @@ fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()>
     stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
     let mut token = String::new();
     BufReader::new(stream.take(LONGEST_REQUEST)).read_line(&mut token).ok()?;
-    // Any user can connect to an abstract socket.
+    // Any user can connect to an abstract socket, so the peer must know the owner token.
     (token.trim_end() == std::env::var(VALUE).ok()?).then_some(())?;
     let peer = peer(stream)?;
-    // Rejects init, the parent of an orphan: a loss terminates all descendants of the shell.
+    // Init, an orphan's parent, must not be watched: losing the lock would end all its descendants.
     let session = |pid| getsid(Some(Pid::from_raw(pid))).ok();
     let parent = Process::parent_of(peer).filter(|it| *it > 0 && session(*it) == session(peer))?;
     let shell = Shell::of(parent)?;
@@ -78,7 +76,7 @@ fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()>
         return None;
     }
     if !watched.is_attached {
-        // A wrapper that has ended has no steps to wait for.
+        // The shell so far may be only a wrapper around `hold`. If it has exited, forget it.
         watched.shells.retain(|it| it.process.is_alive());
     }
     if watched.shells.iter().all(|it| it.process != shell.process) {
@@ -89,7 +87,7 @@ fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()>
     stream.write_all(ACCEPTED.as_bytes()).ok()
 }
 
-/// The shell's side. It fails unless the holder now keeps the lock for the parent process.
+/// Run by the shell. Fails unless the holder agrees to keep the lock for our parent process.
 pub(super) fn attach() -> Result<(), Failure> {
     let ask = || {
         let variable = |name| std::env::var(name).unwrap_or_default();
@@ -119,7 +117,7 @@ fn peer(stream: &UnixStream) -> Option<i32> {
     Some(peer.pid.as_raw_nonzero().get())
 }
 
-/// Other systems need `--pid`, with which no shell attaches.
+/// A stub, because on other systems `hold` requires `--pid`, and then no shell attaches.
 #[cfg(not(target_os = "linux"))]
 fn address(_: &str) -> io::Result<SocketAddr> {
     Err(io::ErrorKind::Unsupported.into())

@@ -1,7 +1,7 @@
 //! A child of the holder that terminates the shells if the holder is killed.
 //!
-//! The guardian keeps the lock until all children of a killed command have exited, so the lock is
-//! not released while the shells work.
+//! If the holder is killed, the guardian keeps the lock until this process has exited too. So the
+//! lock is not released while the shells are still working.
 
 use super::shell::{Shell, terminate_all};
 use crate::env::HOLD_FOR;
@@ -13,21 +13,21 @@ use std::process::{Child, Command, Stdio};
 
 pub(super) const BACKUP: &str = "__backup";
 
-/// The holder's handle. Dropping it kills the backup and leaves the shells alone.
+/// The holder's handle to the backup. Dropping it kills the backup, but not the shells.
 pub(super) struct Backup(Child);
 
 impl Backup {
-    /// Returns once the backup catches signals.
+    /// Spawns the backup, and waits until it has installed its signal handlers.
     pub(super) fn start() -> Result<Self, Failure> {
         let mut command = Command::new(current_exe()?);
-        // `Steps` ignores processes that have `HOLD_FOR` set.
+        // `HOLD_FOR` keeps `Steps` from mistaking the backup for a command of the shell.
         command.arg(BACKUP).env(HOLD_FOR, "");
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         child.stdout.as_mut().map(|out| out.read_exact(&mut [0])).transpose()?;
         Ok(Self(child))
     }
 
-    /// Replaces the shells that the backup would end.
+    /// Sends the backup a new list of the shells to terminate.
     pub(super) fn watch(&mut self, shells: &[Shell]) {
         let pids: Vec<_> = shells.iter().map(|it| it.process.pid().to_string()).collect();
         // The holder carries on if the backup was killed.

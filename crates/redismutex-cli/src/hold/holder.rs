@@ -1,5 +1,5 @@
-//! The holder: the command of the background run. It prints the variables, watches the shell, and
-//! terminates the shell if the lock is lost.
+//! The holder: the process that `hold` runs under the lock in the background. It prints the
+//! variables, watches the shell, and terminates the shell if the lock is lost.
 
 use super::attach::{self, ATTACH, WatchedShells};
 use super::backup::{self, BACKUP, Backup};
@@ -16,11 +16,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const VARIABLES: [&str; 5] = [env::KEY, VALUE, env::FENCE, env::EXPIRES_AT, env::HELD];
-/// The holders of a shell's locks, as `TOKEN:PID`. `release` needs them on systems without /proc.
+/// Lists `TOKEN:PID` for each holder, so that `redismutex release` can find it without /proc.
 pub(super) const HOLDERS: &str = "REDISMUTEX_HOLDERS";
-/// How long the lock waits for a shell to attach, if the parent of `hold` has ended.
+/// How long to keep the lock for a shell that has yet to attach, if the parent of `hold` exits.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Runs the hidden subcommand for a holder, a backup or an attach. `None` for any other command.
+/// Runs `__holder`, `__backup` or `__attach`. Returns `None` for any other subcommand.
 pub(crate) fn step() -> Option<u8> {
     let mut args = std::env::args_os().skip(1);
     let subcommand = args.next()?;
@@ -34,7 +34,7 @@ pub(crate) fn step() -> Option<u8> {
         let _ = nix::sys::prctl::set_name(super::HOLDER_NAME);
         let watched = Arc::default();
         let outcome = hold(shell, args.next().is_some_and(|arg| arg == ATTACH), &watched);
-        // The thread that accepts shells keeps `watched` from being dropped.
+        // Drop the backup explicitly, because the accepting thread keeps `watched` alive.
         attach::lock(&watched).backup = None;
         outcome
     } else {
@@ -43,8 +43,8 @@ pub(crate) fn step() -> Option<u8> {
     Some(outcome.map_or_else(|failure| failure.report(), |()| 0))
 }
 
-/// `shell`: 0 holds the lock until it is released. `may_attach`: `shell` is only the parent of
-/// `hold`, and the shell that evaluates the output will attach.
+/// Runs until the process `shell` exits or the lock is released; 0 means no process. If
+/// `may_attach` is set, `shell` is only the parent of `hold`, and the real shell attaches later.
 fn hold(
     shell: i32,
     may_attach: bool,
@@ -78,7 +78,7 @@ fn hold(
         watched.is_closed = has_ended || is_released || pending.contains(&SIGTERM);
         if watched.is_closed {
             if !has_ended && !is_released {
-                // A `release` in a trap of the shell must not find the holder and wait for its end.
+                // The new name keeps `redismutex release` in a shell trap from waiting for us.
                 #[cfg(target_os = "linux")]
                 let _ = nix::sys::prctl::set_name(c"lock-lost");
                 terminate_all(&watched.shells);

@@ -30,13 +30,11 @@ use std::path::Path;
 use std::process::{ChildStdout, Stdio};
 use std::time::Duration;
 
-/// The hidden subcommand of the holder.
 const HOLDER: &str = "__holder";
-/// The holder's process name, by which `release` finds it.
+/// The holder's process name, by which `redismutex release` finds it.
 const HOLDER_NAME: &std::ffi::CStr = c"lock-holder";
-/// Asks the holder to release the lock.
 const RELEASE_SIGNAL: Signal = Signal::SIGUSR1;
-/// Terminates the holder's output. A key from a command line cannot contain NUL.
+/// Ends the holder's output. It is unambiguous, because a key from `argv` cannot contain NUL.
 const END_MARK: u8 = 0;
 /// When the lock is lost, KILL follows TERM after this time.
 const KILL_AFTER: Duration = Duration::from_secs(5);
@@ -54,8 +52,8 @@ pub(crate) fn hold(args: &HoldArgs) -> Result<u8, Failure> {
     held
 }
 
-/// Prints a command that fails: `eval` of nothing would succeed, and the script would go on without
-/// the lock. fish has no subshells, so it cannot be `(exit N)`.
+/// Prints a command that exits with `code`. Without it, `eval` would succeed and the script would
+/// go on without the lock. `(exit N)` would be simpler, but fish has no subshells.
 pub(crate) fn fail(code: u8) {
     let _ = writeln!(io::stdout(), "/bin/sh -c 'exit {code}'");
 }
@@ -82,7 +80,7 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     check(shell, args.pid.is_some())?;
     let mut command = std::process::Command::new(current_exe()?);
     command.args(std::env::args_os().skip(1)).env(HOLD_FOR, shell.to_string());
-    // A separate process group keeps Ctrl-C from the run. The shell's exit releases the lock.
+    // In its own process group, the background run is safe from Ctrl-C. It ends with the shell.
     command.process_group(0).stdout(Stdio::piped());
     // Standard error is relayed: if it were inherited, a caller that reads it to EOF would block
     // until the lock is released. After this process exits, the holder reads the pipe.
@@ -90,13 +88,13 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     command.stdin(errors.try_clone()?).stderr(theirs);
     let signals = Signals::catch()?;
     let mut run = command.spawn()?;
-    // `command` still owns the write end of the pipe.
+    // Close the write end of the pipe that `command` still owns, or the relay would never see EOF.
     drop(command);
     let relay = std::thread::spawn(move || io::copy(&mut errors, &mut io::stderr()));
     let mut output = match read_output(run.stdout.take(), &signals)? {
         Ok(output) => output,
-        // A signal, as from `timeout`. Dying without output would make `eval` succeed without the
-        // lock.
+        // If a signal (from `timeout`, say) interrupts the wait, return an exit code, so that the
+        // caller prints a command that makes `eval` fail.
         Err(signal) => {
             let _ = kill(Pid::from_raw(run.id().cast_signed()), RELEASE_SIGNAL);
             return Ok(exit::of_signal(signal));
@@ -105,7 +103,7 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     let is_held = output.pop() == Some(END_MARK);
     if is_held {
         if let Err(error) = io::stdout().write_all(&output) {
-            // The shell will never learn that it holds the lock.
+            // The shell cannot learn that it holds the lock, so release it.
             let _ = kill(Pid::from_raw(run.id().cast_signed()), RELEASE_SIGNAL);
             run.wait()?;
             return Err(error.into());
@@ -132,7 +130,7 @@ fn read_output(out: Option<ChildStdout>, signals: &Signals) -> io::Result<Result
     let (done, closed_when_done) = UnixStream::pair()?;
     let reader = std::thread::spawn(move || {
         let mut output = Vec::new();
-        // After an error the output has no end mark.
+        // A read error needs no handling: the caller notices the missing end mark.
         let _ = out.map(|out| BufReader::new(out).read_until(END_MARK, &mut output));
         drop(closed_when_done);
         output
@@ -149,11 +147,11 @@ fn read_output(out: Option<ChildStdout>, signals: &Signals) -> io::Result<Result
     }
 }
 
-/// Refuses to watch init, because a loss terminates all descendants of the watched process.
+/// Refuses to watch init, because losing the lock terminates the watched process's descendants.
 ///
-/// A systemd service or an orphan has init (or the user's service manager) as its parent, which is
-/// in another session. A shell that is PID 1 of a container is in the same session, and is
-/// accepted. Under `docker exec` the parent is not visible.
+/// If `hold` is a systemd service or an orphan, its parent is init or a service manager, in another
+/// session. A shell that is PID 1 of a container shares our session, so it is accepted. Under
+/// `docker exec` the parent is not visible (`shell` is 0). `is_named` is whether `--pid` was given.
 fn check(shell: i32, is_named: bool) -> Result<(), Failure> {
     let session = |pid| getsid(Some(Pid::from_raw(pid))).ok();
     let is_ours = shell > 0 && session(shell) == session(0);

@@ -13,7 +13,7 @@ use std::io;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// How long to wait for the holder to release. Longer than its timeout for the server.
+/// How long to wait for the holder to release. Must exceed the holder's own server timeout.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -50,7 +50,7 @@ pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Fai
         sender.send(errors.and_then(io::read_to_string))
     });
     let output = receiver.recv_timeout(HOLDER_TIMEOUT);
-    // On an error the holder has already exited, so the caller asks the server.
+    // If the pipe cannot be read, the holder has exited. The caller then asks the server.
     let Ok(output) = output.map_err(|_| Failure::new(UNAVAILABLE, NO_ANSWER))? else {
         return Ok(false);
     };
@@ -86,14 +86,14 @@ fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
     Ok(mutex.holder(key)?.map(|holder| holder.value).filter(is_own))
 }
 
-/// Releases through the holder in `HOLDERS`, which would see a direct release as a loss. Releases
-/// directly if the holder is on another machine or has exited.
+/// If `HOLDERS` lists a holder for `value`, asks it to release, because it would take a direct
+/// release for a lost lock. Otherwise, as on another machine, releases on the server directly.
 pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8, Failure> {
     let is_held = || mutex.holder(key).map(|it| it.is_some_and(|holder| holder.value == value));
-    // Once the lock is lost, the PID may have been reused.
+    // If the lock is no longer held, the holder may have exited and its PID been reused.
     let holder = holder_from_env(value).filter(|_| is_held().unwrap_or(false));
     let Some(holder) = holder else {
-        // `value` is empty if the shell has lost the variable.
+        // `value` is empty if the script passed an unset variable to `--value`.
         return match !value.is_empty() && release_of(mutex, key, value)? {
             true => Ok(0),
             false if own_token(mutex, key)?.is_some() => Err(Failure::new(LOST, OTHER_TOKEN)),
@@ -120,7 +120,6 @@ pub(crate) fn release_of(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<
     }
 }
 
-/// Looks up the holder of this owner token in `HOLDERS`.
 fn holder_from_env(value: &str) -> Option<Pid> {
     let holders = std::env::var(HOLDERS).ok()?;
     let pid = holders.split(' ').find_map(|it| it.strip_prefix(value)?.strip_prefix(':'));

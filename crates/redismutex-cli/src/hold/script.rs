@@ -18,7 +18,7 @@ pub(super) fn attach(program: &Path, socket: &str) -> Vec<u8> {
     [b"export ", name, b"=", &socket, b"; ", &program, b" ", attach, b" && true\n"].concat()
 }
 
-/// Backslashes are escaped outside the quotes, because fish gives them a meaning inside.
+/// Quotes for the shell. A backslash goes outside the quotes, since fish interprets it inside.
 fn quote(value: &[u8]) -> Vec<u8> {
     let mut quoted = vec![b'\''];
     for &byte in value {

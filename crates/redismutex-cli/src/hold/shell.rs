@@ -20,7 +20,6 @@ const REASON_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_REASON: &str = "redismutex: the lock was lost: a background process of `hold` was killed \
                          or stopped, or the server does not answer\n";
 
-/// A process that the lock is held for.
 pub(super) struct Shell {
     pub(super) process: Process,
     pub(super) steps: Option<Steps>,
@@ -32,14 +31,14 @@ impl Shell {
     }
 }
 
-/// Also true while the current step of a killed shell is still running.
+/// Whether the shell is alive, or has been killed while its current step still runs.
 pub(super) fn is_running(shell: &Shell) -> bool {
     shell.process.is_alive() || shell.steps.as_ref().is_some_and(|steps| steps.left().is_alive())
 }
 
 /// Terminates all shells and their steps in parallel, after the lock is lost.
 pub(super) fn terminate_all(shells: &[Shell]) {
-    // A subshell ends with the shell that started it, and must not get TERM twice.
+    // Nested shells are skipped: they end with their ancestor, and must not get TERM twice.
     let is_nested = |shell: &&Shell| {
         let parent = Process::parent_of(shell.process.pid());
         let mut ancestors = std::iter::successors(parent, |pid| Process::parent_of(*pid));
@@ -66,11 +65,11 @@ fn terminate(shell: Process) {
     let errors = OpenOptions::new().append(true).open(format!("/proc/{}/fd/2", shell.pid()));
     let reason = std::thread::spawn(move || forward_reason(errors?));
     let ours = getpgrp();
-    // Excludes this process group, which also descends from the shell if the shell is PID 1.
+    // Spare our own process group: if the shell is PID 1, we are among its descendants.
     let steps = |processes: &mut ProcessSet| processes.add_new_descendants(Some(ours));
     let mut work = ProcessSet::of(Some(shell));
     if is_immune_to_sigterm(shell) {
-        // The shell survives, so each step that it starts is terminated in turn.
+        // SIGTERM cannot end this shell, so terminate each step as the shell starts it.
         let kill_at = Instant::now() + KILL_AFTER;
         while shell.is_alive() {
             work.terminate_new(steps);
@@ -98,10 +97,10 @@ fn terminate(shell: Process) {
     }
 }
 
-/// Copies the reason for the loss to a shell. Standard input is the background run's standard
-/// error.
+/// Copies the reason for the lost lock to `errors`, a shell's standard error. The reason is read
+/// from our standard input, which is the standard error of the background run.
 fn forward_reason(mut errors: fs::File) -> io::Result<()> {
-    // Every shell gets the same line.
+    // The line can be read only once, but every shell needs it.
     static LINE: OnceLock<String> = OnceLock::new();
     let line = LINE.get_or_init(|| {
         let (sender, receiver) = mpsc::channel();
@@ -119,9 +118,9 @@ fn is_immune_to_sigterm(shell: Process) -> bool {
     shell.pid() == 1 && mask_of("1", "SigCgt:") >> (SIGTERM - 1) & 1 == 0 && !is_interactive(shell)
 }
 
-/// The PID of the shell that called `hold`. Skips the short-lived subshell of `$(…)`, which has its
-/// parent's command line and this process's standard output. The subshell of `( … )` has a
-/// different output, and holds the lock itself.
+/// The PID of the shell that called `hold`. The short-lived subshell of `$(…)` is skipped. It is
+/// recognised by having its parent's command line and our standard output. The subshell of `( … )`
+/// has a different output, so it counts as the caller.
 pub(super) fn caller() -> i32 {
     let line = |pid: i32| fs::read(format!("/proc/{pid}/cmdline")).ok();
     let output = |pid: i32| fs::read_link(format!("/proc/{pid}/fd/1")).ok();

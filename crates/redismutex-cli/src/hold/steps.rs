@@ -19,12 +19,12 @@ pub(super) struct Steps {
     /// other processes.
     stack: Option<String>,
     shell: BackgroundMarks,
-    /// The child that the shell was waiting for at the last poll. It is a step whatever its
-    /// environment, session and standard input.
+    /// The child that the shell was waiting for at the last poll. It counts as a step even if its
+    /// environment, session or standard input suggest otherwise.
     foreground: Option<Process>,
 }
 
-/// A shell starts `&` jobs with SIGINT ignored and with /dev/null as standard input.
+/// The signs of an `&` job: a shell starts it with SIGINT ignored and /dev/null as its input.
 struct BackgroundMarks {
     ignores_sigint: bool,
     has_no_input: bool,
@@ -35,8 +35,8 @@ impl Steps {
     pub(super) fn of(shell: Process) -> Option<Self> {
         let session = getsid(Some(Pid::from_raw(shell.pid()))).ok()?;
         let token = std::env::var_os(VALUE).filter(|token| !token.is_empty())?.into_vec();
-        // A subshell shares its stack address with its siblings, which may be waiting for this
-        // lock.
+        // If `shell` is a subshell, its siblings have the same stack address and may be waiting for
+        // this lock. So the address is used only if no process but its own children shares it.
         let is_own = |it: &Process| Process::parent_of(it.pid()) == Some(shell.pid());
         let is_copy = |it: &Process| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
@@ -50,12 +50,12 @@ impl Steps {
         })
     }
 
-    /// Records the foreground step: the youngest child of a shell that sleeps.
+    /// If the shell is asleep, records its youngest child as the foreground step.
     pub(super) fn record(&mut self, shell: Process) {
         let read = |what: &str| fs::read_to_string(format!("/proc/{}/{what}", shell.pid()));
         let is_asleep = || read("status").is_ok_and(|status| status.contains("\nState:\tS"));
         let was_asleep = is_asleep();
-        // Oldest first, and with zombies: a step that has just ended still hides an older `&` job.
+        // Lists the oldest first. Zombies count, so an older `&` job is not mistaken for the step.
         let children = read(&format!("task/{}/children", shell.pid())).unwrap_or_default();
         if was_asleep && is_asleep() {
             let youngest = children.split_whitespace().last().and_then(|pid| pid.parse().ok());

@@ -13,7 +13,6 @@ use redismutex::unstable::local::{Error, Frontend, Launch, LocalServer, StopOutc
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Once;
 
-/// How many held locks `local stop` lists.
 const MAX_LISTED_LOCKS: usize = 3;
 
 struct CommandLine;
@@ -53,7 +52,6 @@ pub(crate) fn warn(message: &str) {
     let _ = writeln!(io::stderr(), "redismutex: warning: {message}");
 }
 
-/// `redismutex local`.
 pub(crate) fn run(args: &LocalArgs) -> Result<u8, Failure> {
     let server = LocalServer::open(CommandLine)?;
     let url = match args.action {

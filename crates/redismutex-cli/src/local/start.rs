@@ -20,7 +20,7 @@ pub(super) fn launch(launch: &Launch<'_>) -> io::Result<bool> {
     let Some((wrapper, arguments)) = launch.wrapper.split_first() else {
         return run(&mut Command::new(current_exe().map_err(|it| io::Error::other(it.message))?));
     };
-    // Not `/proc/self/exe`, which would be the wrapper.
+    // `/proc/self/exe` cannot be passed here, because the wrapper would resolve it to itself.
     let wrapped = |exe| run(Command::new(wrapper).args(arguments).arg(exe));
     Ok(std::env::current_exe().and_then(wrapped).unwrap_or(false))
 }
@@ -71,8 +71,8 @@ fn reset_limits() {
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
 }
 
-/// Closes inherited descriptors, or the reader of a caller's pipe would wait days for EOF. Keeps
-/// the descriptors that the paths in `read` refer to, such as `/dev/fd/63`.
+/// Closes inherited descriptors, so that this long-lived process keeps no pipe of the caller open.
+/// Keeps the descriptors that the paths in `read` refer to, such as `/dev/fd/63`.
 #[cfg(target_os = "linux")]
 pub(crate) fn close_inherited(read: &[&Path]) {
     let number_of = |file: &&Path| {

@@ -12,7 +12,7 @@ pub(super) fn open(fd: u32) -> Result<Box<dyn Write + Send>, Failure> {
         2 => return Ok(Box::new(io::stderr())),
         _ => {}
     }
-    // A container may forbid `pidfd_getfd`.
+    // A container may forbid the `pidfd_getfd` in `duplicate`, so `by_name` is the fallback.
     let file = duplicate(fd).or_else(|_| by_name(fd)).and_then(|file| {
         let can_write = fcntl_getfl(&file)?.intersects(OFlags::WRONLY | OFlags::RDWR);
         if can_write { Ok(file) } else { Err(Errno::BADF) }
@@ -23,7 +23,7 @@ pub(super) fn open(fd: u32) -> Result<Box<dyn Write + Send>, Failure> {
     }
 }
 
-/// Works for files, pipes and sockets.
+/// Duplicates `fd`. Unlike [`by_name`], this works for sockets too.
 #[cfg(target_os = "linux")]
 fn duplicate(fd: u32) -> Result<File, Errno> {
     use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};

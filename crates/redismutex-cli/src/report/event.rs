@@ -162,7 +162,7 @@ impl Event<'_> {
                     "next_time_ms": unix_ms(*next),
                 }),
             ),
-            // `exited` and `done` have the exit code.
+            // No JSON is needed, because the events `exited` and `done` carry the exit code.
             Self::RunFailed { .. } => Value::Null,
             Self::Warning { message } => json!({"event": "warning", "message": message}),
             Self::Interrupted { number } => json!({"event": "interrupted", "signal": number}),
@@ -186,7 +186,7 @@ impl Event<'_> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LossReason {
-    /// `--max-hold` is over.
+    /// The lock was held for as long as `--max-hold` allows.
     MaxHold(Duration),
     /// The key was deleted, or belongs to the named holder now.
     Taken(Option<String>),

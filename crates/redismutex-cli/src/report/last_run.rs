@@ -12,7 +12,6 @@ pub(crate) struct LastRunJson {
     label: Option<String>,
     due_time_ms: u64,
     started_time_ms: u64,
-    /// The duration of the run.
     ran_ms: Option<u64>,
     exit_code: Option<u8>,
     tries: u32,
@@ -33,7 +32,7 @@ impl LastRunJson {
     }
 }
 
-/// `web-3:412 report, for 12s, exit code 0, 2 tries`
+/// Describes a run, as in `web-3:412 report, for 12s, exit code 0, 2 tries`.
 pub(crate) fn sentence(run: &LastRun) -> String {
     let ended = match (took(run), run.exit_code) {
         (Some(took), Some(code)) => format!("for {}, exit code {code}", text::span(took)),
@@ -43,7 +42,6 @@ pub(crate) fn sentence(run: &LastRun) -> String {
     format!("{}, {ended}{tries}", host(run))
 }
 
-/// The label of the host that started the run.
 pub(crate) fn host(run: &LastRun) -> String {
     run.label.as_deref().map_or_else(|| "an unlabelled host".to_owned(), text::clean)
 }

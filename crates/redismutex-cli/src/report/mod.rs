@@ -24,7 +24,7 @@ use writer::BackgroundWriter;
 
 /// Without a terminal, an unchanged status is logged again at this interval.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a slow reader may delay the command, whose output must follow the erased status line.
+/// How long the command's start may wait for the erasing of the status line to be written.
 const WRITE_TIMEOUT_AT_START: Duration = Duration::from_millis(100);
 /// How long a slow reader may delay the exit. The lock is released by then.
 const WRITE_TIMEOUT_AT_END: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ struct State {
     errors: BackgroundWriter,
     status: Option<BackgroundWriter>,
     is_interactive: bool,
-    /// The status line is on the screen.
+    /// Whether the status line is on the screen.
     drawn: bool,
     /// The last status that was logged, without its times, and when it was logged.
     last_status: Option<(String, Instant)>,
@@ -142,7 +142,7 @@ impl State {
 
     /// Emits the JSON event `waiting`, whether or not a status line is shown.
     fn emit_waiting(&mut self, line: &WaitStatus) {
-        // The status descriptor may be the same terminal.
+        // Erase the status line first, because `--status-fd` may be the same terminal.
         self.erase();
         let WaitStatus { holder, place, waiting, error_text, .. } = line;
         self.emit_json(&json!({
@@ -154,7 +154,7 @@ impl State {
         }));
     }
 
-    /// Returns whether a status line was on the screen.
+    /// Erases the status line, and returns whether there was one.
     fn erase(&mut self) -> bool {
         let drawn = std::mem::take(&mut self.drawn);
         if drawn {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns a function that starts a thread, which updates the status line until the wait is over.
-/// The separate thread keeps slow output from delaying the wait.
+/// Returns a function that starts the thread that updates the status line until the wait is over.
+/// With a separate thread, slow output cannot delay the wait.
 pub(crate) fn updater(
     mutex: &RedisMutex,
     key: &[u8],
@@ -36,11 +36,11 @@ pub(crate) fn updater(
 pub(crate) struct WaitStatus {
     /// The key.
     name: String,
-    /// The queue position, with a leading comma.
+    /// The queue position as text, such as `, we are next`.
     turn: String,
     /// The holder and the time held, or the reason for the delay.
     state: String,
-    /// The line without its times: a log gets a new line when this changes.
+    /// The status without its durations. A log gets a new line only when this changes.
     pub(crate) without_times: String,
     pub(crate) holder: Option<String>,
     pub(crate) place: Option<usize>,
@@ -66,7 +66,7 @@ impl WaitStatus {
             .holder
             .as_ref()
             .and_then(|it| inspection.server_time.duration_since(it.since?).ok());
-        // An inspection lists only the first waiters of a long queue.
+        // A long queue is listed only in part. If we are not listed, we are behind that part.
         let behind = token.map(|_| inspection.waiters.len());
         let turn = turn(place, behind, inspection.waiting);
         let mut line = Self::held(name, turn, held_by(inspection), held);
@@ -77,7 +77,7 @@ impl WaitStatus {
         Self { place, waiting: inspection.waiting, ..line }
     }
 
-    /// Shows the error that keeps this waiter from getting a free lock.
+    /// Shows `refusal`, the reason why we were not granted the lock, if the lock is free.
     fn with(self, refusal: Option<String>) -> Self {
         match refusal.filter(|_| self.holder.is_none() && self.error_text.is_none()) {
             Some(why) => Self {

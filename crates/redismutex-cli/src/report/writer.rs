@@ -6,7 +6,7 @@ use std::sync::mpsc::{SyncSender, channel, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-/// Further lines are dropped. A run prints fewer than this in a week.
+/// Lines beyond this limit are dropped. A run prints fewer lines than this in a week.
 const MAX_QUEUED_LINES: usize = 1024;
 
 enum Message {
@@ -18,10 +18,10 @@ enum Message {
 type Out = Box<dyn Write + Send>;
 
 pub(super) struct BackgroundWriter {
-    /// Moves to the writer thread, which starts with the first message.
+    /// The destination, until the first message starts the writer thread and moves it there.
     out: Option<Out>,
     writer: Option<SyncSender<Message>>,
-    /// [`Self::finish`] has timed out, and does not wait again.
+    /// Whether [`Self::finish`] has timed out once, after which it no longer waits.
     has_timed_out: bool,
 }
 
@@ -47,7 +47,7 @@ impl BackgroundWriter {
         })
     }
 
-    /// Like [`Self::wait`], before the process exits.
+    /// Like [`Self::wait`], but returns at once if an earlier call has timed out.
     pub(super) fn finish(&mut self, timeout: Duration) {
         self.has_timed_out = self.has_timed_out || !self.wait(timeout);
     }
@@ -59,7 +59,7 @@ fn start(mut out: Out) -> Option<SyncSender<Message>> {
     let write = move || {
         for message in messages {
             match message {
-                // A reader that has gone away does not stop the command.
+                // Write errors are ignored, so that a closed pipe does not stop the command.
                 Message::Text(text) => {
                     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
                 }

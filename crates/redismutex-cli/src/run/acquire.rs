@@ -22,7 +22,7 @@ pub(super) const MESSAGE_AFTER: Duration = Duration::from_secs(1);
 #[allow(clippy::large_enum_variant, reason = "there is one in the whole run")]
 pub(crate) enum AcquireOutcome {
     Held(Lock),
-    /// The run that is due has already been started. `next` is by the server's clock.
+    /// The due run of `once` has been started before. `next` is by the server's clock.
     HadTurn {
         next: SystemTime,
     },
@@ -52,7 +52,7 @@ impl Lock {
         }
     }
 
-    /// Releases the lock unused, which leaves a scheduled run to another host.
+    /// Releases the lock without having run the command, so another host can take a scheduled run.
     pub(crate) fn decline(self) {
         // If the release fails, the lease expires.
         let _ = match self {
@@ -69,7 +69,7 @@ impl Lock {
     }
 }
 
-/// The lock, or else the run that was already started and the time of the next.
+/// The lock, or, if the due run has been started before, that run and the next due time.
 type LockOrRun = Result<Lock, (LastRun, SystemTime)>;
 
 fn request(
@@ -121,7 +121,7 @@ pub(crate) fn acquire(
     report.end_waiting();
     match (outcome, interrupted.get()) {
         (Ok(Err((last, next))), _) => {
-            // `--repeat` asks again after its own run, and may ask twice in a period.
+            // `once --repeat` may ask several times in one period, but reports each run only once.
             let is_known = record(args, periods, last.due, report);
             let (key, last) = (&*args.key, &last);
             report.emit(&match last.is_missed() {
@@ -140,7 +140,7 @@ pub(crate) fn acquire(
             report.emit(&Event::Acquired { guard: lock.guard(), waited: started.elapsed() });
             Ok(AcquireOutcome::Held(lock))
         }
-        // The grant and a signal arrived together. The signal wins.
+        // If the lock was granted just as a signal arrived, the signal wins.
         (Ok(Ok(lock)), Some(number)) => {
             lock.decline();
             report.emit(&Event::Interrupted { number });
@@ -158,8 +158,8 @@ pub(crate) fn acquire(
     }
 }
 
-/// Records the run that is due, and warns of periods skipped since the previous run. Returns
-/// whether the run was already recorded.
+/// Remembers `due` as the latest run, and warns if periods were skipped since the previous one.
+/// Returns whether `due` was the latest run already.
 fn record(args: &RunArgs, periods: Option<&Periods<'_>>, due: SystemTime, report: &Report) -> bool {
     let Some(periods) = periods else { return false };
     let before = periods.record(due);

@@ -36,7 +36,7 @@ impl<'a> Attempt<'a> {
     pub(super) fn run(&self) -> Result<RunOutcome, Failure> {
         let Self { args, periods, caught, report } = *self;
         check_options(args)?;
-        // Before acquiring: a missing command must not delay other waiters.
+        // Look for the program before acquiring, so that a missing one delays no other waiter.
         let program = match Program::find(args) {
             Ok(program) => program,
             Err(failure) => return Hooks::not_found(args, failure, caught).map(RunOutcome::Exit),
@@ -98,7 +98,7 @@ impl<'a> Attempt<'a> {
         let Self { args, caught, report, .. } = *self;
         let builder = builder(args, &program.name)?;
         let policy = LossPolicy { on_lost: args.on_lost, kill_after: args.kill_after };
-        // `lead` and `once --repeat` have their own backoff.
+        // `lead` and `once --repeat` (which set `caught`) retry by themselves, with a backoff.
         let timeout = match caught.is_none() && !args.busy.nonblock {
             true => args.busy.wait.unwrap_or(SERVER_RESTART_TIMEOUT),
             false => Duration::ZERO,
@@ -132,8 +132,8 @@ impl<'a> Attempt<'a> {
         if self.caught.is_none()
             && matches!(outcome, ReleaseOutcome::Released | ReleaseOutcome::Interrupted)
         {
-            // The process is about to exit. Dropping the last handle would join the library's
-            // threads and contact the server once more.
+            // The process is about to exit, so leak a handle: dropping the last one would join the
+            // library's threads and contact the server once more.
             std::mem::forget(mutex.clone());
         }
         outcome
@@ -149,7 +149,7 @@ impl<'a> Attempt<'a> {
         mutex: &RedisMutex,
     ) -> RunOutcome {
         let (args, exit_code) = (self.args, end.code());
-        // `--repeat` keeps running, so its own exit code cannot report the failure.
+        // `once --repeat` does not exit after a failed run, so an event reports the failure.
         let failed = self.periods.filter(|periods| periods.args.repeat && exit_code != 0);
         if failed.is_some() && !signals.got_termination_signal() {
             self.report.emit(&Event::RunFailed { key: &args.key, exit_code });

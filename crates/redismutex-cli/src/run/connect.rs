@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Also starts the private server of `--local`.
+/// The builder for the run's mutex. With `--local`, this also starts the private server.
 pub(super) fn builder(args: &RunArgs, program: &OsStr) -> Result<Builder, Failure> {
     let label = args.label.clone().unwrap_or_else(|| identity::label(program));
     let builder =
@@ -53,8 +53,8 @@ pub(super) fn connect(
     }
 }
 
-/// A restarting server is transient. So is a password that changed on the server before its file
-/// did, but only with `--wait`: otherwise a wrong password is reported at once.
+/// Whether connecting again may help. A refused password is retried only with `--wait` and
+/// `--password-file`, because the file may be about to get the server's new password.
 fn is_transient(args: &RunArgs, error: &Error) -> bool {
     match error {
         Error::Unavailable { .. } => true,

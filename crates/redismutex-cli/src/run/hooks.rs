@@ -16,7 +16,7 @@ use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A hook that hangs must not keep a job from ending forever.
+/// Limits the end hook, so that one that hangs cannot keep this process from exiting.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The hooks of one run. No hook runs unless the lock was acquired or the command is missing.
@@ -34,7 +34,6 @@ impl<'a> Hooks<'a> {
         Ok((Self { args, has_started: Cell::new(false), captured }, output))
     }
 
-    /// Starts `--on-start` in the background.
     pub(super) fn at_start(&self) {
         self.has_started.set(true);
         if let Some(line) = &self.args.on_start {
@@ -45,7 +44,7 @@ impl<'a> Hooks<'a> {
     /// Runs the end hook after the release, and waits for it because a container stops when this
     /// process exits. A signal interrupts the wait, is forwarded to the hook, and is returned.
     pub(super) fn at_end(&self, code: u8, signals: &Signals) -> Option<i32> {
-        // Even without a hook: exiting now would truncate the command's output.
+        // Wait for the output even if there is no hook, because exiting now would truncate it.
         let captured = self.captured.as_ref().map_or(Ok(Vec::new()), |it| it.end(signals));
         let captured = match captured {
             Ok(captured) => captured,
@@ -84,7 +83,7 @@ impl<'a> Hooks<'a> {
         let mut hook = self.start(line, Some(code), input)?;
         let deadline = Instant::now() + HOOK_TIMEOUT;
         loop {
-            // Before `try_wait`, because this call consumes the hook's SIGCHLD.
+            // Reading signals consumes the hook's SIGCHLD, so it must come before `try_wait`.
             if let Some(number) = interrupting_signal(signals) {
                 ProcessSet::of(Process::of(hook.id().cast_signed())).signal_all(number);
                 return Some(number);

@@ -10,11 +10,10 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-/// The timeout for asking the server for the new holder.
 const HOLDER_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The lease ends a little before `--max-hold` does.
+/// The tolerance for blaming a loss on `--max-hold`, since the lease ends a little earlier.
 const MAX_HOLD_MARGIN: Duration = Duration::from_millis(100);
-/// The margin is this fraction of the lease, up to `LONGEST_MARGIN`.
+/// [`LossContext::margin`] is the lease divided by this, but at most `LONGEST_MARGIN`.
 const MARGIN_DIVISOR: u32 = 20;
 const LONGEST_MARGIN: Duration = Duration::from_secs(1);
 
@@ -36,12 +35,12 @@ impl<'a> LossContext<'a> {
     /// How long before the end of the lease the command is signalled.
     pub(super) fn margin(&self) -> Duration {
         let longest = self.args.max_hold.unwrap_or(Duration::MAX).min(self.args.expiry);
-        // The TERM of `hold` passes through two processes, the guardian and the holder.
+        // For `hold` the margin is doubled, as TERM passes through the guardian and the holder.
         let hops = if crate::env::is_background_hold() { 2 } else { 1 };
         (longest / MARGIN_DIVISOR * hops).min(LONGEST_MARGIN)
     }
 
-    /// A lease check that is this late shows that the process was stopped.
+    /// If a lease check is late by this much, the process is assumed to have been stopped.
     pub(super) fn stall(&self) -> Duration {
         self.args.expiry / 2
     }

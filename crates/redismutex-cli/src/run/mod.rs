@@ -54,12 +54,10 @@ impl RunOutcome {
     }
 }
 
-/// `redismutex run`. Returns the exit code.
 pub(crate) fn run(args: &RunArgs) -> u8 {
     run_once(args, None, None).code()
 }
 
-/// `redismutex once`. Returns the exit code.
 pub(crate) fn once(args: &OnceArgs) -> u8 {
     match args.schedule().map(|schedule| Periods::new(args, schedule)) {
         Ok(periods) if args.repeat => {

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
-/// Small enough for an email or an HTTP request.
+/// How much output the hook gets: little enough for an email or an HTTP request.
 const TAIL_BYTES: usize = 10_000;
 /// How often to check whether all output has been forwarded.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -20,12 +20,12 @@ type Tail = Arc<Mutex<VecDeque<u8>>>;
 
 pub(super) struct OutputCapture {
     kept: Tail,
-    /// Weak, so that a pipe closes when forwarding stops and the command gets SIGPIPE.
+    /// Weak references, so that a pipe closes when its thread ends and the command gets SIGPIPE.
     pipes: [Weak<PipeReader>; 2],
 }
 
 impl OutputCapture {
-    /// Also returns the write ends, for the command.
+    /// Starts the forwarding threads. Also returns the pipes' write ends, for the command.
     pub(super) fn start() -> io::Result<(Self, OutputPipes)> {
         let ((out, their_out), (errors, their_errors)) = (io::pipe()?, io::pipe()?);
         let kept = Tail::default();
@@ -67,8 +67,8 @@ fn forward(
         let mut bytes = [0; 8192];
         loop {
             let _ = poll(&mut [PollFd::new(&*from, PollFlags::IN)], None);
-            // Locked across read and write: with this mutex held, an empty pipe means all is
-            // written.
+            // `kept` stays locked from the read to the write. So if `end` gets the mutex and finds
+            // the pipe empty, all output has been written.
             let Ok(mut kept) = kept.lock() else { return };
             let count = (&*from).read(&mut bytes).unwrap_or(0);
             let read = &bytes[..count];

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The pause before `--repeat` retries, unless `--retry-delay` is set or the period is short.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// `--repeat` still starts a run that was due this long before its own start.
+/// A run that was due at most this long before `once --repeat` started is still made.
 const START_GRACE: Duration = Duration::from_secs(5);
 
 pub(crate) struct Periods<'a> {
@@ -24,8 +24,8 @@ impl<'a> Periods<'a> {
         Self { args, schedule, started: Instant::now(), latest: Cell::new(None) }
     }
 
-    /// Like cron, `--repeat --cron` leaves out times before its own start, unless `--max-late` says
-    /// otherwise.
+    /// The schedule for the next attempt. Like cron, `--repeat --cron` skips the times before this
+    /// process started, unless `--max-late` is given.
     pub(super) fn schedule(&self) -> Result<Schedule, redismutex::Error> {
         let schedule = self.schedule.clone();
         match self.args.repeat && self.args.cron.is_some() && self.args.max_late.is_none() {
@@ -34,7 +34,7 @@ impl<'a> Periods<'a> {
         }
     }
 
-    /// Records the run that is due. Returns the one recorded before.
+    /// Remembers `due` as the latest run, and returns the previous one.
     pub(super) fn record(&self, due: SystemTime) -> Option<SystemTime> {
         self.latest.replace(Some(due))
     }
@@ -45,7 +45,7 @@ impl<'a> Periods<'a> {
         UNIX_EPOCH.checked_add(Duration::from_millis(next_ms))
     }
 
-    /// The pause after a failed run, when the next period begins after `left`.
+    /// The pause after a failed run. `left` is the time until the next period begins.
     pub(super) fn retry_delay(&self, left: Duration) -> Duration {
         let spread = RETRY_DELAY.min(left / self.args.retry.saturating_add(1));
         self.args.retry_delay.unwrap_or(spread).min(left)

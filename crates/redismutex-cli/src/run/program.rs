@@ -39,7 +39,7 @@ impl Program {
     }
 }
 
-/// The variables that describe the lock, and for `once` the run, to the command.
+/// The environment variables that tell the command about the lock and, for `once`, the due time.
 pub(super) fn environment(lock: &Lock) -> Vec<(&'static str, OsString)> {
     let guard = lock.guard();
     let key = OsStr::from_bytes(guard.key().as_bytes()).to_owned();
@@ -48,7 +48,7 @@ pub(super) fn environment(lock: &Lock) -> Vec<(&'static str, OsString)> {
         (env::VALUE, guard.value().into()),
         (env::EXPIRES_AT, unix_time(SystemTime::now() + guard.remaining()).into()),
     ];
-    // Shell arithmetic has no fractions, and only periods like `500ms` need one.
+    // Whole seconds are written without `.000`, because shell arithmetic has no fractions.
     let due = lock.due().map(|due| unix_time(due).trim_end_matches(".000").into());
     found.extend(due.map(|due| ("REDISMUTEX_DUE_AT", due)));
     // Set even if there is no fence, to hide the inherited fence of an outer lock.

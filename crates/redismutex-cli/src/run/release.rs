@@ -12,10 +12,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// The timeout for extending the lease to `--min-hold`. It matches the library's for a release.
+/// The timeout for setting the lease to `--min-hold`. The library uses the same for a release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A signal interrupts the release only after this time. The Ctrl-C that ended the command reaches
-/// this process too, and a healthy server answers sooner.
+/// A signal interrupts the release only after this time, in which a healthy server answers.
+/// Otherwise the Ctrl-C that ended the command would also cancel the release.
 const SIGNAL_GRACE: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,8 +50,8 @@ pub(super) fn release(
             report.emit(&Event::Released { kept: rest });
             return ReleaseOutcome::Released;
         }
-        // Not a loss if the lease was valid when the command exited, and expired during the
-        // release.
+        // If the lease was valid when the command exited, and merely expired during the release,
+        // the work was protected, so that does not count as a loss.
         Err(Error::Lost { loss: why, .. }) if !was_valid || why == redismutex::Loss::TakenAway => {
             report.emit(&Event::LostBeforeExit { reason: loss.reason(lease_end, false, None) });
             return ReleaseOutcome::Lost;
@@ -86,7 +86,7 @@ pub(super) fn record_exit(turn: &Turn, exit_code: u8, signals: &Rc<Signals>, rep
 
 /// Sets the lease to end after `rest`, and stops renewing it.
 fn keep(mut guard: Guard, rest: Duration, wait: &ResponseWait) -> Result<(), Error> {
-    // Twice, because a full-length renewal that is in flight may arrive after the first request.
+    // Extend twice, because a renewal in flight may reach the server after the first request.
     let mut outcome = Ok(());
     for _ in 0..2 {
         outcome = wait.during(|| guard.extend(rest));
@@ -94,7 +94,7 @@ fn keep(mut guard: Guard, rest: Duration, wait: &ResponseWait) -> Result<(), Err
             break;
         }
     }
-    // Even after an error: dropping the guard would release the lock too early.
+    // Leak the guard even after an error, because dropping it would release the lock too early.
     guard.leak();
     outcome
 }

@@ -23,7 +23,7 @@ pub(super) fn repeat(args: &RunArgs, periods: &Periods<'_>) -> Result<u8, Failur
     loop {
         let _ = mask.map(|mask| mask.thread_set_mask());
         let end = run_once(args, Some(periods), Some(&signals));
-        // Checked separately, because a signalled command may still exit with 0.
+        // `end` does not show a signal, because a signalled command may still exit with 0.
         if signals.got_termination_signal() {
             return Ok(end.code());
         }

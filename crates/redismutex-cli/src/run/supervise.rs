@@ -22,12 +22,12 @@ use std::time::Duration;
 pub(super) struct CommandExit {
     /// `None` if the lock was lost before the command could start.
     pub(super) status: Option<ExitStatus>,
-    /// The lock was lost before the command exited.
+    /// Whether the lock was lost before the command exited.
     pub(super) lost: bool,
 }
 
-/// The lease is checked again after this fraction of its remainder, so that the guardian learns of
-/// even a late renewal in time.
+/// The lease is checked again after its remaining time divided by this, so that the guardian learns
+/// of even a late renewal in time.
 const LEASE_CHECK_DIVISOR: u32 = 8;
 const SHORTEST_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// How soon the thread that waits for a loss notices a release.
@@ -79,14 +79,14 @@ struct Supervisor<'a> {
     hooks: &'a Hooks<'a>,
     report: &'a Report,
     notices: MessageReader,
-    /// The value last sent to the guardian.
+    /// The deadline that was last sent to the guardian.
     lease_end: BootInstant,
     margin: Duration,
     status: Option<ExitStatus>,
     lost: bool,
-    /// This process was stopped for a large part of the lease.
+    /// Whether this process was stopped for a large part of the lease.
     stopped: bool,
-    /// The thread of [`Self::watch_lease`] has been started.
+    /// Whether the thread of [`Self::watch_lease`] has been started.
     is_watching_lease: bool,
 }
 
@@ -126,8 +126,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Starts a thread that reports an early loss to the guardian. Deferred to the first lease
-    /// check: only a refused renewal loses a lock early, and most commands exit before any renewal.
+    /// Starts a thread that alarms the guardian if the lock is lost before its lease ends. Only a
+    /// renewal can find that out, and most commands exit sooner, so the thread is started late.
     fn watch_lease(&mut self) {
         if std::mem::replace(&mut self.is_watching_lease, true) {
             return;
@@ -139,7 +139,7 @@ impl Supervisor<'_> {
                     return;
                 }
             }
-            // Without the alarm, the guardian still acts when the lease ends.
+            // If the alarm could not be set up, the guardian still acts when the lease ends.
             let _ = alarm.map(|alarm| alarm());
         };
         let _ = thread::Builder::new().name("lease".into()).spawn(watch);
@@ -158,7 +158,7 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Returns whether the notice was the last.
+    /// Returns whether `notice` was the guardian's last.
     fn handle(&mut self, notice: Notice) -> Result<bool, Failure> {
         match notice {
             Notice::Started => self.hooks.at_start(),

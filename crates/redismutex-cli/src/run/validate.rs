@@ -28,7 +28,7 @@ pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
     }
 }
 
-/// `--min-hold` leaves a lease behind, and servers that can fail over limit the length of a lease.
+/// Fails if `--min-hold`, which becomes a lease, exceeds the `longest_lease` of the servers.
 pub(super) fn check_min_hold(args: &RunArgs, mutex: &RedisMutex) -> Result<(), Failure> {
     match args.min_hold {
         Some(least) if mutex.check_expiry(least).is_err() => Err(Failure::usage(format!(
@@ -45,7 +45,7 @@ pub(super) fn check_min_hold(args: &RunArgs, mutex: &RedisMutex) -> Result<(), F
 /// Fails if an enclosing `run` or `hold` has the lock, because waiting for it would deadlock.
 pub(crate) fn check_nesting(key: &OsStr, mutex: &RedisMutex) -> Result<(), Failure> {
     let Some(outer) = std::env::var_os(HELD) else { return Ok(()) };
-    // The wait itself reports an unreachable server.
+    // Errors are ignored here, because the wait that follows reports them.
     let Ok(Some(holder)) = mutex.holder(key.as_bytes()) else { return Ok(()) };
     let outer = outer.to_string_lossy();
     if outer.split(' ').all(|value| value != holder.value) {

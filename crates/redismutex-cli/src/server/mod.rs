@@ -35,7 +35,7 @@ fn pem_files(args: &ServerArgs) -> Result<PemFiles, Failure> {
 
 /// Caps `expiry` at the `longest_lease` of the URLs.
 pub(crate) fn allowed(args: &ServerArgs, expiry: Duration) -> Duration {
-    // The private server has no such limit, and parsing must not start that server.
+    // `--local` has no limit. Return early, because `Urls::of` would start the private server.
     if args.local && args.url.is_empty() {
         return expiry;
     }
@@ -66,7 +66,6 @@ pub(crate) fn inspection_builder(args: &ServerArgs) -> Result<Builder, Failure> 
     configured(&Urls::of(args)?, args)
 }
 
-/// One builder for each server of a quorum.
 pub(crate) fn voters(args: &ServerArgs) -> Result<Vec<Builder>, Failure> {
     let Urls { origin, urls, .. } = Urls::of(args)?;
     urls.into_iter().map(|url| configured(&Urls::parse(origin, vec![url])?, args)).collect()
@@ -85,7 +84,6 @@ fn base_builder(urls: &Urls) -> Builder {
     nodes.fold(first, Builder::node).expiry(urls.allowed(DEFAULT_EXPIRY))
 }
 
-/// Adds the TLS files and the password file to [`base_builder`].
 fn configured(urls: &Urls, args: &ServerArgs) -> Result<Builder, Failure> {
     let (roots, client) = pem_files(args)?;
     let option = if roots.is_some() { "--ca-file" } else { "--cert-file" };

@@ -16,7 +16,7 @@ use std::sync::{Mutex, Once, PoisonError};
 
 /// The size limit of the file. Access tokens take a few KiB.
 const MAX_BYTES: usize = 64 * 1024;
-/// How long to wait when a pipe is read again: 200 ms.
+/// How long to wait for new content when the file is a pipe that was read before: 200 ms.
 const PIPE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
 pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failure> {
@@ -34,8 +34,8 @@ pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failur
     }))
 }
 
-/// Finds a bad file before the first connection. Pipes and terminals give their content only once,
-/// so they are not read here.
+/// Checks the file before the first connection, and returns its content. Returns `None` for a pipe
+/// or a terminal, whose content can be read only once.
 fn peek(file: &Path) -> io::Result<Option<String>> {
     access(file, AccessFlags::R_OK)?;
     let kind = file.metadata()?.file_type();
@@ -53,7 +53,7 @@ fn peek(file: &Path) -> io::Result<Option<String>> {
 
 /// The content of the file, without line breaks at its end.
 fn read(file: &Path) -> io::Result<String> {
-    // Shared by all mutexes of the process, which may connect at the same time.
+    // The last password read, for pipes. It is static because all connections share the pipe.
     static LAST: Mutex<Option<String>> = Mutex::new(None);
     let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
     let line = match &*last {
@@ -84,8 +84,8 @@ fn decode(reader: impl Read) -> io::Result<String> {
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// White space around a password is usually an accident, but may be part of it. The server decides:
-/// `probe` logs in with each reading, and `accepted` remembers the one that worked.
+/// The password in `line`. White space around it is usually an accident, but may belong to it. So
+/// `probe` tries to log in with and without it, and `accepted` remembers which worked.
 fn password_in(line: &str, probe: &Builder, accepted: &mut Option<String>) -> String {
     let readings = [line.trim(), line];
     if readings[0] == line {

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// REDIS_URL, which they may need themselves.
 const VARIABLE: &str = "REDISMUTEX_URL";
 const VARIABLES: [&str; 2] = [VARIABLE, "REDIS_URL"];
-/// Replaces a withheld REDISMUTEX_URL. Holds its addresses without credentials.
+/// Set for the command in place of a REDISMUTEX_URL with a password. Holds only the addresses.
 const WITHHELD: &str = "REDISMUTEX_URL_WITHHELD";
 
 const NO_SERVER: &str = "which server? Choose one:
@@ -38,7 +38,7 @@ pub(super) struct Urls {
 }
 
 impl Urls {
-    /// An invalid URL is an error. There is no fallback to the next source.
+    /// Uses the first source that is set. If its URL is invalid, the next source is not tried.
     pub(super) fn of(args: &ServerArgs) -> Result<Self, Failure> {
         if !args.url.is_empty() {
             let urls = Self::parse("--url", args.url.clone())?;
@@ -96,7 +96,7 @@ impl Urls {
     }
 }
 
-/// Earlier releases preferred the variables to --local, so a script may mean either server.
+/// Warns if a variable names another server, because earlier releases preferred it to `--local`.
 fn warn_of_ignored_variable(local: &Urls) {
     static WARNED: Once = Once::new();
     let set = VARIABLES.into_iter().find_map(|name| Some((name, Urls::of_variable(name)?)));

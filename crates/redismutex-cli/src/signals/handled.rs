@@ -10,5 +10,5 @@ pub(super) const UNCOMMON: [i32; 14] = [
     SIGVTALRM, SIGWINCH, SIGXCPU, SIGXFSZ,
 ];
 
-/// With handlers, no thread has to block signals.
+/// Does nothing, because these signals have handlers here and need not be blocked.
 pub(crate) fn block_uncommon() {}

@@ -66,7 +66,6 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Starts catching [`TERMINATION_SIGNALS`].
     pub(crate) fn catch() -> Result<Self, Failure> {
         Self::with_handlers(&TERMINATION_SIGNALS)
     }
@@ -98,7 +97,7 @@ impl Signals {
             interrupted: Cell::default(),
         };
         caught.handle(signals)?;
-        // The parent process may have blocked some signals.
+        // Unblock all signals, because the mask inherited from the parent may block some.
         let _ = SigSet::all().thread_unblock();
         Ok(caught)
     }
@@ -126,7 +125,7 @@ impl Signals {
             self.got_termination_signal.set(true);
             match *number {
                 SIGTERM => self.was_terminated.set(true),
-                // SIGHUP may only ask for a configuration reload.
+                // SIGHUP does not count as a shutdown, as it may only ask for a reload.
                 SIGHUP => {}
                 _ => self.interrupted.set(Some(Instant::now())),
             }
@@ -138,8 +137,8 @@ impl Signals {
         self.got_termination_signal.get()
     }
 
-    /// Whether the command may be shutting down after a signal. A command that long outlives SIGINT
-    /// or SIGQUIT, as a shell does, is not.
+    /// Whether the command may be shutting down: after SIGTERM, or shortly after SIGINT or SIGQUIT,
+    /// which a command such as a shell may survive.
     pub(crate) fn is_terminating(&self) -> bool {
         let is_ending = |since: Instant| since.elapsed() < LONGEST_SHUTDOWN;
         self.was_terminated.get() || self.interrupted.get().is_some_and(is_ending)

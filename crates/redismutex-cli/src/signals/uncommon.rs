@@ -1,5 +1,5 @@
-//! Reads some fifty uncommon signals through `signalfd`. Installing a handler for each would take
-//! longer than a short command.
+//! Receives the signals that have no handler (about 50) through one `signalfd`, because installing
+//! a handler for each would take longer than running a short command.
 
 use super::HANDLED;
 use nix::sys::signal::{SigSet, Signal};
@@ -26,12 +26,12 @@ impl SignalQueue {
     }
 }
 
-/// Blocks the uncommon signals. Every thread must call this, or one of them could kill the process.
+/// Every thread must call this, or an uncommon signal delivered to it could kill the process.
 pub(crate) fn block_uncommon() {
     let _ = set().thread_block();
 }
 
-/// All signals except [`HANDLED`], hardware faults, and SIGPIPE, which this process's writes cause.
+/// All signals except [`HANDLED`], hardware faults and SIGPIPE (which our own writes cause).
 fn set() -> SigSet {
     let mut set = SigSet::all();
     let faults = [Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE, Signal::SIGPIPE];

@@ -35,7 +35,7 @@ pub(super) enum JsonRecord {
         last_run: last_run::LastRunJson,
         server_time_ms: u64,
     },
-    /// `ls`: the server may have forgotten grants, and grants no free lock for that long.
+    /// `ls`: the server grants no free lock for `settles_ms`, as it may have forgotten holders.
     Settling { settles_ms: u64 },
     /// `inspect`: a lock, held or not.
     Inspected {

@@ -8,7 +8,7 @@ use redismutex::{Error, Inspection, LastRun};
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-/// A key that is never locked, inspected to learn whether the server is settling.
+/// A key that is never locked. Inspecting it shows whether the server is in a failover pause.
 const PROBE_KEY: &[u8] = b"redismutex:unused";
 
 /// A held lock, as `ls`, `top` and the exporter show it.
@@ -20,7 +20,7 @@ pub(crate) struct LockRow {
     pub(crate) age: Option<Duration>,
     /// The rest of the lease; `None` if the key has no expiry.
     pub(crate) remaining: Option<Duration>,
-    /// The fence; `None` if the holder uses another library.
+    /// `None` if the holder uses another library.
     pub(crate) fence: Option<u64>,
     pub(crate) waiting: u64,
     /// How long the first waiter has waited.
@@ -65,9 +65,9 @@ pub(super) struct RunRecord {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) locks: Vec<LockRow>,
-    /// The last runs of `once`. Filled only by [`locks_and_runs`] and its variant.
+    /// The last runs of `once`. [`locks`] leaves this empty.
     pub(super) runs: Vec<RunRecord>,
-    /// The server grants no free lock for that long: it may have forgotten grants.
+    /// The rest of the pause after a restart or failover, in which no free lock is granted.
     pub(crate) settles: Option<Duration>,
 }
 
@@ -103,7 +103,7 @@ pub(super) fn reachable_locks_and_runs(
         }
     }
     match failure {
-        // An empty list would say that no lock is held.
+        // If a shard failed and no key was found, an empty list would wrongly suggest no locks.
         Some(error) if keys.is_empty() => Err(error),
         failure => Ok((snapshot(mutex, keys)?, failure)),
     }
@@ -129,7 +129,7 @@ fn snapshot(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Snapshot, Err
     Ok(snapshot)
 }
 
-/// For how long the server grants no free lock.
+/// The rest of the pause after a restart or failover, in which no free lock is granted.
 pub(super) fn settles(mutex: &RedisMutex) -> Option<Duration> {
     // Any key would do. The ACL may forbid this one, so errors are ignored.
     mutex.inspect(PROBE_KEY).ok()?.settles

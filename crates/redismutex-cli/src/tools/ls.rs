@@ -32,7 +32,7 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     if let (Some(_), Some(time)) = (args.watch, args.pattern.as_ref().and_then(|it| it.to_str()))
         && redismutex_core::parse_duration(time).is_ok()
     {
-        // The duration would be taken as a pattern, and the list would stay empty.
+        // In `--watch 5`, clap takes the 5 for the pattern, so the list would stay empty.
         return Err(Failure::usage(format!("--watch {time}: write --watch={time}")));
     }
     let mutex = connect(&args.server)?;
@@ -52,7 +52,7 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     }
 }
 
-/// The fallback of `top` on a dumb terminal.
+/// What `redismutex top` shows instead on a terminal without cursor control.
 #[cfg(feature = "top")]
 pub(super) fn watch_as_text(
     mutex: RedisMutex,
@@ -96,7 +96,7 @@ fn watch(
 struct List {
     out: Stdout,
     json: bool,
-    /// Redraws the screen, like watch(1).
+    /// Whether each list replaces the previous one on the screen, as in watch(1).
     in_place: bool,
     /// When a stale list was last logged.
     last_warning: Option<Instant>,
@@ -113,7 +113,7 @@ impl List {
 
     fn show(&mut self, snapshot: &Snapshot) -> io::Result<()> {
         if self.in_place {
-            // Home and clear.
+            // Move the cursor to the top left, and clear the screen.
             write!(self.out, "\x1b[H\x1b[2J")?;
         }
         let out = &mut self.out;

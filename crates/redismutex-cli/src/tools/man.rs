@@ -58,7 +58,7 @@ fn visible_subcommands(root: &Command) -> impl Iterator<Item = &Command> {
     root.get_subcommands().filter(|command| !command.is_hide_set())
 }
 
-/// `redismutex`, `redismutex-run`, …: as git names its pages.
+/// The name of the page, in the style of git: `redismutex`, `redismutex-run` and so on.
 fn name(command: &Command) -> String {
     command.get_display_name().unwrap_or_else(|| command.get_name()).to_owned()
 }

@@ -1,5 +1,5 @@
-//! Polls the server on a separate thread, so that a hanging server blocks neither keys and signals
-//! nor the warning that the data is stale.
+//! Polls the server on a separate thread, so that a hanging server does not delay key presses,
+//! signals or the warning that the data is stale.
 
 use std::io;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 const PAUSE_FACTOR: u32 = 3;
 const LONGEST_EXTRA_PAUSE: Duration = Duration::from_secs(2);
 
-/// The pause after a poll that lasted `took`, at least `shortest`.
 pub(super) fn pause_after(took: Duration, shortest: Duration) -> Duration {
     (took * PAUSE_FACTOR).min(LONGEST_EXTRA_PAUSE).max(shortest)
 }
@@ -39,7 +38,6 @@ impl<T: Send + 'static> Poller<T> {
         Ok(Self(receiver))
     }
 
-    /// The next result, if it arrives within `limit`.
     pub(super) fn next_within(&self, limit: Duration) -> Option<T> {
         self.0.recv_timeout(limit).ok()
     }

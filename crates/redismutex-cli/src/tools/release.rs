@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt as _;
 /// The lock was free, or the user declined.
 const NOT_RELEASED: u8 = BUSY;
 
-/// With `--force`, releases only the holder that the user has confirmed.
+/// With `--force`, asks again if the lock gets a new holder while the user is confirming.
 pub(crate) fn run(args: &ReleaseArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
     if (!args.force || args.value.is_some()) && release_local(key, args.value.as_deref())? {
@@ -64,7 +64,7 @@ fn confirm(name: &str, holder: &str) -> Result<bool, Failure> {
             "{name} is held by {holder}; there is no terminal for confirmation: use --yes"
         )));
     }
-    // Not on standard output, which may go to a file.
+    // The prompt goes to standard error, because standard output may be redirected to a file.
     let mut prompt = io::stderr().lock();
     write!(prompt, "{name} is held by {holder}, which may still be working. Take it away? [y/N] ")?;
     prompt.flush()?;

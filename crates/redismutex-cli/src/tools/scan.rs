@@ -12,20 +12,20 @@ use std::hash::BuildHasher as _;
 
 /// Matches every grant record, whatever its hash tag.
 const GRANTS: &[u8] = b"redismutex:{*:grant";
-/// Matches both `:grant` and `:last`, the record of the last run of `once`.
+/// Matches keys that end in `:grant` or in `:last` (the record of the last run of `once`).
 const GRANTS_AND_RUNS: &[u8] = b"redismutex:{*[ns]t";
 /// The prefix of companion keys, which are not locks.
 const COMPANION: &[u8] = b"redismutex:{";
 /// SCAN's COUNT: large enough to be quick, yet under a millisecond of server time.
 const KEYS_PER_SCAN: &[u8] = b"2000";
-/// Enough for 20 million keys. A larger database gets more steps, by its DBSIZE.
+/// Enough SCAN calls for 20 million keys. When they are used up, DBSIZE decides on more.
 const MAX_SCAN_STEPS: usize = 10_000;
 const KEYS_PER_EXTRA_STEP: usize = 100;
 /// The memory limit for the keys of one scan, and the overhead counted for each key.
 const MAX_SCAN_MIB: usize = 256;
 const BYTES_PER_KEY: usize = 64;
 pub(super) const COMMANDS_PER_BATCH: usize = 500;
-/// The number of keys in the first EXISTS, and the fan-out when only some keys of a group exist.
+/// Keys are tested in groups of this size. A group that exists in part is split into 32.
 const KEYS_PER_EXISTS: usize = 1000;
 const GROUPS_PER_SPLIT: usize = 32;
 /// A longer value is application data rather than an owner token, and is not fetched.
@@ -73,8 +73,8 @@ impl Server {
         Ok(keys)
     }
 
-    /// Keeps the keys that exist and that the ACL allows. Most locks are released long before their
-    /// grant record expires, so EXISTS counts whole groups, and only mixed groups are split.
+    /// Returns the keys that exist and that the ACL allows. Most locks are free, so one EXISTS
+    /// tests a whole group of keys, and a group is split only if some of its keys exist.
     pub(super) fn held(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Error> {
         let mut groups: Vec<&[Vec<u8>]> = keys.chunks(KEYS_PER_EXISTS).collect();
         let (mut held, mut refused, mut may_count) = (BTreeSet::new(), Vec::new(), false);
@@ -96,21 +96,21 @@ impl Server {
             }
             groups = mixed;
         }
-        // A user that may run EXISTS on some keys has no access to the others. A user that may not
-        // run it at all may still inspect them.
+        // If EXISTS worked for some keys, the ACL forbids the refused keys, so they are left out.
+        // If it never worked, the ACL may forbid only the command, so they are kept.
         if !may_count {
             held.extend(refused);
         }
         Ok(held.into_iter().cloned().collect())
     }
 
-    /// The keys of strings that are short enough for an owner token.
+    /// The keys that match `pattern` and hold a string short enough to be an owner token.
     pub(super) fn matching(&self, pattern: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
         let mut keys = self.scan(&[b"MATCH", pattern, b"TYPE", b"string"])?;
         keys.retain(|key| !key.starts_with(COMPANION));
         let keys: Vec<Vec<u8>> = keys.into_iter().collect();
         let lengths = self.pipeline(&keys, |key| vec![b"STRLEN", key])?;
-        // As in `held`: a user that may not run STRLEN at all still sees the locks.
+        // If STRLEN never works, the ACL may forbid only that command, so all keys are kept.
         let may_ask = lengths.iter().any(Result::is_ok);
         let is_short = |length| match length {
             Ok(Value::Int(length)) => length <= LONGEST_TOKEN,

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// Fast enough to feel immediate, and a negligible load on the server.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a signal may wait to be seen.
+/// The longest delay before a signal is noticed.
 const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The delay before the status line appears, and between its updates.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ pub(crate) fn run(args: &WaitArgs) -> Result<u8, Failure> {
         check_nesting(&args.key, &mutex)?;
     }
     let report = Report::open(false, None, false)?;
-    // Caught, so that the status line is erased before the exit.
+    // Signals are caught so that the status line can be erased before the exit.
     let signals = Signals::catch()?;
     let key = args.key.as_bytes().to_vec();
     let poller = Poller::start(POLL_INTERVAL, move || mutex.inspect(&key))?;
@@ -59,7 +59,7 @@ fn until_free(
                 .clamp(Duration::from_millis(1), SIGNAL_POLL_INTERVAL),
         );
         match sample {
-            // A server that settles may have forgotten a holder.
+            // During a failover pause (`settles`), a lock that looks free may still have a holder.
             Some(Ok(Inspection { holder: None, settles: None, .. })) => return Ok(0),
             // An unreachable server may be restarting, so the wait continues, as in `run`.
             Some(Err(error)) if !matches!(error, Error::Unavailable { .. }) => {

@@ -23,8 +23,8 @@ pub(super) struct JobSpec {
 
 pub(super) struct Job {
     pid: Pid,
-    /// The command leads its own process group, which then holds its descendants. Used only if
-    /// there is neither a /proc nor a terminal to share.
+    /// Whether the command gets its own process group, through which its descendants are signalled.
+    /// That is done only if there is no /proc to find them in, and no terminal to share.
     leads_group: bool,
     status: Option<i32>,
     processes: ProcessSet,
@@ -79,7 +79,7 @@ impl Job {
 
     /// Signals only the command. Fails if the command runs as another user.
     pub(super) fn signal(&self, number: i32) -> nix::Result<()> {
-        // After the exit, the PID may have been reused.
+        // If the command has exited, its PID may belong to another process now.
         if self.has_ended() { Ok(()) } else { signal_to(self.pid, number) }
     }
 

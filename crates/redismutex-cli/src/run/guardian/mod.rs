@@ -32,7 +32,7 @@ use std::time::{Duration, Instant};
 const SUBCOMMAND: &str = "__guard";
 /// The name in `ps`. It omits "redismutex", so that `pkill redismutex` hits only the supervisor.
 const PROCESS_NAME: &str = "lock-guardian";
-/// The guardian reads at once, unless it is stopped.
+/// A short timeout is enough, because the guardian reads at once unless it is stopped.
 const SEND_TIMEOUT: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub(super) struct OutputPipes {
     pub(super) errors: PipeWriter,
 }
 
-/// The supervisor's handle to the guardian, which treats the closed socket as a lost lock.
+/// The supervisor's handle to the guardian. If the socket closes, the guardian acts as on a loss.
 pub(super) struct Guardian {
     socket: UnixStream,
     pid: Option<Pid>,
@@ -91,8 +91,8 @@ impl Guardian {
         server::withhold_password(&mut command);
         let pid = command.spawn().map_err(failed)?.id();
         send_stdin(&ours).map_err(failed)?;
-        // Sent over the socket. With the command in its `argv`, `pkill -9 -f job.sh` would kill the
-        // guardian too, and leave the job's children running.
+        // The command line is sent over the socket. If it were in the guardian's `argv`, `pkill -9
+        // -f job.sh` would kill the guardian too, and leave the job's children running.
         let args = [program.file.as_os_str(), &program.name].into_iter();
         let args = args.chain(program.args.iter().map(|arg| arg.as_os_str()));
         let args: Vec<_> = args.map(|arg| Request::Argument(arg.to_owned())).collect();
@@ -115,14 +115,14 @@ impl Guardian {
         let (socket, pid) = (self.socket.try_clone().map_err(failed)?, self.pid);
         Ok(move || {
             protocol::send(&socket, &[Request::Lost]);
-            // In case the guardian was stopped.
+            // If the guardian is stopped, it must be resumed to act on the message.
             let _ = pid.map(|pid| kill_process(pid, Signal::CONT));
         })
     }
 }
 
-/// Passes standard input on for the command. The guardian's own standard input is the socket,
-/// because that descriptor needs no number to be agreed.
+/// Sends our standard input to the guardian, for the command. The guardian cannot inherit it,
+/// because its descriptor 0 is the socket (which saves agreeing on another number).
 fn send_stdin(socket: &UnixStream) -> io::Result<()> {
     let input = io::stdin();
     let input = [input.as_fd()];
@@ -133,7 +133,7 @@ fn send_stdin(socket: &UnixStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Terminates the processes that a killed guardian has left to this process, their subreaper.
+/// Terminates the command and its descendants, which become our children if the guardian is killed.
 pub(super) fn end_orphans(kill_after: Duration) {
     let us = nix::unistd::Pid::this();
     crate::process::ProcessSet::default().end(

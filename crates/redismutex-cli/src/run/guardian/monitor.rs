@@ -66,7 +66,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
         Ok(job) => {
             protocol::send(supervisor.socket(), &[Notice::Started]);
             let mut monitor = Monitor::new(job, policy, lease_end, supervisor, signals);
-            // These signals may have arrived before the command existed.
+            // Pending signals may predate the command, so they get the time from before its start.
             monitor.record_signals(before);
             monitor.run(rest);
         }
@@ -88,7 +88,7 @@ fn input(supervisor: &UnixStream) -> io::Result<Option<OwnedFd>> {
         RecvAncillaryMessage::ScmRights(mut sent) => sent.next(),
         _ => None,
     });
-    // Not every system has `MSG_CMSG_CLOEXEC`. There is no race, as only one thread exists.
+    // `MSG_CMSG_CLOEXEC` is not portable. Setting the flag later is safe with only one thread.
     input.as_ref().map(|input| fcntl_setfd(input, FdFlags::CLOEXEC)).transpose()?;
     Ok(input)
 }
@@ -139,7 +139,7 @@ struct Monitor {
     is_supervisor_alive: bool,
     lease_end: BootInstant,
     lost: bool,
-    /// The command and its descendants were sent a termination signal.
+    /// Whether the command and its descendants have been sent a termination signal.
     is_terminating: bool,
     /// When to terminate the descendants of a command that died of a signal.
     terminate_rest_at: Option<Instant>,
@@ -176,7 +176,7 @@ impl Monitor {
         self.reap();
         while !self.is_done() {
             self.wait();
-            // Signals come first, because a signal to the whole group may have ended the command.
+            // Signals are read first, because one sent to the group may have ended the command.
             self.record_signals(Instant::now());
             self.read_requests();
             self.run_timers();
@@ -185,7 +185,7 @@ impl Monitor {
     }
 
     fn wait(&self) {
-        // A closed socket would always poll as readable.
+        // A closed socket always polls as readable, so it is left out once the supervisor is gone.
         let socket = self.is_supervisor_alive.then(|| self.supervisor.socket());
         self.signals.wait(socket, self.next_timeout());
     }
@@ -219,11 +219,11 @@ impl Monitor {
     }
 
     fn is_done(&self) -> bool {
-        // Without a supervisor, the guardian exits once it has no termination to follow up: the
-        // command was killed, cannot be signalled, or runs on under `--on-lost warn`.
+        // If the supervisor is gone, exit unless a termination is in progress. None is if the
+        // command was killed, cannot be signalled, or keeps running under `--on-lost warn`.
         let is_left_alone = !self.is_supervisor_alive && self.lost && !self.is_terminating;
-        // The signal that ended the command may have gone to its descendants too: await the
-        // verdict.
+        // Wait until `signal_log` has judged all signals, because the one that ended the command
+        // may have reached its descendants too.
         let is_judged = self.signal_log.due().is_none() && self.terminate_rest_at.is_none();
         let is_over = self.job.has_ended() && is_judged;
         is_left_alone || is_over && !(self.is_terminating && self.job.has_survivors())
@@ -268,11 +268,11 @@ impl Monitor {
             self.handle_loss();
         }
         if self.is_terminating && self.job.has_ended() && self.kill_at.is_none() {
-            // The command has exited, but its descendants may still be running.
+            // Descendants that outlive the command get `kill_after` to exit.
             self.kill_at = Some(Instant::now() + self.policy.kill_after);
         }
         if self.kill_at.is_some_and(|when| when <= Instant::now()) {
-            // If SIGKILL is refused, so was the earlier signal, which the supervisor has reported.
+            // If SIGKILL is refused, the earlier signal was too, and that has been reported.
             let _ = self.kill();
         }
     }
@@ -281,12 +281,12 @@ impl Monitor {
         let Some(status) = self.job.reap() else { return };
         self.emit(Notice::Ended(status));
         let signal = ExitStatus::from_raw(status).signal();
-        // Background processes that ignore Ctrl-C or Ctrl-\ may keep running.
+        // After a normal exit, Ctrl-C or Ctrl-\, background processes are allowed to keep running.
         if self.lost || signal.is_none_or(|number| matches!(number, SIGINT | SIGQUIT)) {
             return;
         }
-        // A killed command could not terminate its children. Wait briefly first: if the signal went
-        // to the whole group, the children have it already.
+        // The command was killed, so terminate its children for it. Do so after a short delay,
+        // because they have the signal already if it went to the whole group.
         self.job.record_descendants();
         if self.job.has_survivors() {
             self.terminate_rest_at = Some(Instant::now() + SAME_SIGNAL_WINDOW);
@@ -299,7 +299,7 @@ impl Monitor {
                 return self.emit(Notice::CheckSignal(number));
             }
             Verdict::Ask(number) => return self.signal_log.answer(number),
-            // Had the command received a signal that it does not catch, it would have died.
+            // Without a handler, the signal would have killed the command, so it was missed.
             Verdict::MaybeDelivered(number) if !self.job.catches(number) => (number, 1),
             Verdict::Delivered(number) | Verdict::MaybeDelivered(number)
                 if self.job.shares_group() =>

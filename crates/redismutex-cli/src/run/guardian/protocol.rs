@@ -22,7 +22,6 @@ impl BootInstant {
         Self(self.0 + span)
     }
 
-    /// The time left until this instant.
     pub(crate) fn left(self) -> Duration {
         Self::now().0.until(self.0)
     }
@@ -43,7 +42,7 @@ pub(crate) enum Request {
     Lost,
     /// The supervisor received this signal.
     Signal(i32),
-    /// Answers [`Notice::CheckSignal`]. If the supervisor received the signal, `Signal` came first.
+    /// Answers [`Notice::CheckSignal`]. If the answer is yes, a `Signal` was sent before this.
     SignalChecked(i32),
 }
 
@@ -67,7 +66,6 @@ pub(crate) enum Notice {
     Done,
 }
 
-/// Encodes and decodes a message as a type byte and a payload.
 pub(crate) trait Message: Sized {
     fn write(&self) -> (u8, Vec<u8>);
     fn read(kind: u8, rest: &[u8]) -> Option<Self>;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 /// The longest gap between two deliveries of one broadcast, if the sender signals each PID in turn.
 pub(super) const SAME_SIGNAL_WINDOW: Duration = Duration::from_millis(50);
-/// How often to check that a queried supervisor can still answer. A busy one is only late, but a
-/// stopped one never answers.
+/// How often to check, while an answer is outstanding, that the supervisor is not stopped. A busy
+/// supervisor answers late, but a stopped one never does.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A running supervisor that has not answered after this time is considered stuck.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,11 +32,11 @@ struct SignalCount {
     query: Query,
 }
 
-/// The state of the query whether the supervisor received the guardian's signal too.
+/// The state of asking the supervisor whether it received the same signal as the guardian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Query {
     NotSent,
-    /// Unanswered. Check again at this time.
+    /// The supervisor has not answered yet. Check again at this time.
     Sent(Instant),
     /// The supervisor has reported all signals that it received.
     Answered,
@@ -58,8 +58,8 @@ pub(super) enum Verdict {
 #[derive(Debug, Default)]
 pub(super) struct SignalLog {
     open: Vec<SignalCount>,
-    /// Recent broadcasts. `timeout` also signals the supervisor directly, and that report may be
-    /// late.
+    /// Recent broadcasts, to recognise duplicates: `timeout` signals both the group and the
+    /// supervisor, whose report of the second signal may come late.
     reached: Vec<(i32, Instant)>,
 }
 

@@ -36,7 +36,7 @@ fn with_keys(shell: Shell, script: &str) -> String {
                 _ => line.to_owned(),
             };
             let lines: Vec<String> = script.lines().map(asks_keys).collect();
-            // The function goes after the `#compdef` line and before the last lines, which call it.
+            // Our function goes right after the `#compdef` line, so it is defined before its use.
             let (head, rest) = lines.split_at(1);
             format!("{}\n{}{}\n", head.concat(), include_str!("keys.zsh"), rest.join("\n"))
         }
@@ -44,7 +44,7 @@ fn with_keys(shell: Shell, script: &str) -> String {
     }
 }
 
-/// Prints the keys, one on a line; those with control characters are left out.
+/// Prints one key per line, leaving out keys that contain control characters.
 pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
     let (sender, answer) = channel();
     let server = args.server.clone();

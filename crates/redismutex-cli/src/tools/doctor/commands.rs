@@ -6,11 +6,11 @@ use redismutex::Error;
 use redismutex::blocking::Server;
 
 const CHECK: &str = "commands";
-/// The scripts recognise a restart or a failover by this field.
+/// Reads the replication id, by which the lock's scripts recognise a restart or a failover.
 const HISTORY: &str = "return string.match(redis.call('INFO', 'replication'), 'master_replid:%x+') \
                        or redis.error_reply('ERR it names no master_replid')";
 
-/// A name, a request that changes nothing, and the consequence of a refusal.
+/// Each probe has a name, a request that changes nothing, and the consequence of a refusal.
 const PROBES: [(&str, &[&str], &str); 4] = [
     (
         "EVALSHA",
@@ -36,7 +36,7 @@ const PROBES: [(&str, &[&str], &str); 4] = [
     ),
 ];
 
-/// A warning for each command that is refused, or one finding that none is.
+/// Returns a warning for each refused command, or a single "ok" if all of them work.
 pub(super) fn examine(server: &Server) -> Vec<Finding> {
     if let Err(error) = server.command(&["EVAL", "return 1", "0"]) {
         let text = format!("could not be tried, because EVAL fails: {}", reason(&error));
@@ -60,7 +60,7 @@ pub(super) fn examine(server: &Server) -> Vec<Finding> {
     findings
 }
 
-/// The server's error without the script's digest, and without the library's remedy for locks.
+/// The error's text without the script's digest and without the library's advice on ACL rules.
 fn reason(error: &Error) -> String {
     let text = error.to_string();
     let end = [" script: ", " (allow this user"].iter().filter_map(|tail| text.find(tail)).min();

@@ -10,12 +10,12 @@ use redismutex::{Error, Value};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The expiry of the test lock, in case `doctor` is killed.
+/// Frees the test lock if `redismutex doctor` is killed.
 pub(super) const EXPIRY: Duration = Duration::from_secs(10);
-/// A hand-off takes a few round trips; a waiter that has to poll asks every half second.
+/// Long enough even for a waiter that is not notified and polls every half second.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Takes a test lock under `prefix` through its whole life cycle.
+/// Acquires, extends, hands off and releases a test lock whose key begins with `prefix`.
 pub(super) fn examine(mutex: &RedisMutex, prefix: Option<&[u8]>, expiry: Duration) -> Vec<Finding> {
     let account = match Account::of(mutex, prefix) {
         Ok(account) => account,
@@ -78,7 +78,7 @@ fn scripting(guard: &Guard, account: &Account, mutex: &RedisMutex) -> Finding {
     Finding::warning("scripting", format!("there is no queue and no fence, waiters poll: {remedy}"))
 }
 
-/// Releases the lock to a waiter. Returns the findings on notification and on the release.
+/// Releases the lock to a waiter. Returns two findings: on notifying the waiter, and on releasing.
 fn hand_off(mutex: &RedisMutex, account: &Account, guard: Guard) -> (Finding, Finding) {
     let (fenced, key) = (guard.fence().is_some(), account.key.as_slice());
     thread::scope(|scope| {
@@ -93,7 +93,7 @@ fn hand_off(mutex: &RedisMutex, account: &Account, guard: Guard) -> (Finding, Fi
             Ok(Err(error)) => Err(refused(&error, account, mutex)),
             Err(_) => Err("the waiter crashed".to_owned()),
         };
-        // This channel has no subscribers.
+        // Tests whether PUBLISH is allowed, on a channel that nobody subscribes to.
         let publishing = command(mutex, &[b"PUBLISH", b"redismutex:doctor", b"-"]);
         (channels(pushed, acquired, publishing), released)
     })

@@ -23,10 +23,10 @@ use redismutex_core::text::printable;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
-/// For a longer settling pause, the finding explains how to end it.
+/// If the pause after a restart or failover is longer, the finding explains how to end it.
 const LONG_PAUSE: Duration = Duration::from_secs(60);
 
-/// A finding may quote INFO or CONFIG, whose values have any length.
+/// Findings are truncated, because they may quote INFO or CONFIG values of any length.
 const MAX_FINDING_BYTES: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,10 +72,10 @@ impl Finding {
     }
 }
 
-/// The finding for a server that is settling. One client with a long expiry makes the pause long.
+/// The warning for a server that grants no locks for `left`, after a restart or a failover.
 fn pause(left: Duration, address: &str) -> Finding {
     let mut text = settling(left);
-    // With Sentinel or Cluster, the DEL may belong on another server or start a new pause.
+    // DEL is advised only for a single server: elsewhere it may miss the key or start a new pause.
     let is_single = !address.contains("+sentinel://") && !address.contains("+cluster://");
     if left > LONG_PAUSE && is_single {
         let era = ERA.escape_ascii();
@@ -98,7 +98,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let mutex = connect(&args.server)?;
     let mut findings = vec![voters::answering(&args.server, &mutex)?];
     match locks(&mutex, None).ok().and_then(|seen| seen.settles) {
-        // A settling server grants no locks, so the lock checks are skipped.
+        // During the pause after a restart or failover no lock is granted, so none is tried.
         Some(left) => findings.push(pause(left, mutex.address())),
         None => {
             let expiry = allowed(&args.server, lock::EXPIRY);
@@ -115,7 +115,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
 
     findings.iter_mut().for_each(|it| it.text = printable(&it.text, MAX_FINDING_BYTES));
 
-    // Only after the test lock is released, because a broken pipe exits the process.
+    // Print only now that the test lock is released, because a broken pipe exits the process.
     let mut out = Stdout::new();
     if args.json {
         for finding in &findings {

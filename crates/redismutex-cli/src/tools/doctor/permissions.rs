@@ -1,7 +1,7 @@
 //! Finds the narrowest `ACL SETUSER` rules that a user lacks for locks.
 //!
-//! Each command that a lock needs is tried on keys where it changes nothing. The rules open only
-//! the user's existing keys and their companion keys.
+//! Each command that a lock needs is tried on keys where it changes nothing. The suggested rules
+//! give access only to the user's own key prefix and to the companion keys of its locks.
 
 use super::command;
 use crate::identity;
@@ -10,7 +10,7 @@ use redismutex::Value;
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::LockKeys;
 
-/// Follows the user's prefix in the test key.
+/// The test key is the user's prefix, this mark and a random token.
 const MARK: &str = "doctor:";
 /// The prefix of the test key for a user that may use all keys.
 const ANYWHERE: &[u8] = b"redismutex:";
@@ -18,7 +18,7 @@ const ANYWHERE: &[u8] = b"redismutex:";
 /// The current ACL user, and the keys of a test lock that the user should be able to take.
 pub(super) struct Account {
     name: Option<String>,
-    /// The user's key prefix is unknown, so [`ANYWHERE`] is used.
+    /// Whether the user's key prefix is unknown, so that [`ANYWHERE`] is used instead.
     is_guess: bool,
     pub(super) key: Vec<u8>,
     /// The key of the test lock's grant record.
@@ -63,8 +63,8 @@ impl Account {
     }
 
     fn missing(&self, mutex: &RedisMutex) -> Vec<String> {
-        // The probes do nothing to a missing key. The suffix avoids the test lock, which may be
-        // held.
+        // The probes change nothing if their key does not exist. The suffix `-` keeps them off the
+        // test lock, which may be held.
         let (lock, grant) = ([&self.key, &b"-"[..]].concat(), [&self.grant, &b"-"[..]].concat());
         let (lock, grant) = (lock.as_slice(), grant.as_slice());
         let probes: [&[&[u8]]; 19] = [
@@ -118,7 +118,7 @@ fn own_prefix(mutex: &RedisMutex, name: Option<&str>) -> Option<Vec<u8>> {
         return None;
     };
     let at = fields.iter().position(|field| text(field).as_deref() == Some("keys"))?;
-    // A string since Redis 7, a list before.
+    // The patterns are one string since Redis 7, and a list in older versions.
     let patterns = match fields.get(at + 1)? {
         Value::List(patterns) => patterns.iter().filter_map(text).collect::<Vec<_>>().join(" "),
         other => text(other)?,

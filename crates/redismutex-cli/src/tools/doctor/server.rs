@@ -154,7 +154,7 @@ fn read_only(server: &Server) -> Finding {
     }
 }
 
-/// Whether `needed` replicas and their primary are a majority, and one server may fail.
+/// Checks that `needed` replicas plus the primary are a majority, and that one server may fail.
 fn acknowledgement(check: &'static str, replicas: u32, needed: u32) -> Finding {
     let message = |what: &str| format!("acknowledged_by={needed} of {replicas} connected: {what}");
     let majority = replicas.div_ceil(2);

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 const QUORUM: &str = "quorum";
 
-/// The first finding: the connection works.
+/// The first finding, which says that the connection works.
 pub(super) fn answering(args: &ServerArgs, mutex: &RedisMutex) -> Result<Finding, Failure> {
     let text = match voters(args)?.len() {
         1 => format!("{} answers", mutex.address()),

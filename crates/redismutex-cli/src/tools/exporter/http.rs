@@ -14,11 +14,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{sleep, timeout};
 
-/// A further connection replaces the oldest, so idle clients cannot keep a scrape out.
+/// At this limit a new connection replaces the oldest, so idle clients cannot block a scrape.
 const MAX_CONNECTIONS: usize = 128;
-/// For the request line and the headers. A body is never read.
+/// The limit for the request line and the headers. A body is never read.
 const MAX_REQUEST_BYTES: usize = 32 * 1024;
-/// From `accept` to the last byte of the response. Prometheus's default `scrape_timeout`.
+/// The time from `accept` to the end of the response: Prometheus's default `scrape_timeout`.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(5);
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -35,7 +35,7 @@ pub(super) fn serve(
         loop {
             let accepted = listener.accept().await;
             connections.retain(|connection| !connection.is_finished());
-            // `accept` fails when the process is out of descriptors.
+            // If `accept` failed, we may be out of descriptors, so close a connection then too.
             if (accepted.is_err() || connections.len() >= MAX_CONNECTIONS)
                 && let Some(oldest) = connections.pop_front()
             {
@@ -44,7 +44,7 @@ pub(super) fn serve(
             match accepted {
                 Ok((stream, _)) => {
                     connections.push_back(tokio::spawn(answer(stream, metrics.clone())));
-                    // Lets a request be answered before a flood of connections replaces it.
+                    // Yield, so that this request is answered before a flood can evict it.
                     yield_now().await;
                 }
                 Err(_) => sleep(ACCEPT_RETRY_DELAY).await,
@@ -63,7 +63,7 @@ async fn answer(stream: TcpStream, metrics: impl Fn() -> String) {
         .title_case_headers(true)
         .max_buf_size(MAX_REQUEST_BYTES)
         .serve_connection(TokioIo::new(stream), service);
-    // A broken or slow request concerns its client only.
+    // Errors and timeouts are ignored, because they affect only this client.
     let _ = timeout(CONNECTION_TIMEOUT, connection).await;
 }
 

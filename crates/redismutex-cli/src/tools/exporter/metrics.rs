@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 /// Limits cardinality: keys may contain customer ids, and each label value makes a series.
 const MAX_PREFIXES: usize = 100;
-/// A prefix without locks is reported with zeros for this long, unless its place is needed.
+/// A prefix without locks is reported with zeros for this long, unless a new prefix replaces it.
 const IDLE_PREFIX_KEPT: Duration = Duration::from_secs(3600);
-/// At most [`MAX_PREFIXES`] are replaced in this time: keys such as `order-17` would otherwise make
-/// new series with every scan.
+/// At most [`MAX_PREFIXES`] prefixes are replaced within this time. Otherwise keys such as
+/// `order-17` would create new series with every scan.
 const REPLACEMENT_WINDOW: Duration = Duration::from_secs(600);
 /// The label for all prefixes beyond [`MAX_PREFIXES`].
 const OTHERS: &str = "others";
@@ -52,7 +52,7 @@ pub(super) enum Status {
 pub(super) struct Metrics {
     pub(super) status: Status,
     runs: Runs,
-    /// When prefixes were replaced, within the window.
+    /// The times at which a prefix was replaced, within the last `REPLACEMENT_WINDOW`.
     replacements: Vec<Instant>,
     groups: BTreeMap<String, PrefixStats>,
     /// The fence that each key was last seen with.
@@ -71,7 +71,7 @@ impl Metrics {
         });
         let rows = snapshot.locks.iter().map(|row| (clean_key(prefix_of(&row.key)), row));
         let mut rows: Vec<_> = rows.collect();
-        // Known prefixes first, so that none of them looks idle when a new one needs a place.
+        // Count known prefixes first, or a new one could replace one that only looks idle so far.
         rows.sort_by_cached_key(|(prefix, _)| !self.groups.contains_key(prefix));
         let mut fences = HashMap::with_capacity(rows.len());
         for (prefix, row) in rows {
@@ -114,13 +114,12 @@ impl Metrics {
         true
     }
 
-    /// Encodes all metrics in the OpenMetrics text format.
     pub(super) fn text(&self) -> String {
         let mut registry = Registry::with_prefix("redismutex");
         let up = Gauge::<i64>::default();
         up.set((self.status != Status::Down).into());
         registry.register("up", "Whether the server of the locks answers", up);
-        // Stale gauges are omitted.
+        // Unless the last scan succeeded, the gauges are stale and so are omitted.
         if self.status == Status::Scanned {
             self.gauges(&mut registry);
             self.runs.register(&mut registry);

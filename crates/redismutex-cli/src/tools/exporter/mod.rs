@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     let cannot_listen = |error| Failure::new(OTHER, format!("--listen {}: {error}", args.listen));
     let listener = TcpListener::bind(args.listen).map_err(cannot_listen)?;
-    // Does not connect: a server that is down is reported as `up 0`.
+    // `build` does not connect, so a server that is down is reported as `up 0`, not as an error.
     let mutex = inspection_builder(&args.server)?.build()?;
     // As PID 1 of a container, the process would ignore signals without a handler.
     for signal in [SIGINT, SIGTERM] {
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     Err(cannot_listen(error))
 }
 
-/// Every request has a time limit, so the server counts as up for as long as a scan goes on.
+/// Scans in a loop. The server counts as up during a long scan, because a hang would time out.
 fn scan_forever(
     mutex: &RedisMutex,
     pattern: Option<&[u8]>,
@@ -57,7 +57,7 @@ fn scan_forever(
     loop {
         let began = Instant::now();
         let scanned = probe(mutex).inspect_err(|_| failed_scans = 0).and_then(|()| {
-            // Scans that keep failing must not make `up` flap: that would reset an alert's `for`.
+            // After two failed scans `up` stays 0, because flapping would reset an alert's timer.
             if let mut metrics = lock(metrics)
                 && metrics.status == Status::Down
                 && failed_scans < 2

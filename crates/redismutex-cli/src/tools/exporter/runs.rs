@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::collections::{BTreeMap, HashMap};
 
-/// Each key makes three series.
+/// Limits the number of series, of which each key has three.
 const MAX_KEYS: usize = 500;
 /// The exit code of a run whose host died.
 const DIED: f64 = -1.0;
@@ -32,7 +32,7 @@ impl Runs {
     pub(super) fn update(&mut self, runs: &[RunRecord]) {
         let mut sizes = HashMap::<_, usize>::new();
         runs.iter().for_each(|run| *sizes.entry(prefix_of(&run.key)).or_default() += 1);
-        // Small prefixes first: a key for each customer must not crowd out `backup`.
+        // Prefixes with few keys go first, so that many per-customer keys cannot crowd out others.
         let mut runs: Vec<&RunRecord> = runs.iter().collect();
         runs.sort_by_key(|run| sizes[prefix_of(&run.key)]);
         self.omitted = runs.len().saturating_sub(MAX_KEYS);

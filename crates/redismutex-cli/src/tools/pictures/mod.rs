@@ -59,7 +59,7 @@ fn top() -> Result<Buffer, Failure> {
     Ok(terminal.backend().buffer().clone())
 }
 
-/// The lock as of `samples` samples before the image. The last sample has no hand-off.
+/// The row of `lock` when `samples` more samples are to come. The last sample has no hand-off.
 fn row(lock: &(&str, &str, f64, f64, u64, u64), samples: u64) -> LockRow {
     let (key, label, left, full, waiting, hand_offs) = *lock;
     let age = Duration::from_secs_f64(full - left);

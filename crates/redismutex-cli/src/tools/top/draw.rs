@@ -150,7 +150,7 @@ fn locks(frame: &mut Frame<'_>, state: &mut State, area: Rect) {
     }
 }
 
-/// Splits `room` between keys and holders. Keys come first, but holders may claim up to a third.
+/// Splits `room` into the widths for keys and holders. Long keys leave holders up to a third.
 fn text_widths(shown: &[LockView], room: usize, with_holder: bool) -> (usize, usize) {
     if !with_holder {
         return (room, 0);
@@ -189,7 +189,7 @@ fn footer(state: &State) -> Line<'static> {
     if state.typing {
         return Line::from(vec!["/".fg(Color::Cyan), state.filter.clone().into(), "▏".into()]);
     }
-    // A narrow terminal cuts off the last entries.
+    // The most important keys come first, because a narrow terminal cuts off the rest.
     let keys = [
         ("F10", "Quit"),
         ("F1", "Help"),

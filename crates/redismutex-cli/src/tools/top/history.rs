@@ -28,7 +28,7 @@ pub(super) struct LockHistory {
 #[derive(Clone, Debug)]
 pub(super) struct FormerHolder {
     pub(super) holder: String,
-    /// The time held at the last sample with this holder.
+    /// How long it had held the lock when it was last seen.
     pub(super) held: Option<Duration>,
     /// When the next holder was first seen.
     pub(super) until: Instant,

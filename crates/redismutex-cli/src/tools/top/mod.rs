@@ -27,7 +27,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a key press or a sample may wait to be seen.
+/// The longest delay before a key press or a new sample is noticed.
 const EVENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the age of stale data is redrawn.
 const AGE_REDRAW_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ pub(crate) fn run(args: &TopArgs) -> Result<u8, Failure> {
     let opened = OpenedKey::default();
     let poller = Poller::start(args.delay, sampler(mutex, pattern, opened.clone()))?;
     let shutdown = ShutdownWatcher::watch()?;
-    // Also installs a panic hook that restores the terminal.
+    // `try_init` also installs a panic hook that restores the terminal.
     let mut terminal = ratatui::try_init()?;
     let shown = show(&mut terminal, state, &poller, &opened, &shutdown);
     ratatui::restore();

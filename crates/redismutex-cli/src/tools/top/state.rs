@@ -9,7 +9,7 @@ use redismutex::Inspection;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// Older data is marked as stale.
+/// Data older than this is marked as stale.
 const STALE_AFTER: Duration = Duration::from_secs(3);
 
 /// The locks of one poll, or its error message.
@@ -45,7 +45,7 @@ pub(super) struct LockView {
     pub(super) lease: Option<f64>,
     /// The observed hand-offs per second.
     pub(super) hand_offs: f64,
-    /// See [`LockHistory::is_lower_bound`].
+    /// Whether the real rate is probably higher than `hand_offs`.
     pub(super) is_lower_bound: bool,
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct State {
     pub(super) paused: bool,
     pub(super) help: bool,
     pub(super) error_text: Option<String>,
-    /// The server grants no free lock for that long.
+    /// The rest of the pause after a restart or failover, in which no free lock is granted.
     pub(super) settles: Option<Duration>,
     pub(super) detail: Option<Detail>,
     pub(super) now: Instant,
