@@ -27,7 +27,7 @@ pub trait LockKey {
 pub struct Locked<K: LockKey> {
     /// The lock.
     pub guard: Guard,
-    /// The extracted input of the key.
+    /// The extracted values from which the key was built.
     pub parts: K::Parts,
 }
 

@@ -89,7 +89,7 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // Only this instance was polled ready, so the clone stays behind for the next request.
+        // Only `self.inner` was polled ready, so use it and leave the clone for the next request.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         let key = (self.layer.key)(&request);

@@ -14,7 +14,6 @@ use redismutex::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default of `Retry-After`.
 const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The response to a request that did not get its lock, or lost it.
@@ -22,7 +21,7 @@ fn refusal<B: Default>(error: Error, retry_after: Duration) -> Response<B> {
     let status = match error {
         Error::BlockTimeExceeded { .. } => StatusCode::CONFLICT,
         Error::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
-        // The request may be half done after a loss, so the response invites no retry.
+        // If the lock was lost, the request may be half done, so the response invites no retry.
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     let mut response = Response::new(B::default());

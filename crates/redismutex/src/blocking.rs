@@ -30,8 +30,8 @@ use crate::{Cause, Error, Holder, Inspection, Once, Schedule};
 use std::fmt;
 use std::time::Duration;
 
-/// Runs `work`, and calls `interrupt` every 50 ms while it waits for a server: `true` ends the
-/// wait.
+/// Runs `work`, and calls `interrupt` every 50 ms while `work` waits for a server. If `interrupt`
+/// returns `true`, the wait ends.
 ///
 /// The interrupted call returns [`Error::Interrupted`]. An interrupted acquisition leaves no lock
 /// behind; an interrupted release goes on in the background.
@@ -52,7 +52,6 @@ pub fn interruptible<T>(interrupt: impl FnMut() -> bool + 'static, work: impl Fn
     block_on::interruptible(Box::new(interrupt), work)
 }
 
-/// Blocks on the future, unless the wait is interrupted.
 fn wait<T>(client: &Client, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     block_on::block_on(client, future).unwrap_or(Err(Error::Interrupted))
 }
@@ -85,7 +84,7 @@ impl Builder {
         Ok(mutex)
     }
 
-    /// Checks the settings without connecting yet: the first acquisition does.
+    /// Checks the settings without connecting. The first acquisition connects.
     ///
     /// # Errors
     /// As [`crate::Builder::build`].
@@ -156,8 +155,8 @@ impl RedisMutex {
         self.wait(self.0.adopt(key.as_ref(), value.as_ref())).map(Guard)
     }
 
-    /// Acquires the lock, runs `work`, and releases the lock. A loss cannot stop `work`, which
-    /// should check [`Guard::is_valid`] before each critical step.
+    /// Acquires the lock, runs `work`, and releases the lock. Losing the lock cannot stop `work`,
+    /// so it should check [`Guard::is_valid`] before each critical step.
     ///
     /// # Errors
     /// As for [`acquire`](Self::acquire). [`Error::Lost`] if the lock was no longer ours when
@@ -186,8 +185,8 @@ impl RedisMutex {
         guard.finish_work(outcome)
     }
 
-    /// Lets one caller run in each period, on however many hosts this is called. The server's clock
-    /// decides.
+    /// Lets only one caller run in each period, however many hosts call this. Periods follow the
+    /// server's clock.
     ///
     /// # Errors
     /// As [`crate::RedisMutex::once`].
@@ -232,7 +231,7 @@ impl RedisMutex {
         self.wait(inspect_all(&self.0, keys))
     }
 
-    /// Releases the lock of `key` for any holder. Returns whether the lock was held.
+    /// Releases the lock of `key`, whoever holds it. Returns whether the lock was held.
     ///
     /// # Errors
     /// As [`crate::RedisMutex::release_by_force`].

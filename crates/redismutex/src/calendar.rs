@@ -12,7 +12,7 @@ use redismutex_core::protocol::Due;
 #[derive(Clone, Debug)]
 pub(crate) struct Calendar {
     cron: Cron,
-    /// `None`: UTC.
+    /// `None` means UTC.
     zone: Option<TimeZone>,
 }
 
@@ -61,15 +61,15 @@ impl Calendar {
             let line = self.cron.as_str();
             Error::config(format!("the calendar {line:?} has no time before now: {error}"))
         })?;
-        // A calendar with a year field ends.
+        // A schedule with a year field may have no next occurrence.
         let next_ms = self.cron.find_next_occurrence(&now, false).map_or(u64::MAX, millis);
         Ok(Due { since_ms: millis(since), next_ms })
     }
 }
 
-/// cron decides two things by whether a field begins with `*`, even in `*/2`. If a day field does,
-/// both day fields must match, otherwise either. If no time field does, the job runs exactly once
-/// when daylight saving time skips or repeats its time.
+/// Follows two rules of cron about fields that begin with `*` (including `*/2`). If a day field
+/// does, both day fields must match; otherwise either may. If no time field does, the job runs
+/// exactly once even when daylight saving time skips or repeats its time.
 fn parser_for(fields: &[&str]) -> CronParser {
     let has_seconds = fields.len() > 5;
     let Some((time, [day, _, weekday, ..])) = fields.split_at_checked(2 + usize::from(has_seconds))

@@ -58,7 +58,7 @@ pub enum Error {
         /// The underlying error of the server or the operating system.
         cause: Cause,
         /// The former name of `cause`.
-        // With `r#`, thiserror does not return it from `source()`: reports would print it twice.
+        // `r#` keeps thiserror from returning it in `source()`, so reports print it only once.
         #[deprecated(note = "renamed to `cause`")]
         r#source: Cause,
     },
@@ -107,7 +107,6 @@ pub enum Error {
 pub struct Cause(pub(crate) Fault);
 
 impl Cause {
-    /// The prefix of the message of [`Error::Unavailable`].
     fn about(&self) -> &'static str {
         match self.code() {
             Some("SETTLING") => "not granted yet",
@@ -115,7 +114,7 @@ impl Cause {
         }
     }
 
-    /// The first word of the server's error, such as `OOM`; `None` where no server answered.
+    /// The first word of the server's error, such as `OOM`; `None` if no server answered.
     pub fn code(&self) -> Option<&str> {
         Some(&*self.0.code).filter(|code| !code.is_empty())
     }
@@ -145,8 +144,8 @@ impl std::error::Error for Cause {}
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Loss {
-    /// No renewal succeeded before the lease ended; with the error of the last one, if there was
-    /// one.
+    /// No renewal succeeded before the lease ended. Holds the error of the last attempt, if there
+    /// was one.
     Expired(Option<String>),
     /// The key was deleted, or another client holds it.
     TakenAway,

@@ -57,7 +57,7 @@ impl GuardInner {
         self.lease().remaining()
     }
 
-    /// Extracts the lock. `None` in a forked child, because the parent holds the lock.
+    /// Takes the lock out of the guard. `None` in a forked child, because the parent holds it.
     fn consume(mut self) -> Option<(HeldLock<OsEnv>, HoldMetrics)> {
         let held = self.held.take();
         if self.client.env().is_of_this_process() {
@@ -67,9 +67,8 @@ impl GuardInner {
         None
     }
 
-    /// Releases the lock. `None` in a forked child.
     async fn release_raw(self) -> Option<ReleaseOutcome> {
-        // This may be the last handle, and the watchdog has to retry a release that fails.
+        // Keep the client alive, because its watchdog has to retry a release that fails.
         let _client = self.client.clone();
         let (held, _holding) = self.consume()?;
         Some(release(held).await)
@@ -93,7 +92,7 @@ impl GuardInner {
         }
     }
 
-    /// Releases the lock after fallible work, whose error takes precedence.
+    /// Releases the lock. An error in `work` takes precedence over an error of the release.
     pub(crate) async fn finish_work<T, E: From<Error>>(self, work: Result<T, E>) -> Result<T, E> {
         let released = self.release_after_work().await;
         work.and_then(|value| released.map(|()| value).map_err(E::from))
@@ -118,7 +117,6 @@ impl GuardInner {
         self.consume().into_iter().for_each(|(held, _holding)| leak(held));
     }
 
-    /// Forgets the lock, and returns the owner token by which another process can adopt it.
     pub(crate) fn into_value(self) -> String {
         let value = self.value().to_owned();
         self.leak();
@@ -127,7 +125,7 @@ impl GuardInner {
 
     /// Leaves the release to the background, without any I/O here.
     pub(crate) fn release_later(self) {
-        // This may be the last handle, and the watchdog must not end before it has the release.
+        // Keep the client alive until the release has been queued for its watchdog.
         let _client = self.client.clone();
         self.consume().into_iter().for_each(|(held, _holding)| held.release_later());
     }

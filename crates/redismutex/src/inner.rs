@@ -16,18 +16,16 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The state of a `RedisMutex`: servers and settings.
 #[derive(Clone)]
 pub(crate) struct MutexInner {
     pub(crate) client: Arc<Client>,
     pub(crate) settings: Arc<Settings>,
-    /// The `expiry` of a mutex for which none is set.
+    /// The expiry that `with_expiry(None)` restores.
     default_expiry: Duration,
     /// The owner token that the caller has chosen for the next acquisition.
     value: Option<Arc<Mutex<Option<Arc<str>>>>>,
 }
 
-/// How many waiters an inspection lists.
 const LISTED_WAITERS: usize = 100;
 
 impl MutexInner {
@@ -49,7 +47,7 @@ impl MutexInner {
         Self { value: Some(Arc::new(Mutex::new(Some(value)))), ..self }
     }
 
-    /// Connects now, so that errors are reported now.
+    /// Connects now instead of at first use, so that errors are reported early.
     pub(crate) async fn connected(self) -> Result<Self, Error> {
         self.client.ready().map_err(Error::of_start_error)?;
         self.client.servers.connect().await.map_err(|fault| Error::of_fault(None, fault))?;
@@ -60,7 +58,7 @@ impl MutexInner {
         let (keys, token) = self.begin(key)?;
         let servers = self.client.servers.clone();
         let waiting = WaitMetrics::new(&keys.lock, &self.settings.label);
-        // Pinned here: the future is large, and would be stored again wherever it is passed on.
+        // Pin the future here, because it is large and passing it by value would store it twice.
         let acquired = pin!(acquire(servers, &self.settings, keys.clone(), token));
         let acquired = waiting.until(self.client.env(), acquired, || self.last_grant(&keys)).await;
         let held = acquired.map_err(|failure| Error::of_acquire(&keys.lock, failure))?;
@@ -72,7 +70,7 @@ impl MutexInner {
         self.settings.check_values().map_err(Error::config)?;
         self.client.servers.check_expiry(self.settings.expiry).map_err(Error::config)?;
         let keys = keys_of(key)?;
-        // The fork check must precede the use of the token buffer.
+        // `ready` detects a fork. Call it before `token`, or a child would reuse buffered tokens.
         self.client.ready().map_err(Error::of_start_error)?;
         Ok((keys, self.token()?))
     }
@@ -86,7 +84,6 @@ impl MutexInner {
         }
     }
 
-    /// The owner token of a new acquisition.
     fn token(&self) -> Result<Arc<str>, Error> {
         let chosen = self.value.as_ref().and_then(|value| lock(value).take());
         match chosen {
@@ -114,7 +111,7 @@ impl MutexInner {
     }
 
     pub(crate) fn wait_trouble(&self, key: &[u8]) -> Option<Cause> {
-        // A forked child must not take a mutex that another thread held during the fork.
+        // A forked child must not lock a `Mutex` that another thread may have held during the fork.
         let is_ours = self.client.env().is_of_this_process();
         let fault = is_ours.then(|| self.client.servers.wait_faults().of(&Key::new(key)));
         fault.flatten().map(Cause)
@@ -127,13 +124,11 @@ impl MutexInner {
         inspection.map(Inspection::from).map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
     }
 
-    /// The grant record of the current holder.
     async fn last_grant(&self, keys: &Arc<LockKeys>) -> Option<GrantRecord> {
         let reply = self.ask(keys, Command::Inspect { most: 0 }).await.ok()?;
         Inspected::parse(&reply).ok()?.grant
     }
 
-    /// Releases the lock for any holder. Returns whether the lock was held.
     pub(crate) async fn release_by_force(&self, key: &[u8]) -> Result<bool, Error> {
         let mut release = ForcedRelease::new(key)?;
         loop {
@@ -174,7 +169,7 @@ pub(crate) async fn until_lost<T>(
 ) -> Option<T> {
     let (mut lost, mut work) = (std::pin::pin!(lost), std::pin::pin!(work));
     std::future::poll_fn(|cx| {
-        // Polled first, because work that continues after a loss may do harm.
+        // Poll `lost` first, because work that continues after a loss may do harm.
         if lost.as_mut().poll(cx).is_ready() {
             return std::task::Poll::Ready(None);
         }

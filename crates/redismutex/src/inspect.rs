@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 pub struct Holder {
     /// The owner token under the key.
     pub value: String,
-    /// How long the lease lasts unless it is renewed; `None` where the key has no expiry.
+    /// How long the lease lasts unless it is renewed; `None` if the key has no expiry.
     pub remaining: Option<Duration>,
     /// The fencing token of the grant; `None` if the holder uses another library.
     pub fence: Option<Fence>,
@@ -61,8 +61,8 @@ pub struct Inspection {
     pub waiters: Vec<Waiter>,
     /// The last run, if the key is used with [`once`](crate::RedisMutex::once).
     pub last_run: Option<LastRun>,
-    /// For how long the server grants no free lock, because it may have forgotten grants, for
-    /// example after a failover. Also `None` until a client has noticed that.
+    /// How much longer the server grants no free lock, because it may have forgotten locks, as in a
+    /// failover. `None` if there is no such pause, or no client has noticed the cause yet.
     pub settles: Option<Duration>,
     /// The server's time; this machine's if scripts are not allowed.
     pub server_time: SystemTime,

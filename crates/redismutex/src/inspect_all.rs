@@ -12,7 +12,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-/// The first waiter is listed for each lock.
 const LISTED_WAITERS: usize = 1;
 
 /// Returns the results in the order of `keys`. An error of one lock does not affect the others.
@@ -53,7 +52,7 @@ where
     let mut slots: Vec<_> = requests.into_iter().map(Slot::of).collect();
     poll_fn(|cx| {
         let connections = connections(servers);
-        // A blocking caller reads one connection while it waits, and that shard may be silent.
+        // A blocked caller waits on only one connection, which may be silent, so read the others.
         connections.iter().for_each(|connection| connection.read_if_idle());
         let mut poll = || {
             let mut is_pending = false;
@@ -79,7 +78,6 @@ where
     slots.into_iter().filter_map(Slot::result).collect()
 }
 
-/// One inspection: in flight, or finished.
 #[allow(clippy::large_enum_variant, reason = "a question on its way is as large")]
 enum Slot<F> {
     Pending(Key, F),

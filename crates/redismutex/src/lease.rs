@@ -53,7 +53,7 @@ impl Lease {
 
     /// Why the lock was lost; `None` while it is ours, and after it was released or leaked in time.
     pub fn loss(&self) -> Option<Loss> {
-        // A forked child must not take a mutex that another thread held during the fork.
+        // A forked child must not lock a `Mutex` that another thread may have held during the fork.
         if !self.origin.is_here() {
             return Some(Loss::TakenAway);
         }
@@ -112,7 +112,7 @@ impl Lease {
 
     /// The error of an operation on a lock that is no longer ours.
     pub(crate) fn error(&self) -> Error {
-        // The timer may not have recorded the loss yet.
+        // Ask as of the deadline, because the timer may not have recorded the loss yet.
         let reason = self.origin.is_here().then(|| self.lease.loss_at(self.lease.deadline()));
         Error::lost(&self.lease.keys.lock, reason.flatten())
     }

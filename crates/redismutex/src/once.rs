@@ -207,7 +207,7 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    /// Sends requests and sleeps until the machine has another kind of step, and returns that step.
+    /// Performs the machine's `Send` and `Wait` steps, and returns the first step of another kind.
     async fn advance(&mut self, hold: Option<&GuardInner>) -> Result<OnceStep, Error> {
         let env = self.mutex.client.env();
         loop {
@@ -234,7 +234,7 @@ impl Driver<'_> {
         BeginReply::parse(&reply).map_err(|fault| Error::of_fault(Some(&self.keys.lock), fault))
     }
 
-    /// Checks the run during the acquisition. Completes once the lock is no longer needed.
+    /// Polls the run's state while `once` waits for the lock. Completes if the lock is not needed.
     async fn until_done(&mut self) {
         loop {
             match self.advance(None).await {
@@ -242,7 +242,7 @@ impl Driver<'_> {
                     self.mutex.client.env().sleep_until(check_at).await;
                 }
                 Ok(_) => return,
-                // An error of the schedule occurs again after the acquisition.
+                // Safe to ignore: a schedule error occurs again once the lock is acquired.
                 Err(_) => {}
             }
         }

@@ -7,7 +7,7 @@ use redismutex_core::LONGEST as LONGEST_PERIOD;
 use redismutex_core::protocol::Due;
 use std::time::Duration;
 
-/// A shorter period is over before a run can begin.
+/// A period shorter than this would be over before a run could begin.
 const SHORTEST_PERIOD: Duration = Duration::from_millis(10);
 /// Every run starts a little late, so a smaller `max_late` would skip runs by chance.
 const SMALLEST_MAX_LATE: Duration = Duration::from_secs(1);
@@ -106,14 +106,13 @@ impl Schedule {
         schedule.check().map(|()| schedule)
     }
 
-    /// How many more runs there may be in a period after one that failed or whose host died; none
-    /// unless set.
+    /// How often a run may be repeated in its period if it fails or its host dies; never unless
+    /// set.
     #[must_use]
     pub fn retries(self, retries: u32) -> Self {
         Self { retries, ..self }
     }
 
-    /// The maximum number of attempts in one period.
     pub(crate) fn tries(&self) -> u32 {
         self.retries.saturating_add(1)
     }

@@ -71,7 +71,7 @@ impl Guard {
     pub(super) fn finish_work<T, E: From<Error>>(self, work: Result<T, E>) -> Result<T, E> {
         let (client, was_valid) = (self.0.client.clone(), self.is_valid());
         let released = match wait(&client, self.0.release_after_work()) {
-            // The release goes on in the background, and the work is done.
+            // An interrupt is no error here: the work is done, and the background releases.
             Err(Error::Interrupted) if was_valid => Ok(()),
             released => released,
         };

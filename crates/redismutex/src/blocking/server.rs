@@ -62,7 +62,7 @@ impl Server {
             let mut answers = Vec::with_capacity(replies.len());
             for reply in replies {
                 let (answer, _) = reply.await;
-                // A connection failure fails the whole pipeline.
+                // A fault without an error code is a connection failure, which fails all commands.
                 if let Err(fault) = &answer
                     && fault.code.is_empty()
                 {

@@ -16,9 +16,9 @@ use std::time::Duration;
 #[derive(Clone)]
 pub(crate) struct BuilderConfig {
     pub(crate) urls: Vec<String>,
-    /// `settings.expiry` is unused: see `expiry`.
+    /// `settings.expiry` is unused: the field `expiry` below replaces it.
     pub(crate) settings: Settings,
-    /// `None`: the default, or `longest_lease` if that is shorter.
+    /// `None` means `DEFAULT_EXPIRY`, or `longest_lease` if that is shorter.
     pub(crate) expiry: Option<Duration>,
     pub(crate) roots: Option<Pem>,
     pub(crate) client: Option<ClientCertificate>,
@@ -93,10 +93,10 @@ impl BuilderConfig {
     }
 }
 
-/// The methods of both builders.
+/// The methods that the async and the blocking builder share.
 macro_rules! builder_settings {
     () => {
-        /// Longest time that `acquire` waits; 5 s unless set. Zero: try once.
+        /// The longest time that `acquire` waits; 5 s unless set. With zero, it tries once.
         pub fn block_time(mut self, block_time: Duration) -> Self {
             self.0.settings.block_time = block_time;
             self
@@ -126,21 +126,21 @@ macro_rules! builder_settings {
             self
         }
 
-        /// The behaviour after a restart of a server without failover, which may have lost its
-        /// locks. By default, holders keep their locks, and free locks are granted after
-        /// `longest_lease`; if that is not set, after `expiry`, but after a minute at most. A new
-        /// client that connects before any earlier client has reconnected cannot detect the
-        /// restart, and is granted free locks at once.
+        /// What happens after the restart of a server without failover, which may have lost its
+        /// locks. By default, holders keep their locks, and free locks are granted after a pause of
+        /// `longest_lease` (if unset, `expiry`, capped at a minute). A new client that connects
+        /// before any earlier client has reconnected cannot detect the restart, and is granted free
+        /// locks at once.
         pub fn after_restart(mut self, after: $crate::AfterRestart) -> Self {
             self.0.deployment.after_restart = Some(after);
             self
         }
 
-        /// How many replicas must have a lease before it counts (`WAIT`); none unless set. With a
-        /// majority of a fixed set of servers, the primary counted, no failover lets two guards of
-        /// one key be valid at the same moment: 1 where there are two replicas, 2 where there are
-        /// four. Choose the same everywhere. Each acquire and each renewal takes one request more,
-        /// and while fewer replicas follow the primary nothing is granted or renewed.
+        /// How many replicas must acknowledge a lease before it counts (`WAIT`); none unless set.
+        /// If they and the primary are a majority of a fixed set of servers (1 of two replicas, 2
+        /// of four), no failover lets two guards of one key be valid at once. Choose the same
+        /// everywhere. Each acquire and each renewal takes one more request, and nothing is granted
+        /// or renewed while fewer replicas follow the primary.
         pub fn acknowledged_by(mut self, replicas: u32) -> Self {
             self.0.deployment.acknowledged_by = Some(replicas);
             self
@@ -152,8 +152,7 @@ macro_rules! builder_settings {
             self
         }
 
-        /// Longest time that renewal keeps a lock; after that it is lost. No limit unless
-        /// set.
+        /// The longest time that renewal keeps a lock before it is lost. No limit unless set.
         pub fn max_hold(mut self, max_hold: Duration) -> Self {
             self.0.settings.max_hold = Some(max_hold);
             self
@@ -261,7 +260,7 @@ impl Builder {
         Ok(RedisMutex(self.build()?.0.connected().await?))
     }
 
-    /// Checks the settings without connecting yet: the first acquisition does.
+    /// Checks the settings without connecting. The first acquisition connects.
     ///
     /// # Errors
     /// [`Error::Config`] for settings that contradict each other or an invalid URL.

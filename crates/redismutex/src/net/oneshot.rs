@@ -9,7 +9,6 @@ pub(super) struct Oneshot<T>(Mutex<State<T>>);
 enum State<T> {
     Empty(Option<Waker>),
     Ready(T),
-    /// The receiver is gone.
     Closed,
 }
 

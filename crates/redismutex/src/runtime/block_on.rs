@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// How often a blocked call checks for an interrupt.
 const INTERRUPT_INTERVAL: Duration = Duration::from_millis(50);
 
 thread_local! {
@@ -30,7 +29,7 @@ thread_local! {
     static INTERRUPT: RefCell<Option<Interrupt>> = const { RefCell::new(None) };
 }
 
-/// Runs `work`, in which every [`block_on`] of this thread asks `interrupt` whether to give up.
+/// Runs `work`. Meanwhile each [`block_on`] on this thread asks `interrupt` whether to give up.
 pub(crate) fn interruptible<T>(interrupt: Interrupt, work: impl FnOnce() -> T) -> T {
     struct Restore(Option<Interrupt>);
     impl Drop for Restore {
@@ -43,7 +42,7 @@ pub(crate) fn interruptible<T>(interrupt: Interrupt, work: impl FnOnce() -> T) -
 }
 
 fn is_interrupted() -> bool {
-    // Removed during the call, so that blocking calls inside the callback do not recurse.
+    // Take the callback out while it runs, so that a blocking call inside it does not recurse.
     let Some(mut interrupt) = INTERRUPT.take() else { return false };
     let is_interrupted = interrupt();
     INTERRUPT.set(Some(interrupt));

@@ -29,24 +29,21 @@ pub(crate) struct Client {
     pub(crate) tokens: Tokens,
     /// Each node that is found through Sentinels, with those Sentinels.
     sentinels: Vec<(Arc<Sentinels>, Arc<Node<OsEnv>>)>,
-    /// The URLs without logins.
     address: String,
-    /// The tasks that listen to Sentinels. `None` until the background has started.
+    /// The tasks that listen to Sentinels. `None` until `ready` has started the background tasks.
     background: Mutex<Option<Vec<TaskHandle>>>,
     /// Whether the mutex was ever used in a tokio runtime.
     was_in_runtime: AtomicBool,
 }
 
-/// Why a mutex cannot be used here.
 pub(crate) enum StartError {
     /// The mutex was created before a fork, and this is the child.
     Forked,
-    /// A thread could not be spawned.
     NoThread(io::Error),
 }
 
 impl Client {
-    /// `voters` has one topology, or one for each member of a quorum.
+    /// `voters` has a single entry, or one for each independent server of a quorum.
     pub(crate) fn new(voters: Vec<Topology>, reader: Reader) -> io::Result<Self> {
         let (threads, tokens) = (Threads::shared()?, Tokens::default());
         let (inbox, process) = (Arc::new(Inbox::default()), tokens.short_id()?.into());
@@ -61,7 +58,7 @@ impl Client {
                 Topology::Standalone(address) => {
                     let (env, inbox) = (os(Target::Server(Arc::new(address))), inbox.clone());
                     match (deployment.acknowledged_by, may_settle) {
-                        // A primary with replicas and manual failover.
+                        // `acknowledged_by` implies replicas, and so a possible manual failover.
                         (Some(1..), _) => Route::replicated(env, inbox, deployment),
                         (_, true) if is_alone => Route::restarted(env, inbox, deployment),
                         (_, true) => Route::voting(env, inbox, deployment),
@@ -132,15 +129,15 @@ impl Client {
         Ok(())
     }
 
-    /// Whether dropping the last handle may block. Async code must not, and only tokio's context
-    /// can be detected.
+    /// Whether dropping the last handle may block. It must not in async code, but of all executors
+    /// only tokio can be detected.
     fn may_wait(&self) -> bool {
         #[cfg(feature = "tokio")]
         if tokio::runtime::Handle::try_current().is_ok() {
             return false;
         }
         match self.env().reader() {
-            // The runtime has shut down, so the background sends the pending releases.
+            // If tokio was used before, it has presumably shut down, so blocking is safe.
             Reader::Executor => self.was_in_runtime.load(Ordering::Relaxed),
             Reader::Waiters | Reader::Reactor | Reader::External(_) => true,
         }
@@ -189,8 +186,8 @@ impl Future for RestartAfterPanic {
     }
 }
 
-/// The connection that a blocked caller must read. In a cluster, the connection that the caller's
-/// future awaits.
+/// The connection that a blocked caller must read itself, if any. In a cluster, this is the one
+/// that the caller's future awaits.
 pub(crate) fn read_by_waiters(client: &Client) -> Option<Arc<Connection>> {
     if !matches!(client.env().reader(), Reader::Waiters) {
         return None;

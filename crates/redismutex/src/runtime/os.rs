@@ -21,12 +21,11 @@ use std::sync::{Arc, Mutex};
 /// Creates the callback that registers a new connection with an external event loop.
 pub(crate) type Driver = Arc<dyn Fn() -> Attach + Send + Sync>;
 
-/// The reader of the connections that carry callers' requests.
+/// Who reads the connections that carry callers' requests.
 #[derive(Clone)]
 pub(crate) enum Reader {
     /// The blocked callers.
     Waiters,
-    /// The reactor's thread.
     Reactor,
     /// The caller's tokio runtime, or the reactor's thread for other executors.
     Executor,
@@ -35,7 +34,7 @@ pub(crate) enum Reader {
 }
 
 impl Reader {
-    /// The reader for a quorum: a blocked caller cannot read several connections.
+    /// Replaces `Waiters`, because a blocked caller cannot read all connections of a quorum.
     pub(crate) fn for_quorum(self) -> Self {
         if matches!(self, Self::Waiters) { Self::Reactor } else { self }
     }
@@ -79,7 +78,6 @@ impl OsEnv {
         &self.0.threads
     }
 
-    /// The reader of the connections that carry callers' requests.
     pub(crate) fn reader(&self) -> &Reader {
         &self.0.reader
     }
@@ -170,8 +168,8 @@ impl Env for OsEnv {
             return self.clone();
         };
         let Endpoint::Tcp(here) = &near.endpoint else { return self.clone() };
-        // A node that does not know its own host name sends an empty one. `?` means an unknown
-        // host: it is kept, and connecting fails.
+        // A node that does not know its own host name sends an empty one, so use the current host.
+        // The host `?` (unknown) is kept, so that connecting fails with an explanation.
         let host = if host.is_empty() { here.host.clone() } else { host.to_owned() };
         let endpoint = Endpoint::Tcp(HostPort { host, port: port.parse().unwrap_or(here.port) });
         let there = Address { endpoint, access: near.access.clone() };
@@ -192,7 +190,7 @@ struct LeaseAlarm {
     state: Mutex<AlarmState>,
 }
 
-/// The alarm's entry in the timer, which reschedules the alarm after a renewal.
+/// The alarm's current timer entry, which changes when the timer reschedules it after a renewal.
 #[derive(Default)]
 enum AlarmState {
     #[default]
@@ -228,8 +226,8 @@ impl Alarm for LeaseAlarm {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // A separate statement, to avoid a deadlock: the timer calls `moved` under the lock that
-        // `remove` takes.
+        // Unlock `alarm.state` before calling `remove`, to avoid a deadlock: the timer calls
+        // `moved` while it holds the lock that `remove` takes.
         let state = std::mem::replace(&mut *lock(&self.alarm.state), AlarmState::Cancelled);
         if let AlarmState::At(entry) = state {
             self.timer.remove(entry);

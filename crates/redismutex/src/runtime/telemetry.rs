@@ -9,7 +9,6 @@ mod in_flight;
 pub(crate) use in_flight::{HoldMetrics, WaitMetrics};
 use redismutex_core::engine::Event;
 
-/// Reports an event, from a caller's thread or from the background.
 pub(crate) fn report(event: Event) {
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     if is_library_thread() {
@@ -29,7 +28,6 @@ pub(crate) fn report_from_timer(event: Event) {
     drop(event);
 }
 
-/// Whether this thread serves all mutexes of the process.
 #[cfg(any(feature = "tracing", feature = "metrics"))]
 fn is_library_thread() -> bool {
     matches!(std::thread::current().name(), Some("redismutex-io" | "redismutex-timer"))
@@ -55,7 +53,6 @@ mod sinks {
     static QUEUE: Mutex<EventQueue> =
         Mutex::new(EventQueue { events: VecDeque::new(), reporter: None });
 
-    /// Queues the event for the reporting thread.
     pub(super) fn enqueue(event: Event) {
         let mut queue = lock(&QUEUE);
         if queue.reporter.is_some_and(|process| !process.is_here()) {
@@ -84,7 +81,6 @@ mod sinks {
         }
     }
 
-    /// Calls user code; `None` if it panics.
     pub(super) fn ignore_panic<T>(call: impl FnOnce() -> T) -> Option<T> {
         catch_unwind(AssertUnwindSafe(call)).ok()
     }
@@ -170,8 +166,8 @@ mod sinks {
         metrics::counter!(name, "label" => series_label(label)).increment(1);
     }
 
-    /// `label` if it is among the first labels of the process, else `others`. A recorder never
-    /// frees a series.
+    /// Returns `label`, or `others` once the process has used `MAX_LABELS` other labels. The limit
+    /// is needed because a metrics recorder never frees a series.
     #[cfg(feature = "metrics")]
     pub(super) fn series_label(label: &std::sync::Arc<str>) -> std::sync::Arc<str> {
         use std::sync::{Arc, OnceLock};

@@ -33,7 +33,7 @@ pub(crate) fn add_runtime(runtime: &Handle, connection: &Arc<Connection>, reacto
     }
 }
 
-/// Reads in a task of `runtime`, unless one of its tasks does so already.
+/// Spawns a task on `runtime` that reads the connection, unless it already has one.
 fn read_in(runtime: &Handle, connection: &Arc<Connection>, reactor: &Reactor) -> io::Result<()> {
     let mut runtimes = lock(&connection.runtimes);
     if runtimes.contains(&runtime.id()) {
@@ -47,12 +47,11 @@ fn read_in(runtime: &Handle, connection: &Arc<Connection>, reactor: &Reactor) ->
     Ok(())
 }
 
-/// Reads a connection in one runtime, through a duplicate of the socket. When the last
-/// `TokioReader` is dropped, the reactor takes over, because a program may drop guards after its
-/// runtime.
+/// Reads a connection in one tokio runtime, through a duplicate of the socket. When the last
+/// `TokioReader` is dropped, our reactor takes over, because guards may outlive the runtime.
 struct TokioReader {
     connection: Arc<Connection>,
-    /// May really be a TCP socket: only readiness is used.
+    /// May really be a TCP socket. The type does not matter, as only its readiness is used.
     socket: UnixStream,
     runtime: Id,
     reactor: Reactor,
@@ -68,7 +67,6 @@ impl TokioReader {
         Ok(Self { connection, socket, runtime, reactor })
     }
 
-    /// Reads whenever there is something to read, until the connection has ended.
     async fn drive(self) {
         poll_fn(|cx| self.poll(cx)).await;
     }
@@ -76,8 +74,8 @@ impl TokioReader {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         let Self { connection, socket, .. } = self;
         while socket.poll_read_ready(cx).is_ready() {
-            // Any error clears the readiness. Errors other than `WouldBlock` have closed the
-            // connection.
+            // `try_io` clears tokio's readiness flag on `WouldBlock`. Any other error has closed
+            // the connection, which is checked next.
             let _ = socket.try_io(Interest::READABLE, || match connection.read_ready()? {
                 true => Err(ErrorKind::WouldBlock.into()),
                 false => Ok(()),

@@ -1,7 +1,7 @@
 //! A process-wide limit on reconnection attempts to a failing server.
 //!
 //! Each mutex also has its own back-off. The shared limit is lifted as soon as the server is
-//! healthy, or leases would expire while their mutexes queue to reconnect.
+//! healthy, because otherwise leases would expire while their mutexes queue to reconnect.
 
 use super::clock;
 use super::sleep::Sleep;
@@ -12,7 +12,6 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// The minimum time between two retries.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
 /// A connection of this age that has received replies proves that the server is healthy.
 const PROVED_AFTER: Duration = Duration::from_secs(1);
@@ -22,7 +21,6 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Returns the time of a connection's last reply, or `None` once the connection is closed.
 pub(crate) type LastReply = Box<dyn Fn() -> Option<Instant> + Send>;
 
-/// The connection attempts of all mutexes, by server.
 #[derive(Default)]
 pub(crate) struct Pacing(Mutex<HashMap<String, ServerAttempts>>);
 
@@ -30,7 +28,7 @@ pub(crate) struct Pacing(Mutex<HashMap<String, ServerAttempts>>);
 struct ServerAttempts {
     /// When the last repeated attempt began.
     last: Instant,
-    /// The connections that were opened since an attempt last failed.
+    /// The connections opened since the last failed attempt, each with its opening time.
     opened: Vec<(Instant, LastReply)>,
 }
 
@@ -45,7 +43,7 @@ impl ServerAttempts {
 impl Pacing {
     /// Waits until a failed connection attempt to `server` may be retried.
     pub(crate) async fn turn(&self, server: &str, timer: &Timer) {
-        // Turns are not reserved: callers that give up would leave gaps.
+        // Callers do not reserve a time in advance, because those that give up would leave gaps.
         let turn = || {
             self.at(server, |attempts, now| {
                 let next = attempts.last + ATTEMPT_INTERVAL;

@@ -21,7 +21,6 @@ use std::time::Duration;
 /// The clock of `poll` stops while the machine sleeps, so the thread wakes at least this often.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 
-/// A socket that the reactor polls.
 pub(crate) trait Source: Send + Sync {
     fn socket(&self) -> BorrowedFd<'_>;
     /// The events to poll for, or `None` to deregister. Called before each sleep, so it may also
@@ -54,7 +53,7 @@ impl Queue {
 struct Shared {
     queue: Mutex<Queue>,
     is_asleep: AtomicBool,
-    /// A byte written to the first wakes the thread, which polls the second.
+    /// Writing a byte to the first socket wakes the thread, which polls the second.
     wake_pipe: (UnixStream, UnixStream),
 }
 
@@ -70,7 +69,6 @@ impl Reactor {
         Ok(Self(Arc::new(Shared { queue, is_asleep, wake_pipe })))
     }
 
-    /// Starts the thread unless it is running.
     pub(crate) fn start(&self) -> io::Result<()> {
         let mut queue = lock(&self.0.queue);
         if !queue.is_running {
@@ -105,7 +103,6 @@ impl Reactor {
     }
 }
 
-/// A handle for cancelling a spawned task.
 pub(crate) struct TaskHandle {
     id: u64,
     shared: Arc<Shared>,
@@ -227,7 +224,7 @@ impl EventLoop {
         );
         self.shared.is_asleep.store(true, Ordering::Release);
         let next = self.tasks.values().map(|it| it.next_poll).min().unwrap_or(Instant::NEVER);
-        // The last task may just have dropped the last `Threads` handle.
+        // Do not sleep if the loop should end: the last task may just have stopped the reactor.
         let has_work = {
             let queue = lock(&self.shared.queue);
             queue.has_work() || queue.is_stopped && self.tasks.is_empty()

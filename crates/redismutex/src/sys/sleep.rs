@@ -1,7 +1,7 @@
 //! A sleep future that works on any executor.
 //!
-//! The library's own polling loops read the deadline from a thread-local. The timer's thread wakes
-//! all other executors.
+//! The library's own polling loops read the deadline from a thread-local. On any other executor,
+//! the timer thread wakes the task.
 
 use super::clock;
 use super::timer::{Entry, Timer};
@@ -17,7 +17,7 @@ thread_local! {
 
 /// Calls `poll`, and also returns the earliest deadline of any [`Sleep`] that was polled.
 pub(crate) fn poll_with_deadline<T>(poll: impl FnOnce() -> T) -> (T, Instant) {
-    /// Restores the outer loop's deadline, because polling loops may be nested.
+    /// Restores the outer loop's deadline on drop, because polling loops may be nested.
     struct Outer(Option<Instant>);
     impl Drop for Outer {
         fn drop(&mut self) {

@@ -5,14 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 use std::thread::Thread;
 
-/// A waker that sets a flag and unparks a thread.
 pub(crate) struct ThreadWaker {
     is_woken: AtomicBool,
     thread: Thread,
 }
 
 impl ThreadWaker {
-    /// For the current thread.
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self { is_woken: AtomicBool::new(false), thread: std::thread::current() })
     }
@@ -39,7 +37,7 @@ impl Wake for ThreadWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, Ordering::Release);
-        // A thread that reads its own reply is not parked.
+        // A thread that wakes itself, by reading its own reply, is not parked.
         if self.thread.id() != std::thread::current().id() {
             self.thread.unpark();
         }

@@ -8,8 +8,8 @@ use redismutex_core::engine::lock;
 use std::io;
 use std::sync::{Arc, Mutex, Weak};
 
-/// The timer and the reactor. Both exit after the last handle is dropped, the reactor once its
-/// tasks have finished.
+/// The timer and reactor threads. Both exit after the last handle is dropped, but the reactor
+/// finishes its tasks first.
 pub(crate) struct Threads {
     pub(crate) timer: Timer,
     pub(crate) reactor: Reactor,
@@ -18,7 +18,6 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    /// Returns the process-wide instance, and creates it if needed.
     pub(crate) fn shared() -> io::Result<Arc<Self>> {
         static SHARED: Mutex<Weak<Threads>> = Mutex::new(Weak::new());
         let mut shared = lock(&SHARED);
@@ -36,7 +35,6 @@ impl Threads {
         Ok(threads)
     }
 
-    /// Starts the threads unless they are running.
     pub(crate) fn start(&self) -> io::Result<()> {
         self.timer.start()?;
         self.reactor.start()

@@ -52,7 +52,6 @@ struct Shared {
 pub(crate) struct Timer(Arc<Shared>);
 
 impl Timer {
-    /// Starts the thread unless it is running.
     pub(crate) fn start(&self) -> io::Result<()> {
         let mut state = lock(&self.0.state);
         if !state.is_running {

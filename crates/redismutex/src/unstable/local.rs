@@ -26,7 +26,7 @@ const DIRECTORY_VARIABLE: &str = "REDISMUTEX_LOCAL_DIR";
 const LOCK_FILE: &str = "lock";
 const LOG_FILE: &str = "server.log";
 const SOCKET_FILE: &str = "redis.sock";
-/// The prefix of the companion keys of a lock.
+/// The prefix of the keys that redismutex keeps beside a lock, such as its queue.
 const COMPANION_PREFIX: &[u8] = b"redismutex:";
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -101,13 +101,13 @@ impl<F: Frontend> LocalServer<F> {
     pub fn open(frontend: F) -> Result<Self, Error> {
         let default = || format!("/tmp/redismutex-{}", Uid::current()).into();
         let directory = path_variable(DIRECTORY_VARIABLE).unwrap_or_else(default);
-        // Clients may have another working directory.
+        // Make the path absolute, because clients may have another working directory.
         let directory = std::path::absolute(&directory).map_err(with_path(&directory))?;
         match DirBuilder::new().mode(0o700).create(&directory) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             created => created.map_err(with_path(&directory))?,
         }
-        // Another user may have created the directory first.
+        // Check owner and mode, because another user may have created the directory first.
         let found = directory.symlink_metadata().map_err(with_path(&directory))?;
         if !found.is_dir() || found.uid() != Uid::current().as_raw() || found.mode() & 0o077 != 0 {
             return Err(Error::Directory(format!(
@@ -143,7 +143,7 @@ impl<F: Frontend> LocalServer<F> {
 
     /// Starts the server unless it is running, and waits until it is ready.
     pub fn ensure_running(&self) -> Result<(), Error> {
-        // The server binds a relative path of any length, but clients need the absolute one.
+        // Clients need the absolute path, which may be too long. The server binds a relative one.
         if let Err(error) = SocketAddr::from_pathname(self.socket()) {
             return Err(Error::Directory(format!(
                 "{} cannot be a socket: {error}; set {DIRECTORY_VARIABLE} to a shorter name",
@@ -173,7 +173,7 @@ impl<F: Frontend> LocalServer<F> {
         Err(Error::Unavailable(format!("the private server does not start: see {}", log.display())))
     }
 
-    /// Stops the server. With `force`, also if locks are held or the server does not answer.
+    /// Stops the server. With `force`, even if locks are held or the server does not answer.
     pub fn stop(&self, force: bool) -> Result<StopOutcome, Error> {
         let _lock = self.lock_directory()?;
         let has_stopped = if self.is_ready() {
@@ -195,8 +195,8 @@ impl<F: Frontend> LocalServer<F> {
         has_stopped.then_some(StopOutcome::Stopped).ok_or_else(timed_out)
     }
 
-    /// A warning for each server that runs in a directory of an earlier release, where programs of
-    /// that release can acquire the same locks.
+    /// Returns a warning for each server that runs in a directory that earlier releases used.
+    /// Programs of those releases lock there, so their locks do not exclude ours.
     pub fn legacy_warnings(&self) -> Vec<String> {
         let legacy = [
             path_variable("XDG_RUNTIME_DIR").map(|it| it.join("redismutex")),
@@ -217,7 +217,7 @@ impl<F: Frontend> LocalServer<F> {
         legacy.into_iter().flatten().filter(has_other_server).map(warning).collect()
     }
 
-    /// Connecting is not enough: a server also accepts connections while it loads or shuts down.
+    /// Sends `PING`, because a server also accepts connections while it loads or shuts down.
     fn ping(&self, socket: &Path) -> bool {
         let ping = || -> io::Result<bool> {
             let mut server = UnixStream::connect(socket)?;
@@ -234,7 +234,7 @@ impl<F: Frontend> LocalServer<F> {
         let url = self.url();
         let list_keys = || {
             let servers = RedisMutex::builder(url).connect()?.servers()?;
-            // A private server has few keys.
+            // `KEYS` is cheap here, because a private server has few keys.
             servers.first().map_or(Ok(Value::Nil), |server| server.command(&["KEYS", "*"]))
         };
         let Value::List(keys) = self.frontend.blocking(list_keys).map_err(unavailable)? else {

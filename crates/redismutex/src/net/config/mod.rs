@@ -14,7 +14,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) enum Topology {
     Standalone(Address),
-    /// The Sentinels at `hosts` monitor `service`. `login` is the Sentinels' login.
+    /// The Sentinels at `hosts` monitor `service`. `login` is for them, `access` for the primary.
     Sentinel {
         hosts: Vec<HostPort>,
         service: String,
@@ -37,7 +37,6 @@ impl Topology {
         }
     }
 
-    /// The connection settings that all lock servers share.
     pub(crate) fn access_mut(&mut self) -> &mut AccessConfig {
         match self {
             Self::Standalone(Address { access, .. })
@@ -47,7 +46,6 @@ impl Topology {
     }
 }
 
-/// The endpoint of one server, and the settings for connecting to it.
 #[derive(Clone)]
 pub(crate) struct Address {
     pub(crate) endpoint: Endpoint,
@@ -67,30 +65,27 @@ pub(crate) struct HostPort {
     pub(crate) port: u16,
 }
 
-/// Login, database and encryption.
 #[derive(Clone, Default)]
 pub(crate) struct AccessConfig {
-    /// `None` for plain text.
     pub(crate) tls: Option<TlsSettings>,
     /// The TLS settings for Sentinels, which may differ from the primary's.
     pub(crate) sentinel_tls: Option<TlsSettings>,
-    /// The login from the URL. `credentials` overrides it.
     pub(crate) login: Login,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) database: u32,
     pub(crate) deployment: Deployment,
-    /// Whether the server is a cluster node. A replica is accepted there, because it redirects.
+    /// Whether the server is a cluster node. If so, it may be a replica, as replicas redirect.
     pub(crate) is_in_cluster: bool,
 }
 
-/// Returns user and password for each connection.
+/// Returns the user and the password. Called for each new connection.
 pub(crate) type Credentials =
     Arc<dyn Fn() -> Result<(Option<String>, Option<String>), String> + Send + Sync>;
 
 impl AccessConfig {
     /// The login for the next connection. Calls the credentials callback, which may block.
     ///
-    /// The callback's password replaces the URL's. The URL's user is the default.
+    /// The callback's password replaces the URL's. If it returns no user, the URL's user applies.
     pub(crate) fn login(&self) -> Result<Login, String> {
         let Some(ask) = &self.credentials else { return Ok(self.login.clone()) };
         let (user, password) = ask()?;
@@ -103,7 +98,6 @@ impl AccessConfig {
         Self { tls, login, database: 0, credentials: None, ..self.clone() }
     }
 
-    /// The TLS settings for servers and for Sentinels, if any.
     pub(crate) fn tls_settings(&mut self) -> impl Iterator<Item = &mut TlsSettings> {
         self.tls.iter_mut().chain(&mut self.sentinel_tls)
     }
@@ -155,7 +149,7 @@ impl Login {
 #[derive(Clone, Default)]
 #[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
 pub(crate) struct TlsSettings {
-    /// The certificate authorities that replace the system's.
+    /// The certificate authorities to trust. `None` means the system's.
     pub(crate) roots: Option<Pem>,
     pub(crate) client: Option<ClientCertificate>,
     pub(crate) checks: Verification,
@@ -164,7 +158,6 @@ pub(crate) struct TlsSettings {
     pub(crate) names: Arc<[String]>,
 }
 
-/// How strictly the server's certificate is verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Verification {
     #[default]
@@ -174,7 +167,6 @@ pub(crate) enum Verification {
     Nothing,
 }
 
-/// The client's certificate chain and private key.
 #[derive(Clone)]
 #[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
 pub(crate) struct ClientCertificate {

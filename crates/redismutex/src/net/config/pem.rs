@@ -1,7 +1,7 @@
 //! Certificates and keys in PEM form.
 //!
-//! No error contains any of the input, which may be a private key. That rules out the errors of
-//! rustls's PEM parser.
+//! The input may be a private key, so no error quotes it. The errors of rustls's PEM parser do, and
+//! are never passed on.
 
 use super::text_file::{describe_file, read_text};
 use std::fs::File;
@@ -21,7 +21,7 @@ pub struct Pem {
 #[derive(Clone, PartialEq, Eq)]
 enum Source {
     Text(Arc<[u8]>),
-    /// Read again for each connection: certificates are renewed while a process runs.
+    /// Read again for each connection, because certificates are renewed while a process runs.
     File(PathBuf),
 }
 
@@ -52,7 +52,6 @@ impl Pem {
         read.map_err(|error| self.error(error))
     }
 
-    /// The setting and the file, for messages.
     pub(crate) fn name(&self) -> String {
         match &self.source {
             Source::Text(_) => self.origin.clone(),
@@ -84,8 +83,8 @@ mod decode {
             Ok(self.sections("PRIVATE KEY")?.swap_remove(0))
         }
 
-        /// The sections whose label ends with `kind`; at least one. YAML, JSON and environment
-        /// variables indent, join or escape the lines, so only the markers count.
+        /// Returns the sections whose label ends with `kind`, or an error if there is none. Relies
+        /// only on the markers, as YAML, JSON and shells indent, join or escape the lines.
         fn sections<T: PemObject>(&self, kind: &str) -> Result<Vec<T>, String> {
             let bytes = self.read()?;
             let text = String::from_utf8_lossy(&bytes);
@@ -128,7 +127,7 @@ mod decode {
         }
     }
 
-    /// Whether the marker that follows `before` is commented out: its authority is not trusted.
+    /// Whether the BEGIN marker that follows the text `before` is commented out with `#`.
     fn is_commented(before: &str) -> bool {
         before.rsplit(['\n', '\r']).next().unwrap_or_default().trim_start().starts_with('#')
     }

@@ -29,8 +29,8 @@ pub fn read_text(reader: impl Read, limit: usize) -> io::Result<Vec<u8>> {
     })
 }
 
-/// An option and its path, for messages. People pass a secret where the path of its file belongs,
-/// so a value that neither exists nor looks like a path is left out.
+/// Formats an option and its path for a message. Omits a value that neither exists nor looks like a
+/// path, because people sometimes pass the secret itself instead of its file.
 pub fn describe_file(option: &str, path: &Path) -> String {
     let text = path.to_string_lossy();
     let is_plain = text.chars().all(|sign| sign.is_alphanumeric() || "/._-~ ".contains(sign));

@@ -4,7 +4,6 @@ use crate::net::resp::Value as Resp;
 use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::{Batch, Fault, FaultKind, Push, Request, Script, Value};
 
-/// Encodes one command.
 pub(super) fn pack<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
     let size = words.iter().map(|word| word.as_ref().len() + 16).sum();
     let mut out = Vec::with_capacity(size);
@@ -13,9 +12,9 @@ pub(super) fn pack<W: AsRef<[u8]>>(words: &[W]) -> Vec<u8> {
     out
 }
 
-/// Sent before a release that may wake another process. The server writes first to the client whose
-/// reply it began last; with a PING before the script, that client is the next holder. Costs one
-/// command, so only processes that have waited for a lock do it (decision 5).
+/// Sent before a release that may wake a waiter. The server writes first to the client whose reply
+/// it began last. `PING` begins our reply early, so the waiter is served before us. It costs a
+/// command, so only processes that have waited for a lock send it (decision 5).
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
 
@@ -43,7 +42,6 @@ pub(super) fn call(
     !ahead.is_empty()
 }
 
-/// Appends the script call of a batch.
 pub(super) fn batch(out: &mut Vec<u8>, batch: &Batch, in_full: bool) {
     let (verb, name): (&[u8], _) =
         if in_full { (b"EVAL", Batch::source()) } else { (b"EVALSHA", Batch::digest()) };
@@ -67,7 +65,6 @@ fn eval<'a>(
     keys.for_each(|key| bulk(out, &[key]));
 }
 
-/// Appends one bulk string, concatenated from `pieces`.
 fn bulk(out: &mut Vec<u8>, pieces: &[&[u8]]) {
     head(out, b'$', pieces.iter().map(|piece| piece.len()).sum());
     pieces.iter().for_each(|piece| out.extend_from_slice(piece));
@@ -86,7 +83,7 @@ pub(super) fn reply(value: Resp<'_>) -> Result<Value, Fault> {
         Resp::Int(number) => Value::Int(number),
         Resp::Text(text) => Value::Bytes(text.to_vec()),
         Resp::List(values) => {
-            // An error inside a list affects only that element, such as one refused slot.
+            // An error inside a list becomes `Nil`, so that it does not fail the other elements.
             let value = |value| reply(value).unwrap_or(Value::Nil);
             Value::List(values.into_iter().map(value).collect())
         }
@@ -97,9 +94,7 @@ pub(super) fn reply(value: Resp<'_>) -> Result<Value, Fault> {
     })
 }
 
-/// A RESP3 push.
 pub(super) enum PushMessage {
-    /// The server confirmed a subscription.
     Subscribed(Vec<u8>),
     /// The server ended a subscription, because the channel's slot has moved.
     Unsubscribed(Vec<u8>),
@@ -109,7 +104,7 @@ pub(super) enum PushMessage {
     Other,
 }
 
-/// The channel of an array that has the form of a push.
+/// If the array `values` has the shape of a pub/sub message, returns its channel.
 pub(super) fn channel_of<'a>(values: &[Resp<'a>]) -> Option<&'a [u8]> {
     let [Resp::Text(kind), Resp::Text(channel), _] = values else { return None };
     matches!(*kind, b"message" | b"smessage" | b"subscribe" | b"ssubscribe" | b"sunsubscribe")

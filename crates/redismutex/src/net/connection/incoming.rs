@@ -26,16 +26,14 @@ pub(super) struct Incoming {
     /// The socket's current `SO_RCVTIMEO`.
     read_timeout: Duration,
     has_replied: bool,
-    /// Set when a reply matched no request. Later replies would reach the wrong callers.
+    /// Whether a reply has matched no request. If so, later replies would reach the wrong callers.
     is_out_of_step: bool,
 }
 
-/// A parsed value, paired with its receiver.
 enum Received {
     Reply(ExpectedReply, Result<Value, Fault>),
     Message(Push),
     Notice(String),
-    /// The server ended the subscription to this channel.
     Unsubscribed(Vec<u8>),
     Nothing,
 }
@@ -83,7 +81,7 @@ impl Connection {
         self.turn.leave(me);
     }
 
-    /// Returns whether `until` has passed.
+    /// Reads until `me` is woken or the connection closes. Returns `true` if `until` passes first.
     fn read_until(&self, me: &Arc<ThreadWaker>, until: Instant) -> bool {
         while !me.is_woken() && !self.is_closed() {
             let left = clock::now().until(until);
@@ -148,7 +146,7 @@ impl Connection {
         let now = clock::now();
         let received = match value {
             Resp::Push(values) => self.match_push(codec::parse_push(&values)),
-            // Kvrocks sends messages as arrays, also in RESP3.
+            // Kvrocks sends pub/sub messages as arrays, even in RESP3.
             Resp::List(values) if codec::channel_of(&values).is_some_and(|it| self.listens(it)) => {
                 self.match_push(codec::parse_push(&values))
             }
@@ -179,7 +177,7 @@ impl Connection {
         Some(Received::Reply(expected.pop_front()?, reply))
     }
 
-    /// `None` for the confirmation of a subscription that is not the oldest request.
+    /// Returns `None` if `push` confirms a subscription that is not the oldest request in flight.
     fn match_push(&self, push: PushMessage) -> Option<Received> {
         Some(match push {
             PushMessage::Subscribed(channel) => {

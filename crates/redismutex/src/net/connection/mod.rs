@@ -26,12 +26,10 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Waker};
 
-/// The current reader of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadBy {
-    /// The reactor's thread.
     Reactor,
-    /// The blocked callers, in turns ([`ReadTurn`]).
+    /// The blocked callers, who take turns ([`ReadTurn`]).
     Waiters,
     /// A tokio runtime or an event loop, which calls [`Connection::read_ready`].
     External,
@@ -61,19 +59,18 @@ pub(crate) struct Connection {
     is_closed: AtomicBool,
     pub(super) inbox: Arc<Inbox>,
     pub(super) last_reply: AtomicU64,
-    /// The subscribed channels.
     pub(super) channels: Mutex<BTreeSet<Arc<str>>>,
     /// Whether the connection uses RESP3, and so can receive pub/sub messages.
     pub(super) takes_messages: AtomicBool,
     pub(super) server: OnceLock<String>,
-    /// Whether the handshake found that the server may have lost grants.
+    /// Whether the handshake found that the server may have lost locks in a failover or restart.
     pub(super) settles: AtomicBool,
     pub(super) facts: OnceLock<engine::ServerFacts>,
     pub(super) on_notice: OnceLock<OnNotice>,
     /// The tokio runtimes that read this connection.
     #[cfg(feature = "tokio")]
     pub(crate) runtimes: Mutex<Vec<tokio::runtime::Id>>,
-    /// Set when the last runtime has shut down. The reactor reads until another runtime appears.
+    /// Whether all tokio runtimes that read it have shut down, so that the reactor has taken over.
     #[cfg(feature = "tokio")]
     pub(crate) is_detached: AtomicBool,
 }
@@ -119,7 +116,6 @@ impl Connection {
         self.read_by.store(reader as u8, Ordering::Release);
     }
 
-    /// Marks the handshake as complete.
     pub(super) fn opened(&self) {
         self.is_open.store(true, Ordering::Release);
     }
@@ -137,7 +133,6 @@ impl Connection {
         self.stream.socket()
     }
 
-    /// Sends one command and discards the reply.
     pub(super) fn send_unread<W: AsRef<[u8]>>(&self, words: &[W]) {
         self.write(&codec::pack(words), [ExpectedReply::Ignored]);
     }
@@ -163,8 +158,8 @@ impl Connection {
         self.send_pending(outgoing, self.is_urgent(is_first));
     }
 
-    /// Whether to write a request at once instead of coalescing it with later ones. `is_first`: no
-    /// other request is in flight.
+    /// Whether to write a request at once instead of combining it with later ones. `is_first` means
+    /// that no other request is in flight.
     fn is_urgent(&self, is_first: bool) -> bool {
         is_first || self.read_by() == ReadBy::Waiters
     }
@@ -174,7 +169,7 @@ impl Connection {
             return;
         }
         if !is_urgent && outgoing.pending.len() < FLUSH_THRESHOLD_BYTES {
-            // The flusher sends all accumulated requests in one write.
+            // Leave the write to the flusher task, which sends all accumulated requests at once.
             let flusher = outgoing.flusher.take();
             drop(outgoing);
             return flusher.into_iter().for_each(Waker::wake);
@@ -193,7 +188,7 @@ impl Connection {
         let value = send();
         lock(&self.outgoing).is_corked = false;
         if self.flush_now() {
-            // The reader of this connection writes the remainder.
+            // Some output is left, so wake the flusher task to write it.
             let flusher = lock(&self.outgoing).flusher.take();
             flusher.into_iter().for_each(Waker::wake);
         }
@@ -224,13 +219,12 @@ impl Connection {
         is_left && !self.is_closed.load(Ordering::Acquire)
     }
 
-    /// [`flush_now`](Self::flush_now), and `cx` is woken when there is more to write.
+    /// Like [`flush_now`](Self::flush_now), but also wakes `cx` when there is more to write.
     pub(crate) fn flush(&self, cx: &mut Context<'_>) -> bool {
         lock(&self.outgoing).flusher = Some(cx.waker().clone());
         self.flush_now()
     }
 
-    /// Whether a request is in flight.
     pub(super) fn has_unread(&self) -> bool {
         !lock(&self.expected).is_empty()
     }
@@ -254,7 +248,7 @@ impl engine::Connection for Connection {
     }
 
     fn call(&self, script: Script, request: &Request, mode: CallMode) -> Reply {
-        // A subscription shows that this process has waited, so its locks are contended.
+        // Only a process that has waited has a subscription, so take that as a sign of contention.
         let may_hand_off = request.may_wake_another() && !lock(&self.channels).is_empty();
         let mut outgoing = lock(&self.outgoing);
         if self.is_closed() {
@@ -344,7 +338,7 @@ impl engine::Connection for Connection {
         let takes_turns = match self.read_by() {
             ReadBy::Reactor => return,
             ReadBy::Waiters => true,
-            // The runtime may be too busy to read.
+            // Read here, because the runtime may be too busy to do it.
             ReadBy::External => false,
         };
         if !self.has_unread() || takes_turns && !self.turn.take_if_idle() {
@@ -371,11 +365,11 @@ impl Source for Connection {
         match self.read_by() {
             ReadBy::Reactor if self.flush_now() => Some(PollFlags::IN | PollFlags::OUT),
             ReadBy::Reactor => Some(PollFlags::IN),
-            // No blocked caller would read the replies to background requests.
+            // No caller is blocked, so the reactor has to read the outstanding replies.
             ReadBy::Waiters if self.has_unread() && self.turn.is_idle() => {
                 Some(PollFlags::IN | CLOSED_BY_PEER)
             }
-            // Without a blocked caller, a close by the server would go unnoticed.
+            // Watch for a close by the server, which would go unnoticed while no caller is blocked.
             ReadBy::Waiters => Some(CLOSED_BY_PEER),
             ReadBy::External => None,
         }

@@ -8,10 +8,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
 
-/// Fewer acquires are sent one by one: a batch would save little.
+/// Fewer acquires than this are sent one by one, because a batch would save little.
 const MIN_LOCKS_IN_BATCH: usize = 4;
 
-/// The receiver of the reply to one request in flight.
 pub(super) enum ExpectedReply {
     Ignored,
     One(ReplySlot),
@@ -31,9 +30,9 @@ impl ExpectedReply {
             Self::Batch(_) | Self::Script(_, Script::OnceBegin) => {
                 reply.list().is_some_and(|values| values.iter().any(|it| it.int().is_some()))
             }
-            // Without TIME there is no fencing token.
+            // If the server refuses `TIME`, the script returns `OK` instead of a fencing token.
             Self::Script(_, Script::LockOnly) if reply.bytes() == Some(b"OK") => true,
-            // A number, or a list that begins with one.
+            // Other scripts return a number, or a list that begins with one.
             Self::Script(..) => {
                 reply.list().and_then(<[_]>::first).unwrap_or(reply).int().is_some()
             }
@@ -44,7 +43,6 @@ impl ExpectedReply {
         matches!(self, Self::Subscription(_, own) if own.as_bytes() == channel)
     }
 
-    /// Delivers the reply and wakes its receivers.
     pub(super) fn fill(self, reply: Result<Value, Fault>, read: Instant) {
         match self {
             Self::Ignored => {}
@@ -65,17 +63,17 @@ pub(super) struct Outgoing {
     pub(super) pending: Vec<u8>,
     /// Wakes the task that flushes `pending`.
     pub(super) flusher: Option<Waker>,
-    /// Holds back writes while a caller queues several requests.
+    /// Whether writes are held back while a caller queues several requests.
     pub(super) is_corked: bool,
     pub(super) takes_batches: bool,
     has_sent_batch_script: bool,
-    /// The acquires that follow `pending`, and the slots for their replies.
+    /// The open batch: acquires that are not yet in `pending`. `slots` receive their replies.
     batch: Batch,
     slots: Vec<ReplySlot>,
 }
 
 impl Outgoing {
-    /// Adds a request to the open batch, or to a new one. Returns the slot if no batch takes it.
+    /// Adds a request to the open batch, or to a new one. Returns `slot` if it cannot be batched.
     pub(super) fn add_to_batch(
         &mut self,
         (script, request): (Script, &Request),
@@ -96,8 +94,8 @@ impl Outgoing {
         !self.slots.is_empty()
     }
 
-    /// Encodes the open batch. Must precede any other request: a release that overtook its acquire
-    /// would leave the lock taken.
+    /// Encodes the open batch into `pending`. Call it before appending any other request, because a
+    /// release that overtook its acquire would leave the lock taken.
     pub(super) fn close_batch(&mut self, expected: &mut VecDeque<ExpectedReply>) {
         if !self.has_open_batch() {
             return;

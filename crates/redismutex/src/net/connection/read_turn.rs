@@ -1,8 +1,7 @@
 //! Decides which of the waiting threads reads a shared connection.
 //!
-//! One thread reads for all, and the others are parked until their reply or message arrives. A
-//! departing reader wakes a successor, so there is a reader as long as any thread waits. A single
-//! thread reads the socket directly.
+//! One thread holds the "turn" and reads for all. The others are parked until their reply or
+//! message arrives. When the reader leaves, it wakes a successor.
 
 use crate::sys::thread_waker::ThreadWaker;
 use redismutex_core::engine::lock;
@@ -14,7 +13,6 @@ struct State {
     parked: Vec<Arc<ThreadWaker>>,
 }
 
-/// The exclusive right to read one connection.
 #[derive(Default)]
 pub(super) struct ReadTurn(Mutex<State>);
 
@@ -32,7 +30,6 @@ impl ReadTurn {
         false
     }
 
-    /// Whether no thread holds or awaits the turn.
     pub(super) fn is_idle(&self) -> bool {
         let state = lock(&self.0);
         !state.is_taken && state.parked.is_empty()
@@ -55,7 +52,6 @@ impl ReadTurn {
         self.wake_next();
     }
 
-    /// Wakes one queued thread if the turn is free.
     pub(super) fn wake_next(&self) {
         let mut state = lock(&self.0);
         if !state.is_taken
@@ -66,7 +62,6 @@ impl ReadTurn {
         }
     }
 
-    /// Called when the connection closes.
     pub(super) fn wake_all(&self) {
         let parked = std::mem::take(&mut lock(&self.0).parked);
         parked.iter().for_each(|waker| waker.unpark());

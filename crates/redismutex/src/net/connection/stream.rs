@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-/// A closed peer must cause an error, not `SIGPIPE`.
+/// Makes a write to a closed peer return an error instead of raising `SIGPIPE`.
 #[cfg(not(target_vendor = "apple"))]
 const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 /// Apple's systems use the socket option `SO_NOSIGPIPE` instead.
@@ -29,7 +29,6 @@ impl AsFd for Socket {
     }
 }
 
-/// Reads with the given flags, which decide whether a read may block.
 struct Reader<'a>(&'a Socket, RecvFlags);
 
 impl Read for Reader<'_> {

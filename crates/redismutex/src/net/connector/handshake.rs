@@ -22,7 +22,6 @@ pub(crate) enum HandshakeLevel {
     Bare,
 }
 
-/// Runs the handshake, and records the results in `connection`.
 pub(crate) async fn run(
     connection: &Arc<Connection>,
     address: &Address,
@@ -84,7 +83,7 @@ pub(crate) async fn run(
         connection.set_takes_batches(is_direct(connection, &address.endpoint, &client));
     }
     for subscription in subscriptions {
-        // After a refusal, the next waiter subscribes again.
+        // A refusal is ignored, because the next waiter subscribes again.
         drop(sent(subscription).await);
     }
     match connection.is_closed() {
@@ -93,8 +92,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Records the server's run id, and whether the server may have lost grants. `history` has the
-/// replies to `INFO replication`, `GET` of the era record and `CONFIG GET`.
+/// Records the server's run id, and whether the server may have lost locks. `history` has the
+/// replies to `INFO replication`, `GET` of the last known replication id, and `CONFIG GET`.
 async fn identify(
     connection: &Connection,
     server: Reply,
@@ -117,11 +116,11 @@ async fn identify(
             (Some(Value::Bytes(era)), Some((now_us, uptime))) => {
                 settling::may_have_forgotten(&era, now_us, uptime, history)
             }
-            // Without the server's clock, only a script can decide whether settling is over.
+            // Without the server's time, assume a failover pause if the `ERA` key exists.
             (era, _) => matches!(era, Some(Value::Bytes(_))),
         };
         connection.settles.store(settles, Ordering::Release);
-        // Managed servers refuse `CONFIG` with various errors, and their replicas are read-only.
+        // If `CONFIG` is refused, as on managed servers, assume that replicas are read-only.
         let read_only = match sent(read_only).await {
             Err(fault) if &*fault.code == "BUSY" => return Err(fault),
             reply => reply.ok().and_then(|reply| text(field(&reply, "slave-read-only")?)),
@@ -132,9 +131,9 @@ async fn identify(
     Ok(())
 }
 
-/// Whether the server's reply to CLIENT INFO describes our own socket, so that no proxy is in
-/// between. A proxy that shards sends a script to the server of its first key: the other locks of a
-/// batch would be taken on the wrong one.
+/// Whether there is no proxy in between, judged by whether `CLIENT INFO` describes our own socket.
+/// Batches need this: a sharding proxy routes a script by its first key, so the other locks of a
+/// batch would be taken on the wrong server.
 fn is_direct(connection: &Connection, endpoint: &Endpoint, client: &str) -> bool {
     let seen = client.split(' ').find_map(|field| field.strip_prefix("addr=")?.rsplit_once(':'));
     seen.is_some_and(|(host, port)| match endpoint {
@@ -142,14 +141,13 @@ fn is_direct(connection: &Connection, endpoint: &Endpoint, client: &str) -> bool
         Endpoint::Unix(path) => {
             path.as_os_str() == host.trim_start_matches('[').trim_end_matches(":0]")
         }
-        // Not the host: address translation changes it, and usually keeps the port.
+        // Compare only the port, because NAT changes the host but usually keeps the port.
         Endpoint::Tcp(_) => rustix::net::getsockname(connection.socket())
             .and_then(SocketAddr::try_from)
             .is_ok_and(|own| port.parse() == Ok(own.port())),
     })
 }
 
-/// The facts from the reply to `HELLO`.
 #[derive(Default)]
 pub(crate) struct HelloInfo {
     pub(crate) role: Option<String>,
@@ -157,15 +155,15 @@ pub(crate) struct HelloInfo {
     is_standalone: bool,
 }
 
-/// Logs in. The error holds no password, though a proxy may quote the command that it rejects.
+/// Logs in. Removes the password from the error, because a proxy may quote a rejected command.
 pub(crate) async fn authenticate(
     connection: &Connection,
     login: &Login,
     skip_hello: bool,
 ) -> Result<HelloInfo, Fault> {
     negotiate(connection, login, skip_hello).await.map_err(|mut fault| {
-        // Matches a prefix, because long tokens are quoted in part. Very short passwords would
-        // match unrelated text.
+        // Search for the first 8 bytes only, because a proxy may truncate a long password. Skip
+        // very short passwords, which would match unrelated text.
         let password =
             login.password.as_deref().filter(|it| it.len() > 3 && !fault.is_auth_failure());
         let quoted = password.and_then(|it| fault.message.find(it.get(..8).unwrap_or(it)));
@@ -176,8 +174,8 @@ pub(crate) async fn authenticate(
     })
 }
 
-/// HELLO switches to RESP3, which allows messages on the same connection, and returns the role. If
-/// it is refused, except for a wrong password, the login uses AUTH, and waiters poll.
+/// Logs in with `HELLO 3`, as RESP3 allows pub/sub messages on the same connection. If the server
+/// refuses `HELLO` (other than for a wrong password), uses `AUTH`, and waiters then poll.
 async fn negotiate(
     connection: &Connection,
     login: &Login,
@@ -199,7 +197,7 @@ async fn negotiate(
                     && mode.as_deref() == Some("standalone");
                 return Ok(HelloInfo { role, is_standalone });
             }
-            // A proxy may know AUTH, and not the login inside HELLO.
+            // A proxy may support `AUTH` but not a login inside `HELLO`, so try `AUTH` below.
             Err(fault) if &*fault.code == "NOAUTH" => {}
             Err(fault) => drop(unless_refused(Err(fault))?),
         }
@@ -210,7 +208,7 @@ async fn negotiate(
         Some((Some(user), password)) => vec!["AUTH", user, password],
     };
     match log_in(connection, &words).await {
-        // PING may be refused: it was only sent to get a reply.
+        // Other errors of `PING` are ignored, because it was only sent to get some reply.
         Err(fault) if auth.is_some() || matches!(&*fault.code, "" | "NOAUTH") => Err(fault),
         _ => Ok(HelloInfo::default()),
     }
@@ -222,7 +220,7 @@ async fn log_in(connection: &Connection, words: &[&str]) -> Result<Value, Fault>
         Err(fault) if fault.kind == FaultKind::Nonsense => fault,
         outcome => return outcome,
     };
-    // A server with too many clients answers ERR as well, but then closes the connection.
+    // `ERR` may mean "too many clients". Such a server then closes the connection, so test that.
     match sent(connection.command(&["PING"])).await {
         Err(closed) if closed.kind == FaultKind::NotSent => {
             Err(Fault::not_sent(format!("it closed the connection ({fault})")))
@@ -231,7 +229,7 @@ async fn log_in(connection: &Connection, words: &[&str]) -> Result<Value, Fault>
     }
 }
 
-/// Adds the remedy for a TLS port, which answers plain text with silence, an alert or a reset.
+/// Adds a hint to use TLS if the peer never replied, which is how a TLS port treats plain text.
 pub(crate) fn suggest_tls(fault: Fault, peer: &Connection, to: &Address, scheme: &str) -> Fault {
     if peer.has_replied() || to.access.tls.is_some() || matches!(to.endpoint, Endpoint::Unix(_)) {
         return fault;
@@ -276,7 +274,6 @@ fn unless_refused(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
     }
 }
 
-/// [`optional`] for a command that returns text.
 pub(crate) async fn optional_text(reply: Reply) -> Result<Option<String>, Fault> {
     Ok(optional(reply).await?.as_ref().and_then(text))
 }

@@ -1,4 +1,4 @@
-//! Checks that a learned address leads to the server that it was announced for.
+//! Checks that an address announced by Sentinels or a cluster leads to the intended server.
 //!
 //! Addresses are reused, for example by pods, and mean different hosts on the two sides of a NAT.
 //! The hosts of the URL define which deployment is meant.
@@ -15,13 +15,10 @@ use std::sync::Mutex;
 const NO_NODE_IDS: &str = "the server refuses CLUSTER NODES: a node of another cluster at an \
                            announced address is not noticed and may grant a lock twice";
 
-/// The server that is expected at an address.
 pub(crate) enum ExpectedServer<'a> {
     /// Any server: the URL names the address.
     Any,
-    /// The primary that the Sentinels name.
     Primary(PrimaryIds),
-    /// A node of this cluster.
     Node(&'a ClusterMembers),
 }
 
@@ -35,7 +32,7 @@ impl ExpectedServer<'_> {
         match (self, connection.server()) {
             (Self::Node(members), _) => members.verify(connection, address, warnings).await,
             (Self::Primary(ids), Some(run_id)) => ids.verify(connection, run_id).await,
-            // The engine warns of a server that refuses INFO.
+            // Without a run id there is nothing to check. The engine warns that `INFO` is refused.
             _ => Ok(()),
         }
     }
@@ -66,10 +63,9 @@ impl ExpectedServer<'_> {
     }
 }
 
-/// The ids that identify a primary that Sentinels monitor.
 pub(crate) struct PrimaryIds {
-    /// The primary's run id according to each Sentinel. Empty from a failover until the next
-    /// `INFO`.
+    /// The primary's run id according to each Sentinel. Empty after a failover, until the Sentinels
+    /// have read `INFO` from the new primary.
     pub(crate) run_ids: Vec<String>,
     pub(crate) sentinel_ids: Vec<String>,
 }
@@ -79,9 +75,9 @@ impl PrimaryIds {
         if self.run_ids.is_empty() || self.run_ids.iter().any(|id| id == run_id) {
             return Ok(());
         }
-        // A restart changes the run id. A Sentinel reads the new one up to ten seconds later, too
-        // late for holders to restore their locks, but it reconnects within a second and names the
-        // connection after its own id.
+        // A restart changes the run id, and Sentinels take up to ten seconds to learn it: too late
+        // for holders to restore their locks. But a Sentinel reconnects within a second, under a
+        // client name with its own id, so look for that name.
         let clients = connection.command(&["CLIENT", "LIST", "TYPE", "pubsub"]);
         let clients = optional_text(clients).await?.unwrap_or_default();
         let mut prefixes = self.sentinel_ids.iter().filter_map(|id| id.get(..8));
@@ -95,7 +91,6 @@ impl PrimaryIds {
     }
 }
 
-/// The nodes of a cluster.
 pub(crate) struct ClusterMembers {
     seeds: Vec<HostPort>,
     known: Mutex<KnownNodes>,
@@ -105,7 +100,7 @@ pub(crate) struct ClusterMembers {
 struct KnownNodes {
     /// The node ids in the last reply to CLUSTER NODES from a member.
     ids: BTreeSet<String>,
-    /// The seeds that were members at their last connection.
+    /// The seeds (hosts of the URL) that were cluster members when last connected to.
     seeds: Vec<HostPort>,
 }
 
@@ -142,9 +137,9 @@ impl ClusterMembers {
 
     /// Whether the server that answered CLUSTER NODES with `nodes` is a member.
     ///
-    /// A member must list another known node. The node's own id is no evidence: a new node has an
-    /// unknown id, and a reset node keeps its id in another cluster. Another cluster replaces the
-    /// known one only when no seed is left in the known one.
+    /// A member must list some other known node. Its own id proves nothing: a new node has an
+    /// unknown id, and a reset node keeps its id in another cluster. A seed from a different
+    /// cluster is accepted, and replaces the known nodes, only if no other seed is a member.
     fn admit(&self, nodes: &str, seed: Option<&HostPort>) -> bool {
         // <id> <address> <flags> <primary> <ping> <pong> <epoch> <link> <slots>...
         let nodes: Vec<Vec<_>> = nodes.lines().map(|line| line.split(' ').collect()).collect();

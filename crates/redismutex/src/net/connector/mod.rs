@@ -34,7 +34,6 @@ use std::time::Duration;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The threads and shared state that a connection attempt needs.
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(crate) reactor: Reactor,
@@ -145,7 +144,7 @@ impl Connector {
         else {
             return Ok(Stream::plain(socket));
         };
-        // Certificates are read from files, which may be slow.
+        // Use a helper thread, because reading the certificate files may block.
         let (host, tls) = (host.clone(), tls.clone());
         let session = move || crate::net::tls::Session::new(&host, &tls);
         let session =

@@ -16,12 +16,11 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// How long one address may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before retrying a server whose listen backlog is full.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// Data that a peer has not acknowledged for this long ends the connection.
+/// The connection is closed if the peer has not acknowledged sent data for this long.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const UNACKNOWLEDGED_TIMEOUT_MS: u32 = 5_000;
 
@@ -56,7 +55,7 @@ impl Connector {
             if error.kind() != ErrorKind::WouldBlock {
                 return Err(error);
             }
-            // The backlog of a unix socket is full, so the attempt has not begun.
+            // `WouldBlock` means that a unix socket's listen backlog is full, so try again.
             Sleep::new(clock::now() + BACKLOG_PAUSE, self.timer.clone()).await;
         }
         Ok(())
@@ -65,7 +64,7 @@ impl Connector {
 
 /// Disables Nagle's algorithm, and enables the detection of dead peers.
 fn prepare(socket: &Socket, domain: Domain) {
-    // Non-blocking readers pass `MSG_DONTWAIT` to each read.
+    // The socket can block from now on: readers that must not block pass `MSG_DONTWAIT`.
     let _ = socket.set_nonblocking(false);
     if domain != Domain::UNIX {
         let _ = socket.set_tcp_nodelay(true);
@@ -78,7 +77,7 @@ fn prepare(socket: &Socket, domain: Domain) {
 /// A socket whose non-blocking `connect` is in progress.
 struct PendingSocket {
     socket: Socket,
-    /// `None`: the socket is ready.
+    /// Taken when the socket becomes ready.
     waker: Mutex<Option<Waker>>,
 }
 

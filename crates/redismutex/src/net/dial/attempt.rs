@@ -51,13 +51,12 @@ impl Dial {
         Self { outcome, task: Some(task), step }
     }
 
-    /// The current step, for error messages.
     pub(crate) fn step(&self) -> String {
         lock(&self.step).clone()
     }
 }
 
-/// A probe for the time of the connection's last reply, which does not keep the connection alive.
+/// Returns a callback for the time of the last reply. It does not keep the connection alive.
 fn last_reply(connection: &Arc<Connection>) -> LastReply {
     let connection = Arc::downgrade(connection);
     Box::new(move || {
@@ -75,7 +74,7 @@ fn hand_over(connection: Arc<Connection>, by: ReadBy, attach: Option<Attach>) ->
     connection
 }
 
-/// Returns whether `attach` succeeded. A tokio runtime without an I/O driver panics here.
+/// Calls `attach` and returns whether it succeeded. Catches the panic of tokio without I/O driver.
 pub(crate) fn can_attach(
     connection: &Arc<Connection>,
     attach: impl FnOnce(&Arc<Connection>) -> io::Result<()>,

@@ -1,4 +1,4 @@
-//! Opens a connection to the first address of a server that grants locks, with its handshake.
+//! Opens a connection: tries each address of a server until a handshake succeeds.
 
 pub(crate) mod attempt;
 
@@ -26,9 +26,7 @@ const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node:
 #[derive(Clone)]
 pub(crate) enum Target {
     Server(Arc<Address>),
-    /// A node of a cluster.
     Node(Arc<Address>, Arc<ClusterMembers>),
-    /// The primary that the Sentinels name.
     Sentinel(Arc<Sentinels>),
 }
 
@@ -43,7 +41,6 @@ impl fmt::Display for Target {
 
 pub(super) type Outcome = Result<Arc<Connection>, Fault>;
 
-/// The server that a connection attempt expects.
 struct Peer<'a> {
     address: &'a Address,
     login: &'a Login,
@@ -74,7 +71,6 @@ async fn open(connector: &Connector, target: &Target, options: &ConnectOptions) 
     })
 }
 
-/// Connects to the first of `socket_addrs` that grants locks.
 async fn open_any(
     connector: &Connector,
     socket_addrs: &[SockAddr],
@@ -85,7 +81,7 @@ async fn open_any(
     for socket_addr in socket_addrs {
         match open_at(connector, socket_addr, peer, options).await {
             Ok(connection) => return Ok(connection),
-            // An error reply is more informative than an unreachable address.
+            // Keep the first error reply, which says more than a failure to connect.
             Err(fault) if refused.as_ref().is_none_or(|it| it.code.is_empty()) => {
                 refused = Some(fault);
             }
@@ -97,8 +93,8 @@ async fn open_any(
 
 /// Opens a connection with the fullest handshake that the server accepts.
 ///
-/// Some proxies close the connection at a command that they do not know, but so does a server
-/// that restarts. A handshake counts as refused only if it ends a connection on which the bare
+/// Some proxies close the connection at an unknown command, but so does a server that restarts. To
+/// tell them apart, a level counts as refused only if it closes a connection on which the `Bare`
 /// handshake has just succeeded.
 async fn open_at(
     connector: &Connector,
@@ -143,7 +139,7 @@ async fn open_at(
             connection.opened();
             return Ok(connection);
         };
-        // This server has accepted the full handshake before, so a reduced one would not help.
+        // If the previous connection had RESP3, the server supports `Full`, so do not fall back.
         if options.takes_messages {
             return Err(fault.at(address));
         }

@@ -8,7 +8,6 @@ mod scan;
 use self::scan::Scan;
 use std::io::{self, ErrorKind};
 
-/// One value, borrowed from the buffer.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value<'a> {
     Nil,
@@ -23,22 +22,20 @@ pub(super) enum Value<'a> {
 
 /// Deeper than any reply that we ask for.
 const MAX_DEPTH: u32 = 16;
-/// The minimum free space for a read.
 const READ_ROOM_BYTES: usize = 16 * 1024;
 /// An empty buffer shrinks to this size.
 const KEPT_ROOM_BYTES: usize = 4 * READ_ROOM_BYTES;
-/// Long values are length-prefixed, so lines are short.
+/// Real lines are far shorter, because long values are sent with a length prefix instead.
 pub(super) const MAX_LINE_BYTES: usize = 64 * 1024;
 /// Far larger than any expected reply.
 const MAX_REPLY_MIB: usize = 64;
 const MAX_REPLY_BYTES: usize = MAX_REPLY_MIB * 1024 * 1024;
-/// A value takes ten times more memory than its shortest encoding, so their number has a limit of
-/// its own. The largest reply that we ask for is CLUSTER SLOTS with 16 384 ranges.
+/// Limits the values in one reply, as each takes ten times more memory than its shortest encoding.
+/// The largest reply that we ask for is `CLUSTER SLOTS` with 16 384 ranges.
 pub(super) const MAX_VALUES: usize = 1_000_000;
 /// Caps the preallocation for a list, whose announced length cannot be trusted.
 const MAX_PREALLOCATED: usize = 64;
 
-/// The read buffer of a connection.
 #[derive(Default)]
 pub(super) struct Buffer {
     bytes: Vec<u8>,
@@ -75,8 +72,8 @@ impl Buffer {
 
     /// The next value, once all of it has arrived.
     ///
-    /// An incomplete value is not parsed again after each read. A resumable [`Scan`] detects its
-    /// end.
+    /// To avoid parsing an incomplete value again after each read, a resumable [`Scan`] looks for
+    /// its end.
     pub(super) fn next(&mut self) -> io::Result<Option<Value<'_>>> {
         if self.scan.is_some() && !self.is_worth_parsing()? {
             return Ok(None);
@@ -89,7 +86,6 @@ impl Buffer {
                 Ok(Some(value))
             }
             Err(ParseError::Incomplete) => {
-                // An empty buffer needs no scan.
                 self.scan = (self.begin < self.end).then(Scan::default);
                 Ok(None)
             }
@@ -97,7 +93,7 @@ impl Buffer {
         }
     }
 
-    /// Whether the value that was incomplete has arrived, or has turned out to be wrong.
+    /// Whether the incomplete value is now complete, or has turned out to be malformed.
     #[cold]
     fn is_worth_parsing(&mut self) -> io::Result<bool> {
         let bytes = &self.bytes[self.begin..self.end];
@@ -130,7 +126,7 @@ pub(super) enum ParseError {
     Malformed(String),
 }
 
-/// `what` never quotes the input: it may hold an owner token or an echoed password.
+/// `what` must not quote the input, which may hold an owner token or an echoed password.
 #[cold]
 fn malformed(what: &str) -> ParseError {
     ParseError::Malformed(format!(
@@ -169,7 +165,7 @@ impl<'a> Cursor<'a> {
             b'%' => self.list(line, 2, depth)?.map_or(Value::Nil, Value::List),
             b'>' => self.list(line, 1, depth)?.map_or(Value::Nil, Value::Push),
             b'|' => {
-                // Skips an attribute.
+                // Skip the attribute, and return the value that follows it.
                 self.list(line, 2, depth)?;
                 self.value(depth + 1)?
             }

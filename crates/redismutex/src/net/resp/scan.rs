@@ -1,6 +1,6 @@
 //! Finds the end of a RESP value that arrives in pieces.
 //!
-//! Only follows lengths. The parser reports malformed input.
+//! The scan only follows lengths. Reporting malformed input is left to the parser.
 
 use super::{MAX_LINE_BYTES, MAX_VALUES, length, within_limit};
 
@@ -52,7 +52,7 @@ impl Scan {
         true
     }
 
-    /// Accounts for one line. Returns whether the line is valid.
+    /// Updates the counters for one line. Returns whether the line is valid.
     fn pass(&mut self, line: &[u8]) -> bool {
         let Some((&kind, line)) = line.split_first() else { return false };
         self.missing -= 1;

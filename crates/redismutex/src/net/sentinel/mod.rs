@@ -21,14 +21,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-/// How long one Sentinel may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the other Sentinels after the first answer. They may have a newer epoch.
 const LAST_SENTINELS_TIMEOUT: Duration = Duration::from_millis(100);
-/// A longer wait for the first attempt, when no listener would notice a disagreement before a
-/// grant.
+/// Replaces `LAST_SENTINELS_TIMEOUT` in the first attempt. It is longer because no listener would
+/// notice yet, before a lock is granted, that the Sentinels disagree.
 const FIRST_SENTINELS_TIMEOUT: Duration = Duration::from_millis(400);
-/// The pause before reconnecting to a Sentinel.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
 const NO_NOTICES: &str = "a Sentinel refuses RESP3 or SUBSCRIBE: it is polled, and a failover is \
@@ -36,11 +34,10 @@ const NO_NOTICES: &str = "a Sentinel refuses RESP3 or SUBSCRIBE: it is polled, a
 
 type Listening = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Called when the primary changes. The argument is the lane whose connection attempt noticed the
-/// change, if any.
+/// Called when the primary changes. If a connection attempt noticed the change, the argument is its
+/// lane (the callers' or the background connection).
 pub(crate) type OnSwitch = Arc<dyn Fn(Option<Lane>) + Send + Sync>;
 
-/// The Sentinels of one service.
 pub(crate) struct Sentinels {
     view: Mutex<ServiceView>,
     service: String,
@@ -79,7 +76,7 @@ impl Sentinels {
     async fn ask_all(&self, connector: &Connector, lane: Lane) -> Result<Primary, Fault> {
         let hosts = lock(&self.view).hosts();
         let grace = match &*lock(&self.view) {
-            // The Sentinel that disagrees may be the slowest.
+            // In a dispute, wait for all Sentinels, because the dissenting one may be the slowest.
             view if view.is_disputed() => ANSWER_TIMEOUT,
             view if view.is_new() => FIRST_SENTINELS_TIMEOUT,
             _ => LAST_SENTINELS_TIMEOUT,
@@ -109,7 +106,7 @@ impl Sentinels {
     }
 
     /// Changes the view, and calls `on_switch` if connections to the primary must close. `finder`
-    /// is the lane of the connection attempt, or `None` for a listener.
+    /// is the lane of the connection attempt that calls this, or `None` if `listen` does.
     fn update<T>(&self, finder: Option<Lane>, change: impl FnOnce(&mut ServiceView) -> T) -> T {
         let mut view = lock(&self.view);
         let (value, must_reconnect) = (change(&mut view), view.take_must_reconnect());
@@ -120,7 +117,7 @@ impl Sentinels {
         value
     }
 
-    /// The answer of one Sentinel, if it is trusted.
+    /// Asks one Sentinel. Fails if it is not trusted.
     async fn ask(
         &self,
         connector: &Connector,
@@ -141,7 +138,7 @@ impl Sentinels {
 
     /// `None` if the Sentinel does not know the service.
     async fn query(&self, sentinel: &Connection, host: &HostPort) -> Result<Option<Report>, Fault> {
-        // One write, so that no failover comes between the epoch and the address. The epoch comes
+        // Send all in one write, so that no failover comes in between. Ask for the epoch (`MASTER`)
         // first: an epoch newer than the address would make a former primary look current.
         let (id, [state, address, peers]) = sentinel.together(|| {
             let about_service = |what| sentinel.command(&["SENTINEL", what, &self.service]);
@@ -205,14 +202,14 @@ impl Sentinels {
         connector.within(ANSWER_TIMEOUT, options).await.unwrap_or_else(|| Err(timed_out(host)))
     }
 
-    /// Listens to every Sentinel, and calls `on_switch` when one names another primary. The former
-    /// primary may keep granting locks for seconds.
+    /// Listens to every Sentinel, and calls `on_switch` when one names another primary. This is
+    /// needed because the former primary may keep granting locks for seconds.
     pub(crate) async fn follow(self: Arc<Self>, connector: Connector, on_switch: OnSwitch) {
         let _ = self.on_switch.set(on_switch);
         let mut listening: Vec<(HostPort, Listening)> = Vec::new();
         let mut sleep = Sleep::new(clock::now(), connector.timer.clone());
         poll_fn::<(), _>(|cx| {
-            // Connection attempts discover further Sentinels.
+            // Check the list of Sentinels periodically, because connection attempts discover more.
             while Pin::new(&mut sleep).poll(cx).is_ready() {
                 let hosts = lock(&self.view).hosts();
                 listening.retain(|(host, _)| hosts.contains(host));
@@ -230,7 +227,6 @@ impl Sentinels {
         .await;
     }
 
-    /// Listens to one Sentinel until its connection ends.
     async fn listen(self: Arc<Self>, connector: Connector, host: HostPort) {
         let Ok((sentinel, _open)) = self.open(&connector, &host).await else { return };
         let (switches, service) = (Oneshot::new(), self.service.clone());

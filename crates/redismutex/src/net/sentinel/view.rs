@@ -7,12 +7,11 @@ use std::time::Duration;
 
 /// A primary that a Sentinel announced this recently is used without asking again.
 const PRIMARY_FRESH_FOR: Duration = Duration::from_secs(1);
-/// Answers with an older epoch are ignored for this long. Afterwards a majority may overrule,
-/// because epochs restart when all Sentinels are reinstalled. Longer than the ten seconds for which
-/// a former primary may still grant locks.
+/// Answers with an older epoch are ignored for this long, which exceeds the ten seconds for which a
+/// former primary may still grant locks. After that a majority may impose an older epoch, because
+/// epochs restart when all Sentinels are reinstalled.
 const OLD_EPOCH_IGNORED_FOR: Duration = Duration::from_secs(30);
 
-/// The primary according to one or several Sentinels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Primary {
     /// Grows with every failover.
@@ -22,7 +21,7 @@ pub(super) struct Primary {
 }
 
 impl Primary {
-    /// Sentinels may monitor one server under different addresses.
+    /// Also compares run ids, because Sentinels may know one server under different addresses.
     fn is_same_server(&self, other: &Self) -> bool {
         self.host == other.host || self.run_ids.iter().any(|id| other.run_ids.contains(id))
     }
@@ -35,12 +34,10 @@ pub(super) struct SentinelPeer {
     pub(super) id: Option<String>,
 }
 
-/// One Sentinel's report about the service.
 #[derive(Clone, Debug)]
 pub(super) struct Report {
     pub(super) from: SentinelPeer,
     pub(super) primary: Primary,
-    /// The result of `SENTINEL SENTINELS`.
     pub(super) peers: Vec<SentinelPeer>,
 }
 
@@ -51,16 +48,15 @@ struct CurrentPrimary {
     is_announced: bool,
 }
 
-/// The trusted Sentinels and the current primary of one service.
 pub(super) struct ServiceView {
     /// The hosts of the URL.
     seeds: Vec<HostPort>,
     /// The Sentinels that answered last, and the peers that they listed.
     peers: Vec<SentinelPeer>,
     current: Option<CurrentPrimary>,
-    /// Since when Sentinels have named different primaries in one epoch.
+    /// Since when Sentinels have named different primaries for one epoch, if they disagree.
     disputed_since: Option<Instant>,
-    /// Set when the primary was replaced or is disputed, so that its connections must close.
+    /// Whether connections to the primary must close, because it was replaced or is disputed.
     must_reconnect: bool,
 }
 
@@ -70,7 +66,6 @@ impl ServiceView {
         Self { seeds, peers, current: None, disputed_since: None, must_reconnect: false }
     }
 
-    /// The Sentinels to ask.
     pub(super) fn hosts(&self) -> Vec<HostPort> {
         let mut hosts = Vec::new();
         for host in self.seeds.iter().chain(self.peers.iter().map(|peer| &peer.host)) {
@@ -85,7 +80,7 @@ impl ServiceView {
         self.peers.iter().filter_map(|peer| peer.id.clone()).collect()
     }
 
-    /// Whether no attempt to connect has had an answer yet.
+    /// Whether no Sentinel has answered a connection attempt yet.
     pub(super) fn is_new(&self) -> bool {
         self.peers.is_empty()
     }
@@ -109,8 +104,8 @@ impl ServiceView {
         self.seeds.contains(&answer.from.host)
     }
 
-    /// A discovered Sentinel must have its listed id. It must also list a known Sentinel, because
-    /// an id survives a move to another installation.
+    /// Trusts the hosts of the URL. Any other Sentinel must have the id under which it was listed,
+    /// and must itself list a known Sentinel, as an id survives a move to another installation.
     pub(super) fn trusts(&self, answer: &Report) -> bool {
         let SentinelPeer { host, id } = &answer.from;
         let is_listed =
@@ -134,7 +129,7 @@ impl ServiceView {
         }
     }
 
-    /// The primary that follows from asking all Sentinels; `None` without a trusted answer.
+    /// Chooses the primary from the answers of all Sentinels. `None` if no answer is trusted.
     pub(super) fn decide(
         &mut self,
         mut answers: Vec<Report>,
@@ -156,13 +151,13 @@ impl ServiceView {
         let dissenter = answers.iter().find(|it| !it.primary.is_same_server(&chosen.primary));
         let mut dissent = dissenter.map(names);
         if let Some(CurrentPrimary { primary: known, confirmed_at, .. }) = &self.current {
-            // A Sentinel that was cut off from the others may name a former primary for a long
-            // time.
+            // Keep the known primary if the answer has an older epoch: a Sentinel that was cut off
+            // from the others may name a former primary for a long time.
             let may_go_back = is_majority && *confirmed_at + OLD_EPOCH_IGNORED_FOR <= now;
             if primary.epoch < known.epoch && !may_go_back {
                 return Some(Ok(known.clone()));
             }
-            // The Sentinel that named the known primary may merely be silent.
+            // A minority must not replace the known primary, whose Sentinels may just be silent.
             let has_waited =
                 self.disputed_since.is_some_and(|it| it + OLD_EPOCH_IGNORED_FOR <= now);
             let differs = primary.epoch == known.epoch && !primary.is_same_server(known);
@@ -196,8 +191,8 @@ impl ServiceView {
         self.peers = sources.flat_map(|it| it.peers.iter().chain([&it.from])).cloned().collect();
         let count = answers.len();
         answers.retain(|answer| self.trusts(answer));
-        // A seed that restarted with its initial configuration lists no peers and names an old
-        // primary. It gets time to catch up.
+        // If answers were dropped, a seed may have restarted with its initial configuration, which
+        // has no peers and an old primary. Reset `confirmed_at` to give it time to catch up.
         if let Some(current) = self.current.as_mut().filter(|_| answers.len() < count) {
             (current.confirmed_at, current.is_announced) = (now, false);
         }

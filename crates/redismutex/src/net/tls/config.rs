@@ -39,7 +39,7 @@ fn certified_key(
     let signer = provider.key_provider.load_private_key(key.private_key()?).map_err(|_| {
         key.error("the key is damaged, or not RSA (2048 to 4096 bits), P-256, P-384 or Ed25519")
     })?;
-    // `CertifiedKey::keys_match` would refuse X.509 version 1, which servers accept.
+    // Compare bytes, as `CertifiedKey::keys_match` refuses X.509 v1, which servers accept.
     let contains = |public: &[u8]| certificates[0].windows(public.len()).any(|it| it == public);
     if signer.public_key().is_some_and(|public| !contains(&public)) {
         return Err(
@@ -65,11 +65,11 @@ fn verifier(settings: &TlsSettings, provider: &CryptoProvider) -> Result<Verifie
     Ok(Verifier { checks: settings.checks, roots, trusted, names: names.collect(), algorithms })
 }
 
-/// The authorities in `SSL_CERT_FILE` and `SSL_CERT_DIR`, else the system's, else (in a bare
-/// container) the bundled public ones.
+/// The authorities in `SSL_CERT_FILE` and `SSL_CERT_DIR`, or else the system's. If there are none,
+/// as in a bare container, the bundled public ones.
 fn system_roots() -> Result<RootCertStore, String> {
     let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
-    // rustls-native-certs reads without a limit.
+    // Check the file's size first, because rustls-native-certs reads it without a limit.
     if let Some(path) = variable("SSL_CERT_FILE")
         && let Err(error) = File::open(&path).and_then(|file| read_text(file, MAX_PEM_BYTES))
         && error.kind() == ErrorKind::FileTooLarge

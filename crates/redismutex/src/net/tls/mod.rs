@@ -17,7 +17,7 @@ pub(super) struct Session(Mutex<ClientConnection>);
 
 impl Session {
     pub(super) fn new(host: &str, settings: &TlsSettings) -> Result<Self, String> {
-        // Certificates contain no IPv6 zone id.
+        // Strip an IPv6 zone id (`%eth0`), because certificates never contain one.
         let address = host.split('%').next().unwrap_or(host).to_owned();
         let name = ServerName::try_from(address).map_err(|error| format!("{host}: {error}"))?;
         let mut connection = ClientConnection::new(Arc::new(config(settings)?), name)
@@ -51,7 +51,7 @@ impl Session {
                 }
             }
             if session.wants_write() {
-                // The TLS handshake has a response to send.
+                // Reading can produce output, such as the next message of the TLS handshake.
                 let _ = write_sealed(&mut session, &mut socket);
             }
         }

@@ -8,7 +8,6 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-/// Runs the webpki checks that `checks` selects.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) checks: Verification,
@@ -35,8 +34,8 @@ impl ServerCertVerifier for Verifier {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let all = self.algorithms.all;
         match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, all) {
-            // `openssl req -x509` marks a self-signed certificate as an authority. webpki has
-            // checked the dates when it objects to that.
+            // Accept a trusted self-signed certificate, although `openssl req -x509` marks it as an
+            // authority. webpki checks the dates before it returns this error.
             Err(Error::InvalidCertificate(error))
                 if webpki_error(&error) == Some(&webpki::Error::CaUsedAsEndEntity)
                     && self.trusted.iter().any(|it| it == certificate) => {}
@@ -73,8 +72,8 @@ impl ServerCertVerifier for Verifier {
 }
 
 impl Verifier {
-    /// Where any certificate is accepted, a signature by its key proves nothing, and checking it
-    /// would refuse the certificates that webpki cannot parse.
+    /// Skips `verify` if verification is off. The signature would prove nothing then, and checking
+    /// it would refuse certificates that webpki cannot parse.
     fn signature(
         &self,
         verify: impl FnOnce() -> Result<HandshakeSignatureValid, Error>,

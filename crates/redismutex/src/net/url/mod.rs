@@ -51,8 +51,8 @@ pub fn unquote_url(text: &str) -> &str {
     QUOTES.into_iter().find_map(unquoted).unwrap_or(text).trim_matches(is_blank)
 }
 
-/// Splits a space-separated list of the URLs of independent servers. Spaces in a socket path or in
-/// Celery's list of Sentinels do not split.
+/// Splits a space-separated list of server URLs. A single URL that contains spaces (in a socket
+/// path or in Celery's list of Sentinels) stays whole.
 pub fn split_urls(text: &str) -> Vec<String> {
     let is_quoted_by_word = text.split_whitespace().all(|word| unquote_url(word) != word);
     let list = if is_quoted_by_word { text } else { unquote_url(text) };
@@ -64,7 +64,7 @@ pub fn split_urls(text: &str) -> Vec<String> {
     }
 }
 
-/// Names the form of a refused URL that another client would accept, and how to write it here.
+/// If an invalid URL is in another client's format, returns a message on how to write it here.
 fn foreign_form(url: &str) -> Option<&'static str> {
     let front = url.split('?').next().unwrap_or_default().to_ascii_lowercase();
     if [",password=", ",ssl=", ",abortconnect=", ",user="].iter().any(|it| front.contains(it)) {
@@ -90,7 +90,7 @@ struct UrlParts<'a> {
 }
 
 impl<'a> UrlParts<'a> {
-    /// `rest` begins with the authority, which is empty in most URLs of sockets.
+    /// `rest` is the URL after `scheme://`. Most unix socket URLs have an empty authority.
     fn split(rest: &'a str, kind: TopologyKind) -> Result<Self, String> {
         let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -100,7 +100,7 @@ impl<'a> UrlParts<'a> {
         if !socket_alone && [path, query, fragment].iter().any(|part| part.contains('@')) {
             return Err(STRAY_AT.into());
         }
-        // Messages show the path, as a socket or a service name, so it must not hold a password.
+        // Error messages may show the path (a socket or service name), so refuse a password in it.
         let lowercase = path.to_ascii_lowercase();
         if lowercase.contains("password=") || lowercase.contains("pass=") {
             return Err("parameters begin with a question mark: ?password=PASSWORD".into());
@@ -219,7 +219,7 @@ fn login(user_info: &str) -> Result<Login, String> {
     Ok(Login { user: text("the user", user)?, password: text("the password", password)? })
 }
 
-/// Refuses TLS parameters in a URL without TLS. `encrypted`: whether the scheme uses TLS.
+/// Refuses TLS parameters in a URL without TLS. `encrypted` is whether the scheme uses TLS.
 fn encryption(query: &mut Query, encrypted: bool, fragment: &str) -> Result<(), String> {
     let uses_tls = encrypted || query.sentinel_ssl == Some(true);
     if uses_tls && !cfg!(feature = "tls-rustls") {

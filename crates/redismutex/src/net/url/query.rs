@@ -63,9 +63,8 @@ const IGNORED: &[&str] = &[
 pub(super) struct Query {
     pub(super) database: Option<u32>,
     pub(super) login: Login,
-    /// The Sentinels' login.
     pub(super) sentinel: Login,
-    /// Whether connections to Sentinels use TLS, where that differs from the scheme.
+    /// Whether connections to Sentinels use TLS. `None` means that the URL's scheme decides.
     pub(super) sentinel_ssl: Option<bool>,
     /// The service name in a Celery URL.
     pub(super) master_name: Option<String>,
@@ -74,13 +73,12 @@ pub(super) struct Query {
     pub(super) deployment: Deployment,
     /// The first parameter that makes sense only with encryption.
     pub(super) tls_parameter: Option<&'static str>,
-    /// The parameter `ssl`.
     pub(super) ssl: Option<bool>,
     /// Whether the scheme uses TLS. Set by the URL parser.
     pub(super) encrypted: bool,
 }
 
-/// The error message repeats no value, and no name that may be part of a password.
+/// The error message quotes no value and no unknown name, as either may be part of a password.
 pub(super) fn parse(words: &str) -> Result<Query, String> {
     let mut query = Query::default();
     let (mut chain, mut key, mut check_name) = (None, None, None);

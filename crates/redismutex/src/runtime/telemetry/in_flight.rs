@@ -8,7 +8,7 @@ use redismutex_core::protocol::{GrantRecord, Key};
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// Measures one acquisition until dropped, also if the acquisition fails or is cancelled.
+/// Measures one acquisition until dropped, even if the acquisition fails or is cancelled.
 pub(crate) struct WaitMetrics {
     #[cfg(feature = "metrics")]
     _timed: numbers::Timed,
@@ -66,7 +66,7 @@ mod numbers {
     use redismutex_core::Instant;
     use std::sync::Arc;
 
-    /// Counts on a gauge while it lives, and then records its lifetime in a histogram.
+    /// Adds one to a gauge while it lives. On drop, records its lifetime in a histogram.
     pub(super) struct Timed {
         gauge: metrics::Gauge,
         histogram: &'static str,

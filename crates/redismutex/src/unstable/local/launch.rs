@@ -27,7 +27,7 @@ pub struct Launch<'a> {
     pub wrapper: Vec<OsString>,
     /// The server program and its arguments.
     pub command: Vec<OsString>,
-    /// The whole environment. This process's own may contain passwords.
+    /// The server's whole environment. It must not inherit ours, which may contain passwords.
     pub environment: Vec<(&'static str, String)>,
     /// The working directory.
     pub directory: &'a Path,
@@ -41,7 +41,7 @@ pub fn program_on_path() -> Option<PathBuf> {
     ["valkey-server", "redis-server"].into_iter().find_map(which)
 }
 
-/// Prefers a separate cgroup, because systemd kills and limits a service's whole cgroup.
+/// Starts the server in its own cgroup if possible, as systemd kills and limits a whole cgroup.
 pub(super) fn start(frontend: &impl Frontend, directory: &Path, log: &File) -> Result<(), Error> {
     let program = frontend.program()?.ok_or(Error::NoProgram)?;
     let command: Vec<_> = [program.into()].into_iter().chain(OPTIONS.map(Into::into)).collect();

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// A server that is shutting down removes its socket shortly before it exits.
+/// How long to wait for a server that is shutting down: it removes its socket before it exits.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Fails if a server process still runs in `directory`.
@@ -32,7 +32,7 @@ pub(super) fn refuse<F: Frontend>(frontend: &F, directory: &Path) -> Result<(), 
     )))
 }
 
-/// Returns whether there was a server to kill. A suspended server would not act on `SIGTERM`.
+/// Returns whether there was a server. Uses `SIGKILL`, which also ends a suspended process.
 pub(super) fn kill_all(directory: &Path) -> bool {
     let pids = server_pids(directory);
     for pid in &pids {
