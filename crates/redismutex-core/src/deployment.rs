@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The default settling period, during which a server that may have lost grants refuses free locks.
+/// The default failover pause, during which a server that may have lost grants refuses free locks.
 pub(crate) const DEFAULT_LONGEST_LEASE: Duration = Duration::from_secs(60);
 /// The upper limit of every duration setting: far above any sensible lease, and far below an
 /// overflow on the server.
@@ -20,7 +20,7 @@ pub enum AfterRestart {
     GrantAtOnce,
 }
 
-/// How clients keep a server from granting a lock again after losing it.
+/// The settings that keep a server from granting a held lock again after it has lost data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Deployment {
     /// The longest lease of any client.
@@ -42,17 +42,15 @@ impl Deployment {
         }
     }
 
-    /// The longest lease of any client; the default if it is not set.
     pub(crate) fn longest(&self) -> Duration {
         self.longest_lease.unwrap_or(DEFAULT_LONGEST_LEASE)
     }
 
-    /// How many replicas must acknowledge a lease.
     pub(crate) fn replicas(&self) -> u32 {
         self.acknowledged_by.unwrap_or_default()
     }
 
-    /// Checks that `after_restart` can take effect. `fails_over`: Sentinel or a cluster.
+    /// Checks that `after_restart` can take effect. `fails_over` is true for Sentinel or a cluster.
     ///
     /// # Errors
     /// A message that names the value and the remedy.
@@ -66,8 +64,8 @@ impl Deployment {
         }
     }
 
-    /// The settling period for a client whose leases last `expiry`. `is_standalone`: there is no
-    /// failover, so every client sees a restart and can restore its locks or prolong the period.
+    /// The failover pause for a client whose leases last `expiry`. With `is_standalone` it may be
+    /// shorter, because every client sees a restart and can restore its locks or prolong the pause.
     ///
     /// # Errors
     /// A message that names the values and the remedy.
@@ -83,13 +81,13 @@ impl Deployment {
     }
 }
 
-/// The settling period that a client requests from a standalone server. Capped, so that a lease of
-/// an hour does not block all free locks for an hour: its holder restores it within a minute.
+/// The pause after a restart that a client asks of a standalone server. Capped, so that a one-hour
+/// lease does not block all free locks for an hour: its holder restores it within a minute.
 pub(crate) fn announced(expiry: Duration) -> Duration {
     expiry.min(DEFAULT_LONGEST_LEASE)
 }
 
-/// Checks that the settling period covers a lease of `expiry`.
+/// Checks that a failover pause of `longest` covers a lease of `expiry`.
 ///
 /// # Errors
 /// A message that names the values and the remedy.

@@ -39,8 +39,8 @@ fn number(text: &str) -> Result<f64, &'static str> {
     }
 }
 
-/// Months and years are left out because their length varies, and capitals because `M` means months
-/// in some tools and minutes in others.
+/// Months and years are not accepted, because their length varies. Nor are capital letters, because
+/// `M` means months in some tools and minutes in others.
 fn seconds_per(unit: &str) -> Result<f64, &'static str> {
     Ok(match unit {
         "ms" | "msec" | "millis" | "millisecond" | "milliseconds" => 0.001,

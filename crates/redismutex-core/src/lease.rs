@@ -7,7 +7,7 @@
 use crate::Instant;
 use std::time::Duration;
 
-/// Clocks may differ in rate by one part in a hundred.
+/// The clocks of client and server may differ in rate by 1%.
 const DRIFT_PARTS: u32 = 100;
 /// Covers rounding: times are sent in whole milliseconds, and keys expire at whole milliseconds.
 const ROUNDING_MARGIN: Duration = Duration::from_millis(2);
@@ -39,8 +39,8 @@ pub struct ClockReading {
 /// reply, and the reply came after `reading.sent`. If the server's clock jumped forward in between,
 /// `received` bounds the error.
 ///
-/// Returns `None` for a grant that is not later than `reading`: the grant had ended before that
-/// reply, possibly long before.
+/// Returns `None` if the grant is not later than `reading`: that reply said "busy", so the grant
+/// had already ended.
 pub fn pushed_deadline(
     reading: ClockReading,
     granted_us: u64,

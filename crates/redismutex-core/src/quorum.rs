@@ -1,7 +1,7 @@
 //! Counting the votes of several servers (Redlock, <https://redis.io/topics/distlock>).
 //!
-//! Several servers must agree by majority. A fault is not a refusal: the server may have done what
-//! was asked.
+//! The servers decide by majority. A fault does not count as a refusal, because the server may have
+//! executed the request.
 
 use crate::Instant;
 use crate::machine::Response;
@@ -56,7 +56,7 @@ impl Ballot {
         self.is_split_by(voted)
     }
 
-    /// An adoption has no rival and is never split: a silent server may have granted it.
+    /// An adoption is never split, because it has no rival and a silent server may have granted it.
     fn is_split_by(&self, voted: usize) -> bool {
         self.kind == Kind::Acquire && voted > self.voters / 2
     }
@@ -115,8 +115,8 @@ impl Ballot {
         }
     }
 
-    /// The lease ends at the quorum-th latest of the servers' deadlines: after that fewer than a
-    /// majority hold it.
+    /// The combined grant. Its lease counts from the send time of the `quorum`-th most recent
+    /// grant, because fewer than a majority hold the lock once that one has expired.
     fn granted(&self, quorum: usize) -> Response {
         let granted = self.votes.iter().filter(|(vote, _)| *vote == Vote::Granted);
         let mut granted: Vec<_> = granted.map(|(_, answered)| answered).collect();
@@ -124,8 +124,8 @@ impl Ballot {
         let fences = granted.iter().filter_map(|it| it.reply.as_ref().ok()?.count());
         let reply = match self.kind {
             Kind::Owner => Value::Int(1),
-            // The greatest fence grows as long as the servers' clocks differ by less than the time
-            // between two grants.
+            // Use the greatest fence: it grows from grant to grant as long as the servers' clocks
+            // differ by less than the time between two grants.
             Kind::Acquire | Kind::Adopt | Kind::Inspect => {
                 fences.max().map_or(Value::Bytes(b"OK".to_vec()), |fence| Value::Int(fence as i64))
             }
@@ -133,7 +133,7 @@ impl Ballot {
         self.answered(granted[quorum - 1].sent, Ok(reply))
     }
 
-    /// The reply has no remaining lease, so waiters poll.
+    /// The combined refusal. It gives no remaining lease for the holder, so waiters poll.
     fn refused(&self) -> Response {
         let reply = match self.kind {
             Kind::Owner => Value::Int(0),
@@ -149,10 +149,10 @@ impl Ballot {
             self.votes.iter().filter_map(|(_, it)| it.reply.as_ref().err()).collect();
         let voters = self.voters;
         let message = too_few(answered, voters, "answered", faults.iter().copied());
-        // The most important kind first: something may have been executed, then a retry may help.
+        // Pick the most important kind: "may have been executed" first, then "a retry may help".
         let kinds = [FaultKind::Unknown, FaultKind::Refusing, FaultKind::NotSent];
         let kind = kinds.into_iter().find(|kind| faults.iter().any(|fault| fault.kind == *kind));
-        // A retry would get "not ours" from the servers that execute this request.
+        // If some servers may have executed the request, a retry would get "not ours" from them.
         let may_be_done =
             self.votes.len() < voters || self.votes.iter().any(|(vote, _)| *vote == Vote::Granted);
         let is_in_doubt = matches!(self.kind, Kind::Owner | Kind::Adopt) && may_be_done;
@@ -170,14 +170,14 @@ impl Ballot {
                 );
                 Fault { code: "SETTLING".into(), ..Fault::new(kind, message) }
             }
-            // All faults are permanent: report the first.
+            // If all faults are permanent, report the first.
             (None, Some(first)) => (*first).clone(),
             (kind, _) => Fault::new(kind.unwrap_or(FaultKind::Unknown), message),
         };
         self.answered(self.begun, Err(fault))
     }
 
-    /// The reply to an inspect with the most frequent owner token.
+    /// Among the replies to an inspect, one that shows the most frequent owner token.
     fn most_common(&self) -> Response {
         let shows = |it: &Response| {
             let token = it.reply.as_ref().ok().and_then(|reply| reply.list()?.get(1).cloned());

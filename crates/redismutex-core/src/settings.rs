@@ -15,7 +15,7 @@ pub const DEFAULT_EXPIRY: Duration = Duration::from_secs(7);
 pub const SHORTEST_DELAY: Duration = Duration::from_millis(1);
 /// The shortest lease. The safety margins would use up a shorter one.
 pub const SHORTEST_EXPIRY: Duration = Duration::from_millis(10);
-/// A label is sent with every acquire and stored for each waiter.
+/// Limits the label, because it is sent with every acquire and stored for each waiter.
 const LONGEST_LABEL_BYTES: usize = 1024;
 
 /// How one mutex behaves.
@@ -70,8 +70,8 @@ impl Settings {
         Ok(())
     }
 
-    /// Checks the values for one acquisition. `block_time` may be the rest of a time budget, so a
-    /// longer `delay` or a shorter `expiry` is accepted.
+    /// Checks the values for one acquisition. Unlike [`check`](Self::check), accepts a `delay`
+    /// longer or an `expiry` shorter than `block_time`, which may be the rest of a time budget.
     ///
     /// The error message names the value and its limit.
     pub fn check_values(&self) -> Result<(), String> {

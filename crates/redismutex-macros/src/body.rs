@@ -13,7 +13,7 @@ use syn::{Block, Expr, ExprAsync, Stmt, Type, parse_quote};
 pub(crate) fn future(function: &Function) -> TokenStream {
     let returned = annotation(&function.returned);
     let body = &function.body;
-    // The dead `return` fixes the block's type, because async blocks have no syntax for that.
+    // An async block cannot declare its type, so a `return` that never runs sets it.
     quote_spanned! {Span::mixed_site()=>
         async move {
             if let ::core::option::Option::Some(it) = ::core::option::Option::None::<#returned> {

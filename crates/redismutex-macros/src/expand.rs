@@ -8,7 +8,6 @@ use quote::{format_ident, quote, quote_spanned};
 use syn::Result;
 use syn::spanned::Spanned;
 
-/// The function with the lock around its body.
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let function: Function = syn::parse2(item)?;
     let options: Options = syn::parse2(options)?;
@@ -21,7 +20,7 @@ fn guarded(options: &Options, function: &Function) -> TokenStream {
     let boxed = if is_async(function) { None } else { body::boxed(function) };
     let blocking = !is_async(function) && boxed.is_none();
     let prepared = prepared(options, blocking);
-    // The span of the compiler's error if the return type is not a suitable `Result`.
+    // If the return type is not a suitable `Result`, this span makes the compiler point at it.
     let here = Span::mixed_site().located_at(function.returned.span());
     let call = if let Some(body) = boxed {
         quote_spanned! {here=>
@@ -43,14 +42,14 @@ fn is_async(function: &Function) -> bool {
     function.signature.asyncness.is_some()
 }
 
-/// Evaluates an owned mutex and key before the body moves the arguments.
+/// Statements that bind an owned `mutex` and `key`, before the body can move the arguments.
 fn prepared(options: &Options, blocking: bool) -> TokenStream {
     let here = Span::mixed_site();
     let library = library(options, here);
     let face = if blocking { quote!(#library::blocking) } else { library };
     let Options { mutex, key, settings, .. } = options;
     let key = key.owned();
-    // A typed call, not a method call, so that references, `Arc`s and `LazyLock`s are dereferenced.
+    // The type annotation on `mutex` below dereferences references, `Arc`s and `LazyLock`s.
     let borrowed = quote_spanned!(here.located_at(mutex.span())=> &(#mutex));
     let settings = settings.iter().map(|(name, value)| {
         let method = format_ident!("with_{name}");

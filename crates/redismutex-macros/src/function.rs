@@ -15,7 +15,6 @@ const RESULT_NOT_FUTURE: &str = "it must return `Result<_, E>` with `E: From<red
 const EXTERN: &str = "an `extern` function cannot run under a lock, as its caller would not know a \
      `Result`: put the attribute on a function that it calls";
 
-/// A function with a body.
 pub(crate) struct Function {
     /// The outer attributes, followed by the inner attributes of the body.
     pub(crate) attributes: Vec<Attribute>,
@@ -53,7 +52,6 @@ fn parse_signature(input: ParseStream<'_>) -> Result<Signature> {
         .map_err(|_| Error::new(here, "`#[with_redismutex]` goes on a function or a method"))
 }
 
-/// Converts an inner attribute into the equivalent outer one.
 fn outer(attribute: Attribute) -> Attribute {
     Attribute { style: AttrStyle::Outer, ..attribute }
 }
@@ -76,7 +74,7 @@ fn checked(signature: &Signature) -> Result<Type> {
     }
 }
 
-/// Whether the syntax alone rules out a `Result`. The compiler checks paths, which may be aliases.
+/// Whether the syntax alone rules out a `Result`. A path may be an alias: the compiler checks it.
 fn is_no_result(returned: &Type) -> bool {
     !matches!(returned, Type::Path(_) | Type::Macro(_) | Type::Paren(_) | Type::Group(_))
 }

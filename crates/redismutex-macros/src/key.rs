@@ -15,7 +15,6 @@ const HALF_A_BRACE: &str = "a brace without its other half (a brace itself is wr
 const NOT_PLAIN: &str = "is neither an argument nor a field of one; for anything more give an \
      expression, `key = format!(…)` (a brace itself is written twice)";
 
-/// The value of the `key` option.
 pub(crate) enum Key {
     /// A string literal without anything in braces.
     Static(LitStr),
@@ -28,7 +27,7 @@ pub(crate) enum Key {
 impl Parse for Key {
     fn parse(input: ParseStream<'_>) -> Result<Self> {
         let mut expression = input.parse()?;
-        // A literal that was passed through a macro is still a format string.
+        // A literal that another macro passes on is wrapped in a group, so unwrap it.
         while let Expr::Group(group) = expression {
             expression = *group.expr;
         }
@@ -53,7 +52,7 @@ impl Key {
         let mut rewritten = FormatString::new(literal.span());
         rewritten.text(&text)?;
         if rewritten.fields.is_empty() {
-            // Keeps the user's token, so that the compiler's errors point into it.
+            // Keep the user's own literal, so that the compiler's errors point into it.
             return Ok(Self::Format(literal, Vec::new()));
         }
         Ok(Self::Format(LitStr::new(&rewritten.format, literal.span()), rewritten.fields))
@@ -77,12 +76,13 @@ impl Key {
     }
 }
 
-/// A name that cannot collide with an argument, because format strings are not hygienic.
+/// The name of a field's format argument. The prefix avoids a clash with the user's variables.
 fn field_name(index: usize) -> Ident {
     format_ident!("redismutex_field_{index}")
 }
 
-/// A format string in which each field of an argument, `{self.id}`, has become a named argument.
+/// Rewrites a key for `format!`, which accepts no field access: `{self.id}` becomes
+/// `{redismutex_field_0}` in `format`, and `self.id` is added to `fields`.
 struct FormatString {
     format: String,
     fields: Vec<Expr>,
@@ -148,7 +148,7 @@ impl FormatString {
     }
 }
 
-/// A variable or a field access: `a`, `a.b`, `a.b.0`.
+/// Whether `expression` is a variable or a field access: `a`, `a.b`, `a.b.0`.
 fn is_plain(expression: &Expr) -> bool {
     match expression {
         Expr::Path(path) => path.path.get_ident().is_some(),

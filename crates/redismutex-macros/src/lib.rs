@@ -52,7 +52,7 @@ use proc_macro::TokenStream;
 ///
 /// # The key
 ///
-/// - `key = "report"`: always this one.
+/// - `key = "report"`: the same key for every call.
 /// - `key = "user:{user_id}"`, `key = "{self.shop.id}:{day:?}"`: a format string over the
 ///   arguments and their fields, checked by the compiler. A brace itself is written twice, so for
 ///   the hash tag of a cluster: `key = "{{user}}:{user_id}"`.
@@ -130,7 +130,7 @@ pub fn with_redismutex(options: TokenStream, item: TokenStream) -> TokenStream {
     let item = proc_macro2::TokenStream::from(item);
     match expand::expand(options.into(), item.clone()) {
         Ok(expanded) => expanded,
-        // Keeps the function, so that its callers cause no follow-up errors.
+        // Emit the function too, so that its callers cause no follow-up errors.
         Err(error) => [error.into_compile_error(), item].into_iter().collect(),
     }
     .into()

@@ -16,7 +16,6 @@ const MUTEX_FIRST: &str = "the mutex comes first: `#[with_redismutex(mutex, key 
 const WHICH_LOCK: &str = "the option `key` is missing: which lock? `key = \"report\"`, or with the \
      function's arguments `key = \"user:{user_id}\"`";
 
-/// The validated arguments of the attribute.
 pub(crate) struct Options {
     pub(crate) mutex: Expr,
     pub(crate) key: Key,
@@ -49,7 +48,6 @@ fn is_option(input: ParseStream<'_>) -> bool {
     input.peek(Ident::peek_any) && input.peek2(Token![=]) && !input.peek2(Token![==])
 }
 
-/// The named options parsed so far.
 #[derive(Default)]
 struct NamedOptions {
     key: Option<Key>,

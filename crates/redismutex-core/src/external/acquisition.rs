@@ -31,7 +31,6 @@ struct Queued {
 }
 
 impl Queued {
-    /// When the next poll is due.
     fn send_at(&self) -> Instant {
         let stalled = self.since.until(self.sent_at) / SLEEP_DIVISOR;
         self.sent_at + stalled.max(SLEEP_PER_WAITER * self.ahead.min(100)).max(SHORTEST_SLEEP)
@@ -49,20 +48,19 @@ pub struct Acquisition {
     sent_at: Option<Instant>,
     subscription: Subscription,
     queued: Queued,
-    /// The last reply was "busy". After a fault, the machine's back-off applies instead.
+    /// Whether the last reply was "busy". Only then does `queued` decide when to poll.
     was_busy: bool,
-    /// When any lock from the requests so far has expired; `None` before the first request.
+    /// By when any lock that the requests so far took has expired; `None` before the first request.
     expires_at: Option<Instant>,
-    /// `expires_at` without the request in flight.
+    /// The value of `expires_at` before the request in flight was sent.
     previous_expires_at: Option<Instant>,
-    /// The lock, once it is granted.
     granted: Option<Grant>,
-    /// A reply was lost. With a pool, that request may be executed after any later one.
+    /// Whether a reply was lost. With a connection pool, that request may run after any later one.
     is_in_doubt: bool,
 }
 
 impl Acquisition {
-    /// `has_scripts`: the server runs scripts, and so keeps a queue.
+    /// `has_scripts` is whether the server runs scripts, and so keeps a queue.
     ///
     /// # Errors
     /// [`Error::Invalid`] for an invalid key or invalid settings.
@@ -205,7 +203,7 @@ impl Acquisition {
         }
     }
 
-    /// Returns the release of any lock or queue entry of this acquisition, including a grant that
+    /// Returns the cleanup for any lock or queue entry of this acquisition, including a grant that
     /// never reached the user. `None` if there is neither.
     pub fn cleanup(&self, now: Instant) -> Option<Cleanup> {
         if let Some(grant) = &self.granted {

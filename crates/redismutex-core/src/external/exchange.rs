@@ -19,7 +19,7 @@ pub struct KnownDialect(Mutex<Known>);
 #[derive(Debug, Default)]
 struct Known {
     dialect: Dialect,
-    /// The server refuses EVALSHA and accepts EVAL.
+    /// Whether the server refuses EVALSHA and accepts EVAL.
     needs_source: bool,
     warning: Option<Fault>,
 }
@@ -52,7 +52,7 @@ pub enum Task {
     Run {
         /// The script.
         script: Script,
-        /// Use EVAL instead of EVALSHA.
+        /// Whether to use EVAL instead of EVALSHA.
         in_full: bool,
     },
     /// Send this command.
@@ -77,7 +77,6 @@ pub struct Exchange {
     dialect: Dialect,
     /// The error that caused the first fallback.
     refused: Option<Fault>,
-    /// The error with which the server refused EVALSHA.
     digest_refused: Option<Fault>,
     tasks: VecDeque<Task>,
     /// The holder's token, for an inspection by plain commands.
@@ -101,8 +100,8 @@ impl Exchange {
         let runs_scripts = matches!(self.dialect, Dialect::Scripts | Dialect::LockOnly);
         self.tasks = match self.dialect.script(&self.request) {
             Some(script) if runs_scripts => {
-                // An inspection may return binary data, and a client can skip decoding only for
-                // EVAL.
+                // An inspection uses EVAL, because it may return binary data and a client can skip
+                // decoding only for EVAL.
                 let in_full = matches!(self.request.command, Command::Inspect { .. })
                     || self.digest_refused.is_some()
                     || lock(&self.known.0).needs_source;
@@ -216,7 +215,7 @@ fn commands(request: &Request) -> VecDeque<Task> {
     match &request.command {
         Command::Acquire { token, expiry, giver: Some(giver), .. } => {
             let take = words(&[b"SET", lock, token.as_bytes(), b"PX", &millis(*expiry)]);
-            // The second task covers a retry after a lost reply.
+            // The second task succeeds if an earlier attempt took the lock and its reply was lost.
             [change(giver, take.clone(), None), change(token, take, None)].into()
         }
         Command::Acquire { token, expiry, .. } => [

@@ -48,7 +48,7 @@ impl ForcedRelease {
             State::Inspecting => Inspection::parse(&value).map(|seen| held_by(seen.token)),
             State::Releasing(_) => OwnerReply::parse(&value).map(|released| match released {
                 OwnerReply::Done => State::Finished(Ok(true)),
-                // The holder has changed, or the lock is free.
+                // The holder has changed or left since the inspection, so inspect again.
                 OwnerReply::NotOurs => State::Inspecting,
             }),
             State::Finished(outcome) => Ok(State::Finished(outcome.clone())),

@@ -37,7 +37,7 @@ impl NoteEnd {
     /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
         match reply.and_then(|value| OwnerReply::parse(&value)) {
-            // If the lock was lost, another run may have started. The release reports the loss.
+            // "Not ours" is no error here: the lock was lost, and the release reports that.
             Ok(_) => self.result = Some(Ok(())),
             Err(fault) if fault.may_pass() && self.lease.is_valid(now) => {
                 self.send_at = now + ONCE_RETRY_PAUSE;

@@ -23,7 +23,7 @@ pub enum Begun {
     Done {
         /// The server's record of the run.
         last: LastRun,
-        /// The run has not ended, and its host holds the lock.
+        /// Whether the run is in progress: it has not ended, and its host holds the lock.
         is_running: bool,
         /// The period of the run.
         due: Due,
@@ -42,7 +42,7 @@ pub struct Once {
     settings: Settings,
     started: Instant,
     lock: Lock,
-    /// The request in flight is for `machine`, not for `lock`.
+    /// Whether the request in flight is for `machine` rather than for `lock`.
     is_machine_request: bool,
     error: Option<Error>,
 }
@@ -146,7 +146,7 @@ impl Once {
                     let (key, waited) = (self.keys.lock.clone(), self.started.until(now));
                     return Err(Error::Busy { key, waited });
                 }
-                // Called again after `Begun::Run`.
+                // Reached only if `step` is called again after it returned `Begun::Run`.
                 (OnceStep::Acquire { .. } | OnceStep::Release { .. } | OnceStep::Run(_), _) => {
                     return Err(Error::Lost { key: self.keys.lock.clone(), reason: None });
                 }
@@ -193,7 +193,7 @@ impl Once {
         }
     }
 
-    /// Returns the release of any lock or queue entry, including the lock of a run that never
+    /// Returns the cleanup for any lock or queue entry, including the lock of a run that never
     /// reached the user. `None` if there is neither.
     pub fn cleanup(&self, now: Instant) -> Option<Cleanup> {
         match &self.lock {

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 /// Every waiter polls at least this often. The server keeps the queue for twice as long.
 const LONGEST_SLEEP: Duration = Duration::from_secs(60);
-/// If no message signals a failover, the first waiters poll at least this often. Equal to the
-/// default expiry.
+/// If a failover may happen without any message, the first waiters poll at least this often. The
+/// value is the default expiry.
 const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_secs(7);
 /// A waiter polls this long after the holder's lease ends, so that the key has expired.
 const AFTER_EXPIRY: Duration = Duration::from_millis(2);
@@ -28,7 +28,7 @@ const LAST_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// A waiter checks its position again this long after it queued, to detect a stalled queue.
 const RECHECK_AFTER_ENQUEUE: Duration = Duration::from_millis(400);
-/// The pause of a waiter that has become first and does not know the holder's remaining lease.
+/// The pause before a waiter polls after a hint that does not give the holder's remaining lease.
 const RECHECK_AS_FIRST: Duration = Duration::from_millis(100);
 /// The bounds of the back-off after faults.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
@@ -66,19 +66,18 @@ pub struct Acquisition {
     queued_at: Option<(Instant, u64)>,
     send_at: Instant,
     last_busy: Option<LastBusy>,
-    /// The end of the server's settling period, during which it grants no free lock.
+    /// The end of the server's failover pause, during which it grants no free lock.
     settles_until: Option<Instant>,
     faults: u32,
-    /// Why the last request failed.
     last_fault: Option<Fault>,
-    /// A request was written and got no reply.
+    /// Whether a request was written and got no reply, so that it may still take the lock.
     is_in_doubt: bool,
     requests: u32,
     end: Option<Result<Granted, Failure>>,
     random: Jitter,
-    /// A pushed grant does not count, because replicas must acknowledge each grant.
+    /// Whether pushed grants count only as hints, because replicas must acknowledge each grant.
     distrusts_pushed_grants: bool,
-    /// The longest sleep of the first waiter, whatever the holder's lease.
+    /// The longest sleep of the first waiter, however long the holder's lease is.
     check_interval: Duration,
 }
 
@@ -146,7 +145,7 @@ impl Acquisition {
         self.timeout_at.max(now + LAST_REPLY_TIMEOUT).min(now + REPLY_TIMEOUT)
     }
 
-    /// The rest of the server's settling period, if the last reply reported one.
+    /// The rest of the server's failover pause, if the last reply reported one.
     pub fn settles(&self, now: Instant) -> Option<Duration> {
         self.settles_until.map(|until| now.until(until))
     }
@@ -236,9 +235,9 @@ impl Acquisition {
         if push.is_hint() {
             return self.watch_holder(now, push.expiry);
         }
-        // A message read before the last busy reply is about a grant that has ended, even if the
-        // server's timestamps disagree: its clock may have been set back. A message on another
-        // connection may come from another server.
+        // Trust a pushed grant only if it was read after the last busy reply, on the same
+        // connection. An earlier one has ended, whatever its timestamp says (the clock may have
+        // been set back), and one on another connection may come from another server.
         let judged_by = self.last_busy.filter(|busy| {
             let is_later = busy.read < *received && busy.connection == Some(*connection);
             is_later && !self.distrusts_pushed_grants
@@ -250,7 +249,7 @@ impl Acquisition {
             Some(deadline) if now < deadline => {
                 self.end = Some(Ok(Granted { deadline, fence: Some(push.fence) }));
             }
-            // The message proves no lease, so ask the server.
+            // The message does not prove a valid lease, so ask the server.
             _ => self.send_at = now,
         }
     }
@@ -298,8 +297,8 @@ impl Acquisition {
         }
     }
 
-    /// Schedules one early check. The server sends no hints when it hands the lock to a waiter that
-    /// has just queued, and relies on this check by the waiters behind.
+    /// Schedules one poll soon after queueing. The server relies on it: when it hands the lock to a
+    /// waiter that has just queued, it sends no hints to the waiters behind.
     fn recheck(&mut self, sent: Instant, now: Instant, server_us: u64) {
         let (queued_at, _) = *self.queued_at.get_or_insert((now, server_us));
         if matches!(self.queued, Queued::Listens(_))

@@ -21,14 +21,14 @@ pub enum Doubt {
     /// Every request has been answered.
     #[default]
     None,
-    /// A request on this connection is unanswered. Any later reply on the connection settles that.
+    /// A request on this connection is unanswered. A later reply on it shows that it has run.
     On(ConnectionId),
     /// An unanswered request may be executed at any time.
     Anywhere,
 }
 
 impl Doubt {
-    /// Whether `response` came over the one connection in doubt, which executes in order.
+    /// Whether `response` ends the doubt: it came over the same connection, which runs in order.
     pub fn is_cleared_by(self, response: &Response) -> bool {
         response.connection.map(Self::On) == Some(self)
     }
@@ -47,7 +47,7 @@ impl Doubt {
 /// Whether a release has been published to the waiters of a quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Announcement {
-    /// The acquisition failed. Clients that split the votes would wake each other endlessly.
+    /// No announcement after a failed acquisition: rivals would wake each other endlessly.
     #[default]
     NotNeeded,
     /// A guard held the lock, and the release is still to be published.
@@ -56,7 +56,7 @@ pub enum Announcement {
     Published,
 }
 
-/// The data for reporting how the lock of a dropped guard ended.
+/// What is needed to report how the lock of a dropped guard ended.
 #[derive(Clone, Debug)]
 pub struct DroppedGuard {
     /// The holder's label.
@@ -111,8 +111,8 @@ impl PendingRelease {
         Request { keys: keys.clone(), command }
     }
 
-    /// Whether the first response shows that `guard` had lost the lock. Not if an unanswered
-    /// request may have released the lock.
+    /// Whether the first response shows that `guard` had lost the lock. Always `false` if an
+    /// unanswered request may have released the lock.
     pub fn was_taken_away(&self, guard: &DroppedGuard, response: &Response) -> bool {
         let is_gone = matches!(response.reply, Ok(Value::Int(0)));
         is_gone && self.doubt == Doubt::None && response.read < guard.deadline
@@ -121,7 +121,7 @@ impl PendingRelease {
     /// Handles a response. Returns when to retry, or `None` if the release is finished.
     pub fn on_response(&mut self, now: Instant, response: &Response) -> Option<Instant> {
         if response.reply.is_err() && self.announcement == Announcement::Published {
-            // Waiters that reacted to the announcement found the lock still held.
+            // The release failed, so the woken waiters found the lock held: announce it again.
             self.announcement = Announcement::Pending;
         }
         let is_over = match &response.reply {

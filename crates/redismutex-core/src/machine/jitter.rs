@@ -7,18 +7,17 @@ use std::time::Duration;
 pub(crate) struct Jitter(u64);
 
 impl Jitter {
-    /// Seeded with the owner token and id of an acquisition.
     pub(crate) fn new(token: &str, id: u64) -> Self {
         let mix = |state, byte| xorshift(state ^ u64::from(byte));
         Self(token.bytes().fold(id | 1, mix))
     }
 
-    /// Three quarters to all of `pause`.
+    /// A random duration between 75% and 100% of `pause`.
     pub(crate) fn shorten(&mut self, pause: Duration) -> Duration {
         pause - pause / 4 * self.next_byte() / 256
     }
 
-    /// A tenth to all of `pause`.
+    /// A random duration between 10% and 100% of `pause`.
     pub(crate) fn spread(&mut self, pause: Duration) -> Duration {
         pause / 10 + pause * 9 / 10 * self.next_byte() / 256
     }

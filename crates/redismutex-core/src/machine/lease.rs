@@ -17,7 +17,7 @@ const RENEW_AFTER_DIVISOR: u32 = 3;
 const MIN_RENEWAL_GAP_DIVISOR: u32 = 3;
 /// A shorter lease would end before its reply arrives, so it is not requested.
 const SHORTEST_RENEWAL: Duration = Duration::from_millis(10);
-/// With less time left there is no further attempt.
+/// If the pause before a retry would be shorter than this, there is no retry.
 const SHORTEST_RETRY_PAUSE: Duration = Duration::from_millis(1);
 /// For this long after an extension has ended, replies to earlier requests may still arrive.
 pub(crate) const LATE_REPLY_WINDOW: Duration = Duration::from_secs(10);
@@ -55,12 +55,12 @@ struct Replacement {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
-    /// No reply yet. Has the connection and the time of the write, once written.
+    /// No reply yet. Once the request is written, this holds its connection and the time.
     InFlight(Option<(Option<ConnectionId>, Instant)>),
-    /// No reply will come, but the request may still be executed. A reply to a later request on
-    /// this connection rules that out; without a connection, nothing does.
+    /// No reply will come, but the request may still be executed until a later request on this
+    /// connection is answered. If the connection is unknown, it may be executed at any time.
     Unanswered(Option<ConnectionId>, Instant),
-    /// Executed by this instant, or never.
+    /// The request was executed before this instant, or never will be.
     Finished(Instant),
 }
 
@@ -72,11 +72,10 @@ pub struct LeaseState {
     expiry: Duration,
     hold_until: Option<Instant>,
     renews: bool,
-    /// The last renewal before `hold_until` has succeeded.
+    /// Whether the last renewal before `hold_until` has succeeded.
     is_last: bool,
     replacements: Vec<Replacement>,
     next_id: u64,
-    /// Why the last renewal failed.
     fault: Option<Fault>,
 }
 
@@ -141,8 +140,8 @@ impl LeaseState {
         due.max(now + now.until(self.deadline) / MIN_RENEWAL_GAP_DIVISOR)
     }
 
-    /// Starts a renewal, or returns `None` if the lease has ended or must expire. `replaces`: the
-    /// command overwrites the TTL, as all commands do without scripts.
+    /// Starts a renewal, or returns `None` if the lease has ended or must expire. `replaces` is
+    /// whether the command overwrites even a longer TTL, as it does without scripts.
     pub fn renew(&mut self, now: Instant, replaces: bool) -> Option<Extension> {
         if !self.renews {
             // Request only the remaining time, so that an existing key keeps its TTL.
@@ -159,9 +158,9 @@ impl LeaseState {
         }
         let length = self.length(now, self.expiry)?;
         if length < self.expiry {
-            // The last renewal before `max_hold`, which also limits the TTL on the server. The
-            // length includes the drift margin; otherwise the deadline would move earlier without a
-            // new timer.
+            // This is the last renewal, so the TTL on the server also ends at `max_hold`.
+            // `length_for` adds the drift margin, or else the deadline would move earlier while its
+            // timer stays unchanged.
             let length = length_for(length);
             return Some(Extension { is_last: true, ..self.replace(now, length, None) });
         }
@@ -178,7 +177,7 @@ impl LeaseState {
         Some(self.replace(now, length, Some(expiry)))
     }
 
-    /// `expiry`, limited by `max_hold`.
+    /// `expiry`, limited by `max_hold`; `None` if the lease is over or too little of it is left.
     fn length(&self, now: Instant, expiry: Duration) -> Option<Duration> {
         if !self.is_valid(now) {
             return None;
@@ -187,7 +186,7 @@ impl LeaseState {
         (left >= SHORTEST_RENEWAL).then(|| expiry.min(left))
     }
 
-    /// A shorter deadline applies immediately, because the reply may never come.
+    /// Starts a `Replacement`. A shorter deadline applies at once, since the reply may never come.
     fn replace(
         &mut self,
         now: Instant,
@@ -307,8 +306,8 @@ impl LeaseState {
         }
         let proved = deadline(sent, self.guaranteed(sent, extension));
         let proved = self.hold_until.map_or(proved, |until| proved.min(until));
-        // An older reply (the process may have been stopped) cannot be checked against the
-        // replacements, which are no longer recorded.
+        // A very late reply (the process may have been stopped) does not move the deadline, because
+        // the `replacements` that could have shortened the lease are no longer recorded.
         if now < sent + LATE_REPLY_WINDOW {
             self.deadline = self.deadline.max(proved);
         }
@@ -323,8 +322,8 @@ impl LeaseState {
         })
     }
 
-    /// The lease length that a reply guarantees: at most that of any replacement that may be
-    /// executed after `sent`.
+    /// The lease length that a reply guarantees: that of `extension`, or of a shorter replacement
+    /// that may have been executed after `sent`.
     fn guaranteed(&self, sent: Instant, extension: &Extension) -> Duration {
         let may_shorten = |it: &&Replacement| {
             it.id != extension.id && !matches!(it.state, Progress::Finished(at) if at <= sent)
@@ -334,7 +333,7 @@ impl LeaseState {
     }
 
     fn taken_away(&mut self, now: Instant) -> ExtensionResult {
-        // After the deadline, the key may simply have expired.
+        // After the deadline the key may simply have expired, so `expire` takes precedence.
         if !self.expire(now) && self.lose(LossReason::TakenAway) {
             // The server has answered: an earlier outage is not the cause of the loss.
             self.fault = None;
@@ -356,7 +355,6 @@ impl LeaseState {
         }
     }
 
-    /// Why the lease ends at its deadline.
     fn expiry_reason(&self) -> LossReason {
         let held_to_the_end = self.is_last || self.hold_until.is_some_and(|it| it <= self.deadline);
         match held_to_the_end {

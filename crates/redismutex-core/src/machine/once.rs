@@ -27,16 +27,16 @@ pub enum OnceStep {
     },
     /// Release the lock, then call [`Once::released`].
     Release {
-        /// Another acquisition follows.
+        /// Whether another acquisition follows.
         retries: bool,
     },
     /// Do the run under the lock.
     Run(Due),
-    /// The run was already started, or it is too late to start: then `last.tries` is 0.
+    /// The run was already started, or it is too late to start (in which case `last.tries` is 0).
     Done {
         /// The server's record of the run.
         last: LastRun,
-        /// The run has not ended, and its host holds the lock.
+        /// Whether the run is in progress: it has not ended, and its host holds the lock.
         is_running: bool,
         /// The period of the run.
         due: Due,
@@ -47,7 +47,7 @@ pub enum OnceStep {
 
 #[derive(Debug)]
 enum State {
-    /// Checks the run before the first acquisition, and after one that timed out.
+    /// Checks whether the run is still to do: at the start, and after an acquisition times out.
     Checking {
         was_busy: bool,
     },
@@ -57,7 +57,7 @@ enum State {
     },
     /// Holds the lock with this owner token, and records the start of the run.
     Starting(Arc<str>),
-    /// Releases the lock. Ends with this step, or else acquires again.
+    /// Releases the lock, then ends with this step; with `None`, acquires again.
     Releasing(Option<OnceStep>),
     Ended(OnceStep),
 }
@@ -68,7 +68,7 @@ pub struct Once {
     label: Arc<str>,
     tries: u32,
     max_late: Option<Duration>,
-    /// Unknown until the first reply brings the server's time.
+    /// The current period; a placeholder until the first reply brings the server's time.
     due: Due,
     state: State,
     /// The earliest time for the next request.
@@ -136,14 +136,14 @@ impl Once {
         Ok(())
     }
 
-    /// Handles a failed [`OnceStep::Send`]. `may_retry`: the fault is transient and the lease is
-    /// still valid. Returns `false` if `once` must fail with the fault.
+    /// Handles a failed [`OnceStep::Send`]. `may_retry` is whether the fault is transient and the
+    /// lease is still valid. Returns `false` if `once` must fail with the fault.
     #[must_use]
     pub fn on_fault(&mut self, now: Instant, may_retry: bool) -> bool {
         match self.state {
-            // The acquisition reports an unavailable server.
+            // Keep waiting: if the server is unavailable, the acquisition itself reports that.
             State::Acquiring { .. } => self.back_off(now),
-            // The server may have recorded the start: giving up would skip the run.
+            // Retry, because the server may have recorded the start: giving up would skip the run.
             State::Starting(_) if may_retry => self.send_at = now + ONCE_RETRY_PAUSE,
             _ => return false,
         }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 /// How long the caller waits. After that the watchdog retries.
 const CALLER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How a release ended.
@@ -46,9 +45,9 @@ pub enum ReleaseStep {
 pub struct Release {
     deadline: Instant,
     timeout_at: Instant,
-    /// Why the lock was lost before the release began.
+    /// Why the lock was lost, if that happened before the release began.
     loss: Option<LossReason>,
-    /// An earlier attempt may have been executed.
+    /// The fault of an earlier attempt that may have been executed, if there was one.
     may_have_run: Option<Fault>,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 const RENEWAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 /// The timeout is at least this many round trips.
 const TIMEOUT_ROUND_TRIPS: u32 = 4;
-/// The lower bound, in round trips, when the lease is about to end.
+/// Even if the lease is about to end, the timeout is at least this many round trips.
 const MIN_TIMEOUT_ROUND_TRIPS: u32 = 3;
 /// The shortest timeout before any round trip was measured.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(400);
@@ -23,8 +23,8 @@ pub struct RoundTrip {
 }
 
 impl RoundTrip {
-    /// Records a round trip. A slow one counts only if the next is slow too: the server may be
-    /// failing, and a longer timeout would leave no time to reconnect.
+    /// Records a round trip. A slow one raises the estimate only if the next is slow too, because
+    /// the server may be failing, and a longer timeout would leave no time to reconnect.
     pub fn measured(&mut self, now: Instant, took: Duration) {
         match (self.known, self.late) {
             (Some(known), Some((_, since))) if took > known && now < since + STALL => {}
@@ -41,7 +41,7 @@ impl RoundTrip {
         let (least, most) = RENEWAL_TIMEOUT;
         let timeout = (expiry / 3).clamp(least, most);
         let Some(known) = self.known else { return timeout.max(FIRST_TIMEOUT) };
-        // Leave time to reconnect, unless the network is too slow for that.
+        // Use at most half of `left`, to leave time to reconnect, unless the network is too slow.
         let most = (left / 2).max(known * MIN_TIMEOUT_ROUND_TRIPS).max(least);
         timeout.max(known * TIMEOUT_ROUND_TRIPS).min(most)
     }

@@ -44,8 +44,8 @@ pub enum Arg<'a> {
     },
 }
 
-/// Rounds up. Otherwise the server would never learn the full length of a lease, and the client
-/// would announce it forever.
+/// Rounds up. Otherwise the longest lease recorded on the server would stay below the client's, and
+/// the client would announce its lease again and again.
 pub(super) fn whole_millis(duration: Duration) -> u128 {
     duration.as_nanos().div_ceil(1_000_000)
 }

@@ -6,15 +6,15 @@ use super::kinds::mutex::ACQUIRE_BATCH;
 use super::{Arg, Command, Fault, FaultKind, Gate, LockKeys, Request, Script, Value};
 use std::time::Duration;
 
-/// The server serves no other client during a call: this many locks take about 0.3 ms.
+/// Limits how long one call blocks the server: this many locks take about 0.3 ms.
 const MAX_LOCKS: usize = 64;
 
-/// The batch script checks the era record once for all locks, so its `acquire.lua` has no gate.
+/// The batch script makes the failover check once for all locks, so its `acquire.lua` omits it.
 const INNER_GATE: Gate = Gate::Off;
 
 /// First acquire attempts with the same settings.
 ///
-/// Only for a server that has all keys: a proxy may route the whole call by its first key.
+/// Only for a server that holds all the keys, because a proxy may route the call by its first key.
 #[derive(Debug, Default)]
 pub struct Batch(Vec<(Script, Request)>);
 
@@ -28,12 +28,12 @@ struct Terms<'a> {
     label: &'a str,
 }
 
-/// The terms and the owner token of a request that a batch can carry.
+/// The terms and the owner token of a request; `None` if a batch cannot carry it.
 fn first_try(script: Script, request: &Request) -> Option<(Terms<'_>, &str)> {
     let has_gate = match script {
         Script::Acquire(Gate::Off) => false,
         Script::Acquire(Gate::Server) => true,
-        // Any other script is sent by itself, with its own gate.
+        // Any other script is sent by itself, because it needs its own failover check.
         _ => return None,
     };
     let Command::Acquire { token, expiry, label, entry, window: Duration::ZERO, ticket: 0, .. } =
@@ -103,8 +103,8 @@ impl Batch {
         common.into_iter().chain(entries).collect()
     }
 
-    /// An endless iterator over the replies to the requests, in order. [`Value::Nil`]: send the
-    /// request by itself, because the server's error may concern another lock.
+    /// An endless iterator over the replies to the requests, in order. [`Value::Nil`] means: send
+    /// the request again by itself, because the server's error may concern another lock.
     pub fn replies(reply: &Result<Value, Fault>) -> impl Iterator<Item = Result<Value, Fault>> {
         let parts = reply.as_ref().ok().and_then(Value::list).unwrap_or_default();
         let common = parts.first().and_then(Value::int).map_or(Value::Nil, Value::Int);

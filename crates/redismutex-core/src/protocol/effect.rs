@@ -1,4 +1,4 @@
-//! The description of a request and its reply that the engine works with, for any kind of lock.
+//! What the engine needs to know about a request and its reply, for any kind of lock.
 
 /// The effect of a request on a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,10 +37,10 @@ pub enum Verdict {
 /// The properties in which kinds of lock differ, as far as the engine is concerned.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind {
-    /// Requests also work with the lock key alone, or without scripts: see
+    /// Whether requests also work with the lock key alone, or without scripts: see
     /// [`Dialect`](super::plain::Dialect).
     pub has_plain_fallback: bool,
-    /// One restored holder proves that the lock has no other holder, which ends the failover pause
-    /// for that lock.
+    /// Whether a restored lock can have no other holder, so that restoring it ends the failover
+    /// pause for that lock.
     pub restore_ends_pause: bool,
 }

@@ -83,7 +83,7 @@ impl Fault {
 
     /// The fault of a server's error reply.
     pub fn of_server(error: &str) -> Self {
-        // Kvrocks wraps WRONGTYPE. A fallback to SET NX would overwrite the key there.
+        // Unwrap the WRONGTYPE of Kvrocks, or a fallback to SET NX would overwrite the key there.
         let wrapped = error.trim_start_matches("ERR ").strip_prefix("Invalid argument: ");
         let error = wrapped.filter(|inner| inner.starts_with("WRONGTYPE ")).unwrap_or(error);
         let (code, detail) =
@@ -99,8 +99,7 @@ impl Fault {
             _ => FaultKind::Nonsense,
         };
         let remedy = remedy(code, detail).map(|remedy| format!(" ({remedy})")).unwrap_or_default();
-        // A server repeats the arguments of a command that it does not know, and one of them is an
-        // owner token.
+        // Cut off the arguments that a server echoes for an unknown command: one is an owner token.
         let detail = detail.split(", with args beginning with").next().unwrap_or_default();
         let code = printable(code, MAX_CODE_BYTES);
         let detail = printable(detail, MAX_SERVER_ERROR_BYTES);
@@ -180,9 +179,9 @@ impl fmt::Display for Fault {
 
 impl std::error::Error for Fault {}
 
-/// The code and detail of a command's error inside a script. Before version 7, Redis prefixes the
-/// location, as in `@user_script: 24: -OOM command not allowed`, with or without `ERR Error running
-/// script`.
+/// The code and detail of an error that a command raised inside a script. Before version 7, Redis
+/// puts the location first, as in `@user_script: 24: -OOM command not allowed`, and sometimes `ERR
+/// Error running script` before that.
 fn met_in_script(error: &str) -> Option<(&str, &str)> {
     if !error.starts_with("@user_script:") && !error.starts_with("ERR Error running script") {
         return None;

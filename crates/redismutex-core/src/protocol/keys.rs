@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-/// A key travels with every request and every message: a larger one is a mistake.
+/// A key is sent with every request and every message, so a larger one is surely a mistake.
 const LONGEST_KEY_BYTES: usize = 512 * 1024;
 /// Errors and log lines show this much of a key.
 const LONGEST_SHOWN_KEY_BYTES: usize = 512;
@@ -178,7 +178,7 @@ impl LockKeys {
 
 /// The key of a cluster slot's era record.
 pub fn era_of(slot: u16) -> Vec<u8> {
-    // Outside a cluster only this slot is used, and must not build the table of all slots.
+    // Outside a cluster only the slot of "0" is used: skip the slow table of `number_in_slot`.
     let number = if slot == hashed_slot(b"0") { 0 } else { number_in_slot(slot) };
     ["redismutex:{", itoa::Buffer::new().format(number), "}:era"].concat().into()
 }
@@ -186,12 +186,11 @@ pub fn era_of(slot: u16) -> Vec<u8> {
 /// The prefix of a lock's companion keys. [`LockKeys::key_of_grant_record`] is the inverse.
 fn stem(key: &[u8]) -> Vec<u8> {
     match hash_tag(key) {
-        // The key chooses its slot by a tag: the same tag first, then the key in full.
+        // If the key has a hash tag, use the same tag, followed by the whole key.
         Some(tag) => [b"redismutex:{", tag, b"}:", key, b":"].concat(),
-        // The whole key is hashed, and can serve as a hash tag.
+        // Without a tag the whole key is hashed, so it can serve as the tag.
         None if !key.contains(&b'}') => [b"redismutex:{", key, b"}:"].concat(),
-        // The whole key is hashed, but its `}` would end a tag early: use a number in the same
-        // slot.
+        // The key's `}` would end a tag early, so the tag is a number in the same slot.
         None => {
             let number = number_in_slot(hashed_slot(key)).to_string();
             [b"redismutex:{", number.as_bytes(), b"}:", key, b":"].concat()
@@ -241,7 +240,7 @@ fn number_in_slot(slot: u16) -> u32 {
     numbers[usize::from(slot)]
 }
 
-/// CRC-16/XMODEM, the one of the cluster specification.
+/// CRC-16/XMODEM, as the cluster specification requires.
 fn crc16(bytes: &[u8]) -> u16 {
     bytes.iter().fold(0, |crc, byte| {
         (0..8).fold(crc ^ (u16::from(*byte) << 8), |crc, _| {

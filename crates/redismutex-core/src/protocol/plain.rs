@@ -41,7 +41,7 @@ impl Dialect {
     pub(crate) fn cost(self, refusal: &Fault) -> &'static str {
         match self {
             Self::Scripts => "",
-            // `clock.lua` writes these words.
+            // This text comes from the error in `clock.lua`. With TIME there is still a fence.
             Self::LockOnly if !refusal.message.contains("may not call TIME") => {
                 "waiters poll and have no order"
             }
@@ -70,7 +70,7 @@ impl Dialect {
         }
     }
 
-    /// A delete with an unused token, which tests the permission to release before a lock is taken.
+    /// A delete that matches no lock, to test the permission to release before a lock is taken.
     pub fn probe(self, request: &Request) -> RawCommand {
         self.delete(request, NOBODY)
     }
@@ -82,7 +82,7 @@ impl Dialect {
         match &request.command {
             Command::Acquire { token, expiry, giver: Some(giver), .. } => vec![
                 compare_and_set(lock, giver, token, *expiry),
-                // In case the reply to an earlier attempt was lost.
+                // Succeeds if an earlier attempt took the lock and its reply was lost.
                 compare_and_set(lock, token, token, *expiry),
                 words(&[b"PTTL", lock]),
             ],
@@ -157,7 +157,6 @@ impl Dialect {
     }
 }
 
-/// Sets the lock to `token` if its value is `before`.
 fn compare_and_set(lock: &[u8], before: &str, token: &str, expiry: Duration) -> RawCommand {
     let [before, token] = [before, token].map(str::as_bytes);
     words(&[b"SET", lock, token, b"IFEQ", before, b"PX", &millis(expiry)])

@@ -101,7 +101,7 @@ impl Request {
         }
     }
 
-    /// The script that executes the request, without a gate.
+    /// The script that executes the request, without the failover check.
     pub fn script(&self) -> Script {
         match self.command {
             Command::Acquire { giver: Some(_), .. } => Script::Adopt(Gate::Off),
@@ -158,7 +158,7 @@ impl Request {
         matches!(self.command, Command::Acquire { giver: Some(_), .. })
     }
 
-    /// Makes a release also refuse a restore of the same grant that arrives later.
+    /// Marks a release so that the server refuses a restore of this grant that arrives after it.
     pub(crate) fn refuse_late_restore(&mut self) {
         if let Command::Release { entry, .. } = &mut self.command {
             entry.get_or_insert_default();

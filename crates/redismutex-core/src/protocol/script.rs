@@ -48,7 +48,7 @@ impl Script {
         Self::OnceEnd,
     ];
 
-    /// This script for a server that may have forgotten grants.
+    /// This script with the failover check `gate`, if it needs one.
     pub(crate) fn with_gate(self, gate: Gate) -> Self {
         match self {
             Self::Acquire(_) => Self::Acquire(gate),
@@ -57,7 +57,7 @@ impl Script {
             Self::Inspect(_) => Self::Inspect(gate),
             // These scripts grant nothing.
             Self::Renew | Self::Extend | Self::OnceBegin | Self::OnceEnd => self,
-            // Cannot read the era record. In a moving slot the engine verifies the grant instead.
+            // It cannot read the era record, so in a moving slot the engine checks the grant.
             Self::LockOnly => self,
         }
     }

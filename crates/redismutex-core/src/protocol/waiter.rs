@@ -80,7 +80,7 @@ pub struct Push {
     pub lock: Vec<u8>,
 }
 
-/// Finds the channels of all processes that wait in a slot. Redis 6.2 has no sharded ones.
+/// Publishes to all processes that wait in a slot; on plain channels if not sharded (Redis 6.2).
 const HINT_ALL: &str = "
 local publish, channels = 'SPUBLISH', redis.pcall('PUBSUB', 'SHARDCHANNELS', ARGV[1])
 if channels.err then
@@ -113,7 +113,7 @@ impl Push {
         self.id == 0 && self.is_hint()
     }
 
-    /// `<id> <time us> <fence> <expiry ms> <length of token> <token><lock>`
+    /// Parses `<id> <time us> <fence> <expiry ms> <length of token> <token><lock>`.
     pub fn parse(message: &[u8]) -> Option<Self> {
         let mut words = message.splitn(6, |byte| *byte == b' ');
         let mut next = || number(words.next()?);
@@ -142,7 +142,7 @@ pub struct GrantRecord {
 }
 
 impl GrantRecord {
-    /// `<fence> <length of token> <token><label>`
+    /// Parses `<fence> <length of token> <token><label>`.
     pub fn parse(value: &Value) -> Option<Self> {
         let mut words = value.bytes()?.splitn(3, |byte| *byte == b' ');
         let fence = Fence(number(words.next()?)?);

@@ -13,9 +13,9 @@ pub struct Extension {
     pub(super) length: Duration,
     /// The expiry that the user asked for; `None` for a renewal.
     pub(super) requested_expiry: Option<Duration>,
-    /// Overwrites the TTL, even a longer one.
+    /// Whether the request overwrites the TTL, even a longer one.
     pub(super) replaces: bool,
-    /// Reaches the end of `max_hold`, so no renewal follows.
+    /// Whether the request reaches the end of `max_hold`, so that no renewal follows.
     pub(super) is_last: bool,
 }
 

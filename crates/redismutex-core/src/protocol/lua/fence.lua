@@ -5,7 +5,7 @@ local fence = now_us
 local last = pcall('SET', grant, record, 'PX', kept, 'GET')
 -- Compared as text: both begin with sixteen digits, and only `last` has more text after them.
 if last and (type(last) == 'table' or last >= fence) then
-  -- A value of another type, or one without a fence, is replaced.
+  -- If the old value has another type, or does not begin with a fence, it is just overwritten.
   last = type(last) == 'string' and string.match(last, '^%d+ ')
   if last and #last == 17 then fence = string.format('%.0f', last + 1) end
   call('SET', grant, fence .. string.sub(record, 17), 'PX', kept)

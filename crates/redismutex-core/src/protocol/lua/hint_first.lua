@@ -1,16 +1,16 @@
--- hint_first.lua: sends the holder's remaining lease to the first waiters of two processes. A
--- waiter sleeps until the last lease that it knows of ends, and all waiters of a process die
--- together. If the process `led` was already first, and the lease ends no earlier than before, the
--- second process needs no hint.
+-- hint_first.lua: tells waiters that the holder's lease ends in `left` ms, because a waiter sleeps
+-- until the end of the last lease it knows of. The first waiters of two processes are told, since
+-- all waiters of a process die together. If the first process has the channel `led`, only it is
+-- told: callers pass `led` if that process was first before, and the lease ends no earlier.
 
 local function hint_first(left, led)
-  -- How far into the queue the search for a second process goes.
+  -- How many waiters are searched for a second process.
   local SEARCHED = 4000
   left = string.format('%.0f', left)
   local told, from, size = nil, 0, 10
   while from < SEARCHED do
     local waiters = pcall('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', from + size - 1))
-    -- In a moving slot, a queue that was just emptied belongs to the new owner.
+    -- ZRANGE fails in a migrating slot if the queue was just emptied: its key counts as moved.
     if waiters.err then return end
     for _, waiter in ipairs(waiters) do
       local _, _, length, channel, id, start = string.match(waiter, '$QUEUE_ENTRY()')

@@ -4,11 +4,11 @@
 
 --#include channel.lua
 local is_deserted = deserted and deserted[channel]
--- If PUBSUB is refused, PUBLISH counts the listeners: a hint without a lock wakes no waiter.
+-- If PUBSUB is refused, count the subscribers by publishing a hint that names no lock.
 if not is_deserted
   and (pcall('PUBSUB', NUMSUB, channel)[2] or pcall(PUBLISH, channel, '0 0 0 0 0 ')) == 0 then
   deserted = deserted or {}
   is_deserted, deserted[channel] = true, true
-  -- A live process may still be connected to a demoted server, which gets this hint by replication.
+  -- If the process lives but is connected to a demoted server, this hint reaches it by replication.
   pcall(PUBLISH, channel, '0 0 0 0 0 ' .. lock)
 end

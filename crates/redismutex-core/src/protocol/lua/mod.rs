@@ -1,7 +1,7 @@
 //! Assembles a script from its file and the shared parts that the file includes.
 //!
 //! A server runs a script from its first line at every call, and allocates a closure for each
-//! function definition it passes. So shared code is included as text, in the branch that needs it.
+//! function definition it passes. So shared code is pasted into the branch that needs it.
 //!
 //! Scripts run in Lua 5.1 and 5.4, and pass only strings to commands: Redis 7.2.0 to 7.2.4 format
 //! the number 100000000 as `1e+8`, which no command accepts as an integer.

@@ -1,11 +1,11 @@
 -- place.lua: the queue position of the waiter `me`, which decides how long the waiter sleeps.
 
--- How many waiters at the head of the queue are searched for watchers of the holder.
+-- How many waiters at the head of the queue may be watching for the end of the holder's lease.
 local WATCHERS_AMONG, LAST_WATCHER = 10, '9'
 
--- Removes the waiters of dead processes from the head of the queue, and returns our rank. Nothing
--- else removes them while the lock is held, and live waiters would rely on them to watch the
--- holder.
+-- Removes the waiters of dead processes from the head of the queue, and returns the rank of `me`.
+-- Nothing else removes them while the lock is held, and live waiters would wrongly rely on them to
+-- notice the holder's death.
 local function bury_dead()
   local alive, deserted = { [channel_of(me) or ''] = true }, nil
   for _ = 1, 10 do
@@ -22,9 +22,9 @@ local function bury_dead()
   return call('ZRANK', queue, me)
 end
 
--- All waiters of a process die together. So the position is the number of other processes ahead,
--- which wake earlier when the holder's lease ends. Behind a waiter of the same process, or behind
--- four other processes, the position is the rank.
+-- Returns the number of other processes ahead, which wake earlier when the holder's lease ends. It
+-- counts processes because all waiters of one die together. Returns `rank` instead if a waiter of
+-- the same process is ahead, or if four or more other processes are.
 local function place_of(rank)
   if rank < 2 then return rank end
   local mine, known, others = channel_of(me), {}, 0
@@ -36,7 +36,7 @@ local function place_of(rank)
       known[channel], others = true, others + 1
     end
   end
-  -- A waiter of the same process may also be directly ahead.
+  -- Also look for a waiter of the same process among those directly ahead of `me`.
   local from = math.max(WATCHERS_AMONG, rank - WATCHERS_AMONG)
   local before = from < rank
     and call('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', rank - 1))

@@ -1,4 +1,4 @@
--- role.lua: refuses the request at a replica, which accepts writes with `replica-read-only no`.
+-- role.lua: refuses the request at a replica, even one that is writable (`replica-read-only no`).
 -- Defines `info`: the reply to INFO replication, or a table if scripts may not call it.
 
 local info = redis.pcall('INFO', 'replication')

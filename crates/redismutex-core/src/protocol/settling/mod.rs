@@ -19,7 +19,7 @@ pub enum EraState {
     Unconfirmed = b'0',
     /// The pause has begun, and may be over.
     Paused = b'1',
-    /// No client knew an earlier history, so no grant is known to be lost and there is no pause.
+    /// No client knew an earlier replication id, so no grant is known to be lost: no pause.
     Pristine = b'2',
 }
 
@@ -30,7 +30,7 @@ pub enum Confirmed<'a> {
     NotNeeded,
     /// The replicas have not been counted yet.
     NotYet,
-    /// Enough replicas have acknowledged the server's writes in this history.
+    /// Enough replicas have acknowledged the server's writes under this replication id.
     By(&'a str),
 }
 
@@ -42,17 +42,17 @@ pub enum EraScope<'a> {
     /// The primary of a replicated service. Another server may have been the primary since this one
     /// started.
     Service,
-    /// A cluster node, with the slots that may have been its home slot before.
+    /// A cluster node, with the slots that may have held its era record (its home slot) before.
     Shard(&'a [u16]),
     /// A cluster slot, with the state of its server.
     Slot(&'a Settling),
-    /// The slot that becomes the server's home slot, with the state of the former home slot.
+    /// The slot that holds the server's era record from now on, with the state in the former one.
     NewHome(&'a Settling),
 }
 
-/// The command that reads the server's history (its replication id), and starts the pause if the
-/// history is new. `known`: the history that the client saw last, or empty. With an empty `era` key
-/// nothing is recorded.
+/// The command that reads the server's replication id, and starts the failover pause if the id is
+/// new. `known` is the id that the client saw last, or empty. If the key `era` is empty, nothing is
+/// recorded.
 pub fn settle(
     era: &[u8],
     longest: Duration,
@@ -84,7 +84,7 @@ pub fn settle(
     script("EVAL", SETTLE.source(Gate::Off), (!era.is_empty()).then_some(era).as_slice(), args)
 }
 
-/// The reply of `settle.lua`: a server's history and failover pause.
+/// The reply of `settle.lua`: a server's replication id and failover pause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settling {
     /// The replication id; empty if scripts may not call INFO.
@@ -142,7 +142,7 @@ pub fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
 }
 
 impl Settling {
-    /// Whether enough replicas have to confirm the history before the server begins to settle.
+    /// Whether the pause cannot begin yet, because too few replicas follow the server.
     pub fn is_unconfirmed(&self) -> bool {
         self.state == EraState::Unconfirmed
     }
@@ -179,8 +179,8 @@ pub enum Vote {
     Sole = 0,
     /// The server is part of a quorum, and may lack a lock that the others have.
     OneOfSeveral = 1,
-    /// The server lacks the lock, but a majority has renewed the lease since: the lock was not
-    /// released.
+    /// The server lacked the lock, but a majority has renewed the lease since. So the lock was not
+    /// released, and may be set again.
     Owed = 2,
 }
 
@@ -244,25 +244,25 @@ fn script(command: &str, script: &str, keys: &[&[u8]], args: Vec<Vec<u8>>) -> Ra
     words
 }
 
-/// The rest of a server's pause, from its era record and its time in microseconds.
+/// The rest of a server's failover pause, given its era record and its time in microseconds.
 pub fn left(record: &[u8], now_us: u64) -> Option<Duration> {
     let mut words = std::str::from_utf8(record).ok()?.split(' ').skip(1);
     let (over, _, longest) = (words.next()?, words.next()?, words.next()?.parse().ok()?);
     let left = Duration::from_micros(over.parse::<u64>().ok()?.checked_sub(now_us)?);
-    // Before enough replicas follow the server, the pause has not even begun.
+    // A pause that has not begun has no end yet, so `left` is capped at the longest lease.
     Some(left.min(Duration::from_millis(longest))).filter(|left| !left.is_zero())
 }
 
-/// Whether a new client has to ask for the server's history: the server is in its pause, or has
-/// started after the era record was last written.
+/// Whether a new client has to run [`settle`]: the server is in its failover pause, or has started
+/// after the era record was last written.
 ///
 /// `now_us` and `uptime` are the server's time in microseconds and its uptime in seconds. `history`
 /// is its replication id, or empty if unknown.
 pub fn may_have_forgotten(record: &[u8], now_us: u64, uptime: u64, history: &str) -> bool {
     let since = std::str::from_utf8(record).ok().and_then(|it| it.split(' ').nth(2)?.parse().ok());
     let started = now_us.saturating_sub(uptime.saturating_mul(1_000_000));
-    // The uptime may be off by a second. A server that has only lost its replicas also has a new
-    // history, but has not restarted.
+    // The uptime may be off by a second. A new replication id alone does not prove a restart,
+    // because a server that loses its replicas also gets one.
     let started = match history {
         "" => started.saturating_sub(1_000_000),
         _ if record.starts_with(history.as_bytes()) => 0,

@@ -1,6 +1,6 @@
 -- restore.lua: a valid holder restores its lock during the failover pause. In a quorum the script
--- also adds a vote that the holder never had: without it, the loss of one granting server would end
--- the lock.
+-- also sets the lock on a server that never granted it, so that the holder keeps its majority if
+-- one of the granting servers fails.
 --
 -- KEYS    lock, queue, seen, grant, era, shown (see keys.lua and era.lua)
 -- ARGV[1] token    owner token of the holder
@@ -8,7 +8,7 @@
 -- ARGV[3] owner    the grant record after the fence
 -- ARGV[4] kept     ms for which the grant record is kept
 -- ARGV[5] fence    of the holder's grant
--- ARGV[6] history  as read on this connection before the holder's validity was checked
+-- ARGV[6] history  replication id, read on this connection before the holder's validity was checked
 -- ARGV[7] vote     0: this server decides alone; 1: it is part of a quorum; 2: as 1, and a majority
 --                  has renewed the lease since this server first refused a renewal
 -- returns 1 it lasts for expiry at least, 0 not ours
@@ -33,16 +33,16 @@ local function names(token)
   return start and tonumber(length) == #token and string.sub(last, start, start + #token - 1) == token
 end
 local votes, is_owed = ARGV[7] ~= '0', ARGV[7] == '2'
--- A free lock that was ours here may have been released by force, unless a majority renewed it.
+-- A free lock that was ours here may have been released by force: set it again only if `is_owed`.
 local lacks_vote = votes and left == 0 and not holder and (is_owed or not names(ARGV[1]))
 
 if holder == ARGV[1] then
   if call('PTTL', lock) < tonumber(ARGV[2]) then call('PEXPIRE', lock, ARGV[2]) end
 elseif not (settles or lacks_vote) or (has_shown and not holder) then
-  -- A lock that was restored in this pause and is gone again was released, possibly by force.
+  -- Nothing may be restored, or the lock was restored in this pause and has been released since.
   return 0
 else
-  -- A lock that is only reserved for a polling waiter has no holder.
+  -- Whether the lock is only reserved for a polling waiter, which does not hold it yet.
   local function is_kept()
     for _, waiter in ipairs(call('ZRANGE', seen, '0', '-1')) do
       local _, _, size, _, _, from = string.match(waiter, '$QUEUE_ENTRY()')
@@ -50,14 +50,14 @@ else
     end
     return false
   end
-  -- An earlier holder is replaced: the server has missed the later grants. In a quorum the holder
-  -- stays, because it may yet win a majority, and fences of different servers have no order.
+  -- Another holder is replaced only if its fence is lower: the server has missed later grants. In a
+  -- quorum it is never replaced: it may yet win a majority, and two servers' fences have no order.
   if holder and (votes or not (fence < tonumber(ARGV[5]) and (names(holder) or is_kept()))) then return 0 end
-  -- The record shows a later grant, or the release of this grant, possibly by force.
+  -- Refuse if the record shows a later grant, or that this grant was released, possibly by force.
   if not holder and fence >= tonumber(ARGV[5]) and not (is_owed or names(ARGV[1])) then return 0 end
   call('SET', lock, ARGV[1], 'PX', ARGV[2])
-  -- The last fence may be greater than the holder's: this server voted last, executed a repeated
-  -- request, or gave its vote to a rival for a moment.
+  -- Keep the recorded fence if it is greater than the holder's. That happens if this server voted
+  -- last, executed a repeated request, or briefly gave its vote to a rival.
   call('SET', grant, string.format('%.0f', math.max(fence, tonumber(ARGV[5]))) .. ARGV[3], 'PX', ARGV[4])
   -- A stale queue may still list the holder as a waiter.
   for _, waiter in ipairs(call('ZRANGE', queue, '0', '99')) do
@@ -68,12 +68,12 @@ else
     end
   end
 end
--- In a quorum the pause continues: a forgotten vote may still count for another client.
+-- End the pause for this lock, except in a quorum: a forgotten vote may count for another client.
 if settles and pause and not votes then
   call('SET', KEYS[6], pause, 'PX', ARGV[4])
   --#include waiters.lua
   --#include hint_first.lua
-  -- Earlier waiters would sleep until the pause ends. From now on only this lease matters.
+  -- Wake the waiters at the end of this lease; they would otherwise sleep until the pause ends.
   if not has_shown then hint_first(call('PTTL', lock)) end
 end
 return 1

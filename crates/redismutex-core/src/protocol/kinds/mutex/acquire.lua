@@ -29,7 +29,7 @@ local holder = found > 0 and pcall('GET', lock)
 if holder and type(holder) == 'table' then return holder end
 local has_queue, has_queued = found > (holder and 1 or 0), ticket ~= '0'
 
--- The lock is free, or was granted to this token and the reply was lost. Both count as a grant.
+-- It is a grant if the lock is free, or if this token already has it (the reply was lost).
 local is_grant, settles = not holder or holder == token, nil
 if is_grant then
   --#include gate.lua
@@ -47,9 +47,9 @@ end
 
 local added = 0
 if me then
-  -- Longer than any live waiter sleeps between two attempts.
+  -- The queue outlasts the longest sleep of a live waiter between two attempts.
   local QUEUE_KEPT_MS = '120000'
-  -- A waiter that queues again after a failover keeps its ticket.
+  -- A waiter that queues again after a failover gets its old ticket, and so its old position.
   added = pcall('ZADD', queue, 'NX', has_queued and ticket < now_us and ticket or now_us, me)
   if type(added) == 'table' then return added end
   if window ~= '0' then

@@ -1,16 +1,16 @@
 -- acquire_batch.lua: runs acquire.lua for several first attempts, in order. After an error the
 -- client sends each attempt separately.
 --
--- KEYS    n locks, then their n queues, n seens and n grants (see keys.lua); then, if the server
---         may have forgotten grants, era (see era.lua)
+-- KEYS    n locks, then their n queue keys, n seen keys and n grant keys (see keys.lua); then, if
+--         the server may have forgotten grants, era (see era.lua)
 -- ARGV[1] tokens  the n owner tokens, one after the other
 -- ARGV[2] length  of each token
 -- ARGV[3] expiry  ms that each lease lasts
 -- ARGV[4] kept    ms for which the grant records are kept
 -- ARGV[5] label   of all holders
 -- ARGV[6] and on: the n entries in the queues; absent: do not queue
--- returns {fence, position, reply, position, reply, ...}  granted with that fence, except the
---         locks at these positions (from 1), which have a reply of acquire.lua
+-- returns {fence, position, reply, position, reply, ...}  each listed position (from 1) has its own
+--         reply of acquire.lua; all other locks are granted with `fence`
 
 local keys, call, pcall, sub = KEYS, redis.call, redis.pcall, string.sub
 local tokens, length, expiry, kept, label = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[4], ARGV[5]

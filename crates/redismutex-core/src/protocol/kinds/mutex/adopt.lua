@@ -24,13 +24,13 @@ if type(holder) == 'table' then return holder end
 local is_given = holder == ARGV[5] or holder == ARGV[1]
 if not is_given then return '-' .. now_us end
 
--- The lock key may be older than a grant that this server has forgotten.
+-- In a failover pause the key proves nothing: this server may have forgotten a later grant.
 local settles = nil
 --#include gate.lua
 if settles then return { now_us, 0, 0, 0, settles } end
 
 local before, expiry = call('PTTL', lock), ARGV[2]
--- This request may arrive late, after the lease was extended.
+-- If this is a repeated request that arrives after an extension, keep the longer lease.
 if holder == ARGV[1] and before > tonumber(expiry) then expiry = string.format('%.0f', before) end
 local set = pcall('SET', lock, ARGV[1], 'PX', expiry)
 if set.err then return set end

@@ -1,6 +1,6 @@
 -- hand_to.lua: grants the lock to `waiter`, which was just removed from the queue. Defines
--- `handed`: the waiter's token, or nil if the waiter is dead. All checks precede the first write
--- and the message.
+-- `handed`: the waiter's token, or nil if the waiter is dead. The lock is set and the grant is
+-- published only after all checks have passed.
 
 local lease, kept, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
 local window, handed = channel and string.match(channel, '^-(%d+)'), nil
@@ -12,8 +12,8 @@ if window then
   if left <= 0 then
     call('ZREM', seen, waiter)
   else
-    -- The window caps the reservation, because the clock may have been set back. The entry stays in
-    -- `seen`, so that the next poll recognises the reservation and starts the lease.
+    -- Reserve for `window` at most: `left` is too long if the clock was set back. The entry stays
+    -- in `seen`, so that the next poll recognises the reservation and starts the lease.
     handed = string.sub(named, 1, length)
     call('SET', lock, handed, 'PX', string.format('%.0f', math.min(left, tonumber(window))))
   end

@@ -22,7 +22,7 @@ if verb == 'inspect' then return { now_us or 0, holder, call('PTTL', lock), fals
 --#include role.lua
 -- Every success follows a write, so that a replica refuses instead of answering from stale data.
 if holder == token and verb ~= 'extend' then
-  -- Never shorten the lease.
+  -- Only `extend` may shorten the lease.
   expiry = string.format('%.0f', math.max(tonumber(expiry), call('PTTL', lock)))
 end
 if verb == 'acquire' or verb == 'adopt' then

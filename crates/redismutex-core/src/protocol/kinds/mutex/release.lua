@@ -13,7 +13,7 @@ local me = ARGV[2]
 local holder = pcall('GET', lock)
 local is_ours = holder == ARGV[1]
 local waiting = is_ours and not me and pcall('ZCARD', queue)
--- Without a waiter nothing is granted, so forgotten grants do not matter.
+-- If nobody waits, nothing is handed off, so the failover check below is not needed.
 if waiting == 0 then return call('DEL', lock) end
 local not_ours = not is_ours and type(holder) == 'table' and holder or 0
 
@@ -27,16 +27,16 @@ if me and me ~= '' then
 end
 
 if is_ours and not settles then
-  -- After this time a waiter has read its position, and sleeps according to it.
+  -- A waiter that has queued for longer than this knows its position, and sleeps accordingly.
   local SLOW_US = 250000
-  -- The ticket of a single waiter is not needed, and formatting it is slow. A value of another type
-  -- under the queue's name counts as an empty queue.
+  -- For a single waiter, ZRANGE avoids formatting a ticket, which is slow and not needed. If
+  -- `queue` holds another type, `head` is an error, which counts as an empty queue.
   local head = waiting == 1 and call('ZRANGE', queue, '0', '0') or pcall('ZPOPMIN', queue)
   if waiting == 1 then call('DEL', queue) end
   local was_first, deserted = true, nil
   while head[1] do
     local waiter, ticket = head[1], head[2]
-    -- If the new holder has waited that long, the next waiters sleep until the old lease ends.
+    -- If `waiter` has queued that long, those behind it sleep for the old lease: `known` ms more.
     local known = ticket and now_us - ticket > SLOW_US and call('PTTL', lock)
     --#include hand_to.lua
     if handed then
@@ -47,8 +47,8 @@ if is_ours and not settles then
       hint_first(lasts, was_first and lasts >= known and channel)
       return 1
     end
-    -- The waiter's process is dead. The next holder may belong to the second watching process, so
-    -- hint_first has to find a new watcher.
+    -- This waiter is dead: try the next one. That one may belong to the second process that watches
+    -- the lease, so `was_first` is cleared to make hint_first find a replacement.
     head, was_first = pcall('ZPOPMIN', queue), false
   end
   return call('DEL', lock)
@@ -57,10 +57,10 @@ end
 --#include waiters.lua
 --#include hint_first.lua
 if settles then
-  -- No hand-off during the pause: the server may have forgotten a grant.
+  -- In the failover pause there is no hand-off, because the server may have forgotten a grant.
   if is_ours then
     call('DEL', lock)
-    -- The holder's restore may still be in flight. A grant record without a token refuses it.
+    -- Remove the token from the grant record, so that a restore still in flight is refused.
     local last = pcall('GET', grant)
     local fence, start = string.match(type(last) == 'string' and last or '', '^(%d+) %d+ ()')
     if fence and string.sub(last, start, start + #holder - 1) == holder then
@@ -71,8 +71,8 @@ if settles then
   return is_ours and 1 or not_ours
 end
 
--- The first waiters of two processes watch the holder's lease. The departed waiter was a watcher if
--- all waiters before it belong to one other process.
+-- The first waiters of two processes watch the holder: they wake when its lease ends. Returns
+-- whether `me` was one of them, which it was if all waiters ahead belong to one other process.
 local function has_watched()
   local mine, first = channel_of(me), nil
   local from, size = 0, 10
@@ -88,6 +88,6 @@ local function has_watched()
   return true
 end
 
--- A watcher gave up: the next one has to watch the holder from now on.
+-- If the waiter that left was watching the holder, a hint makes the next one take over.
 if rank and has_watched() then hint_first(0, rank == 0 and channel_of(me)) end
 return not_ours

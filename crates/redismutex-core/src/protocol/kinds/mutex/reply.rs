@@ -32,7 +32,7 @@ pub struct QueuePosition {
     pub left: Option<Duration>,
     /// How many waiters would notice the holder's death before this one.
     pub ahead: u32,
-    /// The holder uses another library: its release wakes no waiter.
+    /// Whether the holder uses another library, so that its release wakes no waiter.
     pub foreign: bool,
 }
 

@@ -15,8 +15,8 @@ local function granted()
 end
 
 if holder then
-  -- A reply or a message was lost, or the lock was reserved for this polling waiter. The request
-  -- may also be a late one that arrives after an extension.
+  -- The lock is already ours: a reply or a message was lost, or it was reserved for this polling
+  -- waiter (`was_kept`). Only a reservation is shortened, since a lease may have been extended.
   local was_kept, before = me and call('ZREM', seen, me) == 1, call('PTTL', lock)
   if was_kept or before < tonumber(expiry) then call('PEXPIRE', lock, expiry) end
   local fence = granted()
@@ -24,7 +24,7 @@ if holder then
   return fence
 end
 
--- The holder died, so this request runs the hand-off.
+-- The lock is free without a hand-off (the holder died), so this request does the hand-off.
 local deserted
 while not holder do
   local waiter = call('ZRANGE', queue, '0', '0')[1]
@@ -34,7 +34,7 @@ while not holder do
     if not waiter and has_queued then
       --#include hint_all.lua
     end
-    -- Leave the queue first: the caller must not be one of the two that get a hint.
+    -- `granted` leaves the queue first, so that the caller does not get one of the two hints.
     local fence = granted()
     hint_first(expiry)
     return fence
@@ -43,9 +43,9 @@ while not holder do
   --#include hand_to.lua
   holder = handed
 end
--- The new holder may have been the last waiter.
+-- The hand-off may have emptied the queue, so acquire.lua must set the queue's expiry again.
 has_queue = false
--- The new holder may be the caller, if this is an earlier request that arrives late.
+-- If this request arrived after a later one of the same token, the caller may be the new holder.
 if holder == token then call('PEXPIRE', lock, expiry) end
 hint_first(call('PTTL', lock))
 if holder == token then return granted() end

@@ -7,7 +7,7 @@ use crate::protocol::value::{nonsense, number, text};
 use crate::protocol::{Fault, Kind, Value, Verdict};
 use std::time::Duration;
 
-/// How long the last run is remembered beyond two periods.
+/// The record of the last run is kept for two periods plus this long.
 const EXTRA_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) const KIND: Kind = Kind { has_plain_fallback: false, restore_ends_pause: false };
@@ -31,7 +31,7 @@ pub(crate) fn end_args(token: &str, exit_code: Option<u8>) -> Args<'_> {
     Args::new(&[Arg::Bytes(token.as_bytes()), code])
 }
 
-/// Only the reply [`Turn::Run`] follows a write.
+/// Only [`Turn::Run`] counts as done, because the script writes nothing for any other reply.
 pub(crate) fn begin_verdict(reply: &Value) -> Verdict {
     let turn = reply.list().and_then(|values| values.first()?.bytes());
     if turn == Some(b"run") { Verdict::Done } else { Verdict::Data }
@@ -54,7 +54,7 @@ impl Due {
         Self { since_ms, next_ms: since_ms.saturating_add(period) }
     }
 
-    /// How long the server keeps the record. Capped, because a calendar's last period has no end.
+    /// How long the server keeps the record. Capped, because a schedule's last period never ends.
     fn retention(&self) -> Duration {
         let period = Duration::from_millis(self.next_ms.saturating_sub(self.since_ms));
         period.min(LONGEST) * 2 + EXTRA_RETENTION
@@ -79,9 +79,8 @@ pub struct LastRun {
 }
 
 impl LastRun {
-    /// `<due ms> <started ms> <finished ms> <tries> <exit code> <length of token> <token><label>`
-    ///
-    /// `None` also for a run that was withdrawn before it started.
+    /// Parses `<due ms> <started ms> <finished ms> <tries> <exit code> <length of token>
+    /// <token><label>`. `None` if it is malformed, or the run was withdrawn before it started.
     pub fn parse(value: &Value) -> Option<Self> {
         let mut words = value.bytes()?.splitn(7, |byte| *byte == b' ');
         let mut next = || number(words.next()?);
@@ -122,7 +121,7 @@ pub struct BeginReply {
     pub now_ms: u64,
     /// The last run, or this one.
     pub last: Option<LastRun>,
-    /// The last run has not ended, and its host holds the lock.
+    /// Whether the last run is in progress: it has not ended, and its host holds the lock.
     pub is_running: bool,
 }
 

@@ -35,11 +35,11 @@ end
 if now < tonumber(due) or now >= tonumber(ARGV[3]) then return answer('other') end
 local begun = last and tries ~= '0'
 if begun and last == due then
-  -- A retry after a lost reply.
+  -- If this token has already begun the run, this is a retry after a lost reply.
   if runner == token and token ~= '' then return answer('run') end
   if finished ~= '0' and code == '0' or tonumber(tries) >= tonumber(ARGV[4]) then return answer('done') end
 elseif begun and tonumber(last) > tonumber(due) then
-  -- The server's clock was set back, or another calendar was used.
+  -- A later period has had a run: the server's clock was set back, or another schedule was used.
   return answer('done')
 else
   tries = 0

@@ -11,11 +11,11 @@ local record = redis.call('GET', KEYS[2])
 local due, started, finished, tries, length, start =
   string.match(record or '', '^(%d+) (%d+) (%d+) (%d+) %d+ (%d+) ()')
 if not due or string.sub(record, start, start + length - 1) ~= ARGV[1] then return 0 end
--- A retry after a lost reply.
+-- If the end is already recorded, this is a retry after a lost reply.
 if finished ~= '0' then return 1 end
 local code, rest = ARGV[2], string.sub(record, start)
 if code == '' then
-  -- Remove the token, so that a repeated request does not undo a second attempt.
+  -- Undo the attempt. Remove the token too, so that a repeated request cannot undo another one.
   tries, code, length, rest = string.format('%.0f', tries - 1), '0', '0', string.sub(rest, length + 1)
 else
   local time = redis.call('TIME')
