@@ -6,7 +6,7 @@ use crate::{Error, Fence, Key, Lease};
 use std::fmt;
 use std::time::Duration;
 
-/// The methods of both guards that send no request.
+/// The methods that the async and the blocking guard share. None sends a request.
 macro_rules! guard_getters {
     () => {
         /// The key that is locked.
@@ -14,12 +14,12 @@ macro_rules! guard_getters {
             self.0.key()
         }
 
-        /// The owner token stored under the key. Proves ownership: not for logs.
+        /// The owner token stored under the key. It proves ownership, so do not log it.
         pub fn value(&self) -> &str {
             self.0.value()
         }
 
-        /// The fencing token of this grant; `None` on a server on which scripts may not be run.
+        /// The fencing token of this grant; `None` if the server does not allow scripts.
         pub fn fence(&self) -> Option<Fence> {
             self.0.fence()
         }
@@ -32,8 +32,8 @@ macro_rules! guard_getters {
             self.0.remaining()
         }
 
-        /// Whether the lock is guaranteed to be ours now. It only reads the clock, so even the
-        /// first call after a pause of the process is right. `false` in a forked child.
+        /// Whether the lock is guaranteed to be ours now. It compares the deadline with the clock,
+        /// so it is right even just after the process was paused. `false` in a forked child.
         ///
         /// The process may be paused right after this check. If a late write would do harm, pass
         /// [`fence`](Self::fence) to the store that you write to.

@@ -10,7 +10,7 @@ use crate::{Cause, Error, Guard, Holder, Inspection, Once, Schedule};
 use std::fmt;
 use std::time::Duration;
 
-/// The methods that change a setting for one call site.
+/// The methods that the async and the blocking mutex share, mostly to override a setting.
 macro_rules! mutex_settings {
     () => {
         /// This mutex with another `block_time`: the longest time that `acquire` waits. No I/O.
@@ -26,8 +26,8 @@ macro_rules! mutex_settings {
             Self(self.0.changed(|settings| settings.delay = Some(delay)))
         }
 
-        /// This mutex with another `expiry`: how long a grant lasts on the server; `None`: as if it
-        /// was never set. No I/O.
+        /// This mutex with another `expiry`, which is how long a grant lasts on the server. `None`
+        /// restores the default. No I/O.
         ///
         /// Without renewal, the builder refuses an `expiry` below `block_time`; this method allows
         /// it.
@@ -176,7 +176,7 @@ impl RedisMutex {
         self.0.adopt(key.as_ref(), value.as_ref()).await.map(Guard)
     }
 
-    /// Acquires the lock, runs `work` until it is done or the lock is lost, releases.
+    /// Acquires the lock, runs `work` until it is done or the lock is lost, and releases the lock.
     ///
     /// # Errors
     /// As for [`acquire`](Self::acquire). [`Error::Lost`] if the lock was lost: then `work` was
@@ -226,8 +226,8 @@ impl RedisMutex {
         }
     }
 
-    /// Lets one caller run in each period, on however many hosts this is called. The server's clock
-    /// decides.
+    /// Lets only one caller run in each period, however many hosts call this. Periods follow the
+    /// server's clock.
     ///
     /// The run holds an ordinary lock on `key`, so runs never overlap. The start is recorded
     /// atomically with the decision to run: if the host dies, the run is not repeated, unless
@@ -326,8 +326,8 @@ impl RedisMutex {
         inspect_all(&self.0, keys).await
     }
 
-    /// Releases the lock of `key` for any holder; the next waiter gets it. Returns whether the lock
-    /// was held.
+    /// Releases the lock of `key`, whoever holds it, so that the next waiter gets it. Returns
+    /// whether the lock was held.
     ///
     /// For emergencies. The holder notices only at its next renewal, or when a store refuses its
     /// fence.
