@@ -158,6 +158,7 @@ async fn acquire_on_quorum<E: Env>(
             Err(Failure::Busy) if servers.env().now() < timeout_at => faults.record(None),
             Err(Failure::Unavailable(fault)) if servers.env().now() < timeout_at => {
                 faults.record(Some(&fault));
+                waiter.iter_mut().for_each(Waiter::on_fault);
             }
             Ok(held) => {
                 if has_to_wait {

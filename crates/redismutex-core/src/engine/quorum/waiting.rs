@@ -23,6 +23,7 @@ const CHANNELS: u16 = 16;
 /// these bounds. It grows if the waiter's request loses, and shrinks if the lock is taken earlier.
 const SHORTEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE_AFTER_RELEASE: Duration = Duration::from_millis(320);
+const LONGEST_PAUSE_AFTER_FAULT: Duration = Duration::from_millis(500);
 /// The factor by which the pause between polls grows after a release, until it reaches `delay`.
 const BACK_OFF: u32 = 4;
 
@@ -44,6 +45,11 @@ impl Waiter {
         let delay = settings.delay();
         let after_release = FIRST_PAUSE_AFTER_RELEASE;
         Self { position, delay, longest_pause: delay, after_release, random }
+    }
+
+    /// No message announces the end of an outage or a failover pause, so poll for it.
+    pub(crate) fn on_fault(&mut self) {
+        self.longest_pause = self.longest_pause.min(LONGEST_PAUSE_AFTER_FAULT);
     }
 
     /// When to poll if no notice arrives. Waiters behind the first one still poll, though rarely,
