@@ -51,6 +51,12 @@ pub fn write_copy(to: &Path) -> io::Result<()> {
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    // A file that was renamed since the last copy would clash with its successor.
+    for old in fs::read_dir(to).into_iter().flatten().flatten() {
+        if !from.join(old.file_name()).exists() {
+            fs::remove_file(old.path()).or_else(|_| fs::remove_dir_all(old.path()))?;
+        }
+    }
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));

@@ -84,8 +84,7 @@ impl Admin {
         self.must(&[&["ACL", "SETUSER", user], rules].concat());
     }
 
-    /// The number of commands that the server has run, excluding those inside scripts. This call is
-    /// counted in the next result.
+    /// `total_commands_processed`. This call is counted in the next result.
     pub fn commands_processed(&self) -> u64 {
         self.info_number("stats", "total_commands_processed")
     }
