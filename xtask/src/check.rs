@@ -93,13 +93,13 @@ fn check_file(file: &Path, text: &str) -> usize {
     }
     // Tests may import from any layer.
     let below = file.strip_prefix("crates/redismutex/src").ok();
-    let below = below.filter(|below| !below.to_string_lossy().ends_with("_tests.rs"));
+    let below = below.filter(|below| !below.to_string_lossy().ends_with("tests.rs"));
     let upward = below.map(|below| layers::upward(below, text)).unwrap_or_default();
     for (line, module) in &upward {
         eprintln!("{shown}:{line}: imports `{module}` from a layer above: move what it needs down");
     }
     let is_engine = file.starts_with("crates/redismutex-core/src/engine")
-        && !file.to_string_lossy().ends_with("_tests.rs");
+        && !file.to_string_lossy().ends_with("tests.rs");
     let details = if is_engine { layers::protocol_details(text) } else { Vec::new() };
     for (line, name) in &details {
         eprintln!("{shown}:{line}: the engine names `{name}`: use the request's effect or verdict");

@@ -20,14 +20,14 @@ pub enum Place {
     /// Replaces the first text with the second in the Lua scripts.
     Script(&'static str, &'static str),
     /// Changes the behaviour of the simulated environment.
-    World(Twist),
+    World(InjectedBug),
     /// Replaces an expression in the core. The fields are the file, the old and the new text.
     Source(&'static str, &'static str, &'static str),
 }
 
-/// A bug in the simulated environment.
+/// A bug that a mutant adds to the simulated environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Twist {
+pub enum InjectedBug {
     /// No timer watches a deadline.
     NoTimer,
     /// Unanswered requests count as successful when their connection closes.
@@ -51,8 +51,12 @@ pub(crate) const fn script(
     Mutant { name, weather, place: Place::Script(from, to) }
 }
 
-pub(crate) const fn world(name: &'static str, weather: Weather, twist: Twist) -> Mutant {
-    Mutant { name, weather, place: Place::World(twist) }
+pub(crate) const fn world(
+    name: &'static str,
+    weather: Weather,
+    injected_bug: InjectedBug,
+) -> Mutant {
+    Mutant { name, weather, place: Place::World(injected_bug) }
 }
 
 pub(crate) const fn source(
@@ -73,9 +77,9 @@ impl Mutant {
         }
     }
 
-    pub(crate) fn twist(&self) -> Option<Twist> {
+    pub(crate) fn injected_bug(&self) -> Option<InjectedBug> {
         match self.place {
-            Place::World(twist) => Some(twist),
+            Place::World(injected_bug) => Some(injected_bug),
             _ => None,
         }
     }

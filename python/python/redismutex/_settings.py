@@ -42,16 +42,16 @@ DEFAULT_DELAY = UnsetFloat(_core.DEFAULT_DELAY)
 DEFAULT_EXPIRY = UnsetInt(_core.DEFAULT_EXPIRY)
 
 
-class AsSet(Enum):
+class MutexDefault(Enum):
     """The default of a per-call option: use the setting of the mutex."""
 
-    AS_SET = "that of the mutex"
+    MUTEX_DEFAULT = "that of the mutex"
 
     def __repr__(self) -> str:
         return f"<{self.value}>"
 
 
-AS_SET = AsSet.AS_SET
+MUTEX_DEFAULT = MutexDefault.MUTEX_DEFAULT
 
 
 def seconds(name: str, value: Any) -> float:
@@ -236,13 +236,13 @@ class Settings:
 
     def _native_settings(
         self,
-        block_time: Union[Seconds, AsSet, None] = AS_SET,
-        expiry: Union[Seconds, AsSet] = AS_SET,
+        block_time: Union[Seconds, MutexDefault, None] = MUTEX_DEFAULT,
+        expiry: Union[Seconds, MutexDefault] = MUTEX_DEFAULT,
     ) -> NativeSettings:
         """The settings for `_core`, in seconds, with optional overrides for one call."""
-        longest = waiting(self._block_time if isinstance(block_time, AsSet) else block_time)
+        longest = waiting(self._block_time if isinstance(block_time, MutexDefault) else block_time)
         delay = max(seconds("delay", self._delay), _core.SHORTEST_DELAY)
-        lasts = self._expiry if isinstance(expiry, AsSet) else expiry
+        lasts = self._expiry if isinstance(expiry, MutexDefault) else expiry
         return {
             "block_time": longest,
             # Cap `delay` at `block_time`, because the last attempt is made then anyway.

@@ -16,7 +16,7 @@ from ._keys import Key, KeyLike, Name, mark_key
 from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
 from ._mutex.base import BaseMutex, checked_value
 from ._redis_py import patches
-from ._settings import AS_SET, AsSet, Seconds, count
+from ._settings import MUTEX_DEFAULT, MutexDefault, Seconds, count
 from ._transport import aio_native, event_loop
 from ._transport.aio_native import NativeGrant, NativeTransport
 from ._transport.client.aio import ClientGrant, ClientTransport
@@ -53,15 +53,15 @@ class RedisMutex(AsyncView, BaseMutex):
         if self._transport_name == "client":
             aio_native.require_async_client(self.redis)
 
-    # --- The implicit lock of the running task
+    # --- Locks that belong to the current task: `acquire_lock` and `release_lock`
 
     def acquire_lock(
         self,
         mutex_key: KeyLike,
         *,
-        block_time: Union[Seconds, AsSet, None] = AS_SET,
-        expiry: Union[Seconds, AsSet] = AS_SET,
-        blocking: Union[bool, AsSet] = AS_SET,
+        block_time: Union[Seconds, MutexDefault, None] = MUTEX_DEFAULT,
+        expiry: Union[Seconds, MutexDefault] = MUTEX_DEFAULT,
+        blocking: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> Acquisition[HeldMutex]:
         """Acquires the lock of `mutex_key` for this task: `async with mutex.acquire_lock(key):`.
 
@@ -116,9 +116,9 @@ class RedisMutex(AsyncView, BaseMutex):
         self,
         key: KeyLike,
         *,
-        block_time: Union[Seconds, AsSet, None] = AS_SET,
-        expiry: Union[Seconds, AsSet] = AS_SET,
-        blocking: Union[bool, AsSet] = AS_SET,
+        block_time: Union[Seconds, MutexDefault, None] = MUTEX_DEFAULT,
+        expiry: Union[Seconds, MutexDefault] = MUTEX_DEFAULT,
+        blocking: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> Acquisition[Guard]:
         """Acquires the lock of `key`: `guard = await mutex.acquire(key)` or `async with
         mutex.acquire(key):`.
@@ -127,11 +127,13 @@ class RedisMutex(AsyncView, BaseMutex):
         """
         return Acquisition(self._acquire(key, block_time, expiry, blocking))
 
-    async def try_acquire(self, key: KeyLike, *, expiry: Union[Seconds, AsSet] = AS_SET) -> Optional[Guard]:
+    async def try_acquire(
+        self, key: KeyLike, *, expiry: Union[Seconds, MutexDefault] = MUTEX_DEFAULT
+    ) -> Optional[Guard]:
         """Acquires the lock of `key` without waiting; `None` if it is busy. `expiry`: the lease for
         this call, in seconds."""
         name, token, since = self._prefixed_name(key), self._token(), _log.now()
-        settings = None if expiry is AS_SET else self._native_settings(expiry=expiry)
+        settings = None if expiry is MUTEX_DEFAULT else self._native_settings(expiry=expiry)
         grant = await self._request_grant(name, token, False, settings)
         return None if grant is None else self._guard(self._display_key(key, name), grant, since)
 
@@ -211,9 +213,9 @@ class RedisMutex(AsyncView, BaseMutex):
         self,
         stack: HoldStack[Guard],
         key: KeyLike,
-        block_time: Union[Seconds, AsSet, None],
-        expiry: Union[Seconds, AsSet],
-        blocking: Union[bool, AsSet],
+        block_time: Union[Seconds, MutexDefault, None],
+        expiry: Union[Seconds, MutexDefault],
+        blocking: Union[bool, MutexDefault],
     ) -> HeldMutex:
         stack.begin(self._prefixed_name(key), _TASK)
         guard = await self._acquire(key, block_time, expiry, blocking)
@@ -223,9 +225,9 @@ class RedisMutex(AsyncView, BaseMutex):
     async def _acquire(
         self,
         key: KeyLike,
-        block_time: Union[Seconds, AsSet, None],
-        expiry: Union[Seconds, AsSet],
-        blocking: Union[bool, AsSet],
+        block_time: Union[Seconds, MutexDefault, None],
+        expiry: Union[Seconds, MutexDefault],
+        blocking: Union[bool, MutexDefault],
     ) -> Guard:
         name, token, since = self._prefixed_name(key), self._token(), _log.now()
         waits, settings = self._call_settings(block_time, expiry, blocking)

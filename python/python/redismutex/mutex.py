@@ -15,7 +15,15 @@ from ._keys import Key, KeyLike, Name, mark_key
 from ._mutex.base import BaseMutex, checked_value
 from ._redis_py import detection, patches
 from ._runtime.flow import known_flow, pool_call_end, this_flow
-from ._settings import AS_SET, DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, AsSet, Seconds, count
+from ._settings import (
+    DEFAULT_BLOCK_TIME,
+    DEFAULT_DELAY,
+    DEFAULT_EXPIRY,
+    MUTEX_DEFAULT,
+    MutexDefault,
+    Seconds,
+    count,
+)
 from ._transport import native
 from ._transport.adapters import through_client
 from ._transport.client.blocking import ClientTransport
@@ -67,9 +75,9 @@ class RedisMutex(BlockingView, BaseMutex):
         self,
         mutex_key: KeyLike,
         *,
-        block_time: Union[Seconds, AsSet, None] = AS_SET,
-        expiry: Union[Seconds, AsSet] = AS_SET,
-        blocking: Union[bool, AsSet] = AS_SET,
+        block_time: Union[Seconds, MutexDefault, None] = MUTEX_DEFAULT,
+        expiry: Union[Seconds, MutexDefault] = MUTEX_DEFAULT,
+        blocking: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> HeldMutex:
         """Acquires the lock of `mutex_key`. Use it as `with mutex.acquire_lock(key):`.
 
@@ -155,9 +163,9 @@ class RedisMutex(BlockingView, BaseMutex):
         self,
         key: KeyLike,
         *,
-        block_time: Union[Seconds, AsSet, None] = AS_SET,
-        expiry: Union[Seconds, AsSet] = AS_SET,
-        blocking: Union[bool, AsSet] = AS_SET,
+        block_time: Union[Seconds, MutexDefault, None] = MUTEX_DEFAULT,
+        expiry: Union[Seconds, MutexDefault] = MUTEX_DEFAULT,
+        blocking: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> Guard:
         """Acquires the lock of `key` and returns a guard, which any thread may release.
 
@@ -170,11 +178,11 @@ class RedisMutex(BlockingView, BaseMutex):
         name = self._prefixed_name(key)
         return self._acquire(self._display_key(key, name), name, block_time, expiry, blocking, lambda guard: guard)
 
-    def try_acquire(self, key: KeyLike, *, expiry: Union[Seconds, AsSet] = AS_SET) -> Optional[Guard]:
+    def try_acquire(self, key: KeyLike, *, expiry: Union[Seconds, MutexDefault] = MUTEX_DEFAULT) -> Optional[Guard]:
         """Acquires the lock of `key` without waiting; `None` if it is busy. `expiry`: the lease for
         this call, in seconds."""
         name, token, since = self._prefixed_name(key), self._token(), _log.now()
-        settings = None if expiry is AS_SET else self._native_settings(expiry=expiry)
+        settings = None if expiry is MUTEX_DEFAULT else self._native_settings(expiry=expiry)
 
         def guard(grant: Optional[Grant]) -> Optional[Guard]:
             return None if grant is None else self._guard(self._display_key(key, name), grant, since)
@@ -277,9 +285,9 @@ class RedisMutex(BlockingView, BaseMutex):
         self,
         key: Key,
         name: Name,
-        block_time: Union[Seconds, AsSet, None],
-        expiry: Union[Seconds, AsSet],
-        blocking: Union[bool, AsSet],
+        block_time: Union[Seconds, MutexDefault, None],
+        expiry: Union[Seconds, MutexDefault],
+        blocking: Union[bool, MutexDefault],
         wrap: Callable[[Guard], T],
     ) -> T:
         token, since = self._token(), _log.now()

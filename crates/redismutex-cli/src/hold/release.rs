@@ -86,8 +86,8 @@ fn own_token(mutex: &RedisMutex, key: &[u8]) -> Result<Option<String>, Error> {
     Ok(mutex.holder(key)?.map(|holder| holder.value).filter(is_own))
 }
 
-/// If `HOLDERS` lists a holder for `value`, asks it to release, because it would take a direct
-/// release for a lost lock. Otherwise, as on another machine, releases on the server directly.
+/// If `HOLDERS` lists the holder process of `value`, signals it to release: otherwise it would
+/// think that the lock was lost. Without such a process, releases directly on the server.
 pub(crate) fn release(mutex: &RedisMutex, key: &[u8], value: &str) -> Result<u8, Failure> {
     let is_held = || mutex.holder(key).map(|it| it.is_some_and(|holder| holder.value == value));
     // If the lock is no longer held, the holder may have exited and its PID been reused.

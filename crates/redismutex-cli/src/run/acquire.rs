@@ -69,7 +69,7 @@ impl Lock {
     }
 }
 
-/// The lock, or, if the due run has been started before, that run and the next due time.
+/// `Err` has the run that this period already had, and the next due time.
 type LockOrRun = Result<Lock, (LastRun, SystemTime)>;
 
 fn request(

@@ -53,7 +53,7 @@ fn peek(file: &Path) -> io::Result<Option<String>> {
 
 /// The content of the file, without line breaks at its end.
 fn read(file: &Path) -> io::Result<String> {
-    // The last password read, for pipes. It is static because all connections share the pipe.
+    // A pipe is empty after the first read, so all connections share the last password.
     static LAST: Mutex<Option<String>> = Mutex::new(None);
     let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
     let line = match &*last {

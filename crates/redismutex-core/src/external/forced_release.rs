@@ -4,7 +4,7 @@ use super::{Error, Reply, Step, keys_of};
 use crate::protocol::{Command, Inspection, LockKeys, OwnerReply, Request};
 use std::sync::Arc;
 
-/// Releases a lock regardless of its holder. Ends with whether the lock was held.
+/// Releases a lock regardless of its holder. The result is `false` if the lock was free.
 #[derive(Debug)]
 pub struct ForcedRelease {
     keys: Arc<LockKeys>,

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// A lease is renewed after this fraction of its length.
 const RENEW_AFTER_DIVISOR: u32 = 3;
-/// Renewals are at least this fraction of the remaining lease apart. Otherwise they would run back
-/// to back on a slow network, or while a late request may shorten the lease.
+/// The next renewal waits at least the remaining lease divided by this number. Otherwise renewals
+/// would run back to back while the deadline stays close, as on a slow network.
 const MIN_RENEWAL_GAP_DIVISOR: u32 = 3;
 /// A shorter lease would end before its reply arrives, so it is not requested.
 const SHORTEST_RENEWAL: Duration = Duration::from_millis(10);

@@ -7,7 +7,7 @@ use std::time::Duration;
 const RENEWAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 /// The timeout is at least this many round trips.
 const TIMEOUT_ROUND_TRIPS: u32 = 4;
-/// Even if the lease is about to end, the timeout is at least this many round trips.
+/// Near the end of a lease the timeout is shortened, but never below this many round trips.
 const MIN_TIMEOUT_ROUND_TRIPS: u32 = 3;
 /// The shortest timeout before any round trip was measured.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(400);

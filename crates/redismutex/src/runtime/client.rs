@@ -6,7 +6,7 @@ use crate::net::config::{Address, Endpoint, Topology};
 use crate::net::connection::Connection;
 use crate::net::connector::identity::ClusterMembers;
 use crate::net::dial::Target;
-use crate::net::sentinel::Sentinels;
+use crate::net::sentinel::SentinelClient;
 use crate::sys::reactor::TaskHandle;
 use crate::sys::threads::Threads;
 use redismutex_core::AfterRestart;
@@ -28,7 +28,7 @@ pub(crate) struct Client {
     pub(crate) servers: Arc<Servers<OsEnv>>,
     pub(crate) tokens: Tokens,
     /// Each node that is found through Sentinels, with those Sentinels.
-    sentinels: Vec<(Arc<Sentinels>, Arc<Node<OsEnv>>)>,
+    sentinels: Vec<(Arc<SentinelClient>, Arc<Node<OsEnv>>)>,
     address: String,
     /// The tasks that listen to Sentinels. `None` until `ready` has started the background tasks.
     background: Mutex<Option<Vec<TaskHandle>>>,
@@ -66,7 +66,7 @@ impl Client {
                     }
                 }
                 Topology::Sentinel { hosts, service, login, access } => {
-                    let found_by = Arc::new(Sentinels::new(hosts, service, login, access));
+                    let found_by = Arc::new(SentinelClient::new(hosts, service, login, access));
                     let env = os(Target::Sentinel(found_by.clone()));
                     let route = Route::replicated(env, inbox.clone(), deployment);
                     sentinels
@@ -115,7 +115,7 @@ impl Client {
             let threads = self.env().threads();
             threads.start().map_err(StartError::NoThread)?;
             threads.reactor.spawn(RestartAfterPanic(Watchdog::new(self.servers.clone())));
-            let follow = |(sentinels, node): &(Arc<Sentinels>, Arc<Node<OsEnv>>)| {
+            let follow = |(sentinels, node): &(Arc<SentinelClient>, Arc<Node<OsEnv>>)| {
                 let (connector, node) = (self.env().connector(), Arc::downgrade(node));
                 let leave = move |finder| {
                     if let Some(node) = node.upgrade() {

@@ -2,7 +2,7 @@
 
 use crate::clients::connection::Link;
 use crate::judge::Judge;
-use crate::mutant::Twist;
+use crate::mutant::InjectedBug;
 use crate::sim::Sim;
 use crate::world::client::{Client, Phase};
 use crate::world::message::Upstream;
@@ -103,7 +103,7 @@ impl Env for SimEnv {
     }
 
     fn watch(&self, lease: &Arc<Lease>) -> TimerHandle {
-        let has_timer = !self.sim.with(|world| world.plan.is(Twist::NoTimer));
+        let has_timer = !self.sim.with(|world| world.plan.is(InjectedBug::NoTimer));
         let when = if has_timer { lease.deadline() } else { Instant::NEVER };
         self.timer(when, Timer::Expire(lease.clone()))
     }

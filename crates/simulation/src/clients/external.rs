@@ -6,7 +6,7 @@ use crate::clients::executor::Tasks;
 use crate::clients::pool::Pool;
 use crate::clients::workload::Attempt;
 use crate::judge::Guard;
-use crate::mutant::Twist;
+use crate::mutant::InjectedBug;
 use crate::time::ms;
 use redismutex_core::Instant;
 use redismutex_core::engine::Env as _;
@@ -179,7 +179,7 @@ impl ExternalWorker {
 
     fn clean_up(&self, token: &Arc<str>, cleanup: Option<Cleanup>) {
         let env = &self.env;
-        let is_skipped = env.sim.with(|world| world.plan.is(Twist::ExternalCleanupIsSkipped));
+        let is_skipped = env.sim.with(|world| world.plan.is(InjectedBug::ExternalCleanupIsSkipped));
         if let Some(cleanup) = cleanup.filter(|_| !is_skipped) {
             self.tasks.spawn(
                 &env.sim,

@@ -2,7 +2,7 @@
 
 use crate::clients::connection::Link;
 use crate::clients::env::{SimEnv, with_timeout};
-use crate::mutant::Twist;
+use crate::mutant::InjectedBug;
 use crate::time::ms;
 use crate::world::message::Call;
 use redismutex_core::engine::{CallMode, Connection as _};
@@ -47,7 +47,7 @@ impl Pool {
             exchange.answered(reply);
         }
         let is_faked = matches!(request.command, Command::Renew { .. })
-            && self.env.sim.with(|world| world.plan.is(Twist::ExternalRenewalNeverFails));
+            && self.env.sim.with(|world| world.plan.is(InjectedBug::ExternalRenewalNeverFails));
         if is_faked { Ok(Value::Int(1)) } else { exchange.reply() }
     }
 

@@ -10,16 +10,16 @@ pub(crate) mod matrix;
 mod scripts;
 mod settling;
 
-use crate::mutant::{Mutant, Twist, world};
+use crate::mutant::{InjectedBug, Mutant, world};
 use crate::plan::Weather::{External, Failovers, Late, Rough};
 
 const WORLD: &[Mutant] = &[
-    world("no timer watches the deadline", Rough, Twist::NoTimer),
-    world("silence is success", Rough, Twist::SilenceIsSuccess),
-    world("silence is called not sent (S3)", Late, Twist::SilenceIsNotSent),
-    world("replica returns to the old primary", Failovers, Twist::ReplicaReturns),
-    world("external renewal never fails", External, Twist::ExternalRenewalNeverFails),
-    world("external cleanup is skipped", External, Twist::ExternalCleanupIsSkipped),
+    world("no timer watches the deadline", Rough, InjectedBug::NoTimer),
+    world("silence is success", Rough, InjectedBug::SilenceIsSuccess),
+    world("silence is called not sent (S3)", Late, InjectedBug::SilenceIsNotSent),
+    world("replica returns to the old primary", Failovers, InjectedBug::ReplicaReturns),
+    world("external renewal never fails", External, InjectedBug::ExternalRenewalNeverFails),
+    world("external cleanup is skipped", External, InjectedBug::ExternalCleanupIsSkipped),
 ];
 
 /// All mutants. The position in this sequence is a mutant's index.

@@ -2,7 +2,7 @@
 
 mod conditions;
 
-use crate::mutant::{Mutant, Twist};
+use crate::mutant::{InjectedBug, Mutant};
 pub use crate::weather::Weather;
 pub use conditions::Condition;
 
@@ -253,8 +253,8 @@ impl Plan {
         if self.lacks(Condition::EvenClocks) { WORST_PPM * 40 } else { WORST_PPM }
     }
 
-    pub(crate) fn is(&self, twist: Twist) -> bool {
-        self.mutant.is_some_and(|mutant| mutant.twist() == Some(twist))
+    pub(crate) fn is(&self, injected_bug: InjectedBug) -> bool {
+        self.mutant.is_some_and(|mutant| mutant.injected_bug() == Some(injected_bug))
     }
 
     /// Removes one condition, and selects the weather in which that matters.

@@ -1,6 +1,6 @@
 //! The client's end of a connection, and the handling of incoming messages.
 
-use crate::mutant::Twist;
+use crate::mutant::InjectedBug;
 use crate::plan::Weather;
 use crate::time::{Nanos, SECOND};
 use crate::world::message::{Downstream, ServerInfo, Upstream, has_replication_id, value};
@@ -82,8 +82,10 @@ impl World {
             let broke = format!("the connection broke: {why}");
             slot.fill(
                 match () {
-                    () if self.plan.is(Twist::SilenceIsSuccess) => Ok(Value::Int(1)),
-                    () if self.plan.is(Twist::SilenceIsNotSent) => Err(Fault::not_sent(broke)),
+                    () if self.plan.is(InjectedBug::SilenceIsSuccess) => Ok(Value::Int(1)),
+                    () if self.plan.is(InjectedBug::SilenceIsNotSent) => {
+                        Err(Fault::not_sent(broke))
+                    }
                     () => Err(Fault::unknown(broke)),
                 },
                 now,

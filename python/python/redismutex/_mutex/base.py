@@ -10,13 +10,13 @@ from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_name, prefixe
 from .._redis_py import detection, patches
 from .._runtime.lease_monitor import monitor
 from .._settings import (
-    AS_SET,
     DEFAULT_BLOCK_TIME,
     DEFAULT_DELAY,
     DEFAULT_EXPIRY,
+    MUTEX_DEFAULT,
     NO_FAILOVER,
     AfterRestart,
-    AsSet,
+    MutexDefault,
     OnLost,
     Seconds,
     Settings,
@@ -214,17 +214,17 @@ class BaseMutex(Settings):
 
     def _call_settings(
         self,
-        block_time: Union[Seconds, AsSet, None],
-        expiry: Union[Seconds, AsSet],
-        blocking: Union[bool, AsSet],
+        block_time: Union[Seconds, MutexDefault, None],
+        expiry: Union[Seconds, MutexDefault],
+        blocking: Union[bool, MutexDefault],
     ) -> tuple[bool, Optional[NativeSettings]]:
         """Returns whether this call waits, and its own settings (`None` if it overrides none)."""
-        if isinstance(blocking, AsSet):
+        if isinstance(blocking, MutexDefault):
             # A nonzero `block_time` for one call implies `blocking`.
-            waits = self._blocking or (not isinstance(block_time, AsSet) and block_time != 0)
+            waits = self._blocking or (not isinstance(block_time, MutexDefault) and block_time != 0)
         else:
             waits = blocking
-        own = block_time is not AS_SET or expiry is not AS_SET
+        own = block_time is not MUTEX_DEFAULT or expiry is not MUTEX_DEFAULT
         return waits, self._native_settings(block_time, expiry) if own else None
 
     def _track(self, guard: G, since: float, renews: bool = False) -> G:

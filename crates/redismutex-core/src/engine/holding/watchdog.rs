@@ -45,8 +45,8 @@ impl<E: Env> InFlight<E> {
 
 enum Work {
     Renew(u64, Arc<Lease>, Extension),
-    /// A duplicate renewal on the callers' connection. A blocked executor may not read that
-    /// connection, so a timeout does not close it.
+    /// A copy of a renewal, sent on the callers' connection. A timeout does not close that
+    /// connection: the reply may only be unread because the callers' executor is blocked.
     Spare(u64, Arc<Lease>, Extension),
     Release(u64, PendingRelease),
     /// A request whose reply is not needed.

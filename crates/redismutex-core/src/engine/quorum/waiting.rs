@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Subscriptions last for as long as the process, so all locks share this many channels.
+/// All locks share this many channels: subscriptions never end, so one per lock would pile up.
 const CHANNELS: u16 = 16;
 /// After a release, each waiter pauses for a random time up to `after_release`, which stays within
 /// these bounds. It grows if the waiter's request loses, and shrinks if the lock is taken earlier.

@@ -10,7 +10,7 @@ use crate::engine::failover::{history, moving};
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::transport::node::{Connected, Connecting};
 use crate::engine::transport::route::{Route, Seeds};
-use crate::engine::transport::target::Target;
+use crate::engine::transport::target::RoutedRequest;
 use crate::engine::{CallMode, Connection, Env, Lane, Reply};
 use crate::machine::Response;
 use crate::protocol::plain::RawCommand;
@@ -25,7 +25,7 @@ use std::time::Duration;
 /// The future of one server's response to one request. Tracks whether the request was written, and
 /// to which connection.
 pub struct Exchange<E: Env> {
-    target: Target<E>,
+    target: RoutedRequest<E>,
     failover: FailoverChecks,
     phase: Phase<E>,
     deadline: Instant,
@@ -69,7 +69,7 @@ impl<E: Env> Exchange<E> {
                 Some(seeds) => Phase::Seeking(Box::new(seeds)),
                 None => Phase::Connecting(node.connection(lane)),
             },
-            target: Target {
+            target: RoutedRequest {
                 dialect: node.dialect(&request.keys.lock),
                 request,
                 route: route.clone(),
@@ -118,7 +118,7 @@ impl<E: Env> Exchange<E> {
     /// Called when the quorum has decided without this server. From then on, a request that takes
     /// the lock or may shorten its lease is not written, because it could arrive after the release.
     pub(crate) fn outvoted(&mut self) {
-        let Target { request, node, dialect, sent, .. } = &self.target;
+        let RoutedRequest { request, node, dialect, sent, .. } = &self.target;
         let may_shorten = match request.effect() {
             Effect::Replaces => true,
             Effect::Lengthens => dialect.replaces_leases(),

@@ -11,8 +11,9 @@ use crate::protocol::plain::Dialect;
 use crate::protocol::{Effect, Fault, Push, Request};
 use std::sync::Arc;
 
-/// A request with its current server and dialect. Redirects and refusals change both.
-pub(super) struct Target<E: Env> {
+/// A request with its server and dialect. A redirect changes the server, and a refused command
+/// changes the dialect.
+pub(super) struct RoutedRequest<E: Env> {
     pub(super) request: Request,
     pub(super) route: Route<E>,
     pub(super) node: Arc<Node<E>>,
@@ -26,7 +27,7 @@ pub(super) struct Target<E: Env> {
     pub(super) sent: Instant,
 }
 
-impl<E: Env> Target<E> {
+impl<E: Env> RoutedRequest<E> {
     /// Whether the lock key is used alone because of a slot migration, not because of an ACL.
     fn is_slot_moving(&self) -> bool {
         let keys = &self.request.keys;
@@ -52,7 +53,7 @@ impl<E: Env> Target<E> {
     }
 }
 
-impl<E: Env> Attempt for Target<E> {
+impl<E: Env> Attempt for RoutedRequest<E> {
     type Connection = E::Connection;
 
     fn request(&self) -> &Request {

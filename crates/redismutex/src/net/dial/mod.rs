@@ -7,7 +7,7 @@ use super::connection::Connection;
 use super::connector::handshake::{self, HandshakeLevel};
 use super::connector::identity::{ClusterMembers, ExpectedServer};
 use super::connector::{Connector, unreachable};
-use super::sentinel::Sentinels;
+use super::sentinel::SentinelClient;
 use redismutex_core::engine::{ConnectOptions, Connection as _};
 use redismutex_core::protocol::{Fault, FaultKind};
 use socket2::SockAddr;
@@ -27,7 +27,7 @@ const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node:
 pub(crate) enum Target {
     Server(Arc<Address>),
     Node(Arc<Address>, Arc<ClusterMembers>),
-    Sentinel(Arc<Sentinels>),
+    Sentinel(Arc<SentinelClient>),
 }
 
 impl fmt::Display for Target {
@@ -41,7 +41,7 @@ impl fmt::Display for Target {
 
 pub(super) type Outcome = Result<Arc<Connection>, Fault>;
 
-struct Peer<'a> {
+struct Destination<'a> {
     address: &'a Address,
     login: &'a Login,
     identity: ExpectedServer<'a>,
@@ -60,7 +60,7 @@ async fn open(connector: &Connector, target: &Target, options: &ConnectOptions) 
         return Err(unreachable(&address, UNKNOWN_ENDPOINT));
     }
     let login = connector.login(&address).await?;
-    let peer = Peer { address: &address, login: &login, identity };
+    let peer = Destination { address: &address, login: &login, identity };
     let opened =
         async { open_any(connector, &connector.resolve(&address).await?, &peer, options).await };
     opened.await.map_err(|fault| match peer.identity.origin(&address) {
@@ -74,7 +74,7 @@ async fn open(connector: &Connector, target: &Target, options: &ConnectOptions) 
 async fn open_any(
     connector: &Connector,
     socket_addrs: &[SockAddr],
-    peer: &Peer<'_>,
+    peer: &Destination<'_>,
     options: &ConnectOptions,
 ) -> Outcome {
     let mut refused: Option<Fault> = None;
@@ -99,11 +99,11 @@ async fn open_any(
 async fn open_at(
     connector: &Connector,
     socket_addr: &SockAddr,
-    peer: &Peer<'_>,
+    peer: &Destination<'_>,
     options: &ConnectOptions,
 ) -> Outcome {
     use HandshakeLevel::{Bare, Full, Plain};
-    let Peer { address, identity, .. } = peer;
+    let Destination { address, identity, .. } = peer;
     let mut attempts = [&[Full][..], &[Bare, Full], &[Bare, Plain], &[Bare]].into_iter();
     let mut levels = attempts.next().unwrap_or_default();
     loop {

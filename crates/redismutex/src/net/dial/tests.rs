@@ -56,7 +56,7 @@ fn every_address_is_tried_until_one_is_a_primary() {
     let connector = Connector::new(&threads, Arc::new(Warnings::new(drop)));
     let address = Address { endpoint: Endpoint::Unix("unused".into()), access: Default::default() };
     let (options, login) = (options(), Login::default());
-    let peer = Peer { address: &address, login: &login, identity: ExpectedServer::Any };
+    let peer = Destination { address: &address, login: &login, identity: ExpectedServer::Any };
     let open = |socket_addrs| {
         let options = open_any(&connector, socket_addrs, &peer, &options);
         park_until(clock::now() + Duration::from_secs(30), options).expect("it ends")

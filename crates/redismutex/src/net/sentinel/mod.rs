@@ -38,7 +38,7 @@ type Listening = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// lane (the callers' or the background connection).
 pub(crate) type OnSwitch = Arc<dyn Fn(Option<Lane>) + Send + Sync>;
 
-pub(crate) struct Sentinels {
+pub(crate) struct SentinelClient {
     view: Mutex<ServiceView>,
     service: String,
     login: Login,
@@ -47,7 +47,7 @@ pub(crate) struct Sentinels {
     on_switch: OnceLock<OnSwitch>,
 }
 
-impl Sentinels {
+impl SentinelClient {
     pub(crate) fn new(
         seeds: Vec<HostPort>,
         service: String,
@@ -323,7 +323,7 @@ async fn join_with_grace<T, E>(
     done
 }
 
-impl fmt::Display for Sentinels {
+impl fmt::Display for SentinelClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the primary of {:?}", self.service)
     }

@@ -3,7 +3,7 @@
 use super::{LONGEST, both};
 use crate::clients::env::{SimEnv, pause};
 use crate::clients::worker::Worker;
-use crate::mutant::Twist;
+use crate::mutant::InjectedBug;
 use crate::plan::Plan;
 use crate::run::{Outcome, play};
 use crate::time::{SECOND, ms};
@@ -74,11 +74,11 @@ async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
     idle.finishes(None).await;
 }
 
-/// The old primary grants the lock, but gets no acknowledgement without `Twist::ReplicaReturns`.
+/// The old primary grants the lock, but gets no acknowledgement without `InjectedBug::ReplicaReturns`.
 async fn grants([stale, holder, idle]: [Worker; 3]) {
     let held = split(&stale, &holder).await;
     stale.with(|world| {
-        if world.plan.is(Twist::ReplicaReturns) {
+        if world.plan.is(InjectedBug::ReplicaReturns) {
             world.servers[REPLICA].follows = Some(OLD);
         }
     });

@@ -5,7 +5,7 @@ use super::{Exchange, Phase};
 use crate::engine::failover::attempt::Attempt as _;
 use crate::engine::failover::history;
 use crate::engine::transport::route::MAX_REDIRECTS;
-use crate::engine::transport::target::Target;
+use crate::engine::transport::target::RoutedRequest;
 use crate::engine::{Connection, Env};
 use crate::machine::Response;
 use crate::protocol::plain::Dialect;
@@ -53,7 +53,7 @@ impl<E: Env> Exchange<E> {
 
     /// Whether an earlier extension may still shorten the lease that the server has just confirmed.
     fn may_be_shortened(&self, connection: ConnectionId) -> bool {
-        let Target { request, node, sent, .. } = &self.target;
+        let RoutedRequest { request, node, sent, .. } = &self.target;
         match request.effect() {
             Effect::Lengthens | Effect::Replaces => {
                 request.lease().is_some_and(|(token, length)| {
@@ -66,7 +66,7 @@ impl<E: Env> Exchange<E> {
 
     /// Warns of the features that a successful request had to do without.
     fn report_fallbacks(&mut self, connection: &E::Connection) {
-        let Target { request, node, dialect, .. } = &self.target;
+        let RoutedRequest { request, node, dialect, .. } = &self.target;
         if let Some(refused) = self.digest_refused.take()
             && dialect.script(request).is_some()
         {
@@ -133,7 +133,7 @@ impl<E: Env> Exchange<E> {
     }
 
     fn redirected(&mut self, connection: &Arc<E::Connection>, fault: &Fault) -> Option<Phase<E>> {
-        let Target { request, route, node, lane, asking, .. } = &mut self.target;
+        let RoutedRequest { request, route, node, lane, asking, .. } = &mut self.target;
         let address = route.redirect(fault)?;
         *asking = &*fault.code == "ASK";
         if *asking {
@@ -152,7 +152,7 @@ impl<E: Env> Exchange<E> {
         connection: Arc<E::Connection>,
         fault: Fault,
     ) -> Option<Response> {
-        let Target { request, dialect, refused, .. } = &mut self.target;
+        let RoutedRequest { request, dialect, refused, .. } = &mut self.target;
         let refused = refused.get_or_insert(fault).clone();
         let Some(next) = dialect.next() else { return Some(self.fail(refused)) };
         *dialect = next;
@@ -169,7 +169,7 @@ impl<E: Env> Exchange<E> {
     }
 
     pub(super) fn fail(&self, fault: Fault) -> Response {
-        let Target { request, route, node, sent, .. } = &self.target;
+        let RoutedRequest { request, route, node, sent, .. } = &self.target;
         let now = node.env().now();
         let is_silent = matches!(fault.kind, FaultKind::NotSent | FaultKind::Unknown);
         if self.is_wanted && (is_silent || &*fault.code == "CLUSTERDOWN") {
