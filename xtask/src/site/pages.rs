@@ -12,6 +12,8 @@ use crate::run::{self, Result};
 const FROM_OUTSIDE: &[(&str, &str)] = &[
     ("README.md", "index.md"),
     ("crates/redismutex/README.md", "rust.md"),
+    ("crates/redismutex-tower/README.md", "tower.md"),
+    ("compat/README.md", "compat.md"),
     ("python/README.md", "python.md"),
     ("CHANGELOG.md", "changelog.md"),
     ("CONTRIBUTING.md", "contributing.md"),
