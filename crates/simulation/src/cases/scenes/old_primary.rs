@@ -74,7 +74,8 @@ async fn is_reinstated_before_wait([stale, holder, idle]: [Worker; 3]) {
     idle.finishes(None).await;
 }
 
-/// The old primary grants the lock, but gets no acknowledgement without `InjectedBug::ReplicaReturns`.
+/// The old primary grants the lock, but gets no acknowledgement without
+/// `InjectedBug::ReplicaReturns`.
 async fn grants([stale, holder, idle]: [Worker; 3]) {
     let held = split(&stale, &holder).await;
     stale.with(|world| {
