@@ -48,7 +48,7 @@ pub(super) fn terminate_all(shells: &[Shell]) {
     let end = |shell: &Shell| match &shell.steps {
         _ if shell.process.is_alive() => terminate(shell.process),
         Some(steps) => {
-            steps.left().end(KILL_AFTER, |processes| processes.add_new_descendants(None), |_| {})
+            steps.left().end(KILL_AFTER, |processes| processes.add_new_descendants(None), |_| {});
         }
         None => {}
     };

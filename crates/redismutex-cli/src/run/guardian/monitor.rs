@@ -240,7 +240,7 @@ impl Monitor {
     fn handle(&mut self, request: Request) {
         match request {
             Request::Signal(number) => {
-                self.signal_log.record(number, Recipient::Supervisor, Instant::now())
+                self.signal_log.record(number, Recipient::Supervisor, Instant::now());
             }
             Request::SignalChecked(number) => self.signal_log.answer(number),
             Request::Lease(end) => self.lease_end = end,
