@@ -56,7 +56,7 @@ const CASES: [(&str, Case); 16] = [
 ];
 
 /// Runs all cases and scenes. Returns each failure's description and the promise that it broke. A
-/// case checks no promise, so it has [`STEPS`] instead.
+/// case checks no promise, so it has `STEPS` instead.
 pub fn wrong_steps(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String)> {
     let cases = CASES.iter().chain(eras::CASES).chain(holders::CASES).chain(queue::CASES);
     let wrong = cases.filter(|(_, case)| !case(&mut Steps::new(mutant)));
