@@ -185,9 +185,11 @@ fn foreign_node_at_a_learned_address_is_refused() {
     let (key, announced) = (cluster.key_at(owner), Proxy::start(owner.address()));
     let port = announced.address().port().to_string();
     owner.admin().config_set("cluster-announce-port", &port);
-    eventually("the seed knows the new port", || {
-        seed.admin().cmd(&["CLUSTER", "NODES"]).text().unwrap().contains(&format!(":{port}@"))
-    });
+    // All nodes, because the gossip of one that has the old port can bring that port back.
+    let knows_port = |node: &Server| {
+        node.admin().cmd(&["CLUSTER", "NODES"]).text().unwrap().contains(&format!(":{port}@"))
+    };
+    eventually("all nodes know the new port", || cluster.servers().iter().all(knows_port));
     let url = format!("redis+cluster://{}", seed.address());
     let _guard = connect(&url).acquire(&key).unwrap();
     let standalone = Server::start();
