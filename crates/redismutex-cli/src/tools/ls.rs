@@ -52,7 +52,7 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     }
 }
 
-/// What `redismutex top` shows instead on a terminal without cursor control.
+/// The fallback of `redismutex top` on a terminal without cursor control.
 #[cfg(feature = "top")]
 pub(super) fn watch_as_text(
     mutex: RedisMutex,

@@ -56,7 +56,7 @@ pub enum Announcement {
     Published,
 }
 
-/// What is needed to report how the lock of a dropped guard ended.
+/// The details of a dropped guard, kept to report its release or loss.
 #[derive(Clone, Debug)]
 pub struct DroppedGuard {
     /// The holder's label.

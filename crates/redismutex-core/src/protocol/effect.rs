@@ -1,4 +1,4 @@
-//! What the engine needs to know about a request and its reply, for any kind of lock.
+//! The effect of a request and the verdict of its reply, for any kind of lock.
 
 /// The effect of a request on a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

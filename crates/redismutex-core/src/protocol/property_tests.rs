@@ -34,7 +34,7 @@ fn reply() -> impl Strategy<Value = Value> {
     leaf.prop_recursive(2, 32, 9, |inner| vec(inner, 0..9).prop_map(Value::List))
 }
 
-/// What the scripts append to the head of a record.
+/// Appends the owner token and the label to `head`, as the scripts do.
 fn with_owner(head: String, token: &str, label: &str) -> Vec<u8> {
     [head.into_bytes(), Arg::Owner { token, label }.to_bytes()].concat()
 }

@@ -143,7 +143,7 @@ mod tests {
 
     const TERM: i32 = 15;
 
-    /// What becomes of signals that came to these, long after the command began.
+    /// The verdicts for signals that these processes received long after the command began.
     fn judged(count: &[Recipient]) -> Verdict {
         let began = Instant::now();
         let now = began + SAME_SIGNAL_WINDOW * 10;

@@ -32,7 +32,7 @@ pub(crate) struct FailoverChecks {
     write_point: Option<WritePoint>,
 }
 
-/// What was known when the request was written.
+/// The next WAIT and the era at the moment when the request was written.
 struct WritePoint {
     /// The sequence number of the first WAIT that covers the write.
     first_wait: u64,

@@ -1,4 +1,4 @@
-//! What the client knows of a server's replication id and failover pause, for each connection.
+//! A server's replication id and failover pause, as last read on each connection.
 
 use crate::deployment::{self, DEFAULT_LONGEST_LEASE};
 use crate::engine::failover::acknowledgements::Acknowledgements;
