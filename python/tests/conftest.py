@@ -27,6 +27,11 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 WINDOWS = sys.platform == "win32"
 
+# The limit, in seconds, of every wait for something that must happen. A test that passes never reaches it.
+PATIENCE = 60
+# The expiry for a test whose subject is not the end of a lease: no stall of a busy machine ends it.
+LONG_LEASE = 60
+
 unix_only = pytest.mark.skipif(WINDOWS, reason="needs Unix")
 
 

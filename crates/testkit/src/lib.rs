@@ -60,3 +60,4 @@ pub use server::{Flavor, Server, host_path};
 pub use simulated::{
     LoadedScript, Members, PublishedMessage, Replication, SimulatedServer, with_lua54,
 };
+pub use wait::{LONG_LEASE, PATIENCE, eventually};
