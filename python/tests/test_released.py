@@ -86,6 +86,7 @@ def test_the_released_interface_stays():
         path, _, names = fact.partition(REQUIRES)
         return fact in facts or (names and path in required and required[path] <= set(names[1:-1].split()))
 
-    recorded = [fact for file in ROOT.glob("compat/*/python.txt") for fact in file.read_text().splitlines()]
-    assert recorded
-    assert [fact for fact in recorded if not holds(fact)] == []
+    records = sorted(ROOT.glob("compat/*/python.txt"))
+    assert records
+    gone = [(it.parent.name, fact) for it in records for fact in it.read_text().splitlines() if not holds(fact)]
+    assert gone == []

@@ -1,16 +1,13 @@
-//! Semaphores and read locks beside the scripts of both releases, which know only the mutex.
+//! Semaphores and read locks beside the mutexes and the shares of the releases.
 
 use crate::{KEY, Release, ReleasedClient, current_client, pushed_fence, wait_for_waiters};
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::Server;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
-
-const RELEASES: [Release; 2] = [Release::V91ccbe9, Release::Vdbbe4cf];
 
 /// A client whose renewals are too rare to admit waiters during a test.
 fn client(server: &Server) -> RedisMutex {
-    current_client(server).with_expiry(Duration::from_secs(60)).with_renew(false)
+    current_client(server).with_renew(false)
 }
 
 /// Acquires on another thread, and returns once the acquisition is last in the queue.
@@ -23,9 +20,9 @@ fn enqueue(mutex: &RedisMutex) -> JoinHandle<Guard> {
 
 #[test]
 fn released_clients_and_shares_exclude_each_other() {
-    for release in RELEASES {
+    for release in Release::since(Release::V91ccbe9) {
         let server = Server::start();
-        let released = ReleasedClient::of(release, &server, "old");
+        let released = ReleasedClient::connect(release, &server, "old");
         for shares in [client(&server).shared(), client(&server).with_limit(3)] {
             let fence = released.acquire(None).unwrap();
             assert!(shares.try_acquire(KEY).unwrap().is_none(), "{release:?}");
@@ -46,10 +43,10 @@ fn released_clients_and_shares_exclude_each_other() {
 
 #[test]
 fn a_released_writer_hands_over_to_all_waiting_readers_and_they_to_the_next_writer() {
-    for release in RELEASES {
+    for release in Release::since(Release::V91ccbe9) {
         let server = Server::start();
         let [first, second] =
-            ["first", "second"].map(|it| ReleasedClient::of(release, &server, it));
+            ["first", "second"].map(|it| ReleasedClient::connect(release, &server, it));
         let mut fences = vec![first.acquire(None).unwrap()];
         let readers = [(); 3].map(|()| enqueue(&client(&server).shared()));
         let subscriber = second.enqueue(&server);
@@ -73,5 +70,52 @@ fn a_released_writer_hands_over_to_all_waiting_readers_and_they_to_the_next_writ
         assert!(second.release());
         fences.push(late_reader.join().unwrap().fence().unwrap().0);
         assert!(fences.is_sorted_by(|a, b| a < b), "{release:?}: {fences:?}");
+    }
+}
+
+#[test]
+fn released_and_current_shares_count_against_one_limit() {
+    for release in Release::since(Release::V1fc203ca) {
+        let server = Server::start();
+        let [two, one] = ["~share:2:3:two", "~share:1:3:one"]
+            .map(|token| ReleasedClient::connect(release, &server, token));
+        let (writer, semaphore) = (client(&server), client(&server).with_limit(3));
+
+        let fence = two.acquire(None).unwrap();
+        assert!(writer.try_acquire(KEY).unwrap().is_none());
+        let guard = semaphore.try_acquire(KEY).unwrap().unwrap();
+        assert!(guard.fence().unwrap().0 > fence);
+        assert!(semaphore.try_acquire(KEY).unwrap().is_none());
+        assert_eq!(one.acquire(None), None);
+        assert!(two.renew() && !one.renew());
+
+        guard.release().unwrap();
+        one.acquire(None).unwrap();
+        let shares = writer.inspect(KEY).unwrap().shares.unwrap();
+        assert_eq!((shares.count, shares.permits, shares.limit), (2, 3, Some(3)));
+        assert!(shares.holders.iter().all(|it| it.label.as_deref() == Some("released")));
+        assert!(two.release() && one.release());
+        assert!(writer.try_acquire(KEY).unwrap().is_some());
+    }
+}
+
+#[test]
+fn released_and_current_readers_are_admitted_together_and_hand_over_to_a_writer() {
+    for release in Release::since(Release::V1fc203ca) {
+        let server = Server::start();
+        let released = ReleasedClient::connect(release, &server, "~share:1:4294967295:old");
+        let writer = client(&server);
+        let first_writer = writer.acquire(KEY).unwrap();
+        let subscriber = released.enqueue(&server);
+        let (reader, next_writer) = (enqueue(&writer.clone().shared()), enqueue(&writer));
+
+        first_writer.release().unwrap();
+        let (fence, reader) = (pushed_fence(&subscriber), reader.join().unwrap());
+        let seen = writer.inspect(KEY).unwrap();
+        assert_eq!((seen.shares.unwrap().count, seen.waiting), (2, 1));
+        reader.release().unwrap();
+        assert_eq!(writer.inspect(KEY).unwrap().waiting, 1);
+        assert!(released.release());
+        assert!(next_writer.join().unwrap().fence().unwrap().0 > fence);
     }
 }

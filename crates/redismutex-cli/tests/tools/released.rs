@@ -1,13 +1,18 @@
 //! Flags, exit codes and `--json` fields only grow from release to release (`compat/README.md`).
 
-use crate::common::{call, client, held, ran_once, until};
-use redismutex_testkit::Server;
+use crate::common::{call, client, program, ran_once};
+use crate::pause::plant_foreign_era;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
+use std::process::Stdio;
 
 /// Calls whose exit code and JSON are recorded. `busy` has a holder, a waiter and a last run;
-/// `list` is no lock.
+/// `pool` has two holders of three permits, and a waiter; `list` is no lock.
 const CALLS: &[&str] = &[
     "run --json free true",
     "run --json free false",
@@ -29,6 +34,29 @@ const CALLS: &[&str] = &[
     "doctor --json",
     "wait -w 0.1 busy",
     "wait free",
+    "run --json --min-hold 60 kept-for-long true",
+    "run --json -n --shared busy true",
+    "run --json --shared free true",
+    "run --json -n --limit 3 pool true",
+    "run --json --limit 3 --permits 2 free true",
+    "run --limit 1 --permits 2 free true",
+    "run --json -n --also busy free true",
+    "run --json --also other free true",
+    "once --json --every 3285d --max-late 1 late true",
+    "ls --json pool",
+    "inspect --json pool",
+    "pause --json",
+    "release --force --yes kept-for-long",
+    "release --force --yes free",
+];
+
+/// The same for a server in its failover pause, which the first call begins.
+const CALLS_IN_PAUSE: &[&str] = &[
+    "run --json -n paused true",
+    "ls --json",
+    "inspect --json paused",
+    "wait -w 0.1 paused",
+    "pause --json",
 ];
 
 /// Each flag of a help text with its spellings, whether it takes a value, and its possible values.
@@ -74,6 +102,35 @@ fn add_fields(path: &str, value: &Value, facts: &mut BTreeSet<String>) {
     facts.insert(format!("{path}: {kind}"));
 }
 
+/// Adds the fields of `line`, if it is JSON, and returns it.
+fn add_event(line: &str, facts: &mut BTreeSet<String>) -> Option<Value> {
+    let object: Value = serde_json::from_str(line).ok()?;
+    add_fields(&format!("json {}", object["event"].as_str().unwrap()), &object, facts);
+    Some(object)
+}
+
+fn add_calls(url: &str, prefix: &str, calls: &[&str], facts: &mut BTreeSet<String>) {
+    for line in calls {
+        let output = call(url, &line.split(' ').collect::<Vec<_>>());
+        facts.insert(format!("{prefix}{line}: exits with {}", output.code));
+        for line in output.out.lines().chain(output.err.lines()) {
+            add_event(line, facts);
+        }
+    }
+}
+
+/// The events of a wait for `busy` that lasts until it has reported its place, on a slow host too.
+fn add_interrupted_wait(url: &str, facts: &mut BTreeSet<String>) {
+    let mut command = program(url, &["run", "--json", "-w", &PATIENCE.as_secs().to_string()]);
+    let mut child = command.args(["busy", "true"]).stderr(Stdio::piped()).spawn().unwrap();
+    for line in BufReader::new(child.stderr.take().unwrap()).lines() {
+        if add_event(&line.unwrap(), facts).is_some_and(|event| event["place"].is_number()) {
+            kill(Pid::from_raw(child.id().try_into().unwrap()), Signal::SIGTERM).unwrap();
+        }
+    }
+    child.wait().unwrap();
+}
+
 fn interface() -> BTreeSet<String> {
     let (server, mut facts) = (Server::start(), BTreeSet::new());
     let url = server.url();
@@ -87,25 +144,29 @@ fn interface() -> BTreeSet<String> {
 
     server.admin().cmd(&["LPUSH", "list", "x"]);
     ran_once(&server, "busy", "report", 3);
-    let guard = held(&server, "busy", "first");
+    let [first, second] = ["first", "second"].map(|it| client(&server, it).with_expiry(LONG_LEASE));
+    let semaphore = first.clone().with_limit(3);
+    let guards = [
+        first.acquire("busy").unwrap(),
+        semaphore.acquire("pool").unwrap(),
+        semaphore.with_permits(2).acquire("pool").unwrap(),
+    ];
     std::thread::scope(|scope| {
-        let waiter = client(&server, "second").with_block_time(std::time::Duration::from_secs(120));
-        scope.spawn(move || drop(waiter.acquire("busy").unwrap()));
-        until("it waits", || call(&url, &["inspect", "busy"]).out.contains("second"));
-        for line in CALLS {
-            let output = call(&url, &line.split(' ').collect::<Vec<_>>());
-            facts.insert(format!("{line}: exits with {}", output.code));
-            let lines = output.out.lines().chain(output.err.lines());
-            for object in lines.filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
-                add_fields(
-                    &format!("json {}", object["event"].as_str().unwrap()),
-                    &object,
-                    &mut facts,
-                );
-            }
+        for (key, limit) in [("busy", None), ("pool", Some(3))] {
+            // It waits while all calls run, each of which may be slow.
+            let waiter = second.clone().with_limit(limit).with_block_time(10 * PATIENCE);
+            scope.spawn(move || drop(waiter.acquire(key).unwrap()));
+            eventually(|| first.inspect(key).unwrap().waiting == 1);
         }
-        guard.release().unwrap();
+        add_calls(&url, "", CALLS, &mut facts);
+        add_interrupted_wait(&url, &mut facts);
+        drop(guards);
     });
+
+    let server = Server::start();
+    plant_foreign_era(&server, "redismutex:{0}:era");
+    let url = format!("{}?longest_lease=1h", server.url());
+    add_calls(&url, "in a pause, ", CALLS_IN_PAUSE, &mut facts);
     facts
 }
 
@@ -118,8 +179,11 @@ fn the_released_interface_stays() {
     }
     let compat = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat");
     let releases = std::fs::read_dir(compat).unwrap().map(|it| it.unwrap().path().join("cli.txt"));
-    let recorded: String = releases.filter_map(|file| std::fs::read_to_string(file).ok()).collect();
-    assert!(!recorded.is_empty());
-    let gone: Vec<_> = recorded.lines().filter(|fact| !facts.contains(*fact)).collect();
-    assert!(gone.is_empty(), "released, and gone:\n{}", gone.join("\n"));
+    let records: Vec<_> = releases.filter(|file| file.exists()).collect();
+    assert!(!records.is_empty());
+    for file in records {
+        let recorded = std::fs::read_to_string(&file).unwrap();
+        let gone: Vec<_> = recorded.lines().filter(|fact| !facts.contains(*fact)).collect();
+        assert!(gone.is_empty(), "in {}, and gone:\n{}", file.display(), gone.join("\n"));
+    }
 }

@@ -1,0 +1,204 @@
+//! A client that sends the scripts, keys and arguments that a release sent.
+
+use crate::{ERA, KEY, companion};
+use redismutex_testkit::{Admin, LONG_LEASE, Reply, Server};
+use std::path::Path;
+use std::time::Duration;
+
+/// The values of `$FENCE_RETENTION_MS` and `$QUEUE_ENTRY` in the recorded scripts.
+const FENCE_RETENTION_MS: u128 = 600_000;
+const QUEUE_ENTRY: &str = "^(%d+) (%d+) (%d+) (%S+) (%d+) ";
+
+/// A released version, named after its commit. The oldest comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Release {
+    /// Only the scripts that acquire and release are recorded.
+    V91ccbe9,
+    /// The first release with the failover pause.
+    Vdbbe4cf,
+    /// The first release with shares, single flight and the proof of a lossless failover.
+    V1fc203ca,
+}
+
+impl Release {
+    /// `first` and all later releases. Prints each, so that a failure shows which one it was.
+    pub(crate) fn since(first: Self) -> impl Iterator<Item = Self> {
+        let all = [Self::V91ccbe9, Self::Vdbbe4cf, Self::V1fc203ca].into_iter();
+        all.filter(move |release| *release >= first).inspect(|release| println!("{release:?}"))
+    }
+
+    fn file(self, name: &str) -> String {
+        let commit = format!("{self:?}").split_off(1);
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(commit).join("lua");
+        let read = |path| std::fs::read_to_string(path);
+        // An `--#include` line names the parts of shares without their folder.
+        read(folder.join(name)).or_else(|_| read(folder.join("share").join(name))).unwrap()
+    }
+
+    /// A recorded script, put together from its files as the release did.
+    fn script(self, name: &str) -> String {
+        if self == Self::V91ccbe9 {
+            let parts = [name, "common.lua", &name.replace(".lua", "_queued.lua")];
+            return parts.map(|part| self.file(part)).concat();
+        }
+        let resolve = |line: &str| match line.trim().strip_prefix("--#include ") {
+            Some(part) => self.script(part),
+            None => line
+                .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
+                .replace("$FENCE_RETENTION_MS", &FENCE_RETENTION_MS.to_string()),
+        };
+        self.file(name).split_inclusive('\n').map(resolve).collect()
+    }
+}
+
+/// One acquisition of [`KEY`]. As in the release, the prefix of its token selects the kind of lock.
+pub(crate) struct ReleasedClient {
+    pub(crate) connection: Admin,
+    token: &'static str,
+    release: Release,
+    /// The argument `scope` of `settle.lua`, which dbbe4cf does not have.
+    scope: &'static str,
+}
+
+impl ReleasedClient {
+    /// A client that has sent nothing yet.
+    pub(crate) fn new(release: Release, server: &Server, token: &'static str) -> Self {
+        Self { connection: server.admin(), token, release, scope: "server" }
+    }
+
+    pub(crate) fn behind_sentinel(self) -> Self {
+        Self { scope: "service", ..self }
+    }
+
+    pub(crate) fn connect(release: Release, server: &Server, token: &'static str) -> Self {
+        let client = Self::new(release, server, token);
+        if release >= Release::Vdbbe4cf {
+            client.settle("");
+        }
+        client
+    }
+
+    fn is_share(&self) -> bool {
+        self.token.starts_with("~share:")
+    }
+
+    /// The keys of the queue and of the failover pause, followed by these companion keys.
+    fn lock_keys(&self, more: &[&str]) -> Vec<String> {
+        let mut keys = queue_keys();
+        if self.release >= Release::Vdbbe4cf {
+            keys.extend([ERA.to_owned(), companion("shown")]);
+        }
+        keys.extend(more.iter().copied().map(companion));
+        keys
+    }
+
+    fn eval(&self, name: &str, keys: &[String], args: &[&str]) -> Reply {
+        let head = ["EVAL".to_owned(), self.release.script(name), keys.len().to_string()];
+        let words = head.iter().chain(keys).map(String::as_str).chain(args.iter().copied());
+        let reply = self.connection.cmd(&words.collect::<Vec<_>>());
+        assert!(!reply.is_error(), "{name}: {reply:?}");
+        reply
+    }
+
+    fn eval_share(&self, name: &str, args: &[&str]) -> Reply {
+        self.eval(&format!("share/{name}"), &self.lock_keys(&["shares", "labels"]), args)
+    }
+
+    /// Returns the server's replication id, and for how many ms it grants no free lock.
+    pub(crate) fn settle(&self, known_id: &str) -> (String, i64) {
+        let [lease, _] = lease_and_retention();
+        let mut args = vec![&*lease, known_id, "-"];
+        if self.release >= Release::V1fc203ca {
+            args.extend(["released", self.scope]);
+        }
+        let reply = self.eval("settle.lua", &[ERA.to_owned()], &args);
+        (reply.parts()[0].text().unwrap(), reply.parts()[1].int().unwrap())
+    }
+
+    fn owner(&self) -> String {
+        format!(" {} {}released", self.token.len(), self.token)
+    }
+
+    fn send_acquire(&self, entry: Option<&str>) -> Reply {
+        let (owner, [lease, kept]) = (self.owner(), lease_and_retention());
+        let mut args = vec![self.token, &lease, &owner, &kept];
+        args.extend(entry);
+        if entry.is_some() && self.release == Release::V91ccbe9 {
+            // The waiter is subscribed, and has not queued before.
+            args.extend(["0", "0"]);
+        }
+        if self.is_share() {
+            self.eval_share("acquire.lua", &args)
+        } else if self.token.starts_with("~flight:") {
+            self.eval("flight/acquire.lua", &self.lock_keys(&["result"]), &args)
+        } else {
+            self.eval("acquire.lua", &self.lock_keys(&[]), &args)
+        }
+    }
+
+    /// Returns the fence of a grant. With an `entry`, a refused client queues.
+    pub(crate) fn acquire(&self, entry: Option<&str>) -> Option<u64> {
+        self.send_acquire(entry).text()?.parse().ok()
+    }
+
+    /// Subscribes and queues. Returns the connection that gets the grant.
+    pub(crate) fn enqueue(&self, server: &Server) -> Admin {
+        let (subscriber, token, [lease, kept]) =
+            (server.admin(), self.token, lease_and_retention());
+        subscriber.cmd(&["SUBSCRIBE", &format!("redismutex:{token}")]);
+        let entry = format!("{lease} {kept} {} redismutex:{token} 1 {token}released", token.len());
+        assert_eq!(self.acquire(Some(&entry)), None);
+        subscriber
+    }
+
+    pub(crate) fn renew(&self) -> bool {
+        let [lease, kept] = lease_and_retention();
+        let args = [self.token, &lease, &kept];
+        let reply = match self.is_share() {
+            true => self.eval_share("renew.lua", &args),
+            false => self.eval("renew.lua", &[KEY.to_owned(), companion("grant")], &args),
+        };
+        reply == Reply::Int(1)
+    }
+
+    pub(crate) fn release(&self) -> bool {
+        let reply = match self.is_share() {
+            true => self.eval_share("release.lua", &[self.token]),
+            false => self.eval("release.lua", &self.lock_keys(&[]), &[self.token]),
+        };
+        reply == Reply::Int(1)
+    }
+
+    /// Stores the result of a single flight. Returns whether this client held the lock.
+    pub(crate) fn store(&self, result: &str) -> bool {
+        let keys = [queue_keys(), vec![companion("result")]].concat();
+        let ttl = LONG_LEASE.as_millis().to_string();
+        self.eval("flight/store.lua", &keys, &[self.token, &ttl, result]) == Reply::Int(1)
+    }
+
+    /// The result of a single flight. Panics if there is none.
+    pub(crate) fn result(&self) -> String {
+        self.send_acquire(None).parts()[1].text().unwrap()
+    }
+
+    /// Returns `run`, `done` or `wait` for the present period.
+    pub(crate) fn begin_once(&self, period: Duration) -> String {
+        let (kept, owner) = (period.as_millis().to_string(), self.owner());
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+        let due = now - now % period.as_millis();
+        let (due, next) = (due.to_string(), (due + period.as_millis()).to_string());
+        let args = [self.token, &due, &next, "1", &kept, &owner];
+        let reply = self.eval("once_begin.lua", &[KEY.to_owned(), companion("last")], &args);
+        reply.parts()[0].text().unwrap()
+    }
+}
+
+fn queue_keys() -> Vec<String> {
+    let [queue, seen, grant] = ["queue", "seen", "grant"].map(companion);
+    vec![KEY.to_owned(), queue, seen, grant]
+}
+
+/// The lease, and how long its grant record is kept, in ms.
+fn lease_and_retention() -> [String; 2] {
+    [0, FENCE_RETENTION_MS].map(|more| (LONG_LEASE.as_millis() + more).to_string())
+}

@@ -1,0 +1,45 @@
+//! Single flight beside the scripts of the releases: whoever computes, the other gets the result.
+
+use crate::{KEY, Release, ReleasedClient, current_client, wait_for_waiters};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
+use std::thread;
+
+#[test]
+fn a_current_waiter_gets_the_result_of_a_released_client() {
+    for release in Release::since(Release::V1fc203ca) {
+        let server = Server::start();
+        let released = ReleasedClient::connect(release, &server, "~flight:old");
+        let current = current_client(&server);
+        released.acquire(None).unwrap();
+        thread::scope(|scope| {
+            let waiter =
+                scope.spawn(|| current.get_or_compute(KEY, LONG_LEASE, || "computed twice"));
+            wait_for_waiters(&current, 1);
+            assert!(released.store("old result"));
+            assert_eq!(waiter.join().unwrap().unwrap(), b"old result");
+        });
+        assert!(released.release());
+    }
+}
+
+#[test]
+fn a_released_waiter_gets_the_result_of_a_current_client() {
+    for release in Release::since(Release::V1fc203ca) {
+        let server = Server::start();
+        let released = ReleasedClient::connect(release, &server, "~flight:old");
+        let (current, mut subscriber) = (current_client(&server), None);
+        let compute = || {
+            subscriber = Some(released.enqueue(&server));
+            assert!(!released.store("not the holder"));
+            "new result"
+        };
+        current.get_or_compute(KEY, LONG_LEASE, compute).unwrap();
+
+        // The hint without an id, a fence and a token tells all waiters to ask again in 1 ms.
+        let (subscriber, hint) = (subscriber.unwrap(), format!("0 0 0 1 0 {KEY}"));
+        while subscriber.read(PATIENCE).unwrap().parts()[2].text().unwrap() != hint {}
+        assert_eq!(released.result(), "new result");
+        let seen = current.inspect(KEY).unwrap();
+        assert_eq!((seen.holder, seen.waiting), (None, 0));
+    }
+}
