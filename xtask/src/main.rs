@@ -44,6 +44,8 @@ cargo xtask <command>
     --quick                 only the most important tests, in about two minutes
     --only STEP             one step: servers, check, unit, doc, demo, chaos, wheel, python
     --matrix                instead: every topology on every server version, in a table
+  stress                  repeat the Rust and Python tests beside two busy loops
+    --rounds N              that many times (default 5)
   check                   format, clippy, docs, import direction
   msrv                    build the published crates with their minimum Rust version
   wasm                    build the core for WebAssembly: no sockets, threads or clocks
@@ -124,6 +126,10 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
                 _ => return Err("use only one of --only, --quick and --matrix".to_owned()),
             };
             Box::new(|| test::command(scope))
+        }
+        "stress" => {
+            let rounds = option(args, "--rounds")?.unwrap_or(5);
+            Box::new(move || test::stress(rounds))
         }
         "check" => Box::new(check::command),
         "msrv" => Box::new(msrv::command),

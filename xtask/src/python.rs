@@ -43,9 +43,14 @@ const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/
 const APSCHEDULER_4: &str = "apscheduler==4.0.0a6";
 const WITH_APSCHEDULER_4: &str = "pytest -q python/tests/test_apscheduler_version.py";
 
+pub(crate) fn install() -> Result {
+    Venv::with_package().map(drop)
+}
+
 pub(crate) fn test() -> Result {
     let venv = Venv::with_package()?;
-    venv.run(TESTS)?;
+    println!("  {TESTS}");
+    pytest(&mut venv.command(TESTS))?;
     venv.test_with(APSCHEDULER_4, WITH_APSCHEDULER_4)?;
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(client, WITH_OLDER))
 }
@@ -149,7 +154,7 @@ impl Venv {
             run::run(self.command(PIP_INSTALL).arg("--target").arg(&place).arg(package))?;
         }
         println!("  {line}, with {package}");
-        run::run(self.command(line).env("PYTHONPATH", &place))
+        pytest(self.command(line).env("PYTHONPATH", &place))
     }
 
     /// The command `line`, with the environment activated for maturin and for subprocesses.
@@ -165,6 +170,12 @@ impl Venv {
             .env_remove("PYTHONHOME");
         command
     }
+}
+
+fn pytest(command: &mut std::process::Command) -> Result {
+    let (outcome, text) = run::tests("python", command)?;
+    print!("{text}");
+    outcome
 }
 
 /// The command line as the Rust tests build it. `cargo build` would select other features, and

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::UNIX_EPOCH;
 
 /// Errors are messages for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
@@ -85,6 +86,20 @@ pub(crate) fn capture_stdout(command: &mut Command) -> Result<(bool, String)> {
     command.stdin(Stdio::inherit()).stderr(Stdio::inherit());
     let output = command.output().map_err(|e| cannot_start(command, &e))?;
     Ok((output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned()))
+}
+
+/// Runs a command of tests. Returns its stdout and stderr, also after a failure, whose output is
+/// kept in `target/failures/` too: a test that fails seldom may not fail again.
+pub(crate) fn tests(name: &str, command: &mut Command) -> Result<(Result, String)> {
+    let output = command.stdin(Stdio::null()).output().map_err(|e| cannot_start(command, &e))?;
+    let text = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it)).concat();
+    if output.status.success() {
+        return Ok((Ok(()), text));
+    }
+    let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let file = format!("target/failures/{time}-{}.txt", name.replace(' ', "-"));
+    write(&root().join(&file), &text)?;
+    Ok((Err(format!("tests of {name} failed; the output is in {file}")), text))
 }
 
 /// Runs the command and returns its stdout and stderr, whatever its exit status.

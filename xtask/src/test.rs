@@ -28,12 +28,18 @@ struct GateStep {
 const SERVERS: GateStep =
     GateStep { name: "servers", about: "fetch test servers and tools", run: servers_and_tools };
 
+const UNIT: GateStep = GateStep { name: "unit", about: "unit and integration tests", run: tests };
+const PYTHON: GateStep =
+    GateStep { name: "python", about: "tests of the Python package", run: python::test };
+
+const BUSY_LOOPS: usize = 2;
+
 /// Steps that mostly wait for leases and servers.
 const WAITING: &[GateStep] = &[
-    GateStep { name: "unit", about: "unit and integration tests", run: tests },
+    UNIT,
     GateStep { name: "chaos", about: "holders killed at random, short", run: short_chaos },
     GateStep { name: "demo", about: "eight processes, one key, for a second", run: short_demo },
-    GateStep { name: "python", about: "tests of the Python package", run: python::test },
+    PYTHON,
 ];
 
 /// Steps that mostly compile. They run in parallel with [`WAITING`], at a lower CPU priority.
@@ -77,6 +83,30 @@ pub(crate) fn command(scope: Scope) -> Result {
         return Err(failures.join("\n"));
     }
     println!("all steps passed in {} s", start.elapsed().as_secs());
+    Ok(())
+}
+
+/// `cargo xtask stress`: repeats the Rust and the Python tests beside two busy loops. Every round
+/// runs, even after a failure.
+pub(crate) fn stress(rounds: u32) -> Result {
+    check_signal_dispositions()?;
+    SERVERS.run()?;
+    test_binaries()?;
+    python::install()?;
+    for _ in 0..BUSY_LOOPS {
+        // The threads end with this process.
+        std::thread::spawn(|| std::iter::repeat(()).for_each(std::hint::black_box));
+    }
+    let mut failures = Vec::new();
+    for round in 1..=rounds {
+        println!("round {round} of {rounds}");
+        let failed = [UNIT, PYTHON].into_iter().filter_map(|step| step.run().err());
+        failures.extend(failed.map(|error| format!("round {round}: {error}")));
+    }
+    if !failures.is_empty() {
+        return Err(failures.join("\n"));
+    }
+    println!("all {rounds} rounds passed");
     Ok(())
 }
 

@@ -95,20 +95,11 @@ impl TestBinary {
 
     fn run(&self) -> Result {
         let (mut command, start) = (self.command(), Instant::now());
-        let output = command
-            .args(["--quiet", "--show-output", self.filter])
-            .env("RUST_TEST_THREADS", THREADS)
-            .stdin(Stdio::null())
-            .output();
-        let output =
-            output.map_err(|error| format!("cannot run {}: {error}", run::shown(&command)))?;
-        let text = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it)).concat();
+        command.args(["--quiet", "--show-output", self.filter]).env("RUST_TEST_THREADS", THREADS);
         let name =
             format!("{} {}", self.package.file_name().unwrap_or_default().display(), self.name);
-        if !output.status.success() {
-            println!("{}", &text[text.find("\nfailures:").unwrap_or(0)..]);
-            return Err(format!("tests of {name} failed"));
-        }
+        let (outcome, text) = run::tests(&name, &mut command)?;
+        outcome.inspect_err(|_| println!("{}", &text[text.find("\nfailures:").unwrap_or(0)..]))?;
         let result =
             text.lines().rfind(|line| line.starts_with("test result:")).unwrap_or_default();
         let counts = result.split("; 0 measured").next().unwrap_or_default();
