@@ -24,8 +24,8 @@ mod _core {
     use super::client::once::Once;
     #[pymodule_export]
     use super::client::operations::{
-        Acquisition, Cleanup, Extension, ForcedRelease, Grant, NoteEnd, Release, inspect,
-        inspected, now,
+        Acquisition, Cleanup, Extension, ForcedRelease, Grant, NoteEnd, Release, busy_error,
+        inspect, inspected, now,
     };
     #[pymodule_export]
     use super::client::step::{Done, Request};

@@ -51,11 +51,8 @@ where
         let parts = parts.map_err(IntoResponse::into_response)?;
         let key = K::key(&parts);
         let mutex = K::configure(RedisMutex::from_ref(state));
-        let acquired = match mutex.try_acquire(&key).await {
-            Ok(Some(guard)) => return Ok(Self { guard, parts }),
-            Ok(None) => Error::of_busy(key, Duration::ZERO),
-            Err(error) => error,
-        };
-        Err(refusal(acquired, DEFAULT_RETRY_AFTER))
+        let acquired = mutex.with_block_time(Duration::ZERO).acquire(&key).await;
+        let guard = acquired.map_err(|error| refusal(error, DEFAULT_RETRY_AFTER))?;
+        Ok(Self { guard, parts })
     }
 }

@@ -5,7 +5,7 @@
 use crate::guard_inner::GuardInner;
 use crate::inner::{MutexInner, keys_of, until_lost};
 use crate::runtime::join::join_all;
-use crate::{Error, Key, Lease};
+use crate::{Error, Lease};
 use redismutex_core::engine::Env as _;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -81,11 +81,11 @@ async fn acquire_into(
             }
             None => next.acquire(key).await,
         };
-        guards.push(acquired.map_err(|error| match error {
-            Error::BlockTimeExceeded { .. } => {
-                Error::BlockTimeExceeded { key: Key::new(key), waited: started.until(env.now()) }
+        guards.push(acquired.map_err(|mut error| {
+            if let Error::BlockTimeExceeded { waited, .. } = &mut error {
+                *waited = started.until(env.now());
             }
-            error => error,
+            error
         })?);
     }
     if !mutex.settings.renew && !remaining_keys.is_empty() {

@@ -1,6 +1,6 @@
 //! The error types, grouped by what the caller can do about them.
 
-use crate::Key;
+use crate::{Inspection, Key};
 use redismutex_core::engine::AcquireError;
 use redismutex_core::external;
 use redismutex_core::machine::{LossReason, ReleaseOutcome};
@@ -28,13 +28,25 @@ use std::time::Duration;
 #[non_exhaustive]
 pub enum Error {
     /// Another client held the lock for the whole of `block_time`. Try later, or wait longer.
-    #[error("{key:?} was held by someone else for the whole wait of {waited:.1?}")]
+    ///
+    /// The holder is read just after the wait. Its fields are `None` if it has gone by then, or if
+    /// the server does not answer.
+    #[error(
+        "{key:?} was held by someone else for the whole wait of {waited:.1?}{}",
+        describe_holder(holder.as_deref(), *held_for, *waiting)
+    )]
     #[non_exhaustive]
     BlockTimeExceeded {
         /// The lock's key.
         key: Key,
         /// How long the acquisition waited.
         waited: Duration,
+        /// The holder's label, if it has one. Of several shares, that of the oldest.
+        holder: Option<String>,
+        /// How long the holder has had the lock; `None` if it uses another library.
+        held_for: Option<Duration>,
+        /// How many other clients wait for the lock.
+        waiting: Option<u64>,
     },
 
     /// The lease expired or the key was removed. Work done since then was not protected.
@@ -187,10 +199,24 @@ fn prefix(key: &Option<Key>) -> String {
     key.as_ref().map(|key| format!("{key:?}: ")).unwrap_or_default()
 }
 
+fn describe_holder(
+    label: Option<&str>,
+    held_for: Option<Duration>,
+    waiting: Option<u64>,
+) -> String {
+    let Some(waiting) = waiting else { return String::new() };
+    let holder = match (label, held_for) {
+        (Some(label), Some(time)) => format!("{label:?} has held it for {time:.1?}"),
+        (None, Some(time)) => format!("a client without a label has held it for {time:.1?}"),
+        (_, None) => "its holder left no label".to_owned(),
+    };
+    format!(": {holder}; {waiting} more waiting")
+}
+
 impl From<external::Error> for Error {
     fn from(error: external::Error) -> Self {
         match error {
-            external::Error::Busy { key, waited } => Self::BlockTimeExceeded { key, waited },
+            external::Error::Busy { key, waited } => Self::of_busy(key.as_bytes(), waited),
             external::Error::Lost { key, reason } => Self::lost(&key, reason),
             external::Error::Fault { key, fault } => Self::of_fault(Some(&key), fault),
             external::Error::Invalid { message } => Self::config(message),
@@ -243,7 +269,25 @@ impl Error {
     /// assert!(matches!(error, Error::BlockTimeExceeded { .. }));
     /// ```
     pub fn of_busy(key: impl AsRef<[u8]>, waited: Duration) -> Self {
-        Self::BlockTimeExceeded { key: Key::new(key.as_ref()), waited }
+        let key = Key::new(key.as_ref());
+        Self::BlockTimeExceeded { key, waited, holder: None, held_for: None, waiting: None }
+    }
+
+    /// Fills in the holder of [`Error::BlockTimeExceeded`]. Public for the Python package.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_holder(mut self, lock: Inspection) -> Self {
+        if let Self::BlockTimeExceeded { holder, held_for, waiting, .. } = &mut self
+            && let Some(whole) = lock.holder
+        {
+            let shares = lock.shares.into_iter().flat_map(|shares| shares.holders);
+            let oldest = shares.min_by_key(|share| (share.since.is_none(), share.since));
+            *holder = oldest.map_or(whole.label, |share| share.label);
+            *held_for =
+                whole.since.map(|it| lock.server_time.duration_since(it).unwrap_or_default());
+            *waiting = Some(lock.waiting);
+        }
+        self
     }
 
     /// Creates [`Error::Lost`].
@@ -288,7 +332,7 @@ impl Error {
 
     pub(crate) fn of_acquire(key: &Key, failure: AcquireError) -> Self {
         match failure {
-            AcquireError::Busy { waited } => Self::BlockTimeExceeded { key: key.clone(), waited },
+            AcquireError::Busy { waited } => Self::of_busy(key.as_bytes(), waited),
             AcquireError::Fault(fault) => Self::of_fault(Some(key), fault),
         }
     }

@@ -115,7 +115,7 @@ impl MutexInner {
         match join_flight(servers, settings, &keys, token).await {
             Ok(Flight::Ready(result)) => Ok(Flight::Ready(result)),
             Ok(Flight::Compute(held)) => Ok(Flight::Compute(new_guard(mutex.guard(held)))),
-            Err(failure) => Err(Error::of_acquire(&keys.lock, failure)),
+            Err(failure) => Err(self.with_holder(Error::of_acquire(&keys.lock, failure)).await),
         }
     }
 

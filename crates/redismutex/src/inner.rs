@@ -8,7 +8,7 @@ use crate::runtime::telemetry::WaitMetrics;
 use crate::{Error, Inspection};
 use redismutex_core::Settings;
 use redismutex_core::engine::{
-    AcquireError, Env as _, HeldLock, acquire, acquire_if_free, adopt, lock,
+    AcquireError, Env as _, HeldLock, acquire, acquire_if_free, adopt, lock, within,
 };
 use redismutex_core::external::{ForcedRelease, Step};
 use redismutex_core::protocol::{
@@ -31,6 +31,7 @@ pub(crate) struct MutexInner {
 }
 
 const LISTED_WAITERS: usize = 100;
+const HOLDER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const NO_SHARES_IN_QUORUM: &str = "a quorum has no semaphores or read locks: different majorities \
     could admit more holders than the limit, and without a queue readers would starve writers. Use \
     one server, Sentinel or a cluster, or one numbered mutex for each permit";
@@ -71,6 +72,25 @@ impl MutexInner {
     }
 
     pub(crate) async fn acquire(&self, key: &[u8]) -> Result<GuardInner, Error> {
+        match self.acquire_without_holder(key).await {
+            Ok(guard) => Ok(guard),
+            Err(error) => Err(Box::pin(self.with_holder(error)).await),
+        }
+    }
+
+    /// Asks the server for the holder, if `error` is that of a busy lock. The caller's queue entry
+    /// is not counted, because its release was written to the same connection before.
+    pub(crate) async fn with_holder(&self, error: Error) -> Error {
+        let Error::BlockTimeExceeded { key, .. } = &error else { return error };
+        let (env, inspection) = (self.client.env(), self.inspect(key.as_bytes()));
+        match within(env, env.now() + HOLDER_QUERY_TIMEOUT, inspection).await {
+            Some(Ok(inspection)) => error.with_holder(inspection),
+            _ => error,
+        }
+    }
+
+    /// [`acquire`](Self::acquire) without the request that describes the holder of a busy lock.
+    async fn acquire_without_holder(&self, key: &[u8]) -> Result<GuardInner, Error> {
         // The future is boxed so that it does not enlarge every acquisition.
         if self.client.may_overtake_release(key, self.settings.block_time)
             && let Some(guard) = Box::pin(self.acquire_behind_release(key)).await
@@ -121,7 +141,7 @@ impl MutexInner {
 
     pub(crate) async fn try_acquire(&self, key: &[u8]) -> Result<Option<GuardInner>, Error> {
         let once = self.clone().changed(|settings| settings.block_time = Duration::ZERO);
-        match once.acquire(key).await {
+        match once.acquire_without_holder(key).await {
             Ok(hold) => Ok(Some(hold)),
             Err(Error::BlockTimeExceeded { .. }) => Ok(None),
             Err(error) => Err(error),

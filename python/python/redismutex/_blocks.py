@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import weakref
 from contextvars import ContextVar
@@ -12,7 +13,7 @@ from ._keys import Key, Name, as_bytes
 from ._log import logger
 from ._runtime.flow import ControlFlow
 from ._types import HolderParts
-from .errors import LockLost, MutexError, MutexLockError, _SelfWaitError
+from .errors import BlockTimeExceedError, LockLost, MutexError, MutexLockError, _SelfWaitError
 
 # `inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR`, written out because `inspect` loads slowly.
 _GENERATOR_FLAGS = 0x20 | 0x200
@@ -78,6 +79,16 @@ def self_wait_error(key: Key, waits: bool) -> MutexLockError:
         "outside of the recursive or nested call, or use the same client and reentrant=True for both acquisitions"
     )
     return _SelfWaitError(message, key) if waits else MutexLockError(message, key)
+
+
+def refusal(timeout: BlockTimeExceedError, key: Key, waits: bool, is_nested: bool = False) -> MutexError:
+    """The error that a caller gets for the transport's `timeout`."""
+    if is_nested:
+        return self_wait_error(key, waits)
+    if waits:
+        return timeout
+    message = re.sub(r"was (held by someone else) for the whole wait of [^:]*", r"is \1", str(timeout))
+    return MutexLockError(message, key, timeout.holder, timeout.held_for, timeout.waiting)
 
 
 def handle_release_error(error: Optional[BaseException], failure: MutexError, on_lost: str) -> None:

@@ -11,7 +11,7 @@ from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union
 
 from . import _log
-from ._blocks import enclosing_tokens, handle_release_error, is_held_under, self_wait_error
+from ._blocks import enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
 from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
 from ._compat.stack import HeldLock, HeldLockStack
 from ._keys import Key, KeyLike, Name, mark_key
@@ -27,7 +27,7 @@ from ._transport import aio_native, event_loop
 from ._transport.aio_native import NativeGrant, NativeTransport
 from ._transport.client.aio import ClientGrant, ClientTransport
 from ._types import NativeSettings, ShareOptions, StoredResult
-from .errors import BlockTimeExceedError, LockLost, MutexError, MutexLockError, _ForkError
+from .errors import BlockTimeExceedError, LockLost, MutexError, _ForkError
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
 
@@ -164,7 +164,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         _, settings = self._call_settings(MUTEX_DEFAULT, expiry, False, share)
         if self._reentrant and (nested := reenter(self, self._display_key(key, name), share, Guard, lambda it: it)):
             return nested
-        grant = await self._request_grant(name, token, False, settings)
+        grant = await self._request_grant(lambda ready: ready.try_acquire(name, token), settings)
         return None if grant is None else self._guard(self._display_key(key, name), grant, since)
 
     def acquire_all(
@@ -302,14 +302,11 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         if is_nested and share == WHOLE_LOCK:
             raise self_wait_error(shown, waits)
         try:
-            grant = await self._request_grant(name, token, waits and not is_nested, settings)
-        except _ForkError:
-            self._ready = None
-            grant = await self._request_grant(name, token, waits and not is_nested, settings)
-        if grant is None:
-            if is_nested:
-                raise self_wait_error(shown, waits)
-            raise MutexLockError(f"{shown!r} is held by someone else", shown)
+            grant = await self._request_grant(
+                lambda ready: ready.acquire(name, token, waits and not is_nested), settings
+            )
+        except BlockTimeExceedError as error:
+            raise refusal(error, shown, waits, is_nested) from None
         return self._guard(shown, grant, since)
 
     async def _acquire_all(self, request: KeyRequest[Guard]) -> MultiGuard:
@@ -340,13 +337,17 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         return False
 
     async def _request_grant(
-        self, name: Name, token: Optional[str], waits: bool, settings: Optional[NativeSettings]
-    ) -> Union[NativeGrant, ClientGrant, None]:
-        transport = self._transport()
-        if settings is not None:
-            transport = transport.configured(settings)
+        self, work: Callable[[Transport], Awaitable[T]], settings: Optional[NativeSettings]
+    ) -> T:
+        def begin() -> Awaitable[T]:
+            return work(self._transport() if settings is None else self._transport().configured(settings))
+
         try:
-            return await (transport.acquire(name, token) if waits else transport.try_acquire(name, token))
+            try:
+                return await begin()
+            except _ForkError:
+                self._ready = None
+                return await begin()
         except MutexError as error:
             mark_key(error, bool(self._prefix))
             raise

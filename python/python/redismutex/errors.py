@@ -29,12 +29,34 @@ class MutexError(Exception):
         super().__init__(message)
         self.key = key
 
-    def __reduce__(self) -> tuple[type[MutexError], tuple[str, Optional[Key]]]:
-        # Keeps `key` when a task queue pickles the error.
-        return type(self), (str(self), self.key)
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Keeps `key` and the fields of subclasses when a task queue pickles the error.
+        return type(self), (str(self), self.key), vars(self)
 
 
-class MutexLockError(MutexError):
+class _BusyError(MutexError):
+    """The base class of `MutexLockError` and `BlockTimeExceedError`.
+
+    `holder` is the holder's label, `held_for` the seconds since its grant, and `waiting` the number
+    of other waiters. They are read just after the last attempt, and are `None` if unknown."""
+
+    holder: Optional[str]
+    held_for: Optional[float]
+    waiting: Optional[int]
+
+    def __init__(
+        self,
+        message: str = "",
+        key: Optional[Key] = None,
+        holder: Optional[str] = None,
+        held_for: Optional[float] = None,
+        waiting: Optional[int] = None,
+    ) -> None:
+        super().__init__(message, key)
+        self.holder, self.held_for, self.waiting = holder, held_for, waiting
+
+
+class MutexLockError(_BusyError):
     """The lock was not acquired: it is busy and `blocking` is off, or the caller holds it
     already."""
 
@@ -47,7 +69,7 @@ class LockLost(MutexUnlockError):
     """The lease ended or the lock was taken away. Work done since then was not protected."""
 
 
-class BlockTimeExceedError(MutexError, TimeoutError):
+class BlockTimeExceedError(_BusyError, TimeoutError):
     """Another client held the lock for all of `block_time`. Retry later, or wait longer."""
 
 
@@ -64,9 +86,6 @@ class MutexPausedError(MutexUnavailableError):
     def __init__(self, message: str = "", key: Optional[Key] = None, retry_after: float = 0.0) -> None:
         super().__init__(message, key)
         self.retry_after = retry_after
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (str(self), self.key, self.retry_after)
 
 
 class MutexConfigError(MutexError, ValueError):

@@ -9,7 +9,7 @@ from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union
 
 from . import _core, _log
-from ._blocks import enclosing_tokens, handle_release_error, is_held_under, self_wait_error
+from ._blocks import enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
 from ._compat.held_mutex import BlockingLockMixin, HeldMutex
 from ._compat.stack import HeldLock, ThreadStacks
 from ._keys import Key, KeyLike, Name, mark_key
@@ -403,17 +403,14 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         if is_nested and share == WHOLE_LOCK:
             raise self_wait_error(key, waits)
 
-        def work(ready: Transport) -> Optional[Grant]:
-            return ready.acquire(name, token) if waits and not is_nested else ready.try_acquire(name, token)
-
-        def guard(grant: Optional[Grant]) -> T:
-            if grant is None:
-                if is_nested:
-                    raise self_wait_error(key, waits)
-                raise MutexLockError(f"{key!r} is held by someone else", key)
-            return wrap(self._guard(key, grant, since))
-
-        return self._request_grant(work, settings, guard)
+        try:
+            return self._request_grant(
+                lambda ready: ready.acquire(name, token, waits and not is_nested),
+                settings,
+                lambda grant: wrap(self._guard(key, grant, since)),
+            )
+        except BlockTimeExceedError as error:
+            raise refusal(error, key, waits, is_nested) from None
 
     def _acquire_all(self, request: KeyRequest[Guard]) -> MultiGuard:
         token, since, grants = self._token(), _log.now(), request.grants

@@ -3,10 +3,11 @@
 use super::exchange::ClientReply;
 use super::step::{Request, map, step_error, step_object};
 use crate::convert::{HolderParts, KeyBytes, Seconds, holder_parts};
+use crate::errors::to_exception;
 use crate::settings::Settings;
 use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
-use redismutex::{Inspection, clock};
+use redismutex::{Error, Inspection, clock};
 use redismutex_core::engine::lock;
 use redismutex_core::external;
 use redismutex_core::machine::Subscription;
@@ -286,6 +287,22 @@ impl ForcedRelease {
 #[pyfunction]
 pub(crate) fn inspect(py: Python<'_>, key: KeyBytes) -> PyResult<Request> {
     external::inspect(&key.0).map(Request).map_err(|error| step_error(py, error))
+}
+
+/// The error for a lock that was busy for `waited`, with the holder from the reply to `inspect`.
+#[pyfunction]
+pub(crate) fn busy_error(
+    py: Python<'_>,
+    key: KeyBytes,
+    waited: Seconds,
+    reply: ClientReply,
+) -> PyErr {
+    let error = Error::of_busy(&key.0, waited.0);
+    let error = match external::inspected(&key.0, reply.0) {
+        Ok(seen) => error.with_holder(seen.into()),
+        Err(_) => error,
+    };
+    to_exception(py, &error)
 }
 
 #[pyfunction]

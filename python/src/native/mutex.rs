@@ -95,14 +95,18 @@ macro_rules! mutex_methods {
                     Ok(Self { mutex, context: self.context.clone() })
                 }
 
-                #[pyo3(signature = (key, token=None))]
+                #[pyo3(signature = (key, token=None, waits=true))]
                 fn acquire(
                     &self,
                     py: Python<'_>,
                     key: KeyBytes,
                     token: Option<String>,
+                    waits: bool,
                 ) -> PyResult<Py<PyAny>> {
-                    let (mutex, context) = (self.handle(py, token)?, self.context.clone());
+                    let (mut mutex, context) = (self.handle(py, token)?, self.context.clone());
+                    if !waits {
+                        mutex = mutex.with_block_time(std::time::Duration::ZERO);
+                    }
                     $run!(py, self.context, mutex.acquire(&key.0), move |py, guard| {
                         context.guard(guard, None).into_py_any(py)
                     })

@@ -4,6 +4,7 @@
 #![cfg(all(feature = "blocking", feature = "tokio"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+mod busy;
 #[cfg(feature = "tracing")]
 mod fallbacks;
 mod full;

@@ -7,11 +7,11 @@ import inspect
 from collections.abc import Iterator
 from typing import Callable, Union
 
-from .._blocks import self_wait_error
+from .._blocks import refusal
 from .._keys import KeyLike, mark_key
 from .._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, Seconds, seconds
 from .._types import ComputedResult, NativeSettings
-from ..errors import BlockTimeExceedError, MutexError, MutexLockError
+from ..errors import BlockTimeExceedError, MutexError
 from ..guard import Holding
 from .base import BaseMutex
 
@@ -47,10 +47,8 @@ class FlightCall:
             yield {**self._settings, "renew": True, "block_time": block_time}
         except MutexError as error:
             mark_key(error, self._has_prefix)
-            if isinstance(error, BlockTimeExceedError) and is_nested:
-                raise self_wait_error(self.key, self._waits) from None
-            if isinstance(error, BlockTimeExceedError) and not self._waits:
-                raise MutexLockError(f"{self.key!r} is held by someone else", self.key) from None
+            if isinstance(error, BlockTimeExceedError):
+                raise refusal(error, self.key, self._waits, is_nested) from None
             raise
 
     def computed(self, guard: Holding, result: object) -> ComputedResult:

@@ -7,11 +7,11 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Optional, TypeVar, cast
 
 from .. import _core
-from .._blocks import handle_release_error
+from .._blocks import handle_release_error, refusal
 from .._keys import Key, KeyLike, Name, as_bytes, key_name, mark_key
 from .._settings import OnLost, Seconds
 from .._types import NativeSettings, ShareOptions
-from ..errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexLockError, MutexUnlockError
+from ..errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexUnlockError
 from ..guard import Guard, Holding, Lost
 from . import reentrancy
 
@@ -75,8 +75,8 @@ class KeyRequest(Generic[G]):
             grant.give_back()
         if isinstance(error, MutexError):
             mark_key(error, bool(self._mutex._prefix))
-            if not self.waits and type(error) is BlockTimeExceedError:
-                raise MutexLockError(f"{error.key!r} is held by someone else", error.key) from None
+            if not self.waits and type(error) is BlockTimeExceedError and error.key is not None:
+                raise refusal(error, error.key, waits=False) from None
 
 
 def _is_hashable(key: object) -> bool:

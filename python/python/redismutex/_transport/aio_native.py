@@ -37,8 +37,8 @@ class NativeTransport:
     def configured(self, settings: NativeSettings) -> NativeTransport:
         return NativeTransport(self._loop, self._server, settings)
 
-    async def acquire(self, key: Name, token: Optional[str]) -> NativeGrant:
-        return NativeGrant(self._loop, await self._loop.run(self._mutex.acquire(key, token)))
+    async def acquire(self, key: Name, token: Optional[str], waits: bool) -> NativeGrant:
+        return NativeGrant(self._loop, await self._loop.run(self._mutex.acquire(key, token, waits)))
 
     async def try_acquire(self, key: Name, token: Optional[str]) -> Optional[NativeGrant]:
         guard = await self._loop.run(self._mutex.try_acquire(key, token))

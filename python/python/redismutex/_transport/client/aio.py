@@ -97,13 +97,6 @@ class TaskWaiter(Waiter):
 
 
 class ClientTransport(BaseClientTransport):
-    async def try_acquire(self, key: Name, token: Optional[str]) -> Optional[ClientGrant]:
-        try:
-            grant: ClientGrant = await self._acquire(key, token, self._without_waiting())
-        except BlockTimeExceedError:
-            return None
-        return grant
-
     async def acquire_all(self, keys: list[Name], token: Optional[str]) -> list[ClientGrant]:
         sequence = KeySequence(keys, self._settings)
         try:
@@ -114,7 +107,9 @@ class ClientTransport(BaseClientTransport):
 
     _drive = staticmethod(drive)
 
-    async def _run(self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings) -> Any:
+    async def _run(
+        self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings, is_try: bool = False
+    ) -> Any:
         waiter, result = TaskWaiter(self._dialect.client, key, value), None
         loop = asyncio.get_running_loop()
         try:
@@ -125,7 +120,9 @@ class ClientTransport(BaseClientTransport):
             raise
         except BaseException as error:
             await self._clean_up(acquirer, error)
-            raise
+            if not isinstance(error, BlockTimeExceedError):
+                raise
+            return None if is_try else await drive(self._dialect.raise_busy(key, self._settings["block_time"]))
         finally:
             waiter.leave(isinstance(result, _core.Grant))
         if isinstance(result, _core.Grant):

@@ -35,8 +35,11 @@ class BaseClientTransport:
     def configured(self, settings: NativeSettings) -> Any:
         return type(self)(self._dialect.client, settings, self._dialect)
 
-    def acquire(self, key: Name, token: Optional[str] = None) -> Any:
-        return self._acquire(key, token, self._settings)
+    def acquire(self, key: Name, token: Optional[str] = None, waits: bool = True) -> Any:
+        return self._acquire(key, token, self._settings if waits else self._without_waiting())
+
+    def try_acquire(self, key: Name, token: Optional[str] = None) -> Any:
+        return self._acquire(key, token, self._without_waiting(), is_try=True)
 
     def adopt(self, key: Name, token: str) -> Any:
         return self._acquire(key, None, self._without_waiting(), token)
@@ -62,15 +65,23 @@ class BaseClientTransport:
         return {**self._settings, "block_time": 0.0}
 
     def _acquire(
-        self, key: Name, token: Optional[str], settings: NativeSettings, adopted_token: Optional[str] = None
+        self,
+        key: Name,
+        token: Optional[str],
+        settings: NativeSettings,
+        adopted_token: Optional[str] = None,
+        is_try: bool = False,
     ) -> Any:
         """`adopted_token`: the owner token of a lock to adopt, instead of acquiring a free lock."""
         unique = token or _core.new_token()
         acquisition = _core.Acquisition(key, unique, settings, self._dialect.has_queue, adopted_token)
-        return self._run(key, acquisition.token, acquisition, settings)
+        return self._run(key, acquisition.token, acquisition, settings, is_try)
 
-    def _run(self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings) -> Any:
-        """Runs `acquirer` to completion. Returns the grant, a `SkippedRun` or a `StoredResult`."""
+    def _run(
+        self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings, is_try: bool = False
+    ) -> Any:
+        """Runs `acquirer` to completion. Returns the grant, a `SkippedRun` or a `StoredResult`.
+        With `is_try`, a busy lock is `None`."""
         raise NotImplementedError
 
 

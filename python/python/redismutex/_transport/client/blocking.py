@@ -42,13 +42,6 @@ def drive(work: Work, until_pause: bool = False) -> Any:
 
 
 class ClientTransport(BaseClientTransport):
-    def try_acquire(self, key: Name, token: Optional[str] = None) -> Optional[ClientGrant]:
-        try:
-            grant: ClientGrant = self._acquire(key, token, self._without_waiting())
-        except BlockTimeExceedError:
-            return None
-        return grant
-
     def acquire_all(self, keys: list[Name], token: Optional[str]) -> list[ClientGrant]:
         sequence = KeySequence(keys, self._settings)
         try:
@@ -60,7 +53,9 @@ class ClientTransport(BaseClientTransport):
 
     _drive = staticmethod(drive)
 
-    def _run(self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings) -> Any:
+    def _run(
+        self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings, is_try: bool = False
+    ) -> Any:
         """A signal handler may raise at any point, so the `try` covers everything up to the return,
         and its handler releases a lock that was already granted."""
         waiter = ThreadWaiter(self._dialect.client, key, value)
@@ -76,7 +71,9 @@ class ClientTransport(BaseClientTransport):
         except BaseException as error:
             waiter.leave(False)
             self._clean_up(acquirer, error)
-            raise
+            if not isinstance(error, BlockTimeExceedError):
+                raise
+        return None if is_try else drive(self._dialect.raise_busy(key, self._settings["block_time"]))
 
     def _listener(self, acquirer: commands.Acquirer, settings: NativeSettings) -> Optional[PushListener]:
         dialect = self._dialect

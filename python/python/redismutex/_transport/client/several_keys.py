@@ -55,12 +55,7 @@ class KeySequence:
                 step.update({"block_time": left, "delay": min(settings["delay"], left)})
             if renews_meanwhile and key != order[-1]:
                 step.update({"renew": True, "max_hold": None})
-            try:
-                self._grants[key] = yield partial(acquire, key, step)
-            except BlockTimeExceedError as error:
-                # The original message gives only the time that was left for this key.
-                message = f"{error.key!r} was still held by someone else after {settings['block_time']:g} s"
-                raise BlockTimeExceedError(message, error.key) from None
+            self._grants[key] = yield partial(acquire, key, step)
         expiry = settings["expiry"] or _core.DEFAULT_EXPIRY
         for key in order[:-1]:
             grant = self._grants[key]

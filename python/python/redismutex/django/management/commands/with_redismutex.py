@@ -80,10 +80,10 @@ class Command(BaseCommand):  # type: ignore[misc]
                     guard = _acquire_after_pause(acquire, block_time)
                 else:
                     guard = acquire(block_time=block_time)
-            except BlockTimeExceedError:
+            except BlockTimeExceedError as error:
                 if options["quiet_busy"]:
                     return
-                raise CommandError(f"{key!r} is held by someone else") from None
+                raise CommandError(str(error)) from None
             except (MutexError, InvalidCacheBackendError) as error:
                 code = _EXIT_UNAVAILABLE if isinstance(error, MutexUnavailableError) else _EXIT_ERROR
                 raise CommandError(f"{words[0]} was not run: {error}", returncode=code) from None

@@ -1,0 +1,72 @@
+"""The error of a busy lock describes the holder."""
+
+import pickle
+import threading
+
+import pytest
+import redis.asyncio
+
+from conftest import LONG_LEASE, PATIENCE, eventually
+from redismutex import BlockTimeExceedError, MutexLockError, RedisMutex, aio
+
+CALLS = {
+    "acquire": lambda mutex, key: mutex.acquire(key),
+    "acquire_lock": lambda mutex, key: mutex.acquire_lock(key),
+    "acquire_all": lambda mutex, key: mutex.acquire_all([key + ":free", key]),
+    "permit": lambda mutex, key: mutex.acquire(key, limit=2),
+    "get_or_compute": lambda mutex, key: mutex.get_or_compute(key, bytes),
+}
+WAITS = [({"block_time": 0.05, "delay": 0.05}, BlockTimeExceedError), ({"blocking": False}, MutexLockError)]
+
+
+@pytest.fixture
+def held(conn, key):
+    """`key`, with a holder and one waiter."""
+    mutex = RedisMutex(conn, label="nightly on web-1", expiry=LONG_LEASE, block_time=PATIENCE)
+    waiter = threading.Thread(target=lambda: mutex.acquire(key).release())
+    guard = mutex.acquire(key)
+    waiter.start()
+    eventually(lambda: conn.zcard(f"redismutex:{{{key}}}:queue") == 1)
+    yield key
+    guard.release()
+    waiter.join()
+
+
+def assert_describes_holder(error):
+    assert '"nightly on web-1" has held it for' in str(error) and "1 more waiting" in str(error)
+    for copy in (error, pickle.loads(pickle.dumps(error))):
+        assert (copy.holder, copy.waiting) == ("nightly on web-1", 1)
+        assert 0 < copy.held_for < LONG_LEASE
+
+
+@pytest.mark.parametrize("call", CALLS)
+@pytest.mark.parametrize(("settings", "kind"), WAITS)
+def test_error_names_the_holder(conn, held, transport, call, settings, kind):
+    mutex = RedisMutex(conn, transport=transport, expiry=LONG_LEASE, **settings)
+    with pytest.raises(kind) as raised:
+        CALLS[call](mutex, held)
+    assert_describes_holder(raised.value)
+
+
+@pytest.mark.parametrize("call", CALLS)
+@pytest.mark.parametrize(("settings", "kind"), WAITS)
+async def test_asyncio_error_names_the_holder(server, held, transport, call, settings, kind):
+    async with redis.asyncio.from_url(server.url) as client:
+        mutex = aio.RedisMutex(client, transport=transport, expiry=LONG_LEASE, **settings)
+        with pytest.raises(kind) as raised:
+            await CALLS[call](mutex, held)
+    assert_describes_holder(raised.value)
+
+
+def test_holder_of_another_library_has_no_label(conn, key, transport):
+    conn.set(key, "foreign")
+    with pytest.raises(MutexLockError, match="is held by someone else: its holder left no label") as raised:
+        RedisMutex(conn, blocking=False, transport=transport).acquire(key)
+    assert (raised.value.holder, raised.value.held_for, raised.value.waiting) == (None, None, 0)
+
+
+def test_try_acquire_does_not_ask_for_the_holder(quiet_conn, key, transport):
+    mutex = RedisMutex(quiet_conn, transport=transport)
+    quiet_conn.set(key, "foreign")
+    assert mutex.try_acquire(key) is None
+    assert "cmdstat_zcard" not in quiet_conn.info("commandstats")
