@@ -2,6 +2,7 @@
 
 mod common;
 
+use common::limits::{long_lease, patience};
 use common::{Tool, out};
 
 #[test]
@@ -10,7 +11,7 @@ fn dashes_of_the_command_are_its_own() {
     let said = |words: &[&str]| out(&tool.run(words));
     assert_eq!(said(&["k", "echo", "-n", "--help", "-w"]), "--help -w");
     assert_eq!(said(&["k", "--", "echo", "-c", "--", "x"]), "-c -- x\n");
-    assert_eq!(said(&["-w", "3", "k", "printf", "%s|", "a b", "", "$HOME"]), "a b||$HOME|");
+    assert_eq!(said(&["-w", patience(), "k", "printf", "%s|", "a b", "", "$HOME"]), "a b||$HOME|");
     assert_eq!(said(&["k", "-c", "echo $((1 + 1)); echo -n x"]), "2\nx");
 }
 
@@ -19,7 +20,7 @@ fn the_command_finds_its_lock_in_the_environment() {
     let tool = Tool::start();
     let (mut running, value) = tool.started(&[
         "--expiry",
-        "60",
+        long_lease(),
         "some key",
         "-c",
         "echo $REDISMUTEX_VALUE; echo \"$REDISMUTEX_KEY\"; echo $REDISMUTEX_FENCE; \

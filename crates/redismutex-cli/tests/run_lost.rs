@@ -3,9 +3,9 @@
 mod common;
 
 use common::Tool;
+use common::limits::{ENDLESS, SHORT_LEASE};
 
-/// Short, so that the next renewal finds out soon; long enough for a machine that is busy.
-const EXPIRY: [&str; 2] = ["--expiry", "2"];
+const EXPIRY: [&str; 2] = ["--expiry", SHORT_LEASE];
 
 #[test]
 fn a_lock_that_another_took_stays_with_it() {
@@ -29,9 +29,12 @@ fn a_server_that_is_gone_loses_the_lock_by_its_deadline() {
 #[test]
 fn a_lock_that_was_gone_before_the_release_is_79_too() {
     let tool = Tool::start();
-    let (mut running, _) =
-        tool.started(&["--expiry", "60", "k", "-c", "echo on; sleep 0.5; echo off"]);
+    let flag = tempfile::NamedTempFile::new().unwrap();
+    let script =
+        format!("echo on; while [ -e {} ]; do sleep 0.02; done; echo off", flag.path().display());
+    let (mut running, _) = tool.started(&["--expiry", ENDLESS, "k", "-c", &script]);
     assert!(tool.admin().del("k"));
+    drop(flag);
     assert_eq!(running.line(), "off", "it was not found out before");
     assert_eq!(running.end().0, Some(79));
 }

@@ -3,6 +3,8 @@
 #![allow(dead_code, reason = "each test file uses its own part of it")]
 #![allow(clippy::unwrap_used, reason = "a helper that cannot do its work fails the test")]
 
+pub(crate) mod limits;
+
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redismutex_testkit::{Admin, Server};
@@ -11,8 +13,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// Longer than anything takes on a machine that is busy with something else.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) use redismutex_testkit::PATIENCE;
 
 /// The program, with no server named and nothing to be read.
 pub(crate) fn bare() -> Command {

@@ -1,7 +1,7 @@
 //! `run --also`: several keys for one command.
 
 use crate::longer::script;
-use crate::support::{Bench, binary, eventually, is_alive, output, start};
+use crate::support::{Bench, ENDLESS, SHORT_LEASE, binary, eventually, is_alive, output, start};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -55,7 +55,7 @@ fn a_busy_key_is_named_and_no_other_is_kept() {
 fn the_loss_of_any_key_stops_the_command_and_frees_the_others() {
     let bench = bench();
     let hook = format!("{} wait -w 0 m && echo free", binary().display());
-    let mut held = bench.hold(&["--expiry", "6s", "--also", "z", "--on-failure", &hook]);
+    let mut held = bench.hold(&["--expiry", SHORT_LEASE, "--also", "z", "--on-failure", &hook]);
     assert!(bench.server.admin().del("z"));
     held.process.end(None).code(79).stderr_has("z was deleted").stdout_is("free\n");
     assert!(!is_alive(held.command));
@@ -64,7 +64,7 @@ fn the_loss_of_any_key_stops_the_command_and_frees_the_others() {
 #[test]
 fn the_command_is_stopped_if_redismutex_is_killed() {
     let bench = bench();
-    let mut held = bench.hold(&["--expiry", "10m", "--also", "z"]);
+    let mut held = bench.hold(&["--expiry", ENDLESS, "--also", "z"]);
     held.process.0.kill().unwrap();
     assert!(eventually(|| !is_alive(held.command)));
     assert!(!is_free(&bench, "m") && !is_free(&bench, "z"), "the leases have to run out");

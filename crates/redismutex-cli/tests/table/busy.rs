@@ -1,6 +1,6 @@
 //! A lock that someone else has.
 
-use crate::support::{Bench, eventually, output, read, start};
+use crate::support::{Bench, eventually, output, patience, read, start};
 use std::time::{Duration, Instant};
 
 #[test]
@@ -18,7 +18,7 @@ fn a_wait_covers_a_server_that_is_not_back_yet() {
     let bench = Bench::new("back");
     bench.server.kill9();
     let file = bench.file("said");
-    let mut command = bench.run(&["-w", "60", "--expiry", "2s"], &["sh", "-c", "exit 3"]);
+    let mut command = bench.run(&["-w", patience()], &["sh", "-c", "exit 3"]);
     command.stderr(std::fs::File::create(&file).unwrap());
     let mut run = crate::support::Running(command.spawn().unwrap());
     assert!(eventually(|| read(&file).contains("refused")), "nobody is told what it waits for");
@@ -89,5 +89,5 @@ fn a_plain_set_nx_lock_keeps_us_out_too() {
     output(bench.run(&["-n"], &["true"])).code(1).stderr_has("another program");
     bench.server.admin().cmd(&["PEXPIRE", &bench.key, "600"]);
     // Its end is noticed although nobody announces it.
-    output(bench.run(&["-w", "15"], &["true"])).code(0);
+    output(bench.run(&["-w", patience()], &["true"])).code(0);
 }

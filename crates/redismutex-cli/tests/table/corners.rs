@@ -1,6 +1,8 @@
 //! Corners that only show in use: pipes, descriptors, nesting, a server that comes and goes.
 
-use crate::support::{Bench, binary, eventually, is_alive, output, read, start};
+use crate::support::{
+    Bench, ENDLESS, SHORT_LEASE, binary, eventually, is_alive, output, patience, read, start,
+};
 use nix::sys::signal::Signal;
 use std::process::Command;
 use std::time::Duration;
@@ -88,8 +90,9 @@ fn background_processes_of_the_command_do_not_keep_the_lock() {
 #[test]
 fn a_waiter_outlives_a_restart_of_the_server() {
     let bench = Bench::new("restart");
-    let held = bench.hold(&["--expiry", "2s"]);
-    let mut waiter = start(bench.run(&["-w", "50", "--expiry", "2s"], &["echo", "mine"]));
+    let held = bench.hold(&["--expiry", SHORT_LEASE]);
+    let mut waiter =
+        start(bench.run(&["-w", patience(), "--expiry", SHORT_LEASE], &["echo", "mine"]));
     assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     bench.server.restart();
     // The holder has put its lock back by then, and gives it to the waiter.
@@ -101,12 +104,12 @@ fn a_waiter_outlives_a_restart_of_the_server() {
 #[test]
 fn a_waiter_that_is_killed_is_passed_over() {
     let bench = Bench::new("dead");
-    let mut held = bench.hold(&[]);
-    let mut first = start(bench.run(&[], &["true"]));
+    let mut held = bench.hold(&["--expiry", ENDLESS]);
+    let mut first = start(bench.run(&["--expiry", ENDLESS], &["true"]));
     assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     first.0.kill().unwrap();
     first.0.wait().unwrap();
-    let mut second = start(bench.run(&["-w", "15"], &["echo", "second"]));
+    let mut second = start(bench.run(&["-w", patience()], &["echo", "second"]));
     held.process.signal(Signal::SIGTERM);
     held.process.end(None).code(143);
     second.end(None).code(0).stdout_is("second\n");
@@ -116,7 +119,7 @@ fn a_waiter_that_is_killed_is_passed_over() {
 fn a_signal_that_comes_with_the_grant_still_ends_it() {
     let bench = Bench::new("crossing");
     for round in 0..20 {
-        let mut run = start(bench.run(&[], &["sleep", "600"]));
+        let mut run = start(bench.run(&["--expiry", ENDLESS], &["sleep", "600"]));
         std::thread::sleep(Duration::from_millis(round));
         run.signal(Signal::SIGTERM);
         let said = run.end(None);

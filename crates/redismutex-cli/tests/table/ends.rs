@@ -1,6 +1,8 @@
 //! How a command ends, and what becomes of the exit code.
 
-use crate::support::{Bench, Running, eventually, output, program, start};
+use crate::support::{
+    Bench, ENDLESS, Logged, Running, SHORT_LEASE, eventually, output, patience, program, start,
+};
 use nix::sys::signal::Signal;
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::Direction;
@@ -93,7 +95,7 @@ fn a_dash_in_the_command_is_the_commands_own() {
 #[test]
 fn options_may_stand_before_and_after_the_key() {
     let bench = Bench::new("order");
-    output(bench.program(&["run", "-n", "--expiry", "5", &bench.key, "echo", "a"]))
+    output(bench.program(&["run", "-n", "--expiry", ENDLESS, &bench.key, "echo", "a"]))
         .code(0)
         .stdout_is("a\n");
     // As flock has it.
@@ -125,11 +127,9 @@ fn a_script_without_an_interpreter_line_runs_as_in_a_shell() {
 #[test]
 fn min_hold_keeps_the_key_and_does_not_delay_the_exit() {
     let bench = Bench::new("hold");
-    let started = std::time::Instant::now();
-    output(bench.run(&["--min-hold", "60s"], &["true"])).code(0);
-    assert!(started.elapsed().as_secs() < 30, "it stayed to keep the key");
+    output(bench.run(&["--min-hold", "10m"], &["true"])).code(0);
     let left = bench.server.admin().pttl(&bench.key);
-    assert!((30_000..=60_000).contains(&left), "{left}");
+    assert!((540_000..=600_000).contains(&left), "{left}");
     output(bench.run(&["-n"], &["true"])).code(1);
     // A command that took longer than that frees its lock at once.
     bench.server.admin().del(&bench.key);
@@ -140,12 +140,12 @@ fn min_hold_keeps_the_key_and_does_not_delay_the_exit() {
 #[test]
 fn sigkill_ends_the_command_and_the_lock_expires() {
     let bench = Bench::new("kill9");
-    let mut held = bench.hold(&["--expiry", "1s"]);
+    let mut held = bench.hold(&["--expiry", SHORT_LEASE]);
     assert!(crate::support::is_alive(held.command));
     held.process.0.kill().unwrap();
     held.process.0.wait().unwrap();
     assert!(eventually(|| !crate::support::is_alive(held.command)), "the command outlived us");
-    output(bench.run(&["-w", "15"], &["echo", "mine"])).code(0).stdout_is("mine\n");
+    output(bench.run(&["-w", patience()], &["echo", "mine"])).code(0).stdout_is("mine\n");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn exit_code_is_the_commands_if_the_server_goes_away() {
 
 /// A lock whose command ends with 7 when it is let go, with a server that says nothing any more by
 /// then.
-fn silent_at_the_end(name: &str, options: &[&str]) -> (Bench, Proxy, Running) {
+fn silent_at_the_end(name: &str, options: &[&str]) -> (Bench, Proxy, Logged) {
     let bench = Bench::new(name);
     let proxy = Proxy::start(bench.server.address());
     let (up, go) = (bench.file("up"), bench.file("go"));
@@ -183,8 +183,9 @@ fn silent_at_the_end(name: &str, options: &[&str]) -> (Bench, Proxy, Running) {
         go.display()
     );
     let mut command = bench.run(options, &["sh", "-c", &script]);
-    command.env("REDISMUTEX_URL", proxy.url());
-    let running = start(command);
+    // The default would end the wait for a reply within the patience.
+    command.env("REDISMUTEX_URL", format!("{}?longest_lease={ENDLESS}", proxy.url()));
+    let running = Logged::start(command);
     assert!(eventually(|| up.exists()));
     proxy.blackhole(Direction::Both);
     std::fs::write(&go, "").unwrap();
@@ -193,10 +194,9 @@ fn silent_at_the_end(name: &str, options: &[&str]) -> (Bench, Proxy, Running) {
 
 #[test]
 fn min_hold_without_server_ends_at_once_and_is_no_loss() {
-    let started = std::time::Instant::now();
-    let (_bench, _proxy, mut run) = silent_at_the_end("silent", &["--min-hold", "60s"]);
-    run.end(None).code(7).stderr_has("not released");
-    assert!(started.elapsed().as_secs() < 15, "it waited for the lease to end");
+    let options = ["--expiry", ENDLESS, "--min-hold", ENDLESS];
+    let (_bench, _proxy, mut run) = silent_at_the_end("silent", &options);
+    run.end().code(7).stderr_has("not released");
 }
 
 #[test]
@@ -205,19 +205,19 @@ fn a_lease_that_ends_while_it_is_given_back_was_not_lost() {
         let (bench, proxy, mut run) = silent_at_the_end("late", options);
         assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
         proxy.heal();
-        run.end(None).code(7).stderr_has("not released");
+        run.end().code(7).stderr_has("not released");
     }
 }
 
 #[test]
 fn signal_ends_the_release_if_the_server_does_not_answer() {
     for (options, signal) in
-        [(&["--min-hold", "60s"][..], Signal::SIGINT), (&[][..], Signal::SIGTERM)]
+        [(&["-v", "--min-hold", ENDLESS][..], Signal::SIGINT), (&["-v"][..], Signal::SIGTERM)]
     {
         let (_bench, _proxy, mut run) = silent_at_the_end("deaf", options);
         // Not with the end of the command: a Ctrl-C that ended it comes to us as well.
-        std::thread::sleep(std::time::Duration::from_millis(600));
-        run.signal(signal);
-        run.end(None).code(7).stderr_has(signal.as_str());
+        run.says("code 7");
+        run.process.signal(signal);
+        run.end().code(7).stderr_has(signal.as_str());
     }
 }

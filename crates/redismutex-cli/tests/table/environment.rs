@@ -54,7 +54,10 @@ fn a_password_is_seen_neither_by_ps_nor_by_the_command() {
     if !redismutex_testkit::is_installed("ps") {
         return;
     }
-    let (_server, url) = secretive();
+    // Other tests put their password on a command line, and `ps` shows those too.
+    let password = format!("unseen-{}", std::process::id());
+    let server = Server::builder().arg("requirepass", &*password).start();
+    let url = format!("redis://:{password}@{}/0", server.address());
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("env");
     let script = format!("env > {0}.tmp; mv {0}.tmp {0}; exec sleep 600", file.display());
@@ -62,9 +65,9 @@ fn a_password_is_seen_neither_by_ps_nor_by_the_command() {
     command.env("REDISMUTEX_URL", &url);
     let running = start(command);
     assert!(eventually(|| file.exists()));
-    assert!(!read(&file).contains("hush"), "{}", read(&file));
+    assert!(!read(&file).contains(&password), "{}", read(&file));
     let ps = std::process::Command::new("ps").args(["-eo", "args"]).output().unwrap();
-    assert!(!String::from_utf8_lossy(&ps.stdout).contains("hush"));
+    assert!(!String::from_utf8_lossy(&ps.stdout).contains(&password));
     drop(running);
 }
 

@@ -1,6 +1,8 @@
 //! The command is ended in time, even if the program that holds its lock is stopped or killed.
 
-use crate::support::{Bench, eventually, is_alive, output, read, start};
+use crate::support::{
+    Bench, ENDLESS, Logged, SHORT_LEASE, eventually, is_alive, output, patience, read, start,
+};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use std::fs::File;
@@ -49,7 +51,7 @@ fn children_of_the_command_end_when_the_holder_is_killed() {
         "(sleep 600 & echo $! >> {0}); sh -c 'trap \"\" TERM; echo $$ >> {0}; while :; do sleep 0.05; done'; true",
         file.display()
     );
-    let mut held = bench.hold_with(&["--kill-after", "300ms"], &script);
+    let mut held = bench.hold_with(&["--expiry", ENDLESS, "--kill-after", "300ms"], &script);
     assert!(eventually(|| file.exists() && read(&file).lines().count() == 2));
     held.process.0.kill().unwrap();
     for pid in read(&file).lines() {
@@ -67,7 +69,7 @@ fn command_of_another_user_ends_when_the_holder_is_killed() {
     let file = bench.file("pid");
     std::fs::write(&file, "").unwrap();
     let script = format!("echo $$ > {}; exec setpriv --reuid 65534 sleep 600", file.display());
-    let mut held = bench.hold_with(&[], &script);
+    let mut held = bench.hold_with(&["--expiry", ENDLESS], &script);
     let changed =
         || read(format!("/proc/{}/status", held.command).as_ref()).contains("Uid:\t65534");
     assert!(eventually(changed));
@@ -96,15 +98,14 @@ fn command_that_may_not_be_signalled_is_not_called_ended() {
     );
     let mut command = Command::new("setpriv");
     command.args(["--reuid", "65534", "--clear-groups"]).arg(&ours);
-    command.args(["run", "--expiry", "1s", &bench.key, "--"]).arg(&become_root);
+    command.args(["run", "--expiry", SHORT_LEASE, &bench.key, "--"]).arg(&become_root);
     command.args(["--reuid", "0", "sh", "-c", &script]).env("REDISMUTEX_URL", bench.server.url());
-    let mut run = start(command);
+    let mut run = Logged::start(command);
     assert!(eventually(|| up.exists()));
     assert!(bench.server.admin().del(&bench.key));
-    // Its lease is over by then.
-    std::thread::sleep(Duration::from_millis(1500));
+    run.says("another user's");
     std::fs::write(&go, "").unwrap();
-    let said = run.end(None).code(79).stderr_has("another user's");
+    let said = run.end().code(79);
     assert!(!said.stderr.contains("was sent SIGTERM"), "{said:?}");
 }
 
@@ -121,24 +122,27 @@ fn command_ends_when_its_guardian_is_killed() {
 
 #[test]
 fn guardian_survives_a_kill_by_the_name_of_the_command() {
-    if !redismutex_testkit::is_installed("pkill") {
-        return;
-    }
     let bench = Bench::new("pkill");
     let (job, pid) = (bench.file("job.sh"), bench.file("pid"));
     std::fs::write(&job, "sleep 600 & echo $! > $0.tmp; mv $0.tmp ${0%/*}/pid; wait").unwrap();
-    let mut run = start(bench.run(&[], &["sh", job.to_str().unwrap()]));
+    let mut run = start(bench.run(&["--expiry", ENDLESS], &["sh", job.to_str().unwrap()]));
     assert!(eventually(|| pid.exists()));
-    Command::new("pkill").args(["-9", "-f"]).arg(&job).status().unwrap();
-    run.end(None).code(137);
     let child = read(&pid).trim().parse().unwrap();
+    // Those that `pkill -9 -f job.sh` would pick.
+    let mut named = vec![run.pid(), parent(parent(child)), parent(child)];
+    named.retain(|pid| read(format!("/proc/{pid}/cmdline").as_ref()).contains("job.sh"));
+    for pid in named {
+        // The guardian may have ended the command already.
+        let _ = nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL);
+    }
+    run.end(None).code(137);
     assert!(eventually(|| !is_alive(child)), "it works on without the lock");
 }
 
 #[test]
 fn command_ends_when_its_guardian_is_stopped_and_the_lock_lost() {
     let bench = Bench::new("asleep");
-    let mut held = bench.hold(&["--expiry", "1s"]);
+    let mut held = bench.hold(&["--expiry", SHORT_LEASE]);
     kill(parent(held.command), Signal::SIGSTOP);
     assert!(bench.server.admin().del(&bench.key));
     held.process.end(None).code(79);
@@ -148,7 +152,7 @@ fn command_ends_when_its_guardian_is_stopped_and_the_lock_lost() {
 #[test]
 fn job_that_was_stopped_as_a_whole_ends_when_it_goes_on() {
     let bench = Bench::new("group");
-    let run = bench.run(&["--expiry", "1s"], &["sh", "-c", "echo > \"$0\"; exec sleep 600"]);
+    let run = bench.run(&["--expiry", SHORT_LEASE], &["sh", "-c", "echo > \"$0\"; exec sleep 600"]);
     let up = bench.file("up");
     let mut command = Command::new("setsid");
     command.arg(run.get_program()).args(run.get_args()).arg(&up);
@@ -157,7 +161,7 @@ fn job_that_was_stopped_as_a_whole_ends_when_it_goes_on() {
     assert!(eventually(|| up.exists()));
     let group = Pid::from_raw(run.pid());
     nix::sys::signal::killpg(group, Signal::SIGSTOP).unwrap();
-    output(bench.run(&["-w", "18"], &["true"])).code(0);
+    output(bench.run(&["-w", patience()], &["true"])).code(0);
     nix::sys::signal::killpg(group, Signal::SIGCONT).unwrap();
     run.end(None).code(79);
 }
@@ -183,12 +187,15 @@ fn full_pipe_on_stderr_holds_up_neither_start_nor_end() {
     let (_reader, errors) = full_pipe();
     let up = bench.file("up");
     let script = format!("trap '' TERM; echo > {}; while :; do sleep 0.05; done", up.display());
-    // It waits first, and says so.
-    let busy = bench.hold_with(&[], "sleep 1.5");
-    let options = ["--json", "--expiry", "1s", "--kill-after", "300ms"];
+    let busy = bench.hold(&[]);
+    let options = ["--json", "--expiry", SHORT_LEASE, "--kill-after", "300ms"];
     let mut command = bench.run(&options, &["sh", "-c", &script]);
     command.stderr(Stdio::from(errors.try_clone().unwrap())).stdout(Stdio::null());
     let mut run = crate::support::Running(command.spawn().unwrap());
+    // It waits first, for long enough to say so.
+    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    std::thread::sleep(Duration::from_millis(1500));
+    busy.process.signal(Signal::SIGTERM);
     assert!(eventually(|| up.exists()), "the command never began");
     assert!(bench.server.admin().del(&bench.key));
     run.end(None).code(79);
@@ -203,14 +210,14 @@ fn first_process_of_a_container_reaps_orphans() {
     let bench = Bench::new("pid-1");
     // Orphans of the command, and of a process that somebody else brought into the container.
     let script = "for i in 1 2 3 4 5; do (true & sleep 0.01 &); done; sleep 0.5; \
-                  cat /proc/[0-9]*/stat | grep -c ') Z ' || true; \
+                  while grep -qs ') Z ' /proc/[0-9]*/stat; do sleep 0.02; done; \
                   tr '\\0' ' ' < /proc/1/cmdline";
     let run = bench.run(&[], &["sh", "-c", script]);
     let mut command = Command::new("unshare");
     command.args(["--pid", "--fork", "--mount-proc", "--kill-child"]);
     command.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", bench.server.url());
-    let said = output(command).code(0).stdout_has("redismutex run");
-    assert!(said.stdout.starts_with("0\n"), "zombies are left: {said:?}");
+    // The command ends only when no zombie is left.
+    output(command).code(0).stdout_has("redismutex run");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! `hold` when its shell or one of its own processes is killed, and `release` without a server.
 
 use crate::longer::{installed, script};
-use crate::support::{Bench, eventually, is_alive, output, read, start};
+use crate::support::{Bench, eventually, is_alive, output, patience, read, start};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::time::Duration;
@@ -26,8 +26,9 @@ fn hold_outlasts_any_step_of_a_killed_shell() {
     in_parallel(cases.concat(), |(trap, prefix)| {
         let bench = Bench::new("step");
         let text = format!(
-            "exec </dev/zero >/dev/null 2>&1; {trap} eval \"$(redismutex hold $K)\" || exit; \
-             {prefix} sh -c 'echo $$ > step; exec sleep 60'; true"
+            "exec </dev/zero >/dev/null 2>&1; {trap} \
+             eval \"$(redismutex hold --expiry $ENDLESS $K)\" || exit; \
+             {prefix} sh -c 'echo $$ > step; exec sleep 600'; true"
         );
         let mut command = script(&bench, "bash", &text);
         command.current_dir(bench.dir.path());
@@ -48,10 +49,10 @@ fn hold_outlasts_any_step_of_a_killed_shell() {
 #[test]
 fn hold_does_not_wait_for_a_background_job_that_resets_sigint() {
     let bench = Bench::new("job");
-    let text = "exec </dev/zero; eval \"$(redismutex hold $K)\" || exit; \
-                env --default-signal=INT sleep 60 >/dev/null 2>&1 & echo $!; sleep 0.6; true";
+    let text = "exec </dev/zero; eval \"$(redismutex hold --expiry $ENDLESS $K)\" || exit; \
+                env --default-signal=INT sleep 600 >/dev/null 2>&1 & echo $!; sleep 0.6; true";
     let job = output(script(&bench, "sh", text)).code(0).stdout.trim().parse().unwrap();
-    let next = output(bench.run(&["-w", "20"], &["true"]));
+    let next = output(bench.run(&["-w", patience()], &["true"]));
     kill(Pid::from_raw(job), Signal::SIGKILL).unwrap();
     next.code(0);
 }
@@ -77,8 +78,8 @@ fn hold_ends_the_script_and_says_why_when_one_of_its_processes_is_killed() {
     let cases = [Signal::SIGTERM, Signal::SIGKILL].map(|signal| [0, 1, 2].map(|it| (signal, it)));
     in_parallel(cases.concat(), |(signal, victim)| {
         let bench = Bench::new("killed");
-        let text = "eval \"$(timeout 60 redismutex hold $K)\" || exit; \
-                    sh -c 'echo $$ > step; exec sleep 10'; echo went on";
+        let text = "eval \"$(timeout $PATIENCE redismutex hold --expiry $ENDLESS $K)\" || exit; \
+                    sh -c 'echo $$ > step; exec sleep 600'; echo went on";
         let mut command = script(&bench, "sh", text);
         command.current_dir(bench.dir.path());
         let mut shell = start(command);
@@ -125,8 +126,8 @@ fn release_of_a_local_hold_reports_a_loss() {
 #[test]
 fn release_in_a_trap_does_not_wait_for_the_holder_that_ends_the_script() {
     let bench = Bench::new("trap");
-    let text = "eval \"$(redismutex hold --expiry 1s $K)\"; \
+    let text = "eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\"; \
                 trap 'sleep 0.3; redismutex release $K; exit $?' TERM; \
-                redismutex release --force --yes $K; sleep 60 & wait";
+                redismutex release --force --yes $K; sleep 600 & wait";
     output(script(&bench, "sh", text)).code(79);
 }

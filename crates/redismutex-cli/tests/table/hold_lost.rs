@@ -1,7 +1,7 @@
 //! A lock of `hold` that is lost: whatever works under it is ended, and is told why.
 
 use crate::longer::script;
-use crate::support::{Bench, eventually, is_alive, output, read, start};
+use crate::support::{Bench, await_renewal, eventually, is_alive, output, patience, read, start};
 use crate::terminal::Terminal;
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::Direction;
@@ -42,7 +42,8 @@ fn hold_tells_its_shell_why_the_lock_was_lost() {
     let bench = Bench::new("why");
     let step = step(&bench, "exec sleep 600");
     // A shell becomes its last step, and this one is silent.
-    let text = format!("eval \"$(redismutex hold --expiry 1s $K)\" || exit; {step}; true");
+    let text =
+        format!("eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; {step}; true");
     let mut shell = start(script(&bench, "sh", &text));
     pid_of_step(&bench);
     assert!(bench.server.admin().del(&bench.key));
@@ -53,7 +54,10 @@ fn hold_tells_its_shell_why_the_lock_was_lost() {
 fn hold_kills_a_step_that_does_not_obey() {
     let bench = Bench::new("deaf");
     let step = step(&bench, "trap \"\" TERM; while :; do sleep 0.05; done");
-    let text = format!("eval \"$(redismutex hold --expiry 1s $K)\" || exit; {step}; echo went on");
+    let text = format!(
+        "eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; \
+         {step}; echo went on"
+    );
     let mut shell = start(script(&bench, "sh", &text));
     let step = pid_of_step(&bench);
     assert!(bench.server.admin().del(&bench.key));
@@ -65,13 +69,15 @@ fn hold_kills_a_step_that_does_not_obey() {
 fn hold_ends_the_step_of_a_killed_shell_when_the_lock_is_lost() {
     let bench = Bench::new("left");
     let step = step(&bench, "exec sleep 600");
-    let text = format!("eval \"$(redismutex hold --expiry 1s $K)\" || exit; {step}; true");
+    let text =
+        format!("eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; {step}; true");
     let mut shell = start(script(&bench, "sh", &text));
     let step = pid_of_step(&bench);
     shell.signal(nix::sys::signal::Signal::SIGKILL);
     shell.end(None).code(137);
-    // Longer than the holder takes to see that, and than the lease.
-    std::thread::sleep(std::time::Duration::from_millis(1500));
+    // Longer than the holder takes to see that.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    await_renewal(&bench.server.admin(), &bench.key);
     assert!(is_alive(step) && bench.server.admin().del(&bench.key), "the lock was given back");
     assert!(eventually(|| !is_alive(step)), "it works on without the lock");
 }
@@ -99,14 +105,14 @@ fn hold_without_proc_asks_for_the_shell() {
     without_proc(&bench, text).code(9).stderr_has("--pid $$");
     assert!(!bench.server.admin().exists(&bench.key));
     // Longer than the holder takes to see that its shell has ended.
-    let text = "{ eval \"$(redismutex hold --pid $$ $K)\" || exit 9; sleep 1; \
+    let text = "{ eval \"$(redismutex hold --expiry $ENDLESS --pid $$ $K)\" || exit 9; sleep 1; \
                 redismutex run -n $K true; echo $?; \
                 redismutex release $K --value $REDISMUTEX_VALUE; echo $?; \
-                sleep 1; redismutex run -n $K echo free; }";
+                redismutex run -w $PATIENCE $K echo free; }";
     without_proc(&bench, text).code(0).stdout_is("1\n0\nfree\n");
-    let text = "{ eval \"$(redismutex hold --pid $$ $K)\" || exit 9; }";
+    let text = "{ eval \"$(redismutex hold --expiry $ENDLESS --pid $$ $K)\" || exit 9; }";
     without_proc(&bench, text).code(0);
-    output(bench.run(&["-w", "20"], &["true"])).code(0);
+    output(bench.run(&["-w", patience()], &["true"])).code(0);
 }
 
 #[test]
@@ -129,7 +135,7 @@ fn hold_ends_what_a_prompt_runs_and_leaves_the_prompt() {
         shell.env(name, value.unwrap_or_default());
     }
     let mut terminal = Terminal::start(&shell);
-    terminal.press(b"eval \"$(redismutex hold --expiry 1s $K)\"\n");
+    terminal.press(b"eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\"\n");
     let step = step(&bench, "trap \"\" TERM; while :; do sleep 0.05; done");
     terminal.press(format!("{step}\n").as_bytes());
     let step = pid_of_step(&bench);
@@ -183,8 +189,8 @@ fn hold_lets_no_further_step_work_in_a_container() {
     let bench = Bench::new("pid-1");
     let (up, over) = (bench.file("up"), bench.file("over"));
     let text = format!(
-        "eval \"$(redismutex hold --expiry 1s $K)\" || exit; echo > {}; sleep 600; \
-         sleep 1 && echo worked >> {1}; echo $$ >> {1}",
+        "eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; echo > {}; \
+         sleep 600; sleep 1 && echo worked >> {1}; echo $$ >> {1}",
         up.display(),
         over.display()
     );

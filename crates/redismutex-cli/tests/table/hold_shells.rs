@@ -1,7 +1,7 @@
 //! `hold` holds the lock for the shell that evaluates its output, however that shell calls it.
 
 use crate::longer::{installed, script, shells};
-use crate::support::{Bench, eventually, output, read, start};
+use crate::support::{Bench, ENDLESS, SHORT_LEASE, eventually, output, read, start};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::ffi::OsStr;
@@ -9,23 +9,26 @@ use std::os::unix::ffi::OsStrExt as _;
 
 /// Ways to take the lock in which the parent of `hold` is not the evaluating shell.
 const WRAPPED: [(&str, &str); 7] = [
-    ("sh", r#"eval "$(timeout 60 redismutex hold --expiry 2s $K)""#),
-    ("zsh", r#"eval "$(sh -c 'redismutex hold --expiry 2s $K; exit')""#),
-    ("bash", r#"eval "$(sh -c 'out=$(redismutex hold --expiry 2s $K); echo "$out"')""#),
-    ("bash", r#"eval $(timeout 60 redismutex hold --expiry 2s $K | cat)"#),
-    ("sh", r#"timeout 60 redismutex hold --expiry 2s $K > $D/lock; sleep 0.5; . $D/lock"#),
-    ("fish", r#"timeout 60 redismutex hold --expiry 2s $K | source"#),
-    ("fish", r#"eval (timeout 60 redismutex hold --expiry 2s $K)"#),
+    ("sh", r#"eval "$(timeout $PATIENCE redismutex hold --expiry $LEASE $K)""#),
+    ("zsh", r#"eval "$(sh -c 'redismutex hold --expiry $LEASE $K; exit')""#),
+    ("bash", r#"eval "$(sh -c 'out=$(redismutex hold --expiry $LEASE $K); echo "$out"')""#),
+    ("bash", r#"eval $(timeout $PATIENCE redismutex hold --expiry $LEASE $K | cat)"#),
+    (
+        "sh",
+        r#"timeout $PATIENCE redismutex hold --expiry $LEASE $K > $D/lock; sleep 0.5; . $D/lock"#,
+    ),
+    ("fish", r#"timeout $PATIENCE redismutex hold --expiry $LEASE $K | source"#),
+    ("fish", r#"eval (timeout $PATIENCE redismutex hold --expiry $LEASE $K)"#),
 ];
 
 /// Runs `check` for each wrapper, on a script that has taken the lock and waits for the file `go`.
-fn with_each_wrapper(check: fn(&Bench, crate::support::Running, &str)) {
+fn with_each_wrapper(lease: &str, check: fn(&Bench, crate::support::Running, &str)) {
     let test = |shell: &str, take: &str| {
         let bench = Bench::new("wrapped");
         let wait = "sh -c 'while test -d $D && ! test -e $D/go; do sleep 0.05; done'";
         let text = format!("{take} || exit; touch $D/up; {wait} & wait; echo went on");
         let mut command = script(&bench, shell, &text);
-        command.env("D", bench.dir.path());
+        command.env("LEASE", lease);
         let shell = start(command);
         assert!(eventually(|| bench.file("up").exists()), "{take}");
         // Longer than the holder takes to see that the wrapper has ended.
@@ -41,7 +44,7 @@ fn with_each_wrapper(check: fn(&Bench, crate::support::Running, &str)) {
 
 #[test]
 fn hold_behind_a_wrapper_lasts_as_long_as_the_shell() {
-    with_each_wrapper(|bench, mut shell, take| {
+    with_each_wrapper(ENDLESS, |bench, mut shell, take| {
         let is_held = bench.server.admin().exists(&bench.key);
         std::fs::write(bench.file("go"), "").unwrap();
         shell.end(None).code(0).stdout_is("went on\n");
@@ -52,7 +55,7 @@ fn hold_behind_a_wrapper_lasts_as_long_as_the_shell() {
 
 #[test]
 fn hold_behind_a_wrapper_ends_the_shell_after_a_loss() {
-    with_each_wrapper(|bench, mut shell, take| {
+    with_each_wrapper(SHORT_LEASE, |bench, mut shell, take| {
         if !bench.server.admin().del(&bench.key) {
             std::fs::write(bench.file("go"), "").unwrap();
             panic!("not held: {take}");
@@ -67,9 +70,7 @@ fn hold_that_a_signal_ends_fails_in_the_script_and_leaves_the_queue() {
     let _held = bench.hold(&[]);
     let text =
         "eval \"$(sh -c 'echo $$ > $D/pid; exec redismutex hold $K')\" || exit; echo went on";
-    let mut command = script(&bench, "sh", text);
-    command.env("D", bench.dir.path());
-    let mut shell = start(command);
+    let mut shell = start(script(&bench, "sh", text));
     let inspect = || output(bench.program(&["inspect", "--json", &bench.key])).stdout;
     assert!(eventually(|| inspect().contains(r#""waiting":1"#)));
     // As `timeout` does when its time is over.

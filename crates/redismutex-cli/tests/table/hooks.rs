@@ -1,6 +1,6 @@
 //! The hooks: which of them run, and that they keep nobody from ending.
 
-use crate::support::{Bench, eventually, output, read, start};
+use crate::support::{Bench, Logged, PATIENCE, eventually, output, read, start};
 use nix::sys::signal::Signal;
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -68,8 +68,8 @@ fn signal_ends_a_hook_and_the_wait_for_it() {
     let mut run = start(bench.run(&["--on-success", &hook], &["true"]));
     assert!(eventually(|| up.exists()));
     run.signal(Signal::SIGTERM);
-    // The hook would be given up after a minute.
-    run.end(Some(std::time::Duration::from_secs(20))).code(143);
+    // The hook would be given up after a minute, which is within the whole patience.
+    run.end(Some(PATIENCE / 2)).code(143);
     let hook = read(&up).trim().parse().unwrap();
     assert!(eventually(|| !crate::support::is_alive(hook)), "the hook runs on");
 }
@@ -111,15 +111,12 @@ fn output_is_whole_where_no_hook_wants_it() {
 fn signal_ends_the_wait_for_a_reader_of_the_output() {
     let bench = Bench::new("reader");
     // More than fits into the pipe that nobody reads here, and less than into two.
-    let up = bench.file("up");
-    let begun = format!("echo > {}", up.display());
-    let options = ["--hook-output", "--on-success", "cat > /dev/null", "--on-start", &begun];
-    let mut run = start(bench.run(&options, &["seq", "20000"]));
-    // The lock may be held for too short a time to be seen.
-    assert!(eventually(|| up.exists()) && eventually(|| !bench.server.admin().exists(&bench.key)));
-    std::thread::sleep(std::time::Duration::from_millis(300));
-    run.signal(Signal::SIGTERM);
-    run.end(Some(std::time::Duration::from_secs(20))).code(143);
+    let options = ["--verbose", "--hook-output", "--on-success", "cat > /dev/null"];
+    let mut run = Logged::start(bench.run(&options, &["seq", "20000"]));
+    run.says("released");
+    run.process.signal(Signal::SIGTERM);
+    // Any shutdown is cut short after a minute, which is within the whole patience.
+    run.process.end(Some(PATIENCE / 2)).code(143);
 }
 
 #[test]

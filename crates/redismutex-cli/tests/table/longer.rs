@@ -1,13 +1,22 @@
 //! Locks that outlast one command: `hold` and `lead`.
 
-use crate::support::{Bench, eventually, output, read, start};
+use crate::support::{
+    Bench, ENDLESS, Logged, SHORT_LEASE, eventually, is_alive, output, patience, read, start,
+};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
-/// A shell script with the program on its PATH, its server, and the key in `$K`.
+/// Shell code that creates the file `up`, and waits for the file `go` or the end of the test.
+const PAUSE: &str = "echo > $D/up; while [ -d $D ] && [ ! -e $D/go ]; do sleep 0.02; done";
+
+/// A shell script with the program on its PATH, its server, the key in `$K`, the directory in `$D`,
+/// and [`PAUSE`] and the time limits in variables of their names.
 pub fn script(bench: &Bench, shell: &str, text: &str) -> Command {
     let mut command = Command::new(shell);
     let bin = crate::support::binary().parent().unwrap().display();
     command.args(["-c", text]).env("REDISMUTEX_URL", bench.server.url()).env("K", &bench.key);
+    command.env("D", bench.dir.path()).env("PAUSE", PAUSE).env("PATIENCE", patience());
+    command.env("SHORT_LEASE", SHORT_LEASE).env("ENDLESS", ENDLESS);
     command.env("PATH", format!("{bin}:{}", std::env::var("PATH").unwrap()));
     command
 }
@@ -26,17 +35,21 @@ pub fn installed(wanted: &[&'static str]) -> std::vec::IntoIter<&'static str> {
 
 #[test]
 fn hold_keeps_a_lock_over_the_steps_of_a_script() {
-    let mut bench = Bench::new("hold");
-    // A shell has to quote it.
-    bench.key.push_str(" it's $HOME");
-    let text = "eval \"$(redismutex hold --expiry 1s \"$K\")\" || exit; echo \"$REDISMUTEX_KEY\"; \
-                sleep 1.5; redismutex run -n \"$K\" true; echo $?; \
+    let text = "eval \"$(redismutex hold --expiry $SHORT_LEASE \"$K\")\" || exit; \
+                echo \"$REDISMUTEX_KEY\"; sleep $SHORT_LEASE; sleep 0.5; \
+                redismutex run -n \"$K\" true; echo $?; \
                 redismutex release \"$K\" --value \"$REDISMUTEX_VALUE\"; echo $?; \
                 redismutex run -n \"$K\" echo free; \
                 redismutex release \"$K\" --value \"$REDISMUTEX_VALUE\"; echo $?";
-    for shell in shells() {
-        let expected = format!("{}\n1\n0\nfree\n79\n", bench.key);
-        output(script(&bench, shell, text)).code(0).stdout_is(&expected);
+    let mut bench = Bench::new("hold");
+    let start = |shell| {
+        // A shell has to quote it.
+        bench.key = format!("{shell} it's $HOME");
+        (start(script(&bench, shell, text)), bench.key.clone())
+    };
+    let scripts: Vec<_> = shells().map(start).collect();
+    for (mut shell, key) in scripts {
+        shell.end(None).code(0).stdout_is(&format!("{key}\n1\n0\nfree\n79\n"));
     }
 }
 
@@ -45,7 +58,8 @@ fn hold_ends_with_its_shell() {
     let bench = Bench::new("shell");
     let up = bench.file("up");
     let text = format!(
-        "eval \"$(redismutex hold $K)\"; echo > {}; while :; do sleep 0.1; done",
+        "eval \"$(redismutex hold --expiry $ENDLESS $K)\"; \
+         echo > {}; while :; do sleep 0.1; done",
         up.display()
     );
     let mut shell = start(script(&bench, "bash", &text));
@@ -61,7 +75,7 @@ fn hold_tells_its_shell_of_a_loss() {
     let bench = Bench::new("told");
     let up = bench.file("up");
     let text = format!(
-        "trap 'echo told; exit 4' TERM; eval \"$(redismutex hold --expiry 1s $K)\"; \
+        "trap 'echo told; exit 4' TERM; eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\"; \
          echo > {}; while :; do sleep 0.05; done",
         up.display()
     );
@@ -89,7 +103,8 @@ fn hold_that_cannot_tell_its_variables_gives_the_lock_back() {
 #[test]
 fn hold_in_a_subshell_ends_with_the_subshell() {
     let bench = Bench::new("inner");
-    let text = "(eval \"$(redismutex hold $K)\"; echo held); redismutex run -w 20 $K echo free";
+    let text = "(eval \"$(redismutex hold --expiry $ENDLESS $K)\"; echo held); \
+                redismutex run -w $PATIENCE $K echo free";
     for shell in shells() {
         output(script(&bench, shell, text)).code(0).stdout_is("held\nfree\n");
     }
@@ -114,8 +129,9 @@ fn hold_in_a_script_that_runs_itself_ends_with_the_inner_one() {
     let bench = Bench::new("deep");
     let file = bench.file("script");
     // Both shells have the same command line.
-    let text = "depth=${depth:-0}; eval \"$(redismutex hold $K-$depth)\" || exit; \
-                if [ $depth = 0 ]; then depth=1 $SHELL $0; redismutex run -w 20 $K-1 echo free; fi; \
+    let text = "depth=${depth:-0}; eval \"$(redismutex hold --expiry $ENDLESS $K-$depth)\" || exit; \
+                if [ $depth = 0 ]; then depth=1 $SHELL $0; \
+                redismutex run -w $PATIENCE $K-1 echo free; fi; \
                 redismutex run -n $K-0 true || echo \"held at $depth\"";
     std::fs::write(&file, text).unwrap();
     for shell in shells() {
@@ -140,22 +156,27 @@ fn hold_for_nobody_and_release_of_nothing_say_so() {
 #[test]
 fn lead_stands_again_after_a_loss() {
     let bench = Bench::new("lead");
-    let log = bench.file("log");
+    let (log, last) = (bench.file("log"), bench.file("last"));
+    std::fs::write(&log, "").unwrap();
     let script = format!(
-        "echo up >> {0}; if [ $(wc -l < {0}) = 3 ]; then exit 5; fi; exec sleep 600",
+        "if [ -e {} ]; then exit 5; fi; echo $$ >> {}; exec sleep 600",
+        last.display(),
         log.display()
     );
+    // A stall may end this lease, which only adds a term.
     let words = ["lead", "--expiry", "1s", &bench.key, "--", "sh", "-c", &script];
     let mut lead = start(bench.program(&words));
-    let terms = |count| eventually(|| log.exists() && read(&log).lines().count() == count);
-    assert!(terms(1));
-    assert!(bench.server.admin().del(&bench.key));
-    assert!(terms(2), "it did not stand again after a loss");
-    // Longer than the lease: after a shorter one the holder puts its lock back.
+    let terms = || -> Vec<i32> { read(&log).lines().map(|pid| pid.parse().unwrap()).collect() };
+    assert!(eventually(|| !terms().is_empty()));
+    let before = terms().len();
+    assert!(eventually(|| bench.server.admin().del(&bench.key)));
+    assert!(eventually(|| terms().len() > before), "it did not stand again after a loss");
+    // Longer than the lease and the pause after a loss, so that `lead` finds no server.
     bench.server.kill9();
-    std::thread::sleep(std::time::Duration::from_secs(2));
+    std::thread::sleep(Duration::from_secs(2));
+    assert!(eventually(|| !terms().into_iter().any(is_alive)));
+    std::fs::write(&last, "").unwrap();
     bench.server.restart();
-    assert!(terms(3), "it did not stand again after an outage");
     lead.end(None).code(5);
     assert!(!bench.server.admin().exists(&bench.key));
 }
@@ -172,41 +193,44 @@ fn lead_ends_by_a_signal() {
     // Also where it waits for a server.
     let mut command = crate::support::program(&["lead", "k", "true"]);
     command.env("REDISMUTEX_URL", "redis://127.0.0.1:1/0");
-    let mut lead = start(command);
-    std::thread::sleep(std::time::Duration::from_millis(500));
-    lead.signal(nix::sys::signal::Signal::SIGTERM);
-    lead.end(None).code(143);
+    let mut lead = Logged::start(command);
+    lead.says("refused");
+    lead.terminate().code(143);
 }
 
 /// It cleans up for longer than the lock lasts.
 #[test]
 fn lead_that_was_asked_to_end_does_not_stand_again() {
     let bench = Bench::new("asked");
-    let log = bench.file("log");
-    let script = format!(
-        "trap 'sleep 2; exit 0' TERM; echo up >> {}; while :; do sleep 0.1; done",
-        log.display()
-    );
-    let options = ["lead", "--max-hold", "2s", "--kill-after", "20s", &bench.key];
-    let words = [&options[..], &["--", "sh", "-c", &script]].concat();
-    let mut lead = start(bench.program(&words));
-    assert!(eventually(|| log.exists()));
-    std::thread::sleep(std::time::Duration::from_millis(1000));
-    lead.signal(nix::sys::signal::Signal::SIGTERM);
-    lead.end(Some(std::time::Duration::from_secs(20)));
-    assert_eq!(read(&log), "up\n", "it began once more");
+    let text = "exec redismutex lead --expiry $SHORT_LEASE --kill-after $ENDLESS $K -c \"$JOB\"";
+    let job = "trap 'trap \"\" TERM; eval \"$PAUSE\"; exit 0' TERM; echo up >> $D/log; \
+               while :; do sleep 0.1; done";
+    let mut command = script(&bench, "sh", text);
+    command.env("JOB", job);
+    let mut lead = Logged::start(command);
+    assert!(eventually(|| bench.file("log").exists()));
+    lead.process.signal(nix::sys::signal::Signal::SIGTERM);
+    assert!(eventually(|| bench.file("up").exists()));
+    assert!(bench.server.admin().del(&bench.key));
+    lead.says("lost");
+    std::fs::write(bench.file("go"), "").unwrap();
+    lead.end();
+    assert_eq!(read(&bench.file("log")), "up\n", "it began once more");
 }
 
 #[test]
 fn lead_stands_again_after_a_signal_to_reload() {
     let bench = Bench::new("reload");
     let log = bench.file("log");
-    let script = format!("trap : HUP; echo up >> {}; while :; do sleep 0.1; done", log.display());
-    let words = ["lead", "--expiry", "1s", &bench.key, "--", "sh", "-c", &script];
+    let script = format!(
+        "trap 'echo > {0}.hup' HUP; echo up >> {0}; while :; do sleep 0.1; done",
+        log.display()
+    );
+    let words = ["lead", "--expiry", SHORT_LEASE, &bench.key, "--", "sh", "-c", &script];
     let mut lead = start(bench.program(&words));
     assert!(eventually(|| log.exists()));
     lead.signal(nix::sys::signal::Signal::SIGHUP);
-    std::thread::sleep(std::time::Duration::from_millis(500));
+    assert!(eventually(|| bench.file("log.hup").exists()));
     bench.server.admin().del(&bench.key);
     assert!(eventually(|| read(&log).lines().count() == 2));
     lead.signal(nix::sys::signal::Signal::SIGTERM);
@@ -217,11 +241,13 @@ fn lead_stands_again_after_a_signal_to_reload() {
 fn lead_pauses_while_the_server_is_away() {
     let mut command = crate::support::program(&["lead", "k", "true"]);
     command.env("REDISMUTEX_URL", "redis://127.0.0.1:1/0");
-    let mut lead = start(command);
-    std::thread::sleep(std::time::Duration::from_millis(1500));
-    lead.signal(nix::sys::signal::Signal::SIGTERM);
-    let said = lead.end(None);
-    assert!(said.stderr.lines().count() <= 3, "{}", said.stderr);
+    let began = Instant::now();
+    let mut lead = Logged::start(command);
+    lead.says("refused");
+    std::thread::sleep(Duration::from_secs(1));
+    let said = lead.terminate();
+    let most = 2 + began.elapsed().as_secs();
+    assert!(said.stderr.lines().count() as u64 <= most, "{}", said.stderr);
 }
 
 #[test]
@@ -241,7 +267,7 @@ fn hold_keeps_no_descriptor_of_its_caller() {
                 redismutex release $K --value \"$(cat $DIR)\"; echo $?";
     let mut command = script(&bench, "bash", text);
     command.env("DIR", bench.file("value"));
-    start(command).end(Some(std::time::Duration::from_secs(20))).code(0).stdout_is("0\n");
+    output(command).code(0).stdout_is("0\n");
 }
 
 #[test]
@@ -250,7 +276,7 @@ fn lead_passes_to_the_next_host_when_the_first_dies() {
     let log = bench.file("log");
     let script = format!("echo $WHO >> {}; exec sleep 600", log.display());
     let mut hosts = ["one", "two"].map(|who| {
-        let words = ["lead", "--expiry", "1s", &bench.key, "--", "sh", "-c", &script];
+        let words = ["lead", "--expiry", SHORT_LEASE, &bench.key, "--", "sh", "-c", &script];
         let mut command = bench.program(&words);
         command.env("WHO", who);
         start(command)
@@ -269,27 +295,26 @@ fn lead_passes_to_the_next_host_when_the_first_dies() {
 fn hold_for_a_process_ends_with_that_process() {
     let bench = Bench::new("pid");
     let mut job = Command::new("sleep").arg("600").spawn().unwrap();
-    let words = ["hold", "--pid", &job.id().to_string(), &bench.key];
+    let words = ["hold", "--expiry", ENDLESS, "--pid", &job.id().to_string(), &bench.key];
     output(bench.program(&words)).code(0).stdout_has("REDISMUTEX_VALUE=");
     output(bench.run(&["-n"], &["true"])).code(1);
     job.kill().unwrap();
     job.wait().unwrap();
-    output(bench.run(&["-w", "20"], &["true"])).code(0);
+    output(bench.run(&["-w", patience()], &["true"])).code(0);
 }
 
 #[test]
 fn hold_keeps_the_lock_until_the_step_of_a_killed_shell_has_ended() {
-    let (up, ended) = ("echo > $DIR/up", "date +%s.%N > $DIR/new; mv $DIR/new $DIR/ended");
+    let ended = "date +%s.%N > $D/new; mv $D/new $D/ended";
     for step in [
-        format!("sh -c '{up}; sleep 1; {ended}'"),
+        format!("sh -c '{PAUSE}; sleep 1; {ended}'"),
         // A copy of the shell, which knows the lock only as a variable.
-        format!("true | while {up}; sleep 0.5; sleep 0.5; do {ended}; break; done"),
+        format!("true | while {PAUSE}; sleep 0.5; sleep 0.5; do {ended}; break; done"),
     ] {
         let bench = Bench::new("step");
-        let text = format!("eval \"$(redismutex hold $K)\" || exit; {step}; true");
-        let mut command = script(&bench, "sh", &text);
-        command.env("DIR", bench.dir.path());
-        let mut shell = start(command);
+        let text =
+            format!("eval \"$(redismutex hold --expiry $ENDLESS $K)\" || exit; {step}; true");
+        let mut shell = start(script(&bench, "sh", &text));
         crate::signals::granted_after_the_end(&bench, shell.pid());
         shell.end(None).code(143);
     }
@@ -298,9 +323,10 @@ fn hold_keeps_the_lock_until_the_step_of_a_killed_shell_has_ended() {
 #[test]
 fn hold_does_not_wait_for_what_a_script_leaves_in_the_background() {
     let bench = Bench::new("left");
-    let text = "eval \"$(redismutex hold $K)\" || exit; sleep 600 > /dev/null 2>&1 & echo $!";
+    let text = "eval \"$(redismutex hold --expiry $ENDLESS $K)\" || exit; \
+                sleep 600 > /dev/null 2>&1 & echo $!";
     let left = output(script(&bench, "sh", text)).code(0).stdout;
-    output(bench.run(&["-w", "20"], &["true"])).code(0);
+    output(bench.run(&["-w", patience()], &["true"])).code(0);
     let left = nix::unistd::Pid::from_raw(left.trim().parse().unwrap());
     nix::sys::signal::kill(left, nix::sys::signal::Signal::SIGKILL).unwrap();
 }

@@ -1,6 +1,6 @@
 //! Commands that look: ls, inspect, wait, doctor; and release, which takes away.
 
-use crate::support::{Bench, eventually, output, start};
+use crate::support::{Bench, ENDLESS, Logged, SHORT_LEASE, eventually, output, patience, start};
 use std::time::{Duration, Instant};
 
 #[test]
@@ -97,7 +97,7 @@ fn inspect_shows_the_waiters_in_order() {
 fn wait_returns_once_nobody_holds_it_and_takes_nothing() {
     let bench = Bench::new("wait");
     output(bench.program(&["wait", &bench.key])).code(0);
-    let held = bench.hold(&["--expiry", "1s"]);
+    let held = bench.hold(&["--expiry", SHORT_LEASE]);
     let started = Instant::now();
     output(bench.program(&["wait", "-w", "0.2", "-E", "44", &bench.key])).code(44);
     assert!(started.elapsed() >= Duration::from_millis(190));
@@ -114,7 +114,11 @@ fn wait_returns_once_nobody_holds_it_and_takes_nothing() {
 fn wait_says_in_a_log_who_has_it() {
     let bench = Bench::new("wait-log");
     let _held = bench.hold(&["--label", "web-3 deploy"]);
-    let said = output(bench.program(&["wait", "-w", "2.5", &bench.key])).code(1);
+    let mut waiting = Logged::start(bench.program(&["wait", &bench.key]));
+    waiting.says("waiting for");
+    // The next update of the status must add no line.
+    std::thread::sleep(Duration::from_millis(1500));
+    let said = waiting.terminate().code(143);
     assert_eq!(said.stderr.matches("waiting for").count(), 1, "{said:?}");
     assert!(said.stderr.contains("web-3 deploy") && !said.stderr.contains('\u{1b}'), "{said:?}");
     output(bench.program(&["wait", "-q", "-w", "1.5", &bench.key])).code(1).stderr_is("");
@@ -137,7 +141,9 @@ fn wait_outlives_a_restart_of_the_server() {
     // The server of a test forgets: nobody holds it any more.
     waiting.end(None).code(0);
     bench.server.admin().cmd(&["SET", &bench.key, "someone"]);
-    let mut waiting = start(bench.program(&["wait", "-w", "2", &bench.key]));
+    bench.server.admin().cmd(&["CONFIG", "RESETSTAT"]);
+    // The server has to be gone before this time is over.
+    let mut waiting = start(bench.program(&["wait", "-w", "5", &bench.key]));
     assert!(has_looked());
     bench.server.kill9();
     waiting.end(None).code(69);
@@ -175,8 +181,8 @@ fn release_by_force_of_what_is_no_text_says_what_to_do() {
 #[test]
 fn release_by_force_hands_it_to_the_next_in_line() {
     let bench = Bench::new("next");
-    let _held = bench.hold(&[]);
-    let mut waiter = start(bench.run(&["-w", "15"], &["echo", "mine"]));
+    let _held = bench.hold(&["--expiry", ENDLESS]);
+    let mut waiter = start(bench.run(&["-w", patience()], &["echo", "mine"]));
     assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     output(bench.program(&["release", "--force", "--yes", &bench.key])).code(0);
     waiter.end(None).code(0).stdout_is("mine\n");

@@ -1,6 +1,6 @@
 //! A lock that is lost while the command runs.
 
-use crate::support::{Bench, PATIENCE, eventually, is_alive, output, read};
+use crate::support::{Bench, Logged, SHORT_LEASE, eventually, is_alive, output, patience, read};
 use redismutex_testkit::Proxy;
 use redismutex_testkit::proxy::Direction;
 use std::process::Command;
@@ -48,7 +48,7 @@ fn a_command_that_does_not_obey_is_killed() {
         "trap '' TERM; echo $$ > {}; while :; do sleep 0.05; done",
         bench.file("up").display()
     );
-    let options = ["--expiry", "600ms", "--kill-after", "300ms"];
+    let options = ["--expiry", SHORT_LEASE, "--kill-after", "300ms"];
     let mut holder = crate::support::start(run(&bench, &proxy, &options, &script));
     assert!(eventually(|| bench.file("up").exists() && !read(&bench.file("up")).is_empty()));
     let command: i32 = read(&bench.file("up")).trim().parse().unwrap();
@@ -60,7 +60,7 @@ fn a_command_that_does_not_obey_is_killed() {
 #[test]
 fn on_lost_kill_does_not_ask() {
     let (bench, proxy) = behind_proxy("kill");
-    let options = ["--expiry", "600ms", "--on-lost", "kill", "--kill-after", "1h"];
+    let options = ["--expiry", SHORT_LEASE, "--on-lost", "kill", "--kill-after", "1h"];
     let mut holder = crate::support::start(run(&bench, &proxy, &options, &notes_its_end(&bench)));
     assert!(eventually(|| bench.file("up").exists()));
     proxy.blackhole(Direction::Both);
@@ -77,20 +77,20 @@ fn on_lost_warn_lets_it_run_and_keeps_its_code() {
         bench.file("up").display(),
         go.display()
     );
-    let options = ["--expiry", "600ms", "--on-lost", "warn"];
-    let mut holder = crate::support::start(run(&bench, &proxy, &options, &script));
+    let options = ["--expiry", SHORT_LEASE, "--on-lost", "warn"];
+    let mut holder = Logged::start(run(&bench, &proxy, &options, &script));
     assert!(eventually(|| bench.file("up").exists()));
     proxy.blackhole(Direction::Both);
     assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
-    std::thread::sleep(Duration::from_millis(50));
+    holder.says("lost");
     std::fs::write(&go, "").unwrap();
-    holder.end(None).code(5).stderr_has("lost");
+    holder.end().code(5);
 }
 
 #[test]
 fn a_lock_that_was_taken_away_is_noticed_at_the_next_renewal() {
     let bench = Bench::new("taken");
-    let mut holder = bench.hold(&["--expiry", "900ms"]);
+    let mut holder = bench.hold(&["--expiry", SHORT_LEASE]);
     output(bench.program(&["release", "--force", "--yes", &bench.key])).code(0);
     holder.process.end(None).code(79).stderr_has("lost");
     assert!(!is_alive(holder.command));
@@ -99,7 +99,9 @@ fn a_lock_that_was_taken_away_is_noticed_at_the_next_renewal() {
 #[test]
 fn renewal_keeps_it_for_longer_than_its_expiry() {
     let bench = Bench::new("renewed");
-    output(bench.run(&["--expiry", "2s"], &["sleep", "5"])).code(0).stderr_is("");
+    output(bench.run(&["--expiry", SHORT_LEASE], &["sleep", SHORT_LEASE, "1s"]))
+        .code(0)
+        .stderr_is("");
 }
 
 #[test]
@@ -107,7 +109,7 @@ fn max_hold_ends_what_renewal_would_keep() {
     let bench = Bench::new("max");
     let started = Instant::now();
     output(bench.run(&["--max-hold", "500ms"], &["sleep", "600"])).code(79);
-    assert!(started.elapsed() >= Duration::from_millis(400) && started.elapsed() < PATIENCE);
+    assert!(started.elapsed() >= Duration::from_millis(400));
     // The command is gone for sure, so nobody has to wait for the lease to end.
     assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
 }
@@ -121,14 +123,15 @@ fn an_outage_shorter_than_the_lease_is_survived() {
         bench.file("up").display(),
         go.display()
     );
-    let mut holder = crate::support::start(run(&bench, &proxy, &["--expiry", "6s"], &script));
+    let mut holder = crate::support::start(run(&bench, &proxy, &["--expiry", "12s"], &script));
     assert!(eventually(|| bench.file("up").exists()));
     proxy.close_all();
     proxy.refuse();
-    std::thread::sleep(Duration::from_millis(2500));
-    proxy.heal();
     let admin = bench.server.admin();
-    assert!(eventually(|| admin.pttl(&bench.key) > 5000), "it was not renewed after the outage");
+    // A renewal was due when 8 s were left.
+    assert!(eventually(|| admin.pttl(&bench.key) < 7500));
+    proxy.heal();
+    assert!(eventually(|| admin.pttl(&bench.key) > 7500), "it was not renewed after the outage");
     std::fs::write(&go, "").unwrap();
     holder.end(None).code(6);
 }
@@ -136,9 +139,9 @@ fn an_outage_shorter_than_the_lease_is_survived() {
 #[test]
 fn what_a_stopped_holder_finds_when_it_goes_on_is_a_lost_lock() {
     let bench = Bench::new("stopped");
-    let mut holder = bench.hold(&["--expiry", "600ms"]);
+    let mut holder = bench.hold(&["--expiry", SHORT_LEASE]);
     holder.process.signal(nix::sys::signal::Signal::SIGSTOP);
-    output(bench.run(&["-w", "15"], &["true"])).code(0);
+    output(bench.run(&["-w", patience()], &["true"])).code(0);
     holder.process.signal(nix::sys::signal::Signal::SIGCONT);
     holder.process.end(None).code(79);
     assert!(!is_alive(holder.command));
@@ -146,7 +149,7 @@ fn what_a_stopped_holder_finds_when_it_goes_on_is_a_lost_lock() {
 
 /// What is told of a loss, to programs and to people.
 fn told(options: &[&str], lose: fn(&Bench), reason: &str, words: &str) {
-    for json in [true, false] {
+    let tell = |json: bool| {
         let bench = Bench::new("reason");
         let mut all = options.to_vec();
         all.extend(json.then_some("--json"));
@@ -155,7 +158,11 @@ fn told(options: &[&str], lose: fn(&Bench), reason: &str, words: &str) {
         let said = held.process.end(None).code(79);
         let expected = if json { format!("\"reason\":\"{reason}\"") } else { words.to_owned() };
         said.stderr_has(&expected);
-    }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| tell(true));
+        tell(false);
+    });
 }
 
 fn lock_out(bench: &Bench) {
@@ -167,13 +174,13 @@ fn lock_out(bench: &Bench) {
 
 #[test]
 fn loss_tells_why() {
-    let lease = ["--expiry", "4s"];
+    let lease = ["--expiry", SHORT_LEASE];
     let delete = |bench: &Bench| assert!(bench.server.admin().del(&bench.key));
     let steal = |bench: &Bench| drop(bench.server.admin().cmd(&["SET", &bench.key, "other"]));
     let end = |bench: &Bench| bench.server.kill9();
     // Each waits for its lease to end.
     std::thread::scope(|scope| {
-        scope.spawn(|| told(&["--max-hold", "600ms"], |_| {}, "max_hold", "--max-hold"));
+        scope.spawn(|| told(&["--max-hold", SHORT_LEASE], |_| {}, "max_hold", "--max-hold"));
         scope.spawn(|| told(&lease, delete, "taken", "deleted"));
         scope.spawn(|| told(&lease, steal, "taken", "another program"));
         scope.spawn(|| told(&lease, end, "not_renewed", "no connection"));

@@ -1,7 +1,7 @@
 //! The same mistake has the same exit code, whichever command it is made with, and is told by the
 //! option's name.
 
-use crate::support::{Bench, output, program};
+use crate::support::{Bench, ENDLESS, SHORT_LEASE, output, program};
 
 /// Every command that needs a server.
 fn commands<'a>(options: &[&'a str]) -> Vec<Vec<&'a str>> {
@@ -35,7 +35,7 @@ fn wrong_url_gives_2_and_names_its_source() {
 #[test]
 fn longest_lease_shortens_leases_of_no_chosen_length() {
     let bench = Bench::new("longest");
-    let url = format!("{}?longest_lease=2", bench.server.url());
+    let url = format!("{}?longest_lease={SHORT_LEASE}", bench.server.url());
     for words in commands(&["--url", &url]) {
         output(program(&words)).code(0);
     }
@@ -51,8 +51,8 @@ fn longest_lease_shortens_leases_of_no_chosen_length() {
 #[test]
 fn expiry_beyond_longest_lease_is_accepted() {
     let bench = Bench::new("beyond");
-    let url = format!("{}?longest_lease=1", bench.server.url());
-    let words = ["run", "--url", &url, "--expiry", "10m", "k", "sleep", "2"];
+    let url = format!("{}?longest_lease={SHORT_LEASE}", bench.server.url());
+    let words = ["run", "--url", &url, "--expiry", "10m", "k", "sleep", SHORT_LEASE, "1s"];
     output(program(&words)).code(0).stderr_is("");
 }
 
@@ -122,13 +122,13 @@ fn run_that_would_wait_for_itself_gives_2() {
     let bench = Bench::new("nested");
     let (bin, key) = (crate::support::binary().display(), &bench.key);
     let direct = format!("{bin} run {key} true");
-    let between = format!("{bin} run other -- {bin} run -w 5 {key} true");
-    let wait = format!("{bin} wait -w 5 {key}");
+    let between = format!("{bin} run other -- {bin} run -w {ENDLESS} {key} true");
+    let wait = format!("{bin} wait -w {ENDLESS} {key}");
     for script in [direct, between, wait] {
         output(bench.run(&[], &["sh", "-c", &script])).code(2).stderr_has("wait for itself");
     }
     // `hold` tells its token, too.
-    let held = format!("eval \"$({bin} hold {key})\"; {bin} run -w 5 {key} true");
+    let held = format!("eval \"$({bin} hold {key})\"; {bin} run -w {ENDLESS} {key} true");
     output(crate::longer::script(&bench, "sh", &held)).code(2).stderr_has("wait for itself");
     // One that does not wait is told that it is busy; another key is another lock.
     let others = format!(
@@ -141,7 +141,7 @@ fn run_that_would_wait_for_itself_gives_2() {
 fn options_are_understood_between_key_and_command() {
     let bench = Bench::new("between");
     let said = |words: &[&str]| output(bench.program(words));
-    for options in [&["-w5"][..], &["-w=5"], &["-vw5"], &["-E75"], &["--wait=5"]] {
+    for options in [&["-w600"][..], &["-w=600"], &["-vw600"], &["-E75"], &["--wait=600"]] {
         let words = [&["run", "k"], options, &["--", "echo", "-w5"]].concat();
         said(&words).code(0).stdout_is("-w5\n");
     }

@@ -1,6 +1,6 @@
 //! `redismutex once`: the same line on every host, and one of them runs it.
 
-use crate::support::{Bench, Said, eventually, output, read, start};
+use crate::support::{Bench, SHORT_LEASE, Said, eventually, output, patience, read, start};
 use std::process::Command;
 
 /// So long that no test sees two periods: 9 years of 365 days.
@@ -75,12 +75,12 @@ fn killed_host_has_had_its_turn_unless_others_may_retry() {
     let bench = Bench::new("killed");
     let flag = bench.file("flag");
     let script = format!("touch {}; exec sleep 600", flag.display());
-    let host = start(once(&bench, &["--expiry", "1s"], &script));
+    let host = start(once(&bench, &["--expiry", SHORT_LEASE], &script));
     assert!(eventually(|| flag.exists()), "it does not begin");
     host.signal(nix::sys::signal::Signal::SIGKILL);
     output(once(&bench, &[], "exit 9")).code(0);
     // The lock is free when the dead host's lease has ended.
-    output(once(&bench, &["--retry", "1", "-w", "20"], "exit 9")).code(9);
+    output(once(&bench, &["--retry", "1", "-w", patience()], "exit 9")).code(9);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn repeat_keeps_nothing_of_the_runs_before() {
     let bench = Bench::new("leak");
     let log = bench.file("log");
     let script = format!("echo >> {}", log.display());
-    let words = ["once", "--repeat", "--every", "1s", &bench.key, "-c", &script];
+    let words = ["once", "--repeat", "--every", "250ms", &bench.key, "-c", &script];
     let host = start(bench.program(&words));
     let open = || std::fs::read_dir(format!("/proc/{}/fd", host.pid())).unwrap().count();
     let runs = |count| eventually(|| log.exists() && read(&log).lines().count() >= count);
@@ -140,5 +140,5 @@ fn repeat_keeps_nothing_of_the_runs_before() {
     let early = open();
     assert!(runs(7));
     // One of them may be under way.
-    assert!(open() <= early + 4, "{early} descriptors became {}", open());
+    assert!(eventually(|| open() <= early + 4), "{early} descriptors became {}", open());
 }

@@ -1,6 +1,6 @@
 //! A password that is changed: first on the server, a little later in the file.
 
-use crate::support::{Bench, Running, eventually, start};
+use crate::support::{Bench, Logged, await_renewal, eventually, patience, start};
 use std::time::Duration;
 
 const OLD: &str = "old";
@@ -32,10 +32,13 @@ impl Change {
         std::fs::write(self.bench.file("password"), NEW).unwrap();
     }
 
-    fn waiter(&self) -> Running {
+    /// A run that has said that it waits.
+    fn waiter(&self) -> Logged {
         let file = self.bench.file("password");
-        let options = ["-w", "50", "--password-file", file.to_str().unwrap()];
-        start(self.bench.run(&options, &["echo", "mine"]))
+        let options = ["-w", patience(), "--password-file", file.to_str().unwrap()];
+        let waiter = Logged::start(self.bench.run(&options, &["echo", "mine"]));
+        waiter.says("waiting for");
+        waiter
     }
 }
 
@@ -44,47 +47,47 @@ fn wait_covers_a_password_that_changes_before_it() {
     let change = Change::begin("before");
     change.on_the_server();
     let mut waiter = change.waiter();
-    std::thread::sleep(Duration::from_secs(1));
     change.in_the_file();
-    waiter.end(None).code(0).stdout_is("mine\n");
+    waiter.end().code(0).stdout_is("mine\n");
 }
 
 #[test]
 fn wait_covers_a_password_that_changes_meanwhile() {
     let change = Change::begin("meanwhile");
     let key = &change.bench.key;
-    change.admin.cmd(&["SET", key, "other", "PX", "60000"]);
+    change.admin.cmd(&["SET", key, "other", "PX", "600000"]);
     let mut waiter = change.waiter();
-    std::thread::sleep(Duration::from_secs(1));
     change.on_the_server();
+    assert!(eventually(|| change.admin.info("errorstats", "errorstat_WRONGPASS").is_some()));
+    // It must not give up.
     std::thread::sleep(Duration::from_secs(2));
     change.in_the_file();
     change.admin.cmd(&["DEL", key]);
-    waiter.end(None).code(0).stdout_is("mine\n");
+    waiter.end().code(0).stdout_is("mine\n");
 }
 
 #[test]
 fn password_from_a_pipe_outlasts_a_connection() {
     let Change { bench, admin } = Change::begin("pipe");
-    let text = "redismutex run --expiry 2s --password-file <(echo old) $K -- \
-                sh -c 'echo > $UP; sleep 4'";
-    let up = bench.file("up");
-    let mut command = crate::longer::script(&bench, "bash", text);
-    command.env("UP", &up);
-    let mut run = start(command);
-    assert!(eventually(|| up.exists()));
+    let text = "redismutex run --expiry $SHORT_LEASE --password-file <(echo old) $K -c \"$PAUSE\"";
+    let mut run = start(crate::longer::script(&bench, "bash", text));
+    assert!(eventually(|| bench.file("up").exists()));
     admin.cmd(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
+    await_renewal(&admin, &bench.key);
+    std::fs::write(bench.file("go"), "").unwrap();
     run.end(None).code(0);
 }
 
 #[test]
 fn password_that_a_named_pipe_tells_once_serves_all_connections() {
-    let Change { bench, .. } = Change::begin("fifo");
-    let text = "mkfifo $F; (echo old > $F) & \
-                redismutex run --expiry 2s --password-file $F $K -- sleep 3";
-    let mut command = crate::longer::script(&bench, "bash", text);
-    command.env("F", bench.file("fifo"));
-    start(command).end(Some(Duration::from_secs(30))).code(0);
+    let Change { bench, admin } = Change::begin("fifo");
+    let text = "mkfifo $D/fifo; (echo old > $D/fifo) & \
+                redismutex run --expiry $SHORT_LEASE --password-file $D/fifo $K -c \"$PAUSE\"";
+    let mut run = start(crate::longer::script(&bench, "bash", text));
+    assert!(eventually(|| bench.file("up").exists()));
+    await_renewal(&admin, &bench.key);
+    std::fs::write(bench.file("go"), "").unwrap();
+    run.end(None).code(0);
 }
 
 #[test]

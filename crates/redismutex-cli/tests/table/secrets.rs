@@ -1,6 +1,6 @@
 //! URLs and password files as people save them, and that their secrets stay secret.
 
-use crate::support::{Bench, Said, binary, output, program, read};
+use crate::support::{Bench, SHORT_LEASE, Said, binary, output, program, read};
 use redismutex_testkit::Server;
 
 const PASSWORD: &str = "S3cret";
@@ -84,7 +84,8 @@ fn misplaced_url_is_not_echoed() {
 #[test]
 fn quotes_around_a_url_are_ignored() {
     let servers = [Server::start(), Server::start()];
-    let [a, b] = servers.each_ref().map(|server| format!("{}?longest_lease=2", server.url()));
+    let [a, b] =
+        servers.each_ref().map(|server| format!("{}?longest_lease={SHORT_LEASE}", server.url()));
     for url in [format!("\"{a}\""), format!("'{a}'\r"), format!("\u{feff}{a}")] {
         with_url(&url, &["run", "k", "true"]).code(0);
     }

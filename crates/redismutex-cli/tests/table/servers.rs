@@ -1,6 +1,6 @@
 //! Which server is used, and the private one of --local.
 
-use crate::support::{Bench, Said, output, program, start};
+use crate::support::{Bench, ENDLESS, Logged, Said, output, program, start};
 use redismutex_testkit::Server;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ fn url_option_wins_over_redismutex_url_over_redis_url() {
     let (one, two) = (Server::start(), Server::start());
     let nowhere = "redis://127.0.0.1:1/0";
     let hold = |options: &[&str], ours: &str, common: &str| {
-        let words = [&["run", "--min-hold", "60s"], options, &["where", "true"]].concat();
+        let words = [&["run", "--min-hold", ENDLESS], options, &["where", "true"]].concat();
         let mut command = program(&words);
         command.env("REDISMUTEX_URL", ours).env("REDIS_URL", common);
         output(command).code(0);
@@ -28,7 +28,7 @@ fn url_option_wins_over_redismutex_url_over_redis_url() {
 fn local_wins_over_the_variables() {
     let home = Home::new();
     let other = Server::start();
-    let mut command = home.program(&["run", "--local", "--min-hold", "60s", "where", "true"]);
+    let mut command = home.program(&["run", "--local", "--min-hold", ENDLESS, "where", "true"]);
     command.env("REDISMUTEX_URL", other.url()).env("REDIS_URL", other.url());
     let said = output(command).code(0);
     assert_eq!(said.stderr.matches("--local ignores REDISMUTEX_URL").count(), 1, "{said:?}");
@@ -297,10 +297,9 @@ fn the_local_server_holds_no_descriptor_of_whoever_started_it() {
 fn refusal_is_told_while_nobody_has_the_lock() {
     let bench = Bench::new("refuses");
     bench.server.admin().config_set("min-replicas-to-write", "1");
-    let mut run = start(bench.run(&[], &["true"]));
-    std::thread::sleep(std::time::Duration::from_millis(3500));
-    run.signal(nix::sys::signal::Signal::SIGTERM);
-    run.end(None).code(143).stderr_has("NOREPLICAS");
+    let mut run = Logged::start(bench.run(&[], &["true"]));
+    run.says("NOREPLICAS");
+    run.terminate().code(143);
 }
 
 #[test]

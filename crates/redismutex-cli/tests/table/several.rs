@@ -1,6 +1,6 @@
 //! Several servers behind the locks: Sentinel, Cluster, a quorum.
 
-use crate::support::{eventually, output, program, start};
+use crate::support::{SHORT_LEASE, eventually, output, patience, program, start};
 use redismutex_testkit::{Cluster, Sentinels, Server, random_key_named};
 use std::process::Command;
 
@@ -16,14 +16,14 @@ fn every_command_works(urls: &str) {
     let run = output(command(&["run", "--label", "me", &key, "--", "sh", "-c", &look]));
     run.code(0).stdout_has(&key).stdout_has("me");
     output(command(&["doctor"])).code(0);
-    let mut holder = start(command(&["run", &key, "--", "sleep", "600"]));
+    let mut holder = start(command(&["run", "--expiry", SHORT_LEASE, &key, "--", "sleep", "600"]));
     let is_busy = || {
         output(command(&["run", "--nonblock", "-E", "75", &key, "--", "true"])).status.code()
             == Some(75)
     };
     assert!(eventually(is_busy), "the holder does not begin");
     output(command(&["release", "--force", "--yes", &key])).code(0);
-    output(command(&["run", "--wait", "20s", &key, "--", "true"])).code(0);
+    output(command(&["run", "--wait", patience(), &key, "--", "true"])).code(0);
     assert!(eventually(|| holder.0.try_wait().unwrap().is_some()), "it goes on without the lock");
 }
 

@@ -1,6 +1,8 @@
 //! Signals: while waiting, while running, and those that are to be ignored.
 
-use crate::support::{Bench, eventually, is_alive, output, program, read, start};
+use crate::support::{
+    Bench, ENDLESS, eventually, is_alive, output, patience, program, read, start,
+};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -66,7 +68,7 @@ fn without_a_terminal_the_whole_group_of_the_command_hears_it() {
     let flag = bench.file("up");
     let script = format!("{body}; true; : {}", flag.display());
     let mut command = std::process::Command::new("setsid");
-    let run = bench.run(&[], &["sh", "-c", &script]);
+    let run = bench.run(&["--expiry", ENDLESS], &["sh", "-c", &script]);
     command.arg("-w").arg(run.get_program()).args(run.get_args());
     command.env("REDISMUTEX_URL", bench.server.url());
     let _outer = start(command);
@@ -78,6 +80,9 @@ fn without_a_terminal_the_whole_group_of_the_command_hears_it() {
     assert!(eventually(|| !is_alive(grandchild)), "what the shell had started lives on");
     assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
 }
+
+/// Options with which neither the end of the lease nor KILL comes before [`slow_to_end`] has ended.
+pub const UNHURRIED: [&str; 4] = ["--expiry", ENDLESS, "--kill-after", ENDLESS];
 
 /// A shell that dies of TERM at once, and below it one that takes its time and notes when it has
 /// ended.
@@ -91,12 +96,13 @@ pub fn slow_to_end(bench: &Bench) -> String {
 }
 
 /// Sends TERM to the program with this pid, which runs what is slow to end, and sees who is granted
-/// the lock when.
+/// the lock when. The file `go` says that the signal was sent.
 pub fn granted_after_the_end(bench: &Bench, pid: i32) {
     assert!(eventually(|| bench.file("up").exists()));
-    let mut next = start(bench.run(&["-w", "15"], &["date", "+%s.%N"]));
+    let mut next = start(bench.run(&["-w", patience()], &["date", "+%s.%N"]));
     assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), Signal::SIGTERM).unwrap();
+    std::fs::write(bench.file("go"), "").unwrap();
     let granted: f64 = next.end(None).code(0).stdout.trim().parse().unwrap();
     assert!(eventually(|| bench.file("ended").exists()), "what was slow did not end by itself");
     let ended: f64 = read(&bench.file("ended")).trim().parse().unwrap();
@@ -107,7 +113,7 @@ pub fn granted_after_the_end(bench: &Bench, pid: i32) {
 fn the_lock_is_kept_until_all_that_was_told_to_end_has_ended() {
     let bench = Bench::new("slow");
     let script = slow_to_end(&bench);
-    let mut run = start(bench.run(&[], &["sh", "-c", &script]));
+    let mut run = start(bench.run(&UNHURRIED, &["sh", "-c", &script]));
     granted_after_the_end(&bench, run.pid());
     run.end(None).code(143);
 }
@@ -116,7 +122,7 @@ fn the_lock_is_kept_until_all_that_was_told_to_end_has_ended() {
 fn processes_that_outlive_a_killed_command_are_ended_before_the_release() {
     let bench = Bench::new("outlive");
     // Nobody else hears of this signal.
-    let mut held = bench.hold_with(&[], &slow_to_end(&bench));
+    let mut held = bench.hold_with(&UNHURRIED, &slow_to_end(&bench));
     granted_after_the_end(&bench, held.command);
     held.process.end(None).code(143);
 }
@@ -149,12 +155,16 @@ fn what_nohup_ignores_stays_ignored() {
     let bench = Bench::new("nohup");
     let mut command = std::process::Command::new("nohup");
     let log = bench.file("log");
-    let script = format!("echo up > {}; sleep 0.6; exit 4", log.display());
+    let script = format!(
+        "echo up > {0}; while [ -e {0} ]; do sleep 0.02; done; sleep 0.3; exit 4",
+        log.display()
+    );
     let run = bench.run(&[], &["sh", "-c", &script]);
     command.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", bench.server.url());
     let mut nohup = start(command);
     assert!(eventually(|| log.exists()));
     nohup.signal(Signal::SIGHUP);
+    std::fs::remove_file(&log).unwrap();
     nohup.end(None).code(4);
 }
 
@@ -177,7 +187,7 @@ fn signal_to_the_whole_group_reaches_the_command_once() {
     for how in
         ["kill -TERM -$pid", "kill -TERM $pid; kill -TERM -$pid", "kill -TERM $(pgrep -g $pid)"]
     {
-        let run = bench.run(&[], &["sh", "-c", &counts_terms(&bench)]);
+        let run = bench.run(&["--expiry", ENDLESS], &["sh", "-c", &counts_terms(&bench)]);
         let script = format!(
             "set -m; \"$@\" & pid=$!; while ! grep -qs up {0}; do sleep 0.02; done; sleep 0.2; {how}; wait $pid",
             bench.file("log").display()
@@ -295,7 +305,8 @@ fn ignored_signal_stays_ignored_without_proc() {
     }
     let bench = Bench::new("nohup");
     // As nohup does it.
-    let text = "{ trap '' HUP; redismutex run $K -- sh -c 'echo up; sleep 1; exit 4' & \
-                sleep 0.5; kill -HUP $!; wait $!; echo $?; }";
+    let text = "{ trap '' HUP; redismutex run $K -c \"echo up; $PAUSE; sleep 0.3; exit 4\" & \
+                until [ -e $D/up ]; do sleep 0.02; done; kill -HUP $!; echo > $D/go; \
+                wait $!; echo $?; }";
     crate::hold_lost::without_proc(&bench, text).code(0).stdout_is("up\n4\n");
 }

@@ -1,14 +1,18 @@
 //! What the tests of the command line have in common: a server, the program, its children,
 //! patience.
 
-use redismutex_testkit::{Server, random_key_named};
+#[path = "../common/limits.rs"]
+mod limits;
+
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use redismutex_testkit::{Admin, Server, random_key_named};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// Longer than anything takes on a busy machine; what fails waits for this long.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) use limits::{ENDLESS, SHORT_LEASE, patience};
+pub use redismutex_testkit::PATIENCE;
 
 /// A server, a key of its own, a directory.
 pub struct Bench {
@@ -61,7 +65,7 @@ impl Bench {
     /// has ended, or has a signal that it had no time yet to obey.
     pub fn assert_told_before_the_next(&self, command: i32) {
         let look = format!("cat /proc/{command}/status 2>/dev/null; true");
-        let seen = output(self.run(&["-w", "18"], &["sh", "-c", &look])).code(0).stdout;
+        let seen = output(self.run(&["-w", patience()], &["sh", "-c", &look])).code(0).stdout;
         let field =
             |name: &str| seen.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
         let pending = field("ShdPnd:").map_or(0, |mask| u64::from_str_radix(mask, 16).unwrap());
@@ -140,7 +144,10 @@ impl Running {
             if let Some(status) = self.0.try_wait().unwrap() {
                 break status;
             }
-            assert!(Instant::now() < until, "it did not end: {:?}", self.0);
+            if Instant::now() > until {
+                let (out, err) = (so_far(self.0.stdout.take()), so_far(self.0.stderr.take()));
+                panic!("it did not end; stdout: {out:?}, stderr: {err:?}");
+            }
             std::thread::sleep(Duration::from_millis(5));
         };
         let mut said = Said { status, stdout: String::new(), stderr: String::new() };
@@ -151,6 +158,47 @@ impl Running {
             err.read_to_string(&mut said.stderr).unwrap();
         }
         said
+    }
+}
+
+/// What is in a pipe whose writer still runs.
+fn so_far(pipe: Option<impl std::io::Read + std::os::fd::AsFd>) -> String {
+    let mut bytes = Vec::new();
+    if let Some(mut pipe) = pipe {
+        fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
+        let _ = pipe.read_to_end(&mut bytes);
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// A process whose standard error can be read while it runs.
+pub struct Logged {
+    pub process: Running,
+    log: tempfile::NamedTempFile,
+}
+
+impl Logged {
+    pub fn start(mut command: Command) -> Self {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        command.stdout(Stdio::piped()).stderr(log.reopen().unwrap());
+        Self { process: Running(command.spawn().unwrap()), log }
+    }
+
+    /// Waits until standard error has `text`.
+    #[track_caller]
+    pub fn says(&self, text: &str) {
+        let said = || read(self.log.path());
+        assert!(eventually(|| said().contains(text)), "no {text:?} in {:?}", said());
+    }
+
+    pub fn end(&mut self) -> Said {
+        let said = self.process.end(None);
+        Said { stderr: read(self.log.path()), ..said }
+    }
+
+    pub fn terminate(&mut self) -> Said {
+        self.process.signal(nix::sys::signal::Signal::SIGTERM);
+        self.end()
     }
 }
 
@@ -224,6 +272,14 @@ pub fn eventually(mut what: impl FnMut() -> bool) -> bool {
         std::thread::sleep(Duration::from_millis(5));
     }
     false
+}
+
+/// Waits for the next renewal of the lock `key`.
+#[track_caller]
+pub fn await_renewal(admin: &Admin, key: &str) {
+    let mut left = admin.pttl(key);
+    let has_grown = || std::mem::replace(&mut left, admin.pttl(key)) < left;
+    assert!(eventually(has_grown), "the lock is not renewed");
 }
 
 pub fn read(file: &Path) -> String {

@@ -1,13 +1,15 @@
 //! On a terminal: the line of a wait, the keys that send signals, the full screen.
 
-use crate::support::{Bench, eventually};
+use crate::support::{Bench, Logged, SHORT_LEASE, eventually};
 use nix::fcntl::OFlag;
 use nix::pty::{OpenptyResult, Winsize, grantpt, openpty, posix_openpt, ptsname_r, unlockpt};
+use nix::sys::signal::Signal;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 /// A pseudo-terminal with a program on it, in a session of its own.
 pub struct Terminal {
@@ -97,6 +99,7 @@ fn a_wait_shows_a_line_that_is_gone_when_we_get_the_lock() {
     std::fs::write(&go, "").unwrap();
     held.process.end(None).code(0);
     waiter.ends(0);
+    waiter.shows("got it");
     let shown = waiter.shown();
     let (before, after) = shown.rsplit_once("web-3 deploy").unwrap();
     assert!(after.contains("\r\x1b[K") && after.trim_end().ends_with("got it"), "{after:?}");
@@ -106,21 +109,26 @@ fn a_wait_shows_a_line_that_is_gone_when_we_get_the_lock() {
 #[test]
 fn a_short_wait_shows_nothing() {
     let bench = Bench::new("short");
+    let began = Instant::now();
     let mut run = Terminal::start(&bench.run(&[], &["echo", "at once"]));
     run.ends(0);
     run.shows("at once");
-    assert_eq!(run.shown().trim_end(), "at once");
+    // The line is due after a second, also if a stall made the wait so long.
+    let is_due = began.elapsed() >= Duration::from_secs(1);
+    assert!(is_due || run.shown().trim_end() == "at once", "{:?}", run.shown());
 }
 
 #[test]
 fn with_no_color_the_line_is_plain() {
     let bench = Bench::new("plain");
-    let _held = bench.hold(&["--label", "web-3 deploy"]);
-    let mut command = bench.run(&["-w", "2.5"], &["true"]);
+    let held = bench.hold(&["--label", "web-3 deploy"]);
+    let mut command = bench.run(&[], &["echo", "got it"]);
     command.env("NO_COLOR", "1");
     let mut waiter = Terminal::start(&command);
-    waiter.ends(1);
     waiter.shows("web-3 deploy");
+    held.process.signal(Signal::SIGTERM);
+    waiter.ends(0);
+    waiter.shows("got it");
     assert!(!waiter.shown().contains('\x1b'), "{:?}", waiter.shown());
 }
 
@@ -128,8 +136,10 @@ fn with_no_color_the_line_is_plain() {
 fn without_a_terminal_the_line_is_plain() {
     let bench = Bench::new("pipe");
     let _held = bench.hold(&["--label", "web-3 deploy"]);
-    let said = crate::support::output(bench.run(&["-w", "2.5"], &["true"])).code(1);
-    assert!(said.stderr.contains("waiting") && !said.stderr.contains('\x1b'), "{said:?}");
+    let mut waiter = Logged::start(bench.run(&[], &["true"]));
+    waiter.says("waiting");
+    let said = waiter.terminate().code(143);
+    assert!(!said.stderr.contains('\x1b'), "{said:?}");
     let said = crate::support::output(bench.run(&["-w", "1.5", "--quiet"], &["true"])).code(1);
     assert!(!said.stderr.contains("waiting"), "{said:?}");
 }
@@ -137,15 +147,17 @@ fn without_a_terminal_the_line_is_plain() {
 #[test]
 fn a_status_descriptor_hears_of_the_wait_on_a_terminal_too() {
     let bench = Bench::new("told");
-    let _held = bench.hold(&["--label", "web-3 deploy"]);
+    let held = bench.hold(&["--label", "web-3 deploy"]);
     let file = bench.file("status");
     let bin = crate::support::binary().display();
-    let line = format!("{bin} run --status-fd 3 -w 2.5 {} true 3> {}", bench.key, file.display());
+    let line = format!("{bin} run --status-fd 3 {} true 3> {}", bench.key, file.display());
     let mut shell = Command::new("sh");
     shell.args(["-c", &line]).env("REDISMUTEX_URL", bench.server.url());
     let mut shell = Terminal::start(&shell);
-    shell.ends(1);
     shell.shows("\x1b[2mwaiting");
+    assert!(eventually(|| crate::support::read(&file).contains("web-3")));
+    held.process.signal(Signal::SIGTERM);
+    shell.ends(0);
     let told = crate::support::read(&file);
     assert!(told.contains("\"event\":\"waiting\"") && told.contains("web-3"), "{told}");
 }
@@ -178,11 +190,12 @@ fn control_c_while_waiting_gives_130_and_leaves_the_queue() {
 fn control_c_reaches_the_command_once() {
     let bench = Bench::new("once");
     let script = "trap 'echo caught; n=$((n+1))' INT; echo ready; \
-                  while [ -z \"$n\" ]; do sleep 0.02; done; sleep 0.3; echo $n; exit 7";
+                  while [ -z \"$n\" ]; do sleep 0.02; done; sleep 0.3; echo $n times; exit 7";
     let mut run = Terminal::start(&bench.run(&[], &["sh", "-c", script]));
     run.shows("ready");
     run.press(b"\x03");
     run.ends(7);
+    run.shows("times");
     assert_eq!(run.shown().matches("caught").count(), 1, "{:?}", run.shown());
     assert!(!bench.server.admin().exists(&bench.key));
 }
@@ -204,13 +217,17 @@ fn control_c_ends_a_loop_of_the_shell_around_it() {
 #[test]
 fn control_s_holds_up_neither_start_nor_end() {
     let bench = Bench::new("ctrl-s");
-    let mut held = bench.hold_with(&["--label", "web-3"], "sleep 2");
+    let mut held = bench.hold(&["--label", "web-3"]);
     let up = bench.file("up");
     let script = format!("echo > {}; exec sleep 600", up.display());
-    let mut waiter = Terminal::start(&bench.run(&["--expiry", "1s"], &["sh", "-c", &script]));
+    let mut waiter =
+        Terminal::start(&bench.run(&["--expiry", SHORT_LEASE], &["sh", "-c", &script]));
     waiter.shows("held by web-3");
     waiter.press(b"\x13");
-    held.process.end(None).code(0);
+    // Long enough for an update of the line to be held up.
+    std::thread::sleep(Duration::from_millis(1100));
+    held.process.signal(Signal::SIGTERM);
+    held.process.end(None).code(143);
     assert!(eventually(|| up.exists()), "the command never began");
     assert!(bench.server.admin().del(&bench.key));
     waiter.ends(79);
@@ -273,7 +290,7 @@ fn the_end_of_the_terminal_is_passed_on_to_the_command() {
 fn lock_on_a_terminal_is_held_until_all_processes_have_ended() {
     let bench = Bench::new("slow-tty");
     let script = crate::signals::slow_to_end(&bench);
-    let run = Terminal::start(&bench.run(&[], &["sh", "-c", &script]));
+    let run = Terminal::start(&bench.run(&crate::signals::UNHURRIED, &["sh", "-c", &script]));
     let pid = i32::try_from(run.child.id()).unwrap();
     crate::signals::granted_after_the_end(&bench, pid);
 }
@@ -354,7 +371,8 @@ fn loss_on_a_terminal_ends_all_processes_of_the_command() {
         file.display(),
         up.display()
     );
-    let run = bench.run(&["--expiry", "900ms", "--kill-after", "300ms"], &["sh", "-c", &script]);
+    let run =
+        bench.run(&["--expiry", SHORT_LEASE, "--kill-after", "300ms"], &["sh", "-c", &script]);
     // Below a shell that stays: at the end of a session the system ends what is left by itself.
     let mut shell = Command::new("sh");
     shell.args(["-c", "\"$@\"; echo ended with $?; read line", "sh"]);

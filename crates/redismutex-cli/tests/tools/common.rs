@@ -1,13 +1,15 @@
 //! The program and a server for a test.
 
+#[path = "../common/limits.rs"]
+pub(crate) mod limits;
+
 use redismutex::Once;
 use redismutex::blocking::{Guard, RedisMutex};
-use redismutex_testkit::Server;
-use std::process::{Command, Output, Stdio};
+use redismutex_testkit::{LONG_LEASE, Server};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// Long enough for a machine with much else to do.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) use redismutex_testkit::PATIENCE;
 
 /// `redismutex` with these arguments on this server.
 pub(crate) fn program(url: &str, args: &[&str]) -> Command {
@@ -40,9 +42,48 @@ pub(crate) fn call(url: &str, args: &[&str]) -> Came {
     program(url, args).output().unwrap().into()
 }
 
+/// A running call whose standard error can be read meanwhile. It does not outlive the test.
+pub(crate) struct Logged {
+    child: Child,
+    log: tempfile::NamedTempFile,
+}
+
+impl Logged {
+    pub(crate) fn start(url: &str, args: &[&str]) -> Self {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        Self { child: program(url, args).stderr(log.reopen().unwrap()).spawn().unwrap(), log }
+    }
+
+    fn err(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap()
+    }
+
+    /// Waits until standard error has `text`.
+    pub(crate) fn says(&self, text: &str) {
+        until(&format!("it says {text:?}"), || self.err().contains(text));
+    }
+
+    pub(crate) fn end(mut self) -> Came {
+        until("it ends", || self.child.try_wait().unwrap().is_some());
+        let code = self.child.wait().unwrap().code().unwrap_or(-1);
+        Came { code, out: String::new(), err: self.err() }
+    }
+}
+
+impl Drop for Logged {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("standard error: {}", self.err());
+        }
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
 /// Somebody who holds and waits, by the library.
 pub(crate) fn client(server: &Server, label: &str) -> RedisMutex {
-    RedisMutex::builder(server.url()).block_time(PATIENCE).label(label).connect().unwrap()
+    let builder = RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE);
+    builder.label(label).connect().unwrap()
 }
 
 /// A lock that `label` holds.

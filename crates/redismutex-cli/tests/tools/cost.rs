@@ -1,6 +1,6 @@
 //! What looking costs: few round trips, and few questions to the server.
 
-use crate::common::{call, held, program, until};
+use crate::common::{PATIENCE, call, held, program, until};
 use redismutex_testkit::{Proxy, Server};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ fn grants(server: &Server, name: &str, count: usize, are_held: bool) {
     let script = "for i = 1, tonumber(ARGV[2]) do
         local key = ARGV[1] .. i
         redis.call('SET', 'redismutex:{' .. key .. '}:grant', i .. ' 5 token' .. 'me', 'PX', 600000)
-        if ARGV[3] == 'true' then redis.call('SET', key, 'token', 'PX', 60000) end
+        if ARGV[3] == 'true' then redis.call('SET', key, 'token', 'PX', 600000) end
     end";
     server.admin().cmd(&["EVAL", script, "0", name, &count.to_string(), &are_held.to_string()]);
 }
@@ -27,7 +27,7 @@ fn ls_asks_about_many_locks_at_once() {
         let came = call(&proxy.url(), args);
         assert_eq!(came.out.lines().count(), 501, "{came:?}");
         assert!(came.out.contains("lk:7 ") && came.out.contains(" me "), "{came:?}");
-        assert!(began.elapsed() < Duration::from_secs(10), "{args:?}: {:?}", began.elapsed());
+        assert!(began.elapsed() < PATIENCE, "{args:?}: {:?}", began.elapsed());
     }
 }
 

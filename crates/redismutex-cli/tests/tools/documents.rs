@@ -3,6 +3,7 @@
 //! Examples in Rust are doc tests, examples in Python are tests of the Python package.
 
 use crate::common::Came;
+use crate::common::limits::patience;
 use redismutex_testkit::{Flavor, Server};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -197,7 +198,10 @@ impl Reader {
         fs::write(self.file("github"), "").unwrap();
         let path = std::env::var("PATH").unwrap();
         let mut shell = Command::new("timeout");
-        shell.args(["60", "sh", "-ec", &script]).current_dir(self.home.path()).stdin(Stdio::null());
+        shell
+            .args([patience(), "sh", "-ec", &script])
+            .current_dir(self.home.path())
+            .stdin(Stdio::null());
         shell
             .env("PATH", format!("{}:{path}", self.file("bin").display()))
             .env("HOME", self.home.path())

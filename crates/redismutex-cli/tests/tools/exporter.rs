@@ -124,6 +124,7 @@ fn no_client_stops_the_exporter() {
     }
     let mut idle: Vec<_> = (0..300).map(|_| exporter.send("")).collect();
     assert!(exporter.tells("redismutex_up 1"));
+    // Shorter than the patience, because any idle connection is closed after 10 s.
     idle[0].set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest connection is closed");
 }
@@ -134,7 +135,7 @@ fn exporter_is_up_during_a_long_scan() {
     let fill = "for i = 1, 100000 do redis.call('SET', i, '') end";
     server.admin().cmd(&["EVAL", fill, "0"]);
     let proxy = Proxy::start(server.address());
-    // About 50 steps, so the first scan outlasts the test's patience.
+    // About 50 steps, so the first scan takes half a minute.
     let delay = Action::DelayReply(Duration::from_millis(600));
     proxy.rule(Rule::when(Matcher::command("SCAN")).then(delay));
     let exporter = Exporter::start(&proxy.url());

@@ -1,6 +1,7 @@
 //! What `--json` prints is what the guide promises: no field more, no field less.
 
-use crate::common::{Came, call, client, held, program, ran_once, until};
+use crate::common::limits::SHORT_LEASE;
+use crate::common::{Came, Logged, call, client, held, program, ran_once, until};
 use redismutex_testkit::Server;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -98,13 +99,15 @@ fn json_of_a_run_has_the_fields_that_the_guide_promises() {
     let url = server.url();
     server.admin().cmd(&["LPUSH", "list", "x"]);
     ran_once(&server, "busy", "web-1:7 report", 3);
-    let _lock = held(&server, "busy", "first");
-    let runs: [(&[&str], &[&str]); 6] = [
+    let lock = held(&server, "busy", "first");
+    let waiter = Logged::start(&url, &["run", "--json", "busy", "true"]);
+    let lose =
+        format!("{} release --force --yes k; exec sleep 600", env!("CARGO_BIN_EXE_redismutex"));
+    let runs: [(&[&str], &[&str]); 5] = [
         (&["run", "free", "true"], &["acquired", "exited", "released", "done"]),
         (&["run", "-n", "busy", "true"], &["busy", "done"]),
-        (&["run", "-w", "1.6", "busy", "true"], &["waiting", "busy", "done"]),
         (
-            &["run", "--max-hold", "0.3", "k", "sleep", "60"],
+            &["run", "--expiry", SHORT_LEASE, "k", "-c", &lose],
             &["acquired", "lost", "exited", "done"],
         ),
         (&["run", "list", "true"], &["failed", "done"]),
@@ -114,6 +117,9 @@ fn json_of_a_run_has_the_fields_that_the_guide_promises() {
         let args = [&args[..1], &["--json"], &args[1..]].concat();
         assert_eq!(told(&call(&url, &args).err), events, "{args:?}");
     }
+    waiter.says("\"event\":\"waiting\"");
+    lock.release().unwrap();
+    assert_eq!(told(&waiter.end().err), ["waiting", "acquired", "exited", "released", "done"]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! `ls`, `inspect`, `wait` and `release`.
 
 use crate::common::{call, client, held, program, ran_once, until, url_of};
-use redismutex_testkit::Server;
+use redismutex_testkit::{LONG_LEASE, Server};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read as _};
 use std::process::Stdio;
@@ -36,7 +36,8 @@ fn ls_tells_who_holds_what_and_how_many_wait() {
         assert_eq!(second["key"], "build");
         assert_eq!(second["label"], "web-1:7 make");
         assert_eq!(second["waiting"], 1);
-        assert!(second["left_ms"].as_u64().is_some_and(|left| left > 0 && left <= 7000));
+        let left = u128::from(second["left_ms"].as_u64().unwrap());
+        assert!((1..=LONG_LEASE.as_millis()).contains(&left), "{second}");
         build.release().unwrap();
         waiter.join().unwrap();
     });
@@ -230,7 +231,7 @@ fn ls_shows_the_other_shards_and_fails_if_one_is_dead() {
     let cluster = redismutex_testkit::Cluster::start();
     let mutex = redismutex::blocking::RedisMutex::connect(cluster.url()).unwrap();
     let key = cluster.key_at(&cluster.servers()[1]);
-    let _guard = mutex.acquire(&key).unwrap();
+    let _guard = mutex.with_expiry(LONG_LEASE).acquire(&key).unwrap();
     let dead = &cluster.servers()[0];
     dead.kill9();
     let came = call(&cluster.url(), &["ls"]);

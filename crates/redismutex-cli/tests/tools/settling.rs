@@ -1,6 +1,6 @@
 //! A server that may have forgotten grants: every command that looks says so.
 
-use crate::common::{call, until};
+use crate::common::{Logged, call, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{Sentinels, Server};
 use std::time::Duration;
@@ -21,8 +21,9 @@ fn every_command_says_so(url: &str, forget: impl FnOnce()) {
     }
     assert_eq!(crate::json::told(&call(url, &["ls", "--json"]).out), ["settling"]);
     // A holder that was forgotten may be at work.
-    let came = call(url, &["wait", "-w", "1.5", "free"]);
-    assert!(came.code == 1 && came.err.contains("settling for"), "{came:?}");
+    Logged::start(url, &["wait", "free"]).says("settling for");
+    let came = call(url, &["wait", "-w", "0", "free"]);
+    assert_eq!(came.code, 1, "{came:?}");
 }
 
 #[test]
