@@ -129,7 +129,8 @@ fn hold_in_a_script_that_runs_itself_ends_with_the_inner_one() {
     let bench = Bench::new("deep");
     let file = bench.file("script");
     // Both shells have the same command line.
-    let text = "depth=${depth:-0}; eval \"$(redismutex hold --expiry $ENDLESS $K-$depth)\" || exit; \
+    let text = "depth=${depth:-0}; \
+                eval \"$(redismutex hold --expiry $ENDLESS $K-$depth)\" || exit; \
                 if [ $depth = 0 ]; then depth=1 $SHELL $0; \
                 redismutex run -w $PATIENCE $K-1 echo free; fi; \
                 redismutex run -n $K-0 true || echo \"held at $depth\"";
@@ -275,20 +276,21 @@ fn lead_passes_to_the_next_host_when_the_first_dies() {
     let bench = Bench::new("hosts");
     let log = bench.file("log");
     let script = format!("echo $WHO >> {}; exec sleep 600", log.display());
-    let mut hosts = ["one", "two"].map(|who| {
-        let words = ["lead", "--expiry", SHORT_LEASE, &bench.key, "--", "sh", "-c", &script];
+    let host = |who: &str, expiry: &str| {
+        let words = ["lead", "--expiry", expiry, &bench.key, "--", "sh", "-c", &script];
         let mut command = bench.program(&words);
         command.env("WHO", who);
         start(command)
-    });
+    };
     let leaders = || if log.exists() { read(&log) } else { String::new() };
-    assert!(eventually(|| leaders().lines().count() == 1));
-    let first = usize::from(leaders() == "two\n");
-    hosts[first].0.kill().unwrap();
-    assert!(eventually(|| leaders().lines().count() == 2), "nobody took over");
-    assert_ne!(leaders().lines().next(), leaders().lines().nth(1));
-    hosts[1 - first].signal(nix::sys::signal::Signal::SIGTERM);
-    hosts[1 - first].end(None).code(143);
+    let mut first = host("one", SHORT_LEASE);
+    assert!(eventually(|| leaders() == "one\n"));
+    let mut second = host("two", ENDLESS);
+    assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    first.0.kill().unwrap();
+    assert!(eventually(|| leaders() == "one\ntwo\n"), "nobody took over: {}", leaders());
+    second.signal(nix::sys::signal::Signal::SIGTERM);
+    second.end(None).code(143);
 }
 
 #[test]

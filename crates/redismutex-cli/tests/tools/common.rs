@@ -93,7 +93,16 @@ pub(crate) fn held(server: &Server, key: &str, label: &str) -> Guard {
 
 /// Adds enough unrelated keys that repeated scans are paced. One scan takes about 30 steps.
 pub(crate) fn make_large(server: &Server) {
-    server.admin().cmd(&["EVAL", "for i = 1, 60000 do redis.call('SET', i, '') end", "0"]);
+    fill(server, 60_000);
+}
+
+/// Adds `count` unrelated keys, in steps: one long script makes a starved server answer BUSY.
+pub(crate) fn fill(server: &Server, count: usize) {
+    let script = "for i = ARGV[1] + 1, ARGV[1] + 2000 do redis.call('SET', i, '') end";
+    let admin = server.admin();
+    for done in (0..count).step_by(2000) {
+        admin.cmd(&["EVAL", script, "0", &done.to_string()]);
+    }
 }
 
 /// A run of `once` by `label` that ended with this exit code.

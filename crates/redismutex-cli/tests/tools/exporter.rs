@@ -1,6 +1,6 @@
 //! `exporter`, asked as Prometheus does.
 
-use crate::common::{PATIENCE, client, held, make_large, program, ran_once, until};
+use crate::common::{PATIENCE, client, fill, held, make_large, program, ran_once, until};
 use redismutex::Once;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Proxy, Server};
@@ -132,8 +132,7 @@ fn no_client_stops_the_exporter() {
 #[test]
 fn exporter_is_up_during_a_long_scan() {
     let server = Server::start();
-    let fill = "for i = 1, 100000 do redis.call('SET', i, '') end";
-    server.admin().cmd(&["EVAL", fill, "0"]);
+    fill(&server, 100_000);
     let proxy = Proxy::start(server.address());
     // About 50 steps, so the first scan takes half a minute.
     let delay = Action::DelayReply(Duration::from_millis(600));

@@ -1,7 +1,7 @@
 //! `ls`, `inspect`, `wait` and `release`.
 
 use crate::common::{call, client, held, program, ran_once, until, url_of};
-use redismutex_testkit::{LONG_LEASE, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read as _};
 use std::process::Stdio;
@@ -231,7 +231,7 @@ fn ls_shows_the_other_shards_and_fails_if_one_is_dead() {
     let cluster = redismutex_testkit::Cluster::start();
     let mutex = redismutex::blocking::RedisMutex::connect(cluster.url()).unwrap();
     let key = cluster.key_at(&cluster.servers()[1]);
-    let _guard = mutex.with_expiry(LONG_LEASE).acquire(&key).unwrap();
+    let _guard = mutex.with_expiry(LONG_LEASE).with_block_time(PATIENCE).acquire(&key).unwrap();
     let dead = &cluster.servers()[0];
     dead.kill9();
     let came = call(&cluster.url(), &["ls"]);
