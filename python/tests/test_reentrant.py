@@ -290,6 +290,6 @@ async def test_decorated_coroutine_recurses(server, conn, key):
     assert value is not None and leftovers(conn, key) == []
 
 
-def test_text_is_no_value_for_reentrant(conn):
+def test_other_text_is_no_value_for_reentrant(conn):
     with pytest.raises(MutexConfigError, match="reentrant is True or False"):
-        RedisMutex(conn, reentrant="false")
+        RedisMutex(conn, reentrant="maybe")

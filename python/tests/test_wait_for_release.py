@@ -139,4 +139,4 @@ def test_exit_flushes_a_release_that_is_sent_again(quiet_server, quiet_conn, key
 @pytest.mark.parametrize("kind", [RedisMutex, aio.RedisMutex, with_redismutex])
 def test_the_setting_is_a_bool(conn, kind):
     with pytest.raises(MutexConfigError, match="wait_for_release is True or False"):
-        kind(conn, wait_for_release="false")
+        kind(conn, wait_for_release="maybe")

@@ -14,7 +14,8 @@ const CHECKS: &[&str] = &[
     "ruff check --config python/pyproject.toml xtask",
     "ruff format --check --config python/pyproject.toml xtask",
     "mypy --strict --ignore-missing-imports xtask",
-    "mypy --strict --config-file python/pyproject.toml python/python/redismutex python/backend",
+    "mypy --strict --config-file python/pyproject.toml python/python/redismutex python/backend \
+     python/tests/typed_program.py",
     "python -m mypy.stubtest redismutex._core",
 ];
 

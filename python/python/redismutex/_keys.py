@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Union
 
+from ._warn import warn_caller
 from .errors import MutexError
 
 if TYPE_CHECKING:
@@ -16,6 +18,8 @@ Key = Union[str, bytes, int]
 Name = Union[str, bytes]
 # At run time, any object is accepted whose `str()` is equal in every process.
 KeyLike = Union[Key, float, "UUID", "PurePath", "Enum", tuple[Any, ...]]
+
+_SEVERAL_KEYS = "To lock several keys, use acquire_all(keys), or keys= of with_redismutex or with_cache_lock"
 
 
 def as_bytes(key: Key) -> bytes:
@@ -35,9 +39,35 @@ def key_name(key: object) -> Name:
     if key is None or isinstance(key, (bool, set, frozenset)) or " at 0x" in name:
         raise TypeError(
             "a key is str, bytes, a number, or an object whose str() is the same in every process, "
-            f"such as a UUID; not {type(key).__name__}"
+            f"such as a UUID; not {type(key).__name__}{f'. {_SEVERAL_KEYS}' if _is_collection(key) else ''}"
         )
     return name
+
+
+def _is_collection(key: object) -> bool:
+    if isinstance(key, (str, bytes, int, memoryview)) or not isinstance(key, Iterable):
+        return False
+    if isinstance(key, tuple):
+        # A named tuple, or one of mixed types such as `("user", 7)`, is a record that names one thing.
+        return not hasattr(key, "_fields") and len(set(map(type, key))) <= 1
+    # An iterable with its own text, such as a lazy string or an IP network, is one key; an array is not.
+    return type(key).__str__ is object.__str__ or bool(getattr(key, "ndim", 0))
+
+
+def warn_if_collection(key: object) -> None:
+    """It is no error, because other processes may lock the text of the same collection."""
+    if _is_collection(key):
+        warn_caller(
+            f"this {type(key).__name__} is locked as one key, its text, and its items stay unlocked. "
+            f"{_SEVERAL_KEYS}; if one key is meant, pass str(key)"
+        )
+
+
+def key_list(keys: Iterable[KeyLike], user: str, single: str) -> list[KeyLike]:
+    """Refuses one key in the place of several. `user` takes several keys, and `single` takes one."""
+    if isinstance(keys, (str, bytes, bytearray, memoryview)) or not isinstance(keys, Iterable):
+        raise TypeError(f"{user} needs a list of keys, not one {type(keys).__name__}: pass [key], or use {single}")
+    return list(keys)
 
 
 class _PrefixedStr(str):

@@ -17,6 +17,7 @@ from typing import Any, Literal, Optional, SupportsFloat, Union
 
 from . import _core
 from ._types import FailoverSettings, NativeSettings, ShareOptions
+from ._warn import warn_caller
 from .errors import MutexConfigError
 
 Seconds = Union[SupportsFloat, timedelta]
@@ -89,6 +90,29 @@ def count(name: str, value: Any) -> int:
     return value
 
 
+_SWITCH_WORDS = {
+    **dict.fromkeys(("true", "yes", "on", "1"), True),
+    **dict.fromkeys(("false", "no", "off", "0", ""), False),
+}
+# Released programs may pass any object for these switches.
+_LENIENT_SWITCHES = ("blocking", "renew", "raw_keys")
+
+
+def switch(name: str, value: Any, advice: str = "") -> bool:
+    """Converts an on/off setting. Text, as from the environment, counts as what it says."""
+    if value in (True, False):
+        return bool(value)
+    text = value.decode(errors="replace") if isinstance(value, bytes) else value
+    meant = _SWITCH_WORDS.get(text.strip().lower()) if isinstance(text, str) else None
+    problem = f"{name} is True or False, not {value!r}"
+    if meant is None:
+        if name not in _LENIENT_SWITCHES:
+            raise MutexConfigError(problem + advice)
+        meant = bool(value)
+    warn_caller(f"{problem}: it is taken as {meant}")
+    return meant
+
+
 #: A plain mutex, which is also the write lock of a read-write lock.
 WHOLE_LOCK = ShareOptions()
 
@@ -98,9 +122,7 @@ def share_options(limit: Any, permits: Any, shared: Any) -> ShareOptions:
     for name, value in (("limit", 1 if limit is None else limit), ("permits", permits)):
         if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value < 2**32:
             raise MutexConfigError(f"{name} must be an integer from 1 to {2**32 - 1}, not {value!r}")
-    if not isinstance(shared, bool):
-        raise MutexConfigError(f"shared is True or False, not {shared!r}: to cap the holders, set limit")
-    options = ShareOptions(limit, permits, shared)
+    options = ShareOptions(limit, permits, switch("shared", shared, ": to cap the holders, set limit"))
     _core.check_share(options)
     return options
 
@@ -124,10 +146,11 @@ class Settings:
     def __init__(self, **settings: Any) -> None:
         for name, value in settings.items():
             setattr(self, name, value)
-        if settings["blocking"] and waiting(settings["block_time"]) > 0:
-            self._check()
+        if self.blocking and waiting(settings["block_time"]) > 0:
+            # `renew` as it was passed, because `renew="false"` with a long `block_time` must keep running.
+            self._check(renews=bool(settings["renew"]))
 
-    def _check(self) -> None:
+    def _check(self, renews: bool) -> None:
         block_time = waiting(self.block_time)
         if not isinstance(self.delay, UnsetFloat) and seconds("delay", self.delay) > block_time:
             raise MutexConfigError(
@@ -135,7 +158,7 @@ class Settings:
                 "poll more often or wait longer"
             )
         asked_for = self.block_time is not None and not isinstance(self.block_time, UnsetInt)
-        if asked_for and not self.renew and seconds("expiry", self._expiry) < block_time:
+        if asked_for and not renews and seconds("expiry", self._expiry) < block_time:
             raise MutexConfigError(
                 f"expiry ({self._expiry}) should be greater than block_time ({self.block_time}): raise it, "
                 "turn renew on, or set the wait for one call: acquire(key, block_time=...)"
@@ -152,7 +175,7 @@ class Settings:
 
     @blocking.setter
     def blocking(self, blocking: bool) -> None:
-        self._blocking = bool(blocking)
+        self._blocking = switch("blocking", blocking)
 
     @property
     def block_time(self) -> Optional[Seconds]:
@@ -196,7 +219,7 @@ class Settings:
 
     @renew.setter
     def renew(self, renew: bool) -> None:
-        self._renew = bool(renew)
+        self._renew = switch("renew", renew)
         self._changed()
 
     @property

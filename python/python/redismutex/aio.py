@@ -19,9 +19,10 @@ from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
 from ._mutex.aio_several_keys import MultiGuard
 from ._mutex.base import BaseMutex, checked_value
 from ._mutex.flight import FlightCall
-from ._mutex.reentrancy import is_held, reenter
+from ._mutex.reentrancy import reenter
 from ._mutex.several_keys import KeyRequest
 from ._redis_py import patches
+from ._runtime.flow import lock_owner
 from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, Seconds, count
 from ._transport import aio_native, event_loop
 from ._transport.aio_native import NativeGrant, NativeTransport
@@ -76,14 +77,17 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
 
         The lock belongs to the calling task, even if another task awaits the result. The options
         are those of `redismutex.RedisMutex.acquire_lock`."""
-        # Look up the stack now: `asyncio.gather` awaits the result in a temporary task, and the
-        # lock would end with that task.
+        # Look up the stack and the owner now: `asyncio.gather` awaits the result in a temporary task,
+        # and the lock would end with that task.
         stack, share = self._task_stack(), self._call_share(limit, permits, shared)
+        owner = lock_owner() if self._reentrant else None
 
         async def acquire() -> HeldMutex:
             name = self._prefixed_name(mutex_key)
-            stack.begin(name, _TASK, is_share=share != WHOLE_LOCK, reenters=is_held(self, name, Guard))
-            hold = HeldLock(await self._acquire(mutex_key, block_time, expiry, blocking, share), stack, _TASK)
+            stack.begin(name, _TASK, is_share=share != WHOLE_LOCK, reenters=self._reentrant)
+            hold = HeldLock(
+                await self._acquire(mutex_key, block_time, expiry, blocking, share, owner), stack, _TASK
+            )
             return HeldMutex(self, hold, stack.add(hold))
 
         return Acquisition(acquire())
@@ -291,11 +295,12 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         expiry: Union[Seconds, MutexDefault],
         blocking: Union[bool, MutexDefault],
         share: ShareOptions,
+        owner: object = None,
     ) -> Guard:
         name, token, since = self._prefixed_name(key), self._token(), _log.now()
         waits, settings = self._call_settings(block_time, expiry, blocking, share)
         shown = self._display_key(key, name)
-        if self._reentrant and (nested := reenter(self, shown, share, Guard, lambda guard: guard)):
+        if self._reentrant and (nested := reenter(self, shown, share, Guard, lambda guard: guard, owner)):
             return nested
         # A share may fit beside the caller's own, but must not wait: it might wait for the caller.
         is_nested = await self._is_inside_block_of(name)
@@ -307,19 +312,16 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             )
         except BlockTimeExceedError as error:
             raise refusal(error, shown, waits, is_nested) from None
-        return self._guard(shown, grant, since)
+        return self._guard(shown, grant, since, owner)
 
     async def _acquire_all(self, request: KeyRequest[Guard]) -> MultiGuard:
         token, since, grants = self._token(), _log.now(), request.grants
         try:
             missing = request.reenter(Guard)
-            for name, key in missing.items():
-                if await self._is_inside_block_of(name):
-                    raise self_wait_error(key, request.waits)
-            if missing:
-                transport = self._transport().configured(request.settings)
-                grants.extend(await transport.acquire_all(list(missing), token))
-            for key, grant in zip(missing.values(), grants):
+            nested = {name for name in missing if await self._is_inside_block_of(name)}
+            for names, settings in request.batches(missing, nested):
+                grants.extend(await self._transport().configured(settings).acquire_all(names, token))
+            for key, grant in zip(request.requested, grants):
                 request.add(self._guard(key, grant, since))
             return MultiGuard(request, self._on_lost)
         except BaseException as error:
@@ -352,8 +354,8 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             mark_key(error, bool(self._prefix))
             raise
 
-    def _guard(self, key: Key, grant: Union[NativeGrant, ClientGrant], since: float) -> Guard:
-        return self._track(Guard(key, grant, self._on_lost), since)
+    def _guard(self, key: Key, grant: Union[NativeGrant, ClientGrant], since: float, owner: object = None) -> Guard:
+        return self._track(Guard(key, grant, self._on_lost), since, owner=owner)
 
     def _transport(self) -> Transport:
         """The transport for the running loop and the current settings."""

@@ -37,6 +37,7 @@ from apscheduler.schedulers.blocking import BlockingScheduler
 from ._frameworks.common import connect, renewing
 from ._frameworks.watermark import Watermark
 from ._redis_py.patches import greenlets
+from ._settings import switch
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError
 from .guard import Guard
 from .mutex import RedisMutex
@@ -73,7 +74,7 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
             del settings[name]
             warnings.warn(f"{name} has no effect: a standby waits for as long as its scheduler runs", stacklevel=2)
     settings = renewing({"on_lost": "log", **settings})
-    if settings.get("limit") is not None or settings.get("shared"):
+    if settings.get("limit") is not None or switch("shared", settings.get("shared", False)):
         raise MutexConfigError("limit and shared would let several schedulers run each job: leave them out")
     mutex = connect(RedisMutex, redis_conn, settings)
     candidate = _LeaderElectionThread(scheduler, mutex, key, Watermark(redis_conn, key, settings))

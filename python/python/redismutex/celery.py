@@ -22,8 +22,10 @@ from kombu.utils.json import dumps
 from . import _core
 from ._frameworks.celery_task import log_name, time_limited_wait
 from ._frameworks.common import connect, log_skip, renewing
+from ._frameworks.templates import parameter_names, warn_if_template
 from ._log import logger
 from ._settings import WHOLE_LOCK, OnBusy
+from ._warn import warn_caller
 from .errors import (
     BlockTimeExceedError,
     MutexConfigError,
@@ -70,7 +72,7 @@ class MutexTask(Task):  # type: ignore[misc]
 
     `mutex_settings`: settings of `RedisMutex`, such as `{"expiry": 60, "block_time": 5}`. The task
     waits for a busy lock only if `block_time` or `blocking` is set. With `{"limit": 5}`, five tasks
-    of one key run at a time."""
+    of one key run at a time; set `mutex_key` to count them regardless of their arguments."""
 
     abstract = True
 
@@ -90,8 +92,19 @@ class MutexTask(Task):  # type: ignore[misc]
         if cls.mutex_on_busy not in ("raise", "skip", "retry"):
             raise MutexConfigError(f"mutex_on_busy is 'raise', 'skip' or 'retry', not {cls.mutex_on_busy!r}")
         # A subclass may define `mutex_settings` as a property.
-        if isinstance(cls.mutex_settings, Mapping):
-            _settings(cls.mutex_settings)
+        settings = _settings(cls.mutex_settings) if isinstance(cls.mutex_settings, Mapping) else {}
+        parameters = parameter_names(cls.run)
+        if not isinstance(inspect.getattr_static(cls, "run"), (staticmethod, classmethod)):
+            # The first parameter is the task itself.
+            del parameters[:1]
+        warn_if_template(cls.mutex_key, cls.name, parameters, "mutex_key")
+        warn_if_template(settings.get("prefix"), cls.name, parameters, "mutex_key, instead of a prefix")
+        if settings.get("limit") is not None and cls.mutex_key is None and parameters:
+            warn_caller(
+                f"the limit of {cls.name} applies to each set of arguments separately, because each has its own "
+                f"key. To limit all calls together, set a key: @app.task(base=MutexTask, mutex_key={cls.name!r}, "
+                f"mutex_settings={{'limit': {settings['limit']}}}, mutex_on_busy='retry', max_retries=None)"
+            )
         if callable(cls.mutex_key):
             # `staticmethod`, so that the function gets the task's arguments without `self`.
             cls.mutex_key = staticmethod(cls.mutex_key)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
-from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, Callable, Optional, Protocol, TypeVar, Union, cast, overload
+from collections.abc import Coroutine, Iterable
+from typing import TYPE_CHECKING, Any, Callable, Generic, Literal, Optional, Protocol, TypeVar, Union, overload
 
 from ._frameworks.celery_task import acquire_if_repeated
 from ._frameworks.common import connect, log_skip, without_frames
 from ._frameworks.deferred import deferred_function, deferred_result, is_coroutine_function
-from ._keys import Key
+from ._frameworks.templates import parameter_names, warn_if_template
+from ._keys import KeyLike, key_list
 from ._log import logger
 from ._mutex.base import check_settings
 from ._settings import (
@@ -36,19 +37,24 @@ __all__ = ["Serializer", "once", "single_flight", "with_redismutex"]
 F = TypeVar("F", bound=Callable[..., Any])
 R = TypeVar("R")
 if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
+    import typing_extensions
 
-    P = ParamSpec("P")
+    P = typing_extensions.ParamSpec("P")
+    # The value of `on_busy`, on which the type of the decorated function depends.
+    _Busy = typing_extensions.TypeVar("_Busy", bound=OnBusy, default=OnBusy, covariant=True)
+else:
+    _Busy = TypeVar("_Busy")
 
 _ON_BUSY = ("raise", "skip", "retry")
 
 
-class with_redismutex:
+class with_redismutex(Generic[_Busy]):
     """Runs the decorated function under the lock of `key`: plain functions, methods and `async
     def`.
 
     `key` is a string, or a function of the decorated function's arguments. A subclass may override
-    `generate_key` instead. The other settings are those of `RedisMutex`.
+    `generate_key` instead. For several locks, as `acquire_all` takes them, pass `keys`: a list, or a
+    function that returns one. The other settings are those of `RedisMutex`.
 
     `on_busy` is the action if the lock is busy. `"raise"` raises the error. `"skip"` logs a warning
     and returns `None`. `"retry"` calls the `retry` of a Celery task with `bind=True`, also for
@@ -57,7 +63,7 @@ class with_redismutex:
     def __init__(
         self,
         conn: Any,
-        key: Union[Key, Callable[..., Key], None] = None,
+        key: Union[KeyLike, Callable[..., KeyLike], None] = None,
         blocking: bool = True,
         block_time: Optional[Seconds] = DEFAULT_BLOCK_TIME,
         delay: Seconds = DEFAULT_DELAY,
@@ -78,12 +84,16 @@ class with_redismutex:
         shared: bool = False,
         reentrant: bool = False,
         wait_for_release: bool = True,
-        on_busy: OnBusy = "raise",
+        on_busy: _Busy = "raise",  # type: ignore[assignment]
+        keys: Union[Iterable[KeyLike], Callable[..., Iterable[KeyLike]], None] = None,
     ) -> None:
         if on_busy not in _ON_BUSY:
             raise MutexConfigError(f"on_busy is one of {', '.join(_ON_BUSY)}, not {on_busy!r}")
+        if key is not None and keys is not None:
+            raise MutexConfigError("pass either key, for one lock, or keys, for several")
         self.key = key
-        self.on_busy = on_busy
+        self._lock_keys = keys if keys is None or callable(keys) else key_list(keys, "keys=", "key=")
+        self.on_busy: OnBusy = on_busy
         self.conn = conn
         self._settings: dict[str, Any] = {
             "blocking": blocking,
@@ -110,20 +120,35 @@ class with_redismutex:
         # bound only during a request.
         check_settings(**self._settings)
 
-    def generate_key(self, *args: Any, **kwargs: Any) -> Optional[Key]:
+    def generate_key(self, *args: Any, **kwargs: Any) -> Optional[KeyLike]:
         """Returns the key for a call with these arguments. For subclasses to override."""
         return None
 
-    def __call__(self, function: F) -> F:
+    @overload
+    def __call__(
+        self: with_redismutex[Literal["skip"]], function: Callable[P, Coroutine[Any, Any, R]]
+    ) -> Callable[P, Coroutine[Any, Any, Optional[R]]]: ...
+
+    @overload
+    def __call__(self: with_redismutex[Literal["skip"]], function: Callable[P, R]) -> Callable[P, Optional[R]]: ...
+
+    @overload
+    def __call__(self, function: F) -> F: ...
+
+    def __call__(self, function: Any) -> Any:
         if isinstance(function, (staticmethod, classmethod)):
-            return cast(F, type(function)(self(function.__func__)))
+            return type(function)(self(function.__func__))
         if not callable(function):
             raise TypeError(f"only functions can be decorated, not {function!r}")
         late = deferred_function(function)
         if late is not None:
             raise _deferred_error(function, late, "take the lock inside the function")
+        parameters = parameter_names(function)
+        for key in self._lock_keys if isinstance(self._lock_keys, list) else [self.key]:
+            warn_if_template(key, _name(function), parameters, "key" if self._lock_keys is None else "keys")
+        warn_if_template(self._settings["prefix"], _name(function), parameters, "key, instead of a prefix")
         made = self._around_coroutine if is_coroutine_function(function) else self._around_function
-        return cast(F, made(function))
+        return made(function)
 
     def _around_function(self, function: Callable[..., Any]) -> Callable[..., Any]:
         current = _MutexCache(self, RedisMutex)
@@ -132,16 +157,16 @@ class with_redismutex:
         def locked(*args: Any, **kwargs: Any) -> Any:
             guard: Any = None
             holder = None
-            mutex, key = current.locate(self._key_for(args, kwargs))
+            mutex, key = current.locate(args, kwargs)
             try:
                 try:
                     if self.on_busy == "skip":
-                        guard = acquire_if_repeated(function, mutex, key)
+                        guard = acquire_if_repeated(function, mutex, key, self._acquire)
                     guard = guard or self._acquire(mutex, key)
                 except (MutexLockError, BlockTimeExceedError) as busy:
                     self._raise_unless_skipped(busy, args)
                     with contextlib.suppress(MutexError):
-                        holder = mutex.holder(key)
+                        holder = mutex.holder(key if self._lock_keys is None else busy.key)
                     return log_skip(_name(function), busy.key, holder)
                 except MutexError as error:
                     self._retry_if_paused(error, args)
@@ -165,13 +190,13 @@ class with_redismutex:
         @functools.wraps(function)
         async def locked(*args: Any, **kwargs: Any) -> Any:
             holder = None
-            mutex, key = current.locate(self._key_for(args, kwargs))
+            mutex, key = current.locate(args, kwargs)
             try:
                 guard = await self._acquire(mutex, key)
             except (MutexLockError, BlockTimeExceedError) as busy:
                 self._raise_unless_skipped(busy, args)
                 with contextlib.suppress(MutexError):
-                    holder = await mutex.holder(key)
+                    holder = await mutex.holder(key if self._lock_keys is None else busy.key)
                 return log_skip(_name(function), busy.key, holder)
             except MutexError as error:
                 self._retry_if_paused(error, args)
@@ -183,19 +208,24 @@ class with_redismutex:
 
         return locked
 
-    def _acquire(self, mutex: Any, key: Key) -> Any:
+    def _acquire(self, mutex: Any, key: Any, **options: Any) -> Any:
         """Returns a guard, or a falsy `Done` to skip the call. Awaitable for an asyncio mutex."""
-        return mutex.acquire(key)
+        return mutex.acquire(key, **options) if self._lock_keys is None else mutex.acquire_all(key, **options)
 
-    def _key_for(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Key:
-        key = self.key
-        if callable(key):
-            key = key(*args, **kwargs)
-        elif key is None:
-            key = self.generate_key(*args, **kwargs)
+    def _keys_for(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> list[KeyLike]:
+        keys, key = self._lock_keys, self.key
+        if keys is not None:
+            return key_list(keys(*args, **kwargs), "keys=", "key=") if callable(keys) else keys
+        if key is None and getattr(self.generate_key, "__func__", None) is with_redismutex.generate_key:
+            raise MutexConfigError(
+                f"there is no key: give one to {type(self).__name__}, as a string or a function of the arguments, "
+                "or override generate_key"
+            )
+        make = self.generate_key if key is None else key
+        key = make(*args, **kwargs) if callable(make) else make
         if key is None:
-            raise MutexConfigError("there is no key: give one to with_redismutex, or override generate_key")
-        return key
+            raise MutexConfigError(f"there is no key: {_name(make)} returned None for these arguments")
+        return [key]
 
     def _retry_if_paused(self, error: MutexError, args: tuple[Any, ...]) -> None:
         retry = getattr(args[0] if args else None, "retry", None)
@@ -229,7 +259,7 @@ class once(with_redismutex):
     def __init__(
         self,
         conn: Any,
-        key: Union[Key, Callable[..., Key], None] = None,
+        key: Union[KeyLike, Callable[..., KeyLike], None] = None,
         *,
         every: Optional[Seconds] = None,
         cron: Optional[str] = None,
@@ -286,7 +316,7 @@ class once(with_redismutex):
         def __call__(self, function: Any) -> Any:
             """The decorated function returns `None` for a skipped call."""
 
-    def _acquire(self, mutex: Any, key: Key) -> Any:
+    def _acquire(self, mutex: Any, key: Any, **options: Any) -> Any:
         return mutex.once(key, self.every, cron=self.cron, tz=self.tz, max_late=self.max_late, retries=self.retries)
 
 
@@ -312,7 +342,7 @@ class single_flight(with_redismutex):
     def __init__(
         self,
         conn: Any,
-        key: Union[Key, Callable[..., Key], None] = None,
+        key: Union[KeyLike, Callable[..., KeyLike], None] = None,
         *,
         ttl: Seconds = 5,
         serializer: Serializer = json,
@@ -356,13 +386,20 @@ class single_flight(with_redismutex):
 
         @functools.wraps(function)
         def shared(*args: Any, **kwargs: Any) -> Any:
+            has_run = False
+
             def compute() -> bytes:
+                nonlocal has_run
+                has_run = True
                 return self._dump(function, function(*args, **kwargs))
 
-            mutex, key = current.locate(self._key_for(args, kwargs))
+            mutex, key = current.locate(args, kwargs)
             try:
                 result = mutex.get_or_compute(key, compute, self.ttl)
             except MutexError as error:
+                if has_run:
+                    # The error may be the function's own, whose frames the user needs.
+                    raise
                 raise without_frames(error) from error.__cause__
             return self.serializer.loads(result)
 
@@ -375,20 +412,36 @@ class single_flight(with_redismutex):
 
         @functools.wraps(function)
         async def shared(*args: Any, **kwargs: Any) -> Any:
+            has_run = False
+
             async def compute() -> bytes:
+                nonlocal has_run
+                has_run = True
                 return self._dump(function, await function(*args, **kwargs))
 
-            mutex, key = current.locate(self._key_for(args, kwargs))
+            mutex, key = current.locate(args, kwargs)
             try:
                 result = await mutex.get_or_compute(key, compute, self.ttl)
             except MutexError as error:
+                if has_run:
+                    # The error may be the function's own, whose frames the user needs.
+                    raise
                 raise without_frames(error) from error.__cause__
             return self.serializer.loads(result)
 
         return shared
 
     def _dump(self, function: Callable[..., Any], result: Any) -> bytes:
-        data = self.serializer.dumps(_checked_result(function, result))
+        _checked_result(function, result)
+        try:
+            data = self.serializer.dumps(result)
+        except TypeError as error:
+            raise TypeError(
+                f"the result of {_name(function)} cannot be stored ({error}): convert it, or give single_flight "
+                "a serializer= that can, such as pickle if you trust all who can write to the server"
+            ) from error
+        if not isinstance(data, (str, bytes, bytearray, memoryview)):
+            raise TypeError(f"the serializer's dumps must return bytes or str, not {type(data).__name__}")
         return data.encode() if isinstance(data, str) else data
 
 
@@ -396,23 +449,25 @@ class _MutexCache:
     """The mutex of one decorated function: created at the first call, and again if `conn`
     changes."""
 
-    def __init__(self, decorator: with_redismutex, kind: Any) -> None:
+    def __init__(self, decorator: with_redismutex[Any], kind: Any) -> None:
         self._decorator = decorator
         self._kind = kind
         self._made: tuple[Any, Any] = (None, None)
 
-    def locate(self, key: Key) -> tuple[Any, Key]:
+    def locate(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Any]:
+        """The mutex and the key of one call; with `keys=`, a list of keys."""
         # Django's error page and Sentry leave out this frame, whose `conn` may hold a password.
         __traceback_hide__ = True
+        keys = self._decorator._keys_for(args, kwargs)
         conn = self._decorator.conn
-        if hasattr(type(conn), "_locate_lock"):
+        if hasattr(type(conn), "_locate_locks"):
             # `conn` stands for a Django cache, which prefixes the key and chooses its shard.
-            conn, key = conn._locate_lock(key)
+            conn, keys = conn._locate_locks(keys)
         # Read `_made` only once, because another thread may replace it.
         made = self._made
         if made[0] is not conn or made[1] is None:
             made = self._made = (conn, connect(self._kind, conn, self._decorator._settings))
-        return made[1], key
+        return made[1], keys[0] if self._decorator._lock_keys is None else keys
 
 
 def _name(function: Any) -> str:
@@ -420,7 +475,7 @@ def _name(function: Any) -> str:
     return str(getattr(function, "__qualname__", type(function).__name__))
 
 
-def _log_done(function: Any, key: Key, done: Done) -> None:
+def _log_done(function: Any, key: KeyLike, done: Done) -> None:
     # A skip is normal on all hosts but one, so the level is INFO. A missed run is already logged.
     if not done.missed:
         logger.info("skipped %s: %r had its run of this period, by %r", _name(function), key, done.last.label)

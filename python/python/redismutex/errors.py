@@ -139,6 +139,18 @@ class _SelfWaitError(MutexLockError, BlockTimeExceedError):
     """The caller would wait for a lock that it already holds. Also a `BlockTimeExceedError`, so
     that handlers of that error catch it."""
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # pickle would look the class up by its name, and find the base class.
+        return (_self_wait, *super().__reduce__()[1:])
+
+
+# Tracebacks and task results show the name by which a program can catch the error.
+_SelfWaitError.__name__ = _SelfWaitError.__qualname__ = MutexLockError.__name__
+
+
+def _self_wait(*arguments: Any) -> MutexLockError:
+    return _SelfWaitError(*arguments)
+
 
 class _ForkError(MutexError):
     """Internal: a forked child used a connection of its parent."""

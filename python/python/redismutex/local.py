@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 from . import _core
 from ._log import logger
+from ._settings import switch
 from .errors import MutexConfigError
 
 __all__ = ["local_server", "stop_local_server"]
@@ -48,7 +49,7 @@ def stop_local_server(*, force: bool = False) -> bool:
 
     Raises `MutexError` if locks are held there, unless `force` is set. `force` also kills a server
     that does not answer."""
-    return _server().stop(force)
+    return _server().stop(switch("force", force))
 
 
 def command() -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Iterable
+from operator import methodcaller
 from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union
 
@@ -15,7 +16,7 @@ from ._compat.stack import HeldLock, ThreadStacks
 from ._keys import Key, KeyLike, Name, mark_key
 from ._mutex.base import BaseMutex, checked_value
 from ._mutex.flight import FlightCall
-from ._mutex.reentrancy import is_held, reenter
+from ._mutex.reentrancy import reenter
 from ._mutex.several_keys import KeyRequest, MultiGuard
 from ._redis_py import detection, patches
 from ._runtime.flow import known_flow, pool_call_end, this_flow
@@ -112,7 +113,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             name, stack, flow = self._prefixed_name(mutex_key), self._held.current(), this_flow()
             share = self._call_share(limit, permits, shared)
             if stack.holds:
-                stack.begin(name, flow, is_share=share != WHOLE_LOCK, reenters=is_held(self, name, Guard))
+                stack.begin(name, flow, is_share=share != WHOLE_LOCK, reenters=self._reentrant)
             return self._acquire(
                 self._display_key(mutex_key, name), name, block_time, expiry, blocking, share, held
             )
@@ -416,12 +417,10 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         token, since, grants = self._token(), _log.now(), request.grants
         try:
             missing = request.reenter(Guard)
-            for name, key in missing.items():
-                if self._is_inside_block_of(name):
-                    raise self_wait_error(key, request.waits)
-            if missing:
-                grants.extend(self._run(lambda ready: ready.acquire_all(list(missing), token), request.settings))
-            for key, grant in zip(missing.values(), grants):
+            nested = {name for name in missing if self._is_inside_block_of(name)}
+            for names, settings in request.batches(missing, nested):
+                grants.extend(self._run(methodcaller("acquire_all", names, token), settings))
+            for key, grant in zip(request.requested, grants):
                 request.add(self._guard(key, grant, since))
             return MultiGuard(request, self._on_lost)
         except BaseException as error:

@@ -142,7 +142,7 @@ class HeldLockStack(Generic[G]):
 
     def begin(self, key: Key, flow: object, is_share: bool = False, reenters: bool = False) -> None:
         """Records that `flow` is about to acquire `key`. Raises if `flow` holds that lock
-        already, unless both acquisitions are shares or a reentrant mutex `reenters` the lock."""
+        already, unless both acquisitions are shares or the mutex `reenters` its locks."""
         for hold in self.holds:
             if hold.flow is flow:
                 hold.has_later_attempt = True

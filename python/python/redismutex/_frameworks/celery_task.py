@@ -8,13 +8,12 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Callable, NoReturn, Optional
+from typing import Any, Callable, NoReturn
 
 from .._keys import Key
 from .._log import logger
 from .._settings import seconds, waiting
 from ..errors import BlockTimeExceedError, MutexLockError
-from ..guard import Guard
 from ..mutex import RedisMutex
 
 # The share of its time limit that a delivery may spend waiting; the rest is for the body.
@@ -58,9 +57,9 @@ def time_limited_wait(task: Any, key: Key, headers: Callable[[], dict[str, Any]]
         requeue()
 
 
-def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Key) -> Optional[Guard]:
+def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Any, acquire: Callable[..., Any]) -> Any:
     """Waits out the lease of an earlier delivery if `function` is the body of a Celery task that
-    was retried or redelivered. Returns `None` for any other call."""
+    was retried or redelivered. Returns the guard from `acquire`, and `None` for any other call."""
     task = _task_of(function)
     if task is None:
         return None
@@ -78,7 +77,7 @@ def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Key) -> Optional[
         while True:
             block_time = min(max(deadline - time.monotonic(), 0), left(), waiting(None))
             try:
-                return mutex.acquire(key, blocking=True, block_time=block_time)
+                return acquire(mutex, key, blocking=True, block_time=block_time)
             except BlockTimeExceedError as error:
                 # Retry until the deadline, unless this thread holds the lock (`MutexLockError`).
                 if isinstance(error, MutexLockError) or time.monotonic() >= deadline:

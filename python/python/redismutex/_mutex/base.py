@@ -6,7 +6,7 @@ import logging
 from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, cast
 
 from .. import _core, _log
-from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_name, prefixed
+from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_name, prefixed, warn_if_collection
 from .._redis_py import detection, patches
 from .._runtime.lease_monitor import monitor
 from .._settings import (
@@ -26,6 +26,7 @@ from .._settings import (
     failover,
     refuse_through_client,
     share_options,
+    switch,
 )
 from .._transport.client.waiters import pool_of
 from .._types import FailoverSettings, NativeSettings, ServerConfig, ShareOptions
@@ -136,8 +137,8 @@ class BaseMutex(Settings):
         _check_transport(transport)
         self._failover = failover(longest_lease, after_restart, acknowledged_by, after_failover)
         self._share = share_options(limit, permits, shared)
-        self._reentrant = _checked_flag("reentrant", reentrant)
-        self._wait_for_release = _checked_flag("wait_for_release", wait_for_release)
+        self._reentrant = switch("reentrant", reentrant)
+        self._wait_for_release = switch("wait_for_release", wait_for_release)
         self._redis = redis_conn
         self._wanted: TransportChoice = transport
         self._last_id: Optional[str] = None
@@ -239,6 +240,7 @@ class BaseMutex(Settings):
 
     def _prefixed_name(self, key: KeyLike) -> Name:
         name = key_name(key)
+        warn_if_collection(key)
         if not self._prefix:
             return name
         return prefixed(self._prefix + name if isinstance(name, str) else self._prefix.encode() + name)
@@ -268,17 +270,18 @@ class BaseMutex(Settings):
             # A nonzero `block_time` for one call implies `blocking`.
             waits = self._blocking or (not isinstance(block_time, MutexDefault) and block_time != 0)
         else:
-            waits = blocking
+            waits = switch("blocking", blocking)
         own = block_time is not MUTEX_DEFAULT or expiry is not MUTEX_DEFAULT or share is not self._share
         return waits, self._native_settings(block_time, expiry, share) if own else None
 
-    def _track(self, guard: G, since: float, renews: bool = False) -> G:
-        """Logs the acquisition that began at `since`, and monitors the lease if it is renewed."""
+    def _track(self, guard: G, since: float, renews: bool = False, owner: object = None) -> G:
+        """Logs the acquisition that began at `since`, and monitors the lease if it is renewed.
+        `owner`: who may re-enter the lock, if not the running thread or task."""
         _log.acquired(guard, since)
         if self._renew or renews:
             guard._lease = monitor(guard, self._longest_hold())
         if self._reentrant:
-            reentrancy.register(self, guard)
+            reentrancy.register(self, guard, owner)
         return guard
 
     def _display_key(self, key: KeyLike, name: Name) -> Key:
@@ -336,16 +339,9 @@ def check_settings(
     _check_transport(transport)
     failover(longest_lease, after_restart, acknowledged_by, after_failover)
     share_options(limit, permits, shared)
-    _checked_flag("reentrant", reentrant)
-    _checked_flag("wait_for_release", wait_for_release)
+    switch("reentrant", reentrant)
+    switch("wait_for_release", wait_for_release)
     Settings(**settings)
-
-
-def _checked_flag(name: str, value: object) -> bool:
-    # The text "false" from a configuration file would otherwise count as true.
-    if not isinstance(value, bool):
-        raise MutexConfigError(f"{name} is True or False, not {value!r}")
-    return value
 
 
 def _check_transport(transport: TransportChoice) -> None:

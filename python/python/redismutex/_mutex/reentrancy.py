@@ -7,7 +7,6 @@ the transport's grant, and the last of them to end releases it.
 from __future__ import annotations
 
 import os
-import sys
 import threading
 import weakref
 from functools import partial
@@ -16,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Callable, NoReturn, Optional, TypeVar
 from .. import _core
 from .._blocks import is_share_token
 from .._keys import Key, as_bytes, key_name
-from .._redis_py import detection, overrides, proxies
-from .._runtime.flow import pool_call_end, this_flow
+from .._redis_py import detection, proxies
+from .._runtime.flow import lock_owner
 from .._settings import WHOLE_LOCK
 from .._types import BaseGrant, ShareOptions
 from ..errors import LockLost, MutexLockError, MutexUnlockError
@@ -42,13 +41,11 @@ class ReentrantLock:
     """One lock on the server, and the acquisitions of its thread or task that have not ended."""
 
     def __init__(self, guard: Holding, client: object) -> None:
-        # Keeps the client alive, because its `id` is part of the lock's identity.
+        # Keeps the client alive, because its `id` may be part of the lock's identity.
         self.client = client
         self.grant: Any = guard._grant
         self.lease = guard._lease
         self.process = os.getpid()
-        # A pool's thread goes on to serve other callers, who must not inherit the lock.
-        self.call_has_ended = pool_call_end(sys._getframe())
         # Weak references, so that a dropped guard no longer counts.
         self.acquisitions: dict[weakref.ref[CountedGrant], None] = {}
         # Any thread may release a guard. This is an `RLock` because a signal handler may, too.
@@ -159,25 +156,26 @@ class _EndedGrant:
     downgrade = extend = note_end = release
 
 
-def register(mutex: BaseMutex, guard: Holding) -> None:
-    """Lets the running thread or task re-enter the lock that `guard` has just acquired."""
+def register(mutex: BaseMutex, guard: Holding, owner: object) -> None:
+    """Lets `owner`, or else the caller, re-enter the lock that `guard` has just acquired."""
     is_blocking = isinstance(guard, Guard)
-    lock, identity = ReentrantLock(guard, proxies.unwrap(mutex.redis)), _identity(mutex, guard.key, is_blocking)
+    identity = _identity(mutex, guard.key, is_blocking, owner)
+    lock = ReentrantLock(guard, proxies.unwrap(mutex.redis))
     guard._grant = _count(lock, guard.key, is_blocking)  # type: ignore[misc]  # a slot of the subclasses
     _locks[identity] = weakref.ref(lock, partial(_locks.pop, identity))
 
 
-def is_held(mutex: BaseMutex, key: Key, kind: type[Holding]) -> bool:
-    """Whether the running thread or task would re-enter `key` with a guard of the class `kind`."""
-    return mutex._reentrant and _find(mutex, key, kind is Guard) is not None
-
-
 def reenter(
-    mutex: BaseMutex, key: Key, share: ShareOptions, kind: Callable[..., G], wrap: Callable[[G], T]
+    mutex: BaseMutex,
+    key: Key,
+    share: ShareOptions,
+    kind: Callable[..., G],
+    wrap: Callable[[G], T],
+    owner: object = None,
 ) -> Optional[T]:
-    """Returns `wrap` of a new guard of the class `kind` if the running thread or task holds `key`
-    already, or else `None`. Sends nothing to the server."""
-    lock = _find(mutex, key, kind is Guard)
+    """Returns `wrap` of a new guard of the class `kind` if `owner`, or else the caller, holds `key`
+    already; otherwise `None`. Sends nothing to the server."""
+    lock = _find(_identity(mutex, key, kind is Guard, owner))
     if lock is None:
         return None
     grant = None
@@ -202,26 +200,21 @@ def _count(lock: ReentrantLock, key: Key, is_blocking: bool) -> Any:
     return (CountedGrant if is_blocking else AsyncCountedGrant)(lock, key)
 
 
-def _find(mutex: BaseMutex, key: Key, is_blocking: bool) -> Optional[ReentrantLock]:
-    reference = _locks.get(_identity(mutex, key, is_blocking))
+def _find(identity: object) -> Optional[ReentrantLock]:
+    reference = _locks.get(identity)
     lock = None if reference is None else reference()
-    if lock is None or not lock.acquisitions or lock.call_has_ended():
+    if lock is None or not lock.acquisitions:
         return None
     # A grant that is neither valid nor lost was released by an interrupted acquisition.
     return lock if lock.grant.is_valid() or lock.grant.is_lost() else None
 
 
-def _identity(mutex: BaseMutex, key: Key, is_blocking: bool) -> object:
-    """Names a lock and its owner. Two mutexes name the same lock only if they share a native
-    connection or a client, because an address alone does not identify a server."""
-    server, name = mutex._server, key_name(key)
-    place: object
-    if server is not None and server["proxy"] is None:
-        place, names = detection.identity(server), server["names"]
-    else:
-        place, names = id(proxies.unwrap(mutex.redis)), overrides.profile(mutex.redis).names
+def _identity(mutex: BaseMutex, key: Key, is_blocking: bool, owner: object) -> object:
+    """Names a lock and its owner."""
+    name = key_name(key)
+    place, names = detection.lock_place(mutex.redis, mutex._server)
     # A client may add a prefix that differs from call to call, for example by tenant.
-    return os.getpid(), this_flow(), is_blocking, place, as_bytes(name) if names is None else names(name)
+    return os.getpid(), owner or lock_owner(), is_blocking, place, as_bytes(name) if names is None else names(name)
 
 
 def _check_nested(key: Key, grant: Any, wanted: ShareOptions) -> None:

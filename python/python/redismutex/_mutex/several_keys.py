@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, Optional, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Callable, Generic, NoReturn, Optional, TypeVar, cast
 
 from .. import _core
-from .._blocks import handle_release_error, refusal
-from .._keys import Key, KeyLike, Name, as_bytes, key_name, mark_key
-from .._settings import OnLost, Seconds
+from .._blocks import handle_release_error, refusal, self_wait_error
+from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_list, key_name, mark_key
+from .._settings import WHOLE_LOCK, OnLost, Seconds
 from .._types import NativeSettings, ShareOptions
 from ..errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexUnlockError
 from ..guard import Guard, Holding, Lost
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from .base import BaseMutex
 
 G = TypeVar("G", bound=Holding)
+V = TypeVar("V")
 
 
 class KeyRequest(Generic[G]):
@@ -32,11 +33,6 @@ class KeyRequest(Generic[G]):
         waits: bool,
         settings: Optional[NativeSettings],
     ) -> None:
-        if isinstance(keys, (str, bytes, bytearray, memoryview)) or not isinstance(keys, Iterable):
-            raise TypeError(
-                f"acquire_all needs a list of keys, not one {type(keys).__name__}: write acquire_all([key]), "
-                "or acquire(key)"
-            )
         self._mutex, self._share = mutex, share
         self.waits: bool = waits
         self.settings: NativeSettings = settings or mutex._native_settings()
@@ -49,7 +45,10 @@ class KeyRequest(Generic[G]):
         #: The transport's grants, which `fail` releases even if they have no guard yet.
         self.grants: list[Any] = []
         self.guards: dict[bytes, G] = {}
-        for key in keys:
+        #: The key of each of `grants`.
+        self.requested: list[Key] = []
+        self._requests_nested = False
+        for key in key_list(keys, "acquire_all", "acquire(key)"):
             name = mutex._prefixed_name(key)
             self.names[key if _is_hashable(key) else key_name(key)] = as_bytes(name)
             self._keys.setdefault(as_bytes(name), mutex._display_key(key, name))
@@ -64,6 +63,18 @@ class KeyRequest(Generic[G]):
                 reentrancy.reenter(self._mutex, key, self._share, kind, self.add)
         return {key_name(key): key for name, key in self._keys.items() if name not in self.guards}
 
+    def batches(self, missing: dict[Name, Key], nested: set[Name]) -> Iterator[tuple[list[Name], NativeSettings]]:
+        """Yields the names and settings of each request. `nested` are the keys inside whose `with`
+        block the caller is. A share of those may fit beside the caller's own, but must not wait. They
+        come last, because nothing would renew them during the wait for the others."""
+        if nested and self._share == WHOLE_LOCK:
+            raise self_wait_error(next(key for name, key in missing.items() if name in nested), self.waits)
+        for is_nested in (False, True):
+            if names := [name for name in missing if (name in nested) is is_nested]:
+                self._requests_nested = is_nested
+                self.requested.extend(missing[name] for name in names)
+                yield names, {**self.settings, "block_time": 0.0} if is_nested else self.settings
+
     def add(self, guard: G) -> G:
         self.guards[as_bytes(guard.key)] = guard
         return guard
@@ -75,8 +86,8 @@ class KeyRequest(Generic[G]):
             grant.give_back()
         if isinstance(error, MutexError):
             mark_key(error, bool(self._mutex._prefix))
-            if not self.waits and type(error) is BlockTimeExceedError and error.key is not None:
-                raise refusal(error, error.key, waits=False) from None
+            if type(error) is BlockTimeExceedError and error.key is not None:
+                raise refusal(error, error.key, self.waits, self._requests_nested) from None
 
 
 def _is_hashable(key: object) -> bool:
@@ -87,12 +98,37 @@ def _is_hashable(key: object) -> bool:
     return True
 
 
+class _ByKey(dict[Any, V]):
+    """A dict by the keys as they were passed, in which a key with its prefix is found too."""
+
+    def __init__(self, guards: Mapping[Any, Holding], read: Callable[[Holding], V]) -> None:
+        super().__init__({key: read(guard) for key, guard in guards.items()})
+        self._passed = {guard.key: key for key, guard in guards.items() if is_prefixed(guard.key)}
+
+    def _as_passed(self, key: Any) -> Any:
+        # One key's text with the prefix may equal another's without it, so the class decides first.
+        return self._passed.get(key, key) if is_prefixed(key) or not super().__contains__(key) else key
+
+    def __getitem__(self, key: Any) -> V:
+        return super().__getitem__(self._as_passed(key))
+
+    def __contains__(self, key: object) -> bool:
+        return super().__contains__(self._as_passed(key))
+
+    def get(self, key: Any, default: Any = None) -> Any:
+        return super().get(self._as_passed(key), default)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (list(self.items()),)
+
+
 class MultiHolding(Generic[G]):
     """The base class of the blocking and the asyncio `MultiGuard`."""
 
     def __init__(self, request: KeyRequest[G], on_lost: OnLost) -> None:
         self._guards: list[G] = [request.guards[name] for name in sorted(request.guards)]
-        self._by_key: dict[Any, G] = {key: request.guards[name] for key, name in request.names.items()}
+        passed = sorted(request.names.items(), key=lambda item: item[1])
+        self._by_key: dict[Any, G] = {key: request.guards[name] for key, name in passed}
         self._on_lost: OnLost = on_lost
         self._done = False
         # `Lost` watches this attribute, as it does that of a single guard.
@@ -105,13 +141,14 @@ class MultiHolding(Generic[G]):
 
     @property
     def fences(self) -> dict[Any, Optional[int]]:
-        """The fencing token of each key, by the key as it was passed; see `Guard.fence`."""
-        return {key: guard.fence for key, guard in self._by_key.items()}
+        """The fencing token of each key, in the order of `keys`; see `Guard.fence`. Look it up by
+        the key as it was passed, or by an item of `keys`."""
+        return _ByKey(self._by_key, lambda guard: guard.fence)
 
     @property
     def values(self) -> dict[Any, str]:
-        """The owner token of each key, by the key as it was passed. Do not log the tokens."""
-        return {key: guard.value for key, guard in self._by_key.items()}
+        """The owner token of each key, arranged like `fences`. Do not log the tokens."""
+        return _ByKey(self._by_key, lambda guard: guard.value)
 
     def remaining(self) -> float:
         """Seconds until the first lease ends; 0 afterwards, or once any lock is lost."""

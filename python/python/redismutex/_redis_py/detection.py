@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import ssl
 import sys
+import weakref
 from dataclasses import dataclass
-from typing import Any, Optional, Union
+from typing import Any, Callable, Optional, Union
 from urllib.parse import quote, quote_plus, urlencode
 
 from .. import _core
+from .._keys import Name
 from .._settings import NO_FAILOVER
 from .._types import Login, ServerConfig
 from ..errors import MutexConfigError
@@ -136,12 +138,7 @@ def from_client(connection: Any, falls_back: bool = False) -> Union[ServerConfig
     reason = patches.sockets() or profile.reason
     if reason:
         return UnsupportedClient(reason)
-    if topology.is_cluster(profile.client):
-        found = _from_endpoint(topology.from_cluster(profile.client), type(profile.client).__module__)
-    else:
-        pool = profile.client.connection_pool
-        endpoint = topology.from_sentinels(pool, _NEUTRAL_SETTINGS)
-        found = _from_pool(pool) if endpoint is None else _from_endpoint(endpoint, type(pool).__module__)
+    found = _from_settings(profile.client)
     if not isinstance(found, UnsupportedClient):
         if found["url"].startswith("rediss"):
             refusal = tls_fallback.refusal(profile.client)
@@ -151,6 +148,34 @@ def from_client(connection: Any, falls_back: bool = False) -> Union[ServerConfig
         found["names"] = profile.names
         found["proxy"] = connection if proxies.depends_on_context(connection) else None
     return found
+
+
+def _from_settings(client: Any) -> Union[ServerConfig, UnsupportedClient]:
+    if topology.is_cluster(client):
+        return _from_endpoint(topology.from_cluster(client), type(client).__module__)
+    pool = client.connection_pool
+    endpoint = topology.from_sentinels(pool, _NEUTRAL_SETTINGS)
+    return _from_pool(pool) if endpoint is None else _from_endpoint(endpoint, type(pool).__module__)
+
+
+# The results of `lock_place` by pool, because reading a client's TLS settings loads certificates.
+_places: weakref.WeakKeyDictionary[Any, object] = weakref.WeakKeyDictionary()
+
+
+def lock_place(connection: Any, server: Optional[ServerConfig]) -> tuple[object, Optional[Callable[[Name], bytes]]]:
+    """A value that is equal for connections with the same locks, on either transport, and the key
+    mapping. The client object is the last resort, because Django makes a new one for each call."""
+    if server is not None and server["proxy"] is None:
+        return identity({**server, "failover": NO_FAILOVER}), server["names"]
+    profile = overrides.profile(connection)
+    client = profile.client
+    pool = getattr(client, "connection_pool", None) or client
+    if profile.reason is not None:
+        return (type(client), id(client if overrides.single_connection_reason(client) else pool)), profile.names
+    if pool not in _places:
+        found = _from_settings(client)
+        _places[pool] = id(pool) if isinstance(found, UnsupportedClient) else identity(found)
+    return _places[pool], profile.names
 
 
 def has_fallen_back(server: Optional[ServerConfig]) -> bool:

@@ -46,7 +46,7 @@ def profile(connection: Any) -> ClientProfile:
         return ClientProfile(client, None, "it is a mock")
     override = _client_override(client)
     if override is None:
-        return ClientProfile(client, key_mapper(client, False), _single_connection_reason(client))
+        return ClientProfile(client, key_mapper(client, False), single_connection_reason(client))
     target = None if is_mocked(client) or _is_patched(client, "set") else renaming_target(client)
     if target is None:
         return ClientProfile(client, key_mapper(client, False), override)
@@ -56,7 +56,7 @@ def profile(connection: Any) -> ClientProfile:
     if base is None:
         # `target` is a cluster client, which has no single pool to build a new client on.
         return ClientProfile(rebind(target, library_class(target)), key_mapper(client, True), override)
-    single = _single_connection_reason(target)
+    single = single_connection_reason(target)
     bare = rebind(target, base) if single else base(connection_pool=target.connection_pool)
     return ClientProfile(bare, key_mapper(client, True), _pool_override(bare) or single)
 
@@ -139,7 +139,7 @@ def _overridden(thing: Any, methods: tuple[str, ...], library: str) -> Optional[
     return None
 
 
-def _single_connection_reason(client: Any) -> Optional[str]:
+def single_connection_reason(client: Any) -> Optional[str]:
     if getattr(client, "connection", None) is not None or getattr(client, "single_connection_client", False):
         return "it uses a single connection, whose database SELECT may have changed"
     return None

@@ -31,14 +31,14 @@ def is_cluster(client: Any) -> bool:
 
 def from_cluster(client: Any) -> Union[Endpoint, str]:
     """The cluster's startup nodes, or the reason why the client is unsupported."""
-    manager = client.nodes_manager
+    manager, hook = client.nodes_manager, f"{type(client).__module__.partition('.')[0]}_connect_func"
     if getattr(manager, "address_remap", None) is not None:
         return "it has been given address_remap"
     if getattr(client, "user_on_connect_func", None) is not None:
-        return "it has been given redis_connect_func"
+        return f"it has been given {hook}"
     settings = dict(getattr(client, "connection_kwargs", None) or manager.connection_kwargs)
-    # A user's hook was refused above. redis-py's own hook only sends `READONLY` to replicas.
-    settings.pop("redis_connect_func", None)
+    # A user's hook was refused above. The library's own hook only sends `READONLY` to replicas.
+    settings.pop(hook, None)
     kind = settings.pop("connection_class", None)
     encrypted = bool(settings.pop("ssl", False)) or (kind is not None and "SSL" in kind.__name__)
     for name in ("response_callbacks", "host", "port"):

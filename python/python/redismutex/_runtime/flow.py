@@ -61,6 +61,45 @@ def is_inherited(flow: object) -> bool:
     return _flow.get() is flow
 
 
+# The functions of pools that run a caller's function, by name and module. Each frame of these runs one call.
+_CALL_RUNNERS = {("run", "concurrent.futures.thread"), ("__run_task", "gevent.threadpool")}
+# These run one call after another, so the frame of the called function stands for the call.
+_CALL_LOOPS = {
+    *((name, "multiprocessing.pool") for name in ("worker", "mapstar", "starmapstar")),
+    *((name, "concurrent.futures.process") for name in ("_process_worker", "_process_chunk", "<listcomp>")),
+    ("_worker", "concurrent.futures.thread"),
+    ("tworker", "eventlet.tpool"),
+}
+_POOL_FUNCTIONS = {name for name, _ in _CALL_RUNNERS | _CALL_LOOPS}
+
+
+def lock_owner() -> object:
+    """A value that is equal only within one task, thread or pool call. A pool's worker goes on to
+    serve other callers in the same context, and they must not inherit a reentrant lock."""
+    flow = this_flow()
+    return flow, None if flow._task is not None else _pool_call()
+
+
+def _pool_call() -> object:
+    called = sys._getframe(1)
+    while (frame := called.f_back) is not None:
+        if frame.f_code.co_name in _POOL_FUNCTIONS:
+            function = frame.f_code.co_name, frame.f_globals.get("__name__")
+            if function in _CALL_RUNNERS:
+                # `f_lasti` tells the call from its future's callbacks, which the same frame runs.
+                return _mark_of(frame), frame.f_lasti
+            if function in _CALL_LOOPS:
+                return _mark_of(called)
+        called = frame
+    return None
+
+
+def _mark_of(frame: FrameType) -> object:
+    """An object that stands for `frame`. The frame's `id` is reused by the next call, and a reference
+    to the frame would keep its dropped guards alive."""
+    return frame.f_locals.setdefault("<redismutex call>", object())
+
+
 def pool_call_end(caller: Optional[FrameType]) -> Callable[[], bool]:
     """Returns a predicate for whether the thread pool call that runs `caller` has ended. Outside a
     pool, the predicate is always false."""

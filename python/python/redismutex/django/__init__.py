@@ -11,6 +11,7 @@ command under a lock.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import cache
 from typing import Any, Callable, Optional, Union
 
@@ -18,9 +19,10 @@ from django.core.cache import caches
 from django.utils.functional import SimpleLazyObject
 
 from .._frameworks.common import connect, without_frames
-from .._keys import Key
+from .._keys import KeyLike, warn_if_collection
 from .._log import logger
-from ..decorators import with_redismutex
+from .._settings import switch
+from ..decorators import _Busy, with_redismutex
 from ..errors import MutexConfigError, MutexError
 from ..guard import Guard
 from ..mutex import RedisMutex
@@ -28,7 +30,7 @@ from ..mutex import RedisMutex
 __all__ = ["cache_client", "cache_lock", "with_cache_lock"]
 
 
-def cache_lock(key: str, *, using: str = "default", version: Optional[int] = None, **settings: Any) -> Guard:
+def cache_lock(key: KeyLike, *, using: str = "default", version: Optional[int] = None, **settings: Any) -> Guard:
     """Acquires the lock of `key` in the cache `using`: `with cache_lock(key):`.
 
     The lock excludes django-redis's `cache.lock(key)`. `settings` are those of `RedisMutex`. To
@@ -36,7 +38,7 @@ def cache_lock(key: str, *, using: str = "default", version: Optional[int] = Non
     """
     # Django's error page leaves out this frame: the repr of a client may show its password.
     __traceback_hide__ = True
-    client, name = _CacheLockLocator(using, version)._locate_lock(key)
+    client, (name,) = _CacheLockLocator(using, version)._locate_locks([key])
     mutex: RedisMutex = connect(RedisMutex, client, settings)
     try:
         return mutex.acquire(name)
@@ -44,21 +46,23 @@ def cache_lock(key: str, *, using: str = "default", version: Optional[int] = Non
         raise without_frames(error) from error.__cause__
 
 
-class with_cache_lock(with_redismutex):
+class with_cache_lock(with_redismutex[_Busy]):
     """Runs the decorated function under the lock that `cache_lock(key)` takes.
 
-    `key` and `settings` are those of `with_redismutex`.
+    `key`, `keys`, `on_busy` and `settings` are those of `with_redismutex`.
     """
 
     def __init__(
         self,
-        key: Union[str, Callable[..., Key], None] = None,
+        key: Union[KeyLike, Callable[..., KeyLike], None] = None,
         *,
         using: str = "default",
         version: Optional[int] = None,
+        on_busy: _Busy = "raise",  # type: ignore[assignment]
+        keys: Union[Iterable[KeyLike], Callable[..., Iterable[KeyLike]], None] = None,
         **settings: Any,
     ) -> None:
-        super().__init__(_CacheLockLocator(using, version), key, **settings)
+        super().__init__(_CacheLockLocator(using, version), key, on_busy=on_busy, keys=keys, **settings)
 
 
 def cache_client(using: str = "default", *, raw_keys: bool = False) -> Any:
@@ -66,21 +70,29 @@ def cache_client(using: str = "default", *, raw_keys: bool = False) -> Any:
 
     Its keys lack the cache's prefix and version, so its locks do not exclude those of `cache_lock`.
     A warning is logged once, unless `raw_keys=True`."""
-    return _LazyClient(using, raw_keys)
+    return _LazyClient(using, switch("raw_keys", raw_keys))
 
 
 class _CacheLockLocator:
-    """Maps a key to its client and its full name, as the cache does."""
+    """Maps keys to their client and their full names, as the cache does."""
 
     def __init__(self, using: str, version: Optional[int] = None) -> None:
         self._using = using
         self._version = version
 
-    def _locate_lock(self, key: Key) -> tuple[Any, Key]:
-        name = caches[self._using].make_key(key, version=self._version)
-        if _is_sharded(self._using):
-            return caches[self._using].client.get_server(name), name
-        return _client(self._using), name
+    def _locate_locks(self, keys: list[KeyLike]) -> tuple[Any, list[KeyLike]]:
+        backend = caches[self._using]
+        for key in keys:
+            warn_if_collection(key)
+        names = [backend.make_key(key, version=self._version) for key in keys]
+        if not _is_sharded(self._using):
+            return _client(self._using), names
+        if len(set(map(backend.client.get_server_name, names))) != 1:
+            raise MutexConfigError(
+                f"the cache {self._using!r} is sharded, and keys= needs keys of one shard: give them the same "
+                "{tag}, or name a cache without shards in using="
+            )
+        return backend.client.get_server(names[0]), names
 
 
 class _LazyClient(SimpleLazyObject):  # type: ignore[misc]
@@ -95,9 +107,9 @@ class _LazyClient(SimpleLazyObject):  # type: ignore[misc]
         # A plain assignment would be forwarded to the client.
         self.__dict__["_using"] = using
 
-    def _locate_lock(self, key: Key) -> tuple[Any, Key]:
+    def _locate_locks(self, keys: list[KeyLike]) -> tuple[Any, list[KeyLike]]:
         """A sharded cache has no single client, so the key is mapped as in `cache_lock`."""
-        return _CacheLockLocator(self._using)._locate_lock(key) if _is_sharded(self._using) else (self, key)
+        return _CacheLockLocator(self._using)._locate_locks(keys) if _is_sharded(self._using) else (self, keys)
 
 
 @cache

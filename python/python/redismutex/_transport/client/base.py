@@ -180,10 +180,8 @@ class BaseClientGrant:
     def _downgrade(self) -> Work:
         self._check()
         if not self._dialect.has_queue:
-            raise MutexConfigError(
-                f"{self._key!r} stays a write lock: a read lock needs scripts and the keys beside the lock",
-                self._key,
-            )
+            why = f"{self._key!r} stays a write lock: a read lock needs scripts and the keys beside the lock"
+            raise self._dialect.advise(MutexConfigError(why, self._key))
         downgrade = self._grant.downgrade(self._start_renewal is not None)
         try:
             self._downgrades.append(downgrade)

@@ -117,6 +117,13 @@ class Dialect:
         """Whether the server is assumed to support the waiter queue."""
         return self._known.has_queue
 
+    def advise(self, error: MutexConfigError) -> MutexConfigError:
+        """Adds the remedy to an error about missing scripts, if the server is fakeredis."""
+        connection = getattr(pool_of(self.client), "connection_class", None)
+        if "scripts" in str(error) and getattr(connection, "__module__", "").startswith("fakeredis."):
+            error.args = (f"{error}. fakeredis runs scripts only with Lua: pip install 'fakeredis[lua]'",)
+        return error
+
     def ask(self, request: _core.Request, propagate: bool = True) -> Generator[Action, Any, _core.Exchange]:
         """Executes a request and returns the finished `Exchange`. An exception unrelated to the
         server is raised if `propagate`, and otherwise becomes a fault."""
@@ -309,7 +316,11 @@ def acquire(
             # The server has no queue, so wait behind the earlier local waiters first.
             yield partial(waiter.wait, pause)
     while True:
-        step = acquirer.step(True)
+        try:
+            step = acquirer.step(True)
+        except MutexConfigError as error:
+            dialect.advise(error)
+            raise
         if isinstance(step, _core.Done):
             return step.value
         if not isinstance(step, float):

@@ -36,13 +36,18 @@ _wrapped: dict[str, tuple[str, str]] = {}
 
 def with_nonce(script: _core.Run) -> tuple[str, str]:
     """Returns the source and digest of a script that takes a nonce as its last argument, runs
-    `script`, and replies `{nonce, reply}`. Errors and their line numbers stay as they are."""
+    `script`, and replies `{nonce, reply}`. Errors and their line numbers stay as they are.
+
+    The nonce also replaces each nil in the reply. Kvrocks sends a script's nil as in RESP2 even on a
+    RESP3 connection, and redis-py's own parser then misreads the rest."""
     digest = script.digest
     if digest not in _wrapped:
         source = (
             f"local nonce = tonumber(table.remove(ARGV)) local reply = (function() {script.source}\nend)()\n"
             "if type(reply) == 'table' and reply.err then return reply end\n"
-            "return {nonce, reply or false}"
+            "local function without_nil(it) if type(it) == 'table' then\n"
+            "for i, item in ipairs(it) do it[i] = without_nil(item) end end return it or nonce end\n"
+            "return {nonce, without_nil(reply)}"
         )
         _wrapped[digest] = source, hashlib.sha1(source.encode(), usedforsecurity=False).hexdigest()
     return _wrapped[digest]
@@ -52,7 +57,13 @@ def without_nonce(reply: Any, nonce: int) -> Any:
     """Unwraps the reply of a script from `with_nonce`, or raises `StaleReplyError`."""
     if not isinstance(reply, list) or len(reply) != 2 or reply[0] != nonce:
         raise StaleReplyError
-    return reply[1]
+    return _with_nil(reply[1], nonce)
+
+
+def _with_nil(reply: Any, nonce: int) -> Any:
+    if isinstance(reply, list):
+        return [_with_nil(item, nonce) for item in reply]
+    return None if isinstance(reply, int) and reply == nonce else reply
 
 
 def close_idle_connections(client: Any) -> Generator[Callable[[], Any], Any, None]:
