@@ -9,7 +9,7 @@ use axum::http::{StatusCode, header::RETRY_AFTER};
 use axum::response::Response;
 use axum::routing::get;
 use redismutex::{Error, RedisMutex};
-use redismutex_testkit::Server;
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use redismutex_tower::{LockKey, Locked, MutexLayer};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn sending(app: &Router, path: &'static str) -> JoinHandle<Response> {
 }
 
 fn mutex(server: &Server) -> RedisMutex {
-    RedisMutex::builder(server.url()).expiry(Duration::from_millis(900)).build().unwrap()
+    RedisMutex::builder(server.url()).expiry(LONG_LEASE).build().unwrap()
 }
 
 fn path_of(request: &Request) -> Option<String> {
@@ -88,7 +88,7 @@ async fn second_request_gets_409_until_the_first_is_answered() {
 #[tokio::test]
 async fn patient_request_waits_for_its_turn() {
     let (server, job) = (Server::start(), Job::default());
-    let layer = MutexLayer::new(mutex(&server), path_of as Key).wait(Duration::from_secs(30));
+    let layer = MutexLayer::new(mutex(&server), path_of as Key).wait(PATIENCE);
     let app = with_layer(&job, layer);
     let both = [sending(&app, "/a"), sending(&app, "/a")];
     for _ in &both {
@@ -103,7 +103,9 @@ async fn patient_request_waits_for_its_turn() {
 #[tokio::test]
 async fn request_that_loses_its_lock_is_stopped() {
     let (server, job) = (Server::start(), Job::default());
-    let app = with_layer(&job, MutexLayer::new(mutex(&server), path_of as Key));
+    // The first renewal finds the loss.
+    let mutex = mutex(&server).with_expiry(Duration::from_secs(6));
+    let app = with_layer(&job, MutexLayer::new(mutex, path_of as Key));
     let request = sending(&app, "/a");
     job.begun.notified().await;
     server.admin().del("/a");
@@ -176,7 +178,7 @@ async fn failover_pause_is_503_until_its_end() {
         }
     }
     let server = Server::start();
-    let mutex = RedisMutex::builder(server.url()).expiry(Duration::from_secs(60)).build().unwrap();
+    let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).build().unwrap();
     mutex.acquire("warm").await.unwrap().release().await.unwrap();
     server.restart_empty();
     let layered = with_layer(&Job::default(), MutexLayer::new(mutex.clone(), path_of));
@@ -207,7 +209,7 @@ async fn semaphore_lets_its_limit_through() {
     }
     let (server, job) = (Server::start(), Job::default());
     let mutex = RedisMutex::connect(server.url()).await.unwrap();
-    let mutex = mutex.with_expiry(Duration::from_secs(60));
+    let mutex = mutex.with_expiry(LONG_LEASE);
     let layered = with_layer(&job, MutexLayer::new(mutex.clone().with_limit(2), path_of));
     let handler = {
         let job = job.clone();

@@ -8,21 +8,16 @@ mod dropped;
 #[path = "cancel/sweep.rs"]
 mod sweep;
 
-use redismutex_testkit::Admin;
+use redismutex_testkit::{Admin, LONG_LEASE};
 use std::time::{Duration, Instant};
-
-/// A lease so long that nothing goes away by itself while a test looks.
-const EXPIRY: Duration = Duration::from_secs(60);
-/// How long giving back may take on a busy machine; far less than a lease.
-const SOON: Duration = Duration::from_secs(8);
 
 const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// Whether it comes true soon.
+/// Whether it comes true long before a `LONG_LEASE` would end.
 fn soon(mut is_so: impl FnMut() -> bool) -> bool {
-    let until = Instant::now() + SOON;
+    let until = Instant::now() + LONG_LEASE / 2;
     while !is_so() {
         if Instant::now() > until {
             return false;

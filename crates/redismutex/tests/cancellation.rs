@@ -6,8 +6,8 @@
 #[path = "support/mod.rs"]
 mod support;
 
-use redismutex_testkit::Server;
-use support::{Guard, Kind, Mutex, ms, within};
+use redismutex_testkit::{Server, eventually};
+use support::{Guard, Kind, Mutex, RENEWED_LEASE, within};
 use tokio_util::sync::CancellationToken;
 
 fn token(guard: &Guard) -> CancellationToken {
@@ -21,11 +21,12 @@ fn token(guard: &Guard) -> CancellationToken {
 fn token_is_cancelled_when_the_lock_is_lost() {
     let server = Server::start();
     for (kind, key) in [(Kind::Async, "async"), (Kind::Blocking, "blocking")] {
-        let guard = Mutex::new(kind, server.url()).expiry(ms(900)).acquire(key).unwrap();
+        let guard =
+            Mutex::new(kind, server.url()).patient().expiry(RENEWED_LEASE).acquire(key).unwrap();
         let early = token(&guard);
         assert!(!early.is_cancelled());
         server.admin().del(key);
-        assert!(within(ms(5000), || early.is_cancelled()));
+        eventually(|| early.is_cancelled());
         assert!(token(&guard).is_cancelled(), "one that is made after the loss");
     }
 }
@@ -33,18 +34,23 @@ fn token_is_cancelled_when_the_lock_is_lost() {
 #[test]
 fn token_is_not_cancelled_by_a_release() {
     let server = Server::start();
-    for kind in [Kind::Async, Kind::Blocking] {
-        let guard = Mutex::new(kind, server.url()).expiry(ms(300)).acquire("released").unwrap();
+    let tokens = [Kind::Async, Kind::Blocking].map(|kind| {
+        let guard = Mutex::new(kind, server.url())
+            .patient()
+            .expiry(RENEWED_LEASE)
+            .acquire("released")
+            .unwrap();
         let token = token(&guard);
         guard.release().unwrap();
-        assert!(!within(ms(600), || token.is_cancelled()));
-    }
+        token
+    });
+    assert!(!within(RENEWED_LEASE, || tokens.iter().any(CancellationToken::is_cancelled)));
 }
 
 #[test]
 fn token_that_somebody_cancels_concerns_nobody_else() {
     let server = Server::start();
-    let guard = Mutex::new(Kind::Async, server.url()).acquire("k").unwrap();
+    let guard = Mutex::new(Kind::Async, server.url()).patient().acquire("k").unwrap();
     token(&guard).cancel();
     assert!(!token(&guard).is_cancelled());
 }

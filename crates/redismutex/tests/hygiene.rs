@@ -9,9 +9,9 @@
 #[path = "hygiene/census.rs"]
 mod census;
 
-use census::{Census, eventually};
+use census::Census;
 use redismutex::{RedisMutex, blocking};
-use redismutex_testkit::{Admin, Server};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server, eventually};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -24,6 +24,14 @@ fn my_turn() -> MutexGuard<'static, ()> {
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
+}
+
+/// Waits until locks are gone, which must be long before a `LONG_LEASE` would end.
+#[track_caller]
+fn released(are_gone: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    eventually(are_gone);
+    assert!(begun.elapsed() < LONG_LEASE / 2, "the locks have expired, and were not released");
 }
 
 /// Every key expires, and what holds a lock or a place in a queue is gone.
@@ -44,7 +52,7 @@ async fn round(mutex: &RedisMutex, round: usize) {
     match round % 4 {
         0 => drop(brief.acquire(&key).await.unwrap_err()),
         1 => drop(mutex.try_acquire(&key).await.unwrap()),
-        2 => guard.extend(Duration::from_secs(20)).await.unwrap(),
+        2 => guard.extend(LONG_LEASE).await.unwrap(),
         _ => drop(tokio::time::timeout(Duration::from_micros(300), mutex.acquire(&key)).await),
     }
     if round.is_multiple_of(3) {
@@ -62,7 +70,11 @@ fn thousands_of_async_locks_leave_nothing_behind() {
     let admin = server.admin();
     let before = Census::take(&admin);
     let runtime = runtime();
-    let mutex = runtime.block_on(RedisMutex::connect(server.url())).unwrap();
+    let mutex = runtime
+        .block_on(
+            RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE).connect(),
+        )
+        .unwrap();
     let rounds = |from: usize, to: usize| {
         for number in from..to {
             runtime.block_on(round(&mutex, number));
@@ -72,11 +84,12 @@ fn thousands_of_async_locks_leave_nothing_behind() {
     let warm = Census::take(&admin);
     rounds(500, 3000);
     let after = Census::take(&admin);
+    released(|| admin.keys_matching("key*").is_empty());
     assert_no_key_stays(&admin);
     after.assert_no_more_than(&warm);
     drop(mutex);
     drop(runtime);
-    eventually("all is as before", || Census::take(&admin).is_back_to(&before));
+    eventually(|| Census::take(&admin).is_back_to(&before));
 }
 
 #[test]
@@ -85,7 +98,11 @@ fn thousands_of_blocking_locks_leave_nothing_behind() {
     let server = Server::start();
     let admin = server.admin();
     let before = Census::take(&admin);
-    let mutex = blocking::RedisMutex::connect(server.url()).unwrap();
+    let mutex = blocking::RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .unwrap();
     let cycles = |count: usize| {
         std::thread::scope(|scope| {
             for _ in 0..4 {
@@ -102,11 +119,11 @@ fn thousands_of_blocking_locks_leave_nothing_behind() {
     let warm = Census::take(&admin);
     cycles(1500);
     let after = Census::take(&admin);
-    eventually("dropped guards are given back", || !admin.exists("key0") && !admin.exists("key1"));
+    released(|| !admin.exists("key0") && !admin.exists("key1"));
     assert_no_key_stays(&admin);
     after.assert_no_more_than(&warm);
     drop(mutex);
-    eventually("all is as before", || Census::take(&admin).is_back_to(&before));
+    eventually(|| Census::take(&admin).is_back_to(&before));
 }
 
 #[test]
@@ -118,15 +135,24 @@ fn mutexes_that_come_and_go_leave_no_thread_and_no_connection() {
     let runtime = runtime();
     for number in 0..60 {
         runtime.block_on(async {
-            let mutex = RedisMutex::connect(server.url()).await.unwrap();
+            let mutex = RedisMutex::builder(server.url())
+                .expiry(LONG_LEASE)
+                .block_time(PATIENCE)
+                .connect()
+                .await
+                .unwrap();
             let guard = mutex.acquire("k").await.unwrap();
             if number % 2 == 0 { drop(guard) } else { guard.release().await.unwrap() }
         });
-        let mutex = blocking::RedisMutex::connect(server.url()).unwrap();
+        let mutex = blocking::RedisMutex::builder(server.url())
+            .expiry(LONG_LEASE)
+            .block_time(PATIENCE)
+            .connect()
+            .unwrap();
         mutex.acquire("k").unwrap().release().unwrap();
     }
     drop(runtime);
-    eventually("all is as before", || Census::take(&admin).is_back_to(&before));
+    eventually(|| Census::take(&admin).is_back_to(&before));
 }
 
 #[test]
@@ -139,7 +165,7 @@ fn ten_thousand_guards_share_two_connections_and_are_renewed() {
     let runtime = runtime();
     // With a shorter lease, the renewals of a debug build need a whole core.
     let expiry = Duration::from_secs(15);
-    let builder = RedisMutex::builder(server.url()).expiry(expiry).block_time(expiry * 4);
+    let builder = RedisMutex::builder(server.url()).expiry(expiry).block_time(PATIENCE);
     let mutex = runtime.block_on(builder.connect()).unwrap();
     let guards = runtime.block_on(async {
         let mut taking = JoinSet::new();
@@ -162,12 +188,12 @@ fn ten_thousand_guards_share_two_connections_and_are_renewed() {
     assert_eq!(valid, GUARDS);
     assert!(admin.client_count() <= 2, "{} connections", admin.client_count());
     drop(guards);
-    eventually("all are given back", || {
+    eventually(|| {
         admin.keys_matching("key*").is_empty() && admin.keys_matching("*:queue").is_empty()
     });
     assert_no_key_stays(&admin);
     drop((mutex, runtime));
-    eventually("all is as before", || Census::take(&admin).is_back_to(&before));
+    eventually(|| Census::take(&admin).is_back_to(&before));
 }
 
 /// Names that were fought over once are not remembered.
@@ -177,7 +203,11 @@ fn thousands_of_contended_names_leave_no_channel_and_no_queue() {
     let server = Server::start();
     let admin = server.admin();
     let runtime = runtime();
-    let mutex = runtime.block_on(RedisMutex::connect(server.url())).unwrap();
+    let mutex = runtime
+        .block_on(
+            RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE).connect(),
+        )
+        .unwrap();
     runtime.block_on(async {
         let mut fights = JoinSet::new();
         for number in 0..2500_u64 {
@@ -195,12 +225,12 @@ fn thousands_of_contended_names_leave_no_channel_and_no_queue() {
     });
     let channels = || admin.cmd(&["PUBSUB", "CHANNELS"]).parts().len();
     assert!(channels() <= 1, "{} channels for one process", channels());
-    eventually("all are given back", || {
+    released(|| {
         admin.keys_matching("name*").is_empty() && admin.keys_matching("*:queue").is_empty()
     });
     let guard = runtime.block_on(mutex.try_acquire("name7")).unwrap();
     assert!(guard.is_some(), "the process can still lock");
     drop((guard, mutex, runtime));
-    eventually("no channel is left", || channels() == 0);
+    eventually(|| channels() == 0);
     assert_no_key_stays(&admin);
 }

@@ -10,7 +10,7 @@ mod support;
 
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_testkit::proxy::{Action, Direction, Rule};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -18,25 +18,19 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
-use support::{ms, release_requests, within};
+use support::{RENEWED_LEASE, await_renewal, ms, release_requests, within};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-/// A limit, and what it is relaxed to on a machine that is busy with other things: what must not
-/// wait for a server may still wait for a processor. With `REDISMUTEX_QUIET` set, the limit itself
-/// holds.
-fn limit(strict: Duration, relaxed: Duration) -> Duration {
-    if std::env::var_os("REDISMUTEX_QUIET").is_some() { strict } else { relaxed }
-}
-
-/// For what must not wait.
+/// The limit for what must not wait for a server, though it may wait for a processor. With
+/// `REDISMUTEX_QUIET` set, it may not.
 fn at_once() -> Duration {
-    limit(ms(5), ms(150))
+    if std::env::var_os("REDISMUTEX_QUIET").is_some() { ms(5) } else { ms(150) }
 }
 
-/// For the end of what was given up.
-fn soon() -> Duration {
-    limit(ms(1000), ms(3000))
+/// The shortest of three times: a wait for a server is in each, and a stall only in one.
+fn least(time: impl Fn() -> Duration) -> Duration {
+    (0..3).map(|_| time()).min().unwrap()
 }
 
 fn my_turn() -> MutexGuard<'static, ()> {
@@ -128,10 +122,10 @@ fn cancelled_connects_leave_nothing() {
         connect_and_give_up(server.url()).await;
         connect_and_give_up(silent.url()).await;
     });
-    assert!(within(soon(), || silent.open() == 0), "{} are open", silent.open());
-    assert!(within(soon(), || admin.client_count() == 0), "{} are open", admin.client_count());
+    assert!(within(PATIENCE, || silent.open() == 0), "{} are open", silent.open());
+    assert!(within(PATIENCE, || admin.client_count() == 0), "{} are open", admin.client_count());
     let tasks = || runtime.metrics().num_alive_tasks();
-    assert!(within(soon(), || tasks() == 0), "{} tasks", tasks());
+    assert!(within(PATIENCE, || tasks() == 0), "{} tasks", tasks());
 }
 
 #[test]
@@ -145,7 +139,7 @@ fn cancelled_acquires_on_a_silent_server_share_one_attempt() {
         }
         assert!(silent.open() <= 2, "{} for one mutex", silent.open());
     });
-    assert!(within(soon(), || silent.open() == 0), "{} are open", silent.open());
+    assert!(within(PATIENCE, || silent.open() == 0), "{} are open", silent.open());
 }
 
 /// How long dropping the last handle takes in async code, after `use_it` has used it.
@@ -155,7 +149,11 @@ async fn last_drop_takes(
 ) -> Duration {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let mutex = RedisMutex::builder(proxy.url()).expiry(ms(1500)).build().unwrap();
+    let mutex = RedisMutex::builder(proxy.url())
+        .expiry(RENEWED_LEASE)
+        .block_time(PATIENCE)
+        .build()
+        .unwrap();
     let guard = mutex.acquire("held").await.unwrap();
     let other = mutex.acquire("other").await.unwrap();
     silence(&proxy);
@@ -173,11 +171,12 @@ fn cut(proxy: &Proxy) {
 #[test]
 fn last_drop_in_a_task_never_waits() {
     let _turn = my_turn();
-    let silent =
-        runtime().block_on(last_drop_takes(|proxy| proxy.blackhole(Direction::Both), async |_| {}));
+    let silent = least(|| {
+        runtime().block_on(last_drop_takes(|proxy| proxy.blackhole(Direction::Both), async |_| {}))
+    });
     assert!(silent < at_once(), "{silent:?} on a silent server");
     let try_once = async |mutex: &RedisMutex| drop(timeout(ms(300), mutex.acquire("k")).await);
-    let gone = runtime().block_on(last_drop_takes(cut, try_once));
+    let gone = least(|| runtime().block_on(last_drop_takes(cut, try_once)));
     assert!(gone < at_once(), "{gone:?} without a server");
 }
 
@@ -196,13 +195,14 @@ fn poll_to_the_end<T>(future: impl Future<Output = T>) -> T {
 #[test]
 fn last_drop_in_a_task_of_another_executor_never_waits() {
     let _turn = my_turn();
-    let silent =
-        poll_to_the_end(last_drop_takes(|proxy| proxy.blackhole(Direction::Both), async |_| {}));
+    let silent = least(|| {
+        poll_to_the_end(last_drop_takes(|proxy| proxy.blackhole(Direction::Both), async |_| {}))
+    });
     assert!(silent < at_once(), "{silent:?} on a silent server");
     let try_once = async |mutex: &RedisMutex| {
         drop(mutex.clone().with_block_time(ms(100)).acquire("k").await);
     };
-    let gone = poll_to_the_end(last_drop_takes(cut, try_once));
+    let gone = least(|| poll_to_the_end(last_drop_takes(cut, try_once)));
     assert!(gone < at_once(), "{gone:?} without a server");
 }
 
@@ -211,9 +211,9 @@ fn last_drop_in_a_task_of_another_executor_never_waits() {
 fn job_with_a_mutex_of_its_own_ends_at_its_time_limit() {
     let _turn = my_turn();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let begun = Instant::now();
-    runtime.block_on(async {
-        for _ in 0..5 {
+    let time = || {
+        let begun = Instant::now();
+        runtime.block_on(async {
             let job = async {
                 // Nobody listens there.
                 let mutex = RedisMutex::builder("redis://127.0.0.1:1").build()?;
@@ -221,24 +221,31 @@ fn job_with_a_mutex_of_its_own_ends_at_its_time_limit() {
             };
             let ended: Result<Result<(), Error>, _> = timeout(ms(100), job).await;
             assert!(ended.is_err(), "{ended:?}");
-        }
-    });
-    assert!(begun.elapsed() < ms(500) + at_once() * 5, "{:?}", begun.elapsed());
+        });
+        begun.elapsed()
+    };
+    let took = least(time);
+    assert!(took < ms(100) + at_once(), "{took:?}");
 }
 
 #[test]
 fn process_has_two_threads_and_each_mutex_two_connections() {
     let _turn = my_turn();
     // Threads of the tests before end once everything has been given back.
-    assert!(within(ms(15_000), || threads().is_empty()), "left: {:?}", threads());
+    assert!(within(PATIENCE, || threads().is_empty()), "left: {:?}", threads());
     let server = Server::start();
     let admin = server.admin();
     let runtime = runtime();
-    let expiry = ms(1500);
+
     let asyncs: Vec<_> = runtime.block_on(async {
         let mut all = Vec::new();
         for number in 0..10 {
-            let mutex = RedisMutex::builder(server.url()).expiry(expiry).connect().await.unwrap();
+            let mutex = RedisMutex::builder(server.url())
+                .expiry(RENEWED_LEASE)
+                .block_time(PATIENCE)
+                .connect()
+                .await
+                .unwrap();
             let guard = mutex.clone().acquire(format!("async{number}")).await.unwrap();
             all.push((guard, mutex));
         }
@@ -246,22 +253,26 @@ fn process_has_two_threads_and_each_mutex_two_connections() {
     });
     let blockings: Vec<_> = (0..10)
         .map(|number| {
-            let mutex =
-                blocking::RedisMutex::builder(server.url()).expiry(expiry).connect().unwrap();
+            let mutex = blocking::RedisMutex::builder(server.url())
+                .expiry(RENEWED_LEASE)
+                .block_time(PATIENCE)
+                .connect()
+                .unwrap();
             (mutex.clone().acquire(format!("blocking{number}")).unwrap(), mutex)
         })
         .collect();
-    // Every lease has been renewed by then.
-    std::thread::sleep(expiry * 5 / 4);
+    // The first renewal of a mutex opens its second connection.
+    eventually(|| admin.client_count() == 40);
+    await_renewal(|| blockings[9].0.remaining());
     let named = |name: &str| threads().get(name).copied().unwrap_or(0);
     assert_eq!((named("redismutex-io"), named("redismutex-time")), (1, 1), "{:?}", threads());
     assert!(threads().values().sum::<usize>() <= 3, "{:?}", threads());
-    assert!(within(ms(5000), || admin.client_count() == 40), "{}", admin.client_count());
+    assert_eq!(admin.client_count(), 40);
     assert!(asyncs.iter().all(|(guard, _)| guard.is_valid()));
     assert!(blockings.iter().all(|(guard, _)| guard.is_valid()));
     drop((asyncs, blockings, runtime));
-    assert!(within(ms(15_000), || threads().is_empty()), "left: {:?}", threads());
-    assert!(within(ms(5000), || admin.client_count() == 0), "{}", admin.client_count());
+    assert!(within(PATIENCE, || threads().is_empty()), "left: {:?}", threads());
+    assert!(within(PATIENCE, || admin.client_count() == 0), "{}", admin.client_count());
 }
 
 /// What is owed when the last handle goes is given back all the same, by a thread that outlives it.
@@ -272,10 +283,10 @@ fn guard_dropped_last_is_given_back_when_the_server_is_back() {
     let proxy = Proxy::start(server.address());
     let lost = proxy.rule(Rule::when(release_requests()).first(1).then(Action::CloseBefore));
     runtime().block_on(async {
-        let mutex = RedisMutex::builder(proxy.url()).expiry(ms(60_000)).build().unwrap();
+        let mutex = RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).build().unwrap();
         drop(mutex.acquire("k").await.unwrap());
     });
-    assert!(lost.wait_fired(ms(3000)));
-    assert!(within(ms(10_000), || !server.admin().exists("k")), "long before its lease ends");
-    assert!(within(ms(15_000), || threads().is_empty()), "left: {:?}", threads());
+    assert!(lost.wait_fired(PATIENCE));
+    assert!(within(LONG_LEASE / 2, || !server.admin().exists("k")), "long before its lease ends");
+    assert!(within(PATIENCE, || threads().is_empty()), "left: {:?}", threads());
 }

@@ -12,7 +12,7 @@ use redismutex::blocking::{RedisMutex, Turn};
 use redismutex::{Error, LastRun, Once, Schedule};
 use redismutex_core::protocol::{Command, DuePeriod, LockKeys, Request, Script};
 use redismutex_testkit::server::available;
-use redismutex_testkit::{Reply, Server, SimulatedServer, child};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Reply, Server, SimulatedServer, child, eventually};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -23,7 +23,12 @@ use support::{ms, within};
 const AGE: Duration = Duration::from_secs(9 * 365 * 24 * 3600);
 
 fn mutex(server: &Server) -> RedisMutex {
-    RedisMutex::builder(server.url()).label("here").connect().unwrap()
+    RedisMutex::builder(server.url())
+        .label("here")
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .unwrap()
 }
 
 fn begun(once: Result<Once<Turn>, Error>) -> Turn {
@@ -63,7 +68,12 @@ fn second_host_learns_who_had_the_turn_on_every_server() {
 #[tokio::test]
 async fn async_face_runs_once_and_tells_the_next_time() {
     let server = Server::start();
-    let mutex = redismutex::RedisMutex::connect(server.url()).await.unwrap();
+    let mutex = redismutex::RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .await
+        .unwrap();
     let here = mutex.clone();
     // As services do: the futures go from thread to thread.
     let run = tokio::spawn(async move {
@@ -134,7 +144,7 @@ fn turn_that_is_dropped_counts_as_a_death() {
     let server = Server::start();
     let mutex = mutex(&server);
     drop(begun(mutex.once("k", AGE)));
-    assert!(within(ms(10_000), || !done(mutex.once("k", AGE)).is_running));
+    assert!(within(LONG_LEASE / 2, || !done(mutex.once("k", AGE)).is_running));
     let turn = begun(mutex.once("k", Schedule::from(AGE).retries(1)));
     turn.finish(0).unwrap();
 }
@@ -142,7 +152,7 @@ fn turn_that_is_dropped_counts_as_a_death() {
 #[test]
 fn waiter_is_told_when_the_run_that_it_waits_for_is_done() {
     let server = Server::start();
-    let mutex = mutex(&server).with_block_time(ms(60_000));
+    let mutex = mutex(&server);
     let schedule = Schedule::from(AGE).retries(1);
     let turn = begun(mutex.once("k", schedule.clone()));
     let waiter = thread::spawn({
@@ -150,7 +160,7 @@ fn waiter_is_told_when_the_run_that_it_waits_for_is_done() {
         move || done(mutex.once("k", schedule))
     });
     let queued = || server.admin().cmd(&["ZCARD", "redismutex:{k}:queue"]).int() == Some(1);
-    assert!(within(ms(20_000), queued), "it does not wait for a run that may fail");
+    assert!(within(PATIENCE, queued), "it does not wait for a run that may fail");
     turn.finish(0).unwrap();
     assert_eq!(waiter.join().unwrap().exit_code, Some(0));
 }
@@ -158,7 +168,7 @@ fn waiter_is_told_when_the_run_that_it_waits_for_is_done() {
 #[test]
 fn waiters_of_one_moment_do_not_wait_for_the_run_to_end() {
     let server = Server::start();
-    let mutex = mutex(&server).with_block_time(ms(120_000));
+    let mutex = mutex(&server).with_block_time(PATIENCE * 2);
     let held = mutex.acquire("k").unwrap();
     let wish = || {
         let mutex = mutex.clone();
@@ -166,11 +176,11 @@ fn waiters_of_one_moment_do_not_wait_for_the_run_to_end() {
     };
     let wishes = [wish(), wish(), wish()];
     let queued = || server.admin().cmd(&["ZCARD", "redismutex:{k}:queue"]).int() == Some(3);
-    assert!(within(ms(20_000), queued));
+    eventually(queued);
     held.release().unwrap();
     // The run goes on for as long as `turns` lives; the others have their answers before.
     let over = || wishes.iter().filter(|wish| wish.is_finished()).count() == 3;
-    assert!(within(ms(60_000), over), "they wait for a run that has had the turn");
+    assert!(within(PATIENCE, over), "they wait for a run that has had the turn");
     let said = wishes.map(|wish| wish.join().unwrap());
     let turns = said.iter().filter(|once| matches!(once, Once::Run(_))).count();
     assert_eq!(turns, 1, "{said:?}");
@@ -179,9 +189,9 @@ fn waiters_of_one_moment_do_not_wait_for_the_run_to_end() {
 #[test]
 fn lock_held_for_other_reasons_is_busy() {
     let server = Server::start();
-    let mutex = mutex(&server).with_block_time(ms(50));
+    let mutex = mutex(&server);
     let _held = mutex.acquire("k").unwrap();
-    let error = mutex.once("k", AGE).unwrap_err();
+    let error = mutex.with_block_time(ms(50)).once("k", AGE).unwrap_err();
     assert!(matches!(error, Error::BlockTimeExceeded { .. }), "{error}");
 }
 
@@ -267,9 +277,9 @@ fn host() {
 fn host_that_dies_has_had_its_turn_unless_others_may_retry() {
     let server = Server::start();
     let process = child::spawn("host", "dies", &[("URL", &server.url())]);
-    assert!(process.heard("runs", ms(60_000)));
+    assert!(process.heard("runs", PATIENCE));
     process.kill9();
-    let mutex = mutex(&server).with_block_time(ms(60_000));
+    let mutex = mutex(&server);
     assert_eq!(done(mutex.once("k", AGE)).label.as_deref(), Some("dies"));
     // Its lock is free when its lease ends.
     begun(mutex.once("k", Schedule::from(AGE).retries(1))).finish(0).unwrap();

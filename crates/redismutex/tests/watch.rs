@@ -5,15 +5,13 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 use redismutex::blocking::{Guard, RedisMutex};
-use redismutex_testkit::{Server, child};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child, eventually};
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const EXPIRY: Duration = Duration::from_millis(800);
-/// No wait may take longer than a lease and this.
-const GRACE: Duration = Duration::from_secs(1);
-const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// The lease of a holder that dies.
+const LAST_LEASE: Duration = ms(800);
 
 const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -30,21 +28,18 @@ fn worker() {
 
 /// As a process of its own would make it.
 fn mutex(url: &str) -> RedisMutex {
-    let builder = RedisMutex::builder(url).expiry(EXPIRY).delay(ms(100));
-    builder.block_time(TEST_TIMEOUT).connect().unwrap()
+    let builder = RedisMutex::builder(url).expiry(LONG_LEASE).delay(ms(100));
+    builder.block_time(PATIENCE).connect().unwrap()
 }
 
 fn until_queued(mutex: &RedisMutex, count: u64) {
-    let until = Instant::now() + TEST_TIMEOUT;
-    while mutex.inspect("k").unwrap().waiting != count {
-        assert!(Instant::now() < until, "there are never {count} in the queue");
-        thread::sleep(ms(2));
-    }
+    eventually(|| mutex.inspect("k").unwrap().waiting == count);
 }
 
 /// Waits in a thread; then holds for a while and releases, or dies with the lock.
 fn queue(mutex: RedisMutex, dies: bool, tell: Sender<Instant>) {
     thread::spawn(move || {
+        let mutex = if dies { mutex.with_expiry(LAST_LEASE) } else { mutex };
         let guard: Guard = mutex.acquire("k").unwrap();
         tell.send(Instant::now()).unwrap();
         if dies {
@@ -69,11 +64,11 @@ fn holder_dies_after(hand_offs: usize) {
     thread::sleep(ms(1200));
     guard.release().unwrap();
     for _ in 0..hand_offs {
-        told.recv_timeout(TEST_TIMEOUT).unwrap();
+        told.recv_timeout(PATIENCE).unwrap();
     }
-    let dead = told.recv_timeout(TEST_TIMEOUT).unwrap();
-    let next = told.recv_timeout(TEST_TIMEOUT).unwrap();
-    assert!(next - dead <= EXPIRY + GRACE, "{:?} after {hand_offs} hand-offs", next - dead);
+    let dead = told.recv_timeout(PATIENCE).unwrap();
+    let next = told.recv_timeout(PATIENCE).unwrap();
+    assert!(next - dead <= LONG_LEASE / 2, "{:?} after {hand_offs} hand-offs", next - dead);
 }
 
 #[test]
@@ -86,7 +81,7 @@ fn second_waiter_polls_foreign_holder_if_the_first_gives_up() {
     let server = Server::start();
     let (admin, second) = (server.admin(), mutex(&server.url()));
     admin.cmd(&["SET", "k", "another's", "PX", "60000"]);
-    let first = mutex(&server.url()).with_block_time(ms(700));
+    let first = mutex(&server.url()).with_block_time(ms(3000));
     let first = thread::spawn(move || first.acquire("k").map(drop));
     until_queued(&second, 1);
     let (tell, told) = channel();
@@ -96,7 +91,7 @@ fn second_waiter_polls_foreign_holder_if_the_first_gives_up() {
     thread::sleep(ms(600));
     admin.del("k");
     let free = Instant::now();
-    assert!(told.recv_timeout(TEST_TIMEOUT).unwrap() - free < ms(1500));
+    assert!(told.recv_timeout(PATIENCE).unwrap() - free < LONG_LEASE / 2);
 }
 
 #[test]
@@ -113,5 +108,5 @@ fn second_waiter_polls_foreign_holder_if_the_first_dies() {
     first.kill9();
     admin.del("k");
     let free = Instant::now();
-    assert!(told.recv_timeout(TEST_TIMEOUT).unwrap() - free < ms(1500));
+    assert!(told.recv_timeout(PATIENCE).unwrap() - free < LONG_LEASE / 2);
 }

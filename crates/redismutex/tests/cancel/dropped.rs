@@ -1,9 +1,9 @@
 //! A guard dropped wherever a value may be dropped: the key is free soon, long before the lease
 //! ends.
 
-use crate::{EXPIRY, ms, soon};
+use crate::{ms, soon};
 use redismutex::{Guard, RedisMutex};
-use redismutex_testkit::{Admin, Proxy, Server, child};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, child};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -13,7 +13,7 @@ fn runtime() -> Runtime {
 }
 
 fn mutex(url: String) -> RedisMutex {
-    RedisMutex::builder(url).expiry(EXPIRY).build().unwrap()
+    RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE).build().unwrap()
 }
 
 struct Bench {
@@ -121,7 +121,9 @@ fn a_guard_that_outlives_its_mutex_gives_back() {
 #[test]
 fn a_blocking_guard_dropped_in_a_panic_gives_back() {
     let server = Server::start();
-    let builder = redismutex::blocking::RedisMutex::builder(server.url()).expiry(EXPIRY);
+    let builder = redismutex::blocking::RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE);
     let mutex = builder.connect().unwrap();
     let holding = std::thread::spawn(move || {
         let _guard = mutex.acquire("k").unwrap();
@@ -144,7 +146,9 @@ fn worker() {
         }),
         #[cfg(feature = "blocking")]
         "blocking" => {
-            let builder = redismutex::blocking::RedisMutex::builder(url).expiry(EXPIRY);
+            let builder = redismutex::blocking::RedisMutex::builder(url)
+                .expiry(LONG_LEASE)
+                .block_time(PATIENCE);
             let _guard = builder.connect().unwrap().acquire("k").unwrap();
             child::say("holding");
         }
@@ -187,8 +191,8 @@ fn ends_while_holding(role: &str, slowness: Duration) {
     let proxy = Proxy::start(server.address());
     proxy.delay_all(slowness);
     let holder = child::spawn("dropped::worker", role, &[("URL", &proxy.url())]);
-    assert!(holder.heard("holding", crate::SOON));
-    assert!(holder.wait(crate::SOON).expect("its end is not held up for long").success());
+    assert!(holder.heard("holding", PATIENCE));
+    assert!(holder.wait(LONG_LEASE / 2).expect("its end is not held up for long").success());
     let admin = server.admin();
     assert!(
         soon(|| !admin.exists("k")),

@@ -4,9 +4,9 @@
 //! it. So each case is a number of polls and a pause, and all cases run at once, each on a key of
 //! its own.
 
-use crate::{EXPIRY, SOON, left_over, ms, soon};
+use crate::{left_over, ms, soon};
 use redismutex::{Error, Guard, RedisMutex};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
@@ -55,11 +55,19 @@ impl Bench {
 
     /// Not connected yet.
     fn slow(&self) -> RedisMutex {
-        RedisMutex::builder(self.proxy.url()).expiry(EXPIRY).block_time(EXPIRY).build().unwrap()
+        RedisMutex::builder(self.proxy.url())
+            .expiry(LONG_LEASE)
+            .block_time(PATIENCE)
+            .build()
+            .unwrap()
     }
 
     fn fast(&self) -> RedisMutex {
-        RedisMutex::builder(self.server.url()).expiry(EXPIRY).block_time(SOON).build().unwrap()
+        RedisMutex::builder(self.server.url())
+            .expiry(LONG_LEASE)
+            .block_time(LONG_LEASE / 2)
+            .build()
+            .unwrap()
     }
 
     /// Runs all cases at once; then nothing is left, and every key can be had.
@@ -82,7 +90,7 @@ impl Bench {
         let fast = self.fast();
         for polls in 1..=POLLS {
             let key = format!("{polls}-17");
-            assert!(fast.try_acquire(&key).await.unwrap().is_some(), "{key} cannot be had");
+            assert!(fast.acquire(&key).await.is_ok(), "{key} cannot be had");
         }
         drop(fast);
         let channels = || admin.cmd(&["PUBSUB", "CHANNELS"]).parts().len();
@@ -179,12 +187,14 @@ async fn extend_dropped_at_every_poll_guarantees_the_shorter_lease() {
             let (mutex, server) = (mutex.clone(), server.clone());
             async move {
                 let mut guard = held(&mutex, &key).await;
-                for expiry in [EXPIRY * 2, EXPIRY / 2] {
+                for expiry in [LONG_LEASE * 2, LONG_LEASE / 2] {
                     let extended = cut(guard.extend(expiry), polls, pause).await;
                     assert!(!matches!(extended, Some(Err(_))), "{extended:?}");
-                    let remaining = guard.remaining();
+
                     let holder = RedisMutex::connect(&server).await.unwrap().holder(&key).await;
                     let left = holder.unwrap().and_then(|holder| holder.remaining).unwrap();
+                    // Read after the server's time, because both run out.
+                    let remaining = guard.remaining();
                     assert!(guard.is_valid() && !remaining.is_zero());
                     // What is on its way may still shorten it on the server, never below what is
                     // promised.

@@ -1,16 +1,20 @@
 //! What is rare, and was wrong once.
 
-use crate::face::{eventually, ms};
+use crate::face::{RENEWED_LEASE, eventually, ms};
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_core::protocol::LockKeys;
-use redismutex_testkit::{Proxy, Server, random_key};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, random_key};
 use std::time::Instant;
 
 /// Somebody looks at all channels, as some tools do: that makes no dead waiter alive.
 #[test]
 fn pattern_subscribers_do_not_count_as_live_waiters() {
     let (server, key) = (Server::start(), random_key());
-    let mutex = blocking::RedisMutex::connect(server.url()).unwrap();
+    let mutex = blocking::RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .unwrap();
     let viewer = server.admin();
     viewer.cmd(&["PSUBSCRIBE", "*"]);
     let guard = mutex.acquire(&key).unwrap();
@@ -26,7 +30,11 @@ fn pattern_subscribers_do_not_count_as_live_waiters() {
 #[test]
 fn a_queue_of_another_type_keeps_nobody_from_releasing() {
     let (server, key) = (Server::start(), random_key());
-    let mutex = blocking::RedisMutex::connect(server.url()).unwrap();
+    let mutex = blocking::RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .unwrap();
     let guard = mutex.acquire(&key).unwrap();
     let queue = format!("redismutex:{{{key}}}:queue");
     server.admin().cmd(&["SET", &queue, "something else"]);
@@ -44,22 +52,19 @@ fn a_queue_of_another_type_keeps_nobody_from_releasing() {
 fn a_renewed_lock_is_given_back_after_an_outage() {
     let (server, key) = (Server::start(), random_key());
     let proxy = Proxy::start(server.address());
-    let builder = blocking::RedisMutex::builder(proxy.url()).expiry(ms(6000));
-    let mutex = builder.block_time(ms(1000)).connect().unwrap();
+    let builder = blocking::RedisMutex::builder(proxy.url()).expiry(RENEWED_LEASE);
+    let mutex = builder.connect().unwrap();
     let guard = mutex.acquire(&key).unwrap();
     std::thread::sleep(ms(7000));
     proxy.refuse();
     proxy.close_all();
+    // Only a release can remove the key now.
+    server.admin().cmd(&["PERSIST", &key]);
     drop(guard);
     std::thread::sleep(ms(1000));
     assert!(server.admin().exists(&key), "there is something to give back");
-    let healed = Instant::now();
     proxy.heal();
-    while server.admin().exists(&key) && healed.elapsed() < ms(2000) {
-        std::thread::sleep(ms(20));
-    }
-    // By itself the lease ends no sooner than two thirds of it after the drop.
-    assert!(!server.admin().exists(&key), "not given back");
+    redismutex_testkit::eventually(|| !server.admin().exists(&key));
 }
 
 #[tokio::test]
@@ -67,7 +72,7 @@ async fn a_look_at_a_silent_server_ends_without_any_acquire_before() {
     let server = Server::start();
     let mutex = RedisMutex::connect(server.url()).await.unwrap();
     let paused = server.pause();
-    let looking = tokio::time::timeout(ms(15_000), mutex.holder("key")).await;
+    let looking = tokio::time::timeout(PATIENCE, mutex.holder("key")).await;
     assert!(matches!(looking, Ok(Err(Error::Unavailable { .. }))), "{looking:?}");
     paused.resume();
 }
@@ -77,7 +82,7 @@ fn runtime_without_io_is_served_all_the_same() {
     let server = Server::start();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let connecting =
-        async { tokio::time::timeout(ms(15_000), RedisMutex::connect(server.url())).await };
+        async { tokio::time::timeout(PATIENCE, RedisMutex::connect(server.url())).await };
     let outcome = runtime.block_on(connecting);
     assert!(matches!(outcome, Ok(Ok(_))), "{outcome:?}");
 }
@@ -118,12 +123,13 @@ async fn first_waiter_takes_over_from_dead_holder_despite_long_delay() {
     let (server, key) = (Server::start(), random_key());
     let first = RedisMutex::builder(server.url()).renew(false).block_time(ms(1000)).delay(ms(100));
     let first = first.expiry(ms(2000)).connect().await.unwrap();
-    first.acquire(&key).await.unwrap().leak();
-    let builder = RedisMutex::builder(server.url()).block_time(ms(30_000)).delay(ms(20_000));
+    first.with_block_time(PATIENCE).acquire(&key).await.unwrap().leak();
+    let builder =
+        RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE).delay(PATIENCE);
     let second = builder.connect().await.unwrap();
     let begun = Instant::now();
     let guard = second.acquire(&key).await.unwrap();
-    assert!(begun.elapsed() < ms(6000), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < PATIENCE / 2, "{:?}", begun.elapsed());
     guard.release().await.unwrap();
     eventually("given back", async || server.admin().get(&key).is_none()).await;
 }

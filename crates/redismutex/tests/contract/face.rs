@@ -2,8 +2,13 @@
 
 use crate::place::{Place, Running, Seen};
 use redismutex::{Error, Fence, Inspection, RedisMutex, blocking};
+use redismutex_testkit::{LONG_LEASE, PATIENCE};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// The expiry where renewal is the subject: it is renewed after two seconds, and outlasts a stall
+/// of four.
+pub(crate) const RENEWED_LEASE: Duration = ms(6000);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
@@ -34,9 +39,9 @@ impl Setting {
         matches!(*self.running, Running::Quorum(_))
     }
 
-    /// A mutex with leases of a second and five seconds' patience.
+    /// A mutex with a lease and a block time that no stall ends.
     pub(crate) async fn mutex(&self) -> AnyMutex {
-        self.mutex_with(Duration::from_secs(1), Duration::from_secs(5)).await
+        self.mutex_with(LONG_LEASE, PATIENCE).await
     }
 
     pub(crate) async fn mutex_with(&self, expiry: Duration, block_time: Duration) -> AnyMutex {
@@ -56,6 +61,11 @@ impl Setting {
                 AnyMutex::Blocking(aside(move || builder.connect()).await.unwrap())
             }
         }
+    }
+
+    /// Waits until `key` is free, which must be long before a `LONG_LEASE` would end.
+    pub(crate) async fn until_released(&self, key: &str) {
+        until_released(|| self.at(key).get(key)).await;
     }
 
     /// Waits until this many are in the queue. Without a queue: until they have very likely asked.
@@ -258,13 +268,29 @@ impl AnyGuard {
 
 /// Waits, for long enough on a busy machine, until it is so.
 pub(crate) async fn eventually(what: &str, mut so: impl AsyncFnMut() -> bool) {
-    for _ in 0..3000 {
-        if so().await {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+    let begun = Instant::now();
+    while !so().await {
+        assert!(begun.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        tokio::time::sleep(ms(10)).await;
     }
-    panic!("not within 30 seconds: {what}");
+}
+
+/// Waits until the lock `record` is gone, which must be long before a `LONG_LEASE` would end.
+pub(crate) async fn until_released(record: impl Fn() -> Option<String>) {
+    let begun = Instant::now();
+    eventually("the lock is free", async || record().is_none()).await;
+    assert!(begun.elapsed() < LONG_LEASE / 2, "the lock has expired, and was not released");
+}
+
+/// Waits until the `remaining` time of a lease grows. Panics if the lease ends first.
+pub(crate) async fn until_renewed(remaining: impl Fn() -> Duration) {
+    let mut before = remaining();
+    eventually("the lease is renewed", async || {
+        let now = remaining();
+        assert!(!now.is_zero(), "the lease has ended without a renewal");
+        now > std::mem::replace(&mut before, now)
+    })
+    .await;
 }
 
 pub(crate) const fn ms(n: u64) -> Duration {

@@ -1,7 +1,7 @@
 //! Fencing tokens.
 
-use crate::face::{Setting, ms};
-use redismutex_testkit::random_key;
+use crate::face::Setting;
+use redismutex_testkit::{LONG_LEASE, random_key};
 
 pub(crate) async fn fences_grow(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex().await);
@@ -22,7 +22,7 @@ pub(crate) async fn fences_grow_after_flushall(setting: &Setting) {
     for name in setting.at(&key).keys_matching(&format!("*{key}*")) {
         setting.at(&key).del(&name);
     }
-    let next = mutex.with_block_time(ms(500)).acquire(&key).await.unwrap();
+    let next = mutex.with_block_time(LONG_LEASE / 2).acquire(&key).await.unwrap();
     assert!(next.fence() > before, "{:?} after {before:?}", next.fence());
     drop(guard);
 }

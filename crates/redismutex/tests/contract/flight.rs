@@ -1,12 +1,12 @@
 //! Single flight: one caller computes a result for all.
 
-use crate::face::{Setting, ms};
+use crate::face::Setting;
 use redismutex::Error;
-use redismutex_testkit::random_key;
+use redismutex_testkit::{LONG_LEASE, random_key};
 
 /// Each caller would compute its own number, so equal results show that only one has computed.
 pub(crate) async fn one_caller_computes_for_all(setting: &Setting) {
-    let client = async || setting.mutex_with(ms(60_000), ms(30_000)).await;
+    let client = async || setting.mutex_with(LONG_LEASE, LONG_LEASE / 2).await;
     let (key, mutex) = (random_key(), client().await);
     if setting.is_quorum() {
         let error = mutex.get_or_compute(key, 0).await.unwrap_err();

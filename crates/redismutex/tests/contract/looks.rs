@@ -1,7 +1,7 @@
 //! What others can see.
 
-use crate::face::{Setting, ms};
-use redismutex_testkit::random_key;
+use crate::face::{RENEWED_LEASE, Setting};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 
 pub(crate) async fn the_record_is_the_plain_token(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex().await);
@@ -50,7 +50,7 @@ pub(crate) async fn odd_keys_are_kept_verbatim(setting: &Setting) {
 }
 
 pub(crate) async fn holder_and_waiters_are_seen(setting: &Setting) {
-    let (key, mutex) = (random_key(), setting.mutex_with(ms(3000), ms(10_000)).await);
+    let (key, mutex) = (random_key(), setting.mutex().await);
     assert_eq!(mutex.inspect(&key).await.holder, None);
     let guard = mutex.clone().with_label("the first").acquire(&key).await.unwrap();
     let mut waiters = Vec::new();
@@ -65,7 +65,7 @@ pub(crate) async fn holder_and_waiters_are_seen(setting: &Setting) {
     let holder = seen.holder.expect("a holder");
     assert_eq!((holder.value, holder.fence), (guard.value(), Some(guard.fence())));
     assert_eq!(holder.label.as_deref(), Some("the first"));
-    assert!(holder.remaining.is_some_and(|left| left <= ms(3000)));
+    assert!(holder.remaining.is_some_and(|left| left <= LONG_LEASE));
     let labels: Vec<_> = seen.waiters.iter().map(|waiter| waiter.label.as_deref()).collect();
     assert_eq!(labels, [Some("the second"), Some("the third one")]);
     guard.release().await.unwrap();
@@ -77,7 +77,7 @@ pub(crate) async fn holder_and_waiters_are_seen(setting: &Setting) {
 pub(crate) async fn release_by_force_hands_on(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex().await);
     assert!(!mutex.release_by_force(&key).await, "nobody held it");
-    let guard = mutex.acquire(&key).await.unwrap();
+    let guard = mutex.clone().with_expiry(RENEWED_LEASE).acquire(&key).await.unwrap();
     let waiter = tokio::spawn({
         let (mutex, key) = (mutex.clone(), key.clone());
         async move { mutex.acquire(&key).await.unwrap() }
@@ -85,7 +85,7 @@ pub(crate) async fn release_by_force_hands_on(setting: &Setting) {
     setting.until_waiting(&mutex, &key, 1).await;
     assert!(mutex.release_by_force(&key).await);
     let next = waiter.await.unwrap();
-    assert!(guard.lost_within(ms(3000)).await, "the old holder learns of it");
+    assert!(guard.lost_within(PATIENCE).await, "the old holder learns of it");
     assert_eq!(setting.at(&key).get(&key), Some(next.value()));
     next.release().await.unwrap();
 }

@@ -1,8 +1,8 @@
 //! Getting it, waiting for it, and in what order.
 
-use crate::face::{Setting, eventually, ms};
+use crate::face::{RENEWED_LEASE, Setting, eventually, ms};
 use redismutex::Error;
-use redismutex_testkit::random_key;
+use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -29,17 +29,13 @@ pub(crate) async fn one_at_a_time(setting: &Setting) {
 }
 
 pub(crate) async fn first_come_first_served(setting: &Setting) {
-    let (key, mutex) = (random_key(), setting.mutex_with(ms(3000), ms(20_000)).await);
+    let (key, mutex) = (random_key(), setting.mutex().await);
     let guard = mutex.acquire(&key).await.unwrap();
     let order = Arc::new(std::sync::Mutex::new(Vec::new()));
     let mut waiters = Vec::new();
     for number in 0..6 {
         // Every other one waits in a process of its own, as far as the server can tell.
-        let mutex = if number % 2 == 0 {
-            mutex.clone()
-        } else {
-            setting.mutex_with(ms(3000), ms(20_000)).await
-        };
+        let mutex = if number % 2 == 0 { mutex.clone() } else { setting.mutex().await };
         let (key, order) = (key.clone(), order.clone());
         waiters.push(tokio::spawn({
             let mutex = mutex.clone();
@@ -61,7 +57,8 @@ pub(crate) async fn first_come_first_served(setting: &Setting) {
 
 pub(crate) async fn a_try_does_not_overtake_the_queue(setting: &Setting) {
     let (key, mutex) = (random_key(), setting.mutex().await);
-    let guard = mutex.acquire(&key).await.unwrap();
+    // The waiter looks again when this lease would have ended.
+    let guard = mutex.clone().with_expiry(RENEWED_LEASE).acquire(&key).await.unwrap();
     let waiter = tokio::spawn({
         let (mutex, key) = (mutex.clone(), key.clone());
         async move { mutex.acquire(&key).await }
@@ -76,15 +73,15 @@ pub(crate) async fn a_try_does_not_overtake_the_queue(setting: &Setting) {
 }
 
 pub(crate) async fn block_time_zero_tries_once(setting: &Setting) {
-    let (key, mutex) = (random_key(), setting.mutex_with(ms(1000), Duration::ZERO).await);
+    let (key, mutex) = (random_key(), setting.mutex_with(LONG_LEASE, Duration::ZERO).await);
     let guard = mutex.acquire(&key).await.expect("a free lock");
     assert!(matches!(mutex.acquire(&key).await, Err(Error::BlockTimeExceeded { .. })));
     guard.release().await.unwrap();
 }
 
 pub(crate) async fn block_time_is_kept(setting: &Setting) {
-    let (key, mutex) = (random_key(), setting.mutex_with(ms(2000), ms(300)).await);
-    let guard = mutex.acquire(&key).await.unwrap();
+    let (key, mutex) = (random_key(), setting.mutex_with(LONG_LEASE, ms(300)).await);
+    let guard = mutex.clone().with_block_time(PATIENCE).acquire(&key).await.unwrap();
     let started = Instant::now();
     let error = mutex.acquire(&key).await.unwrap_err();
     assert!(started.elapsed() >= ms(300), "{:?}", started.elapsed());
@@ -98,21 +95,21 @@ pub(crate) async fn block_time_is_kept(setting: &Setting) {
 }
 
 pub(crate) async fn settings_of_one_call_site_are_its_own(setting: &Setting) {
-    let (key, mutex) = (random_key(), setting.mutex_with(ms(20_000), ms(10_000)).await);
+    let (key, mutex) = (random_key(), setting.mutex().await);
     let too_brief = mutex.clone().with_expiry(ms(1)).acquire(&key).await;
     assert!(matches!(too_brief, Err(Error::Config { .. })), "each value is checked");
-    let unrenewed = mutex.clone().with_expiry(ms(900)).with_renew(false).acquire(&key).await;
+    let unrenewed = mutex.clone().with_expiry(ms(20_000)).with_renew(false).acquire(&key).await;
     unrenewed
         .expect("a lease may be shorter than the longest wait for it")
         .release()
         .await
         .unwrap();
-    let brief = mutex.clone().with_block_time(ms(200)).with_expiry(ms(900));
-    let guard = brief.acquire(&key).await.unwrap();
-    assert!(guard.remaining() <= ms(900));
+    let brief = mutex.clone().with_block_time(ms(200)).with_expiry(ms(20_000));
+    let guard = brief.clone().with_block_time(PATIENCE).acquire(&key).await.unwrap();
+    assert!(guard.remaining() <= ms(20_000));
     guard.release().await.unwrap();
     let guard = mutex.acquire(&key).await.unwrap();
-    assert!(guard.remaining() > ms(10_000));
+    assert!(guard.remaining() > ms(20_000));
     assert!(matches!(brief.acquire(&key).await, Err(Error::BlockTimeExceeded { .. })));
     guard.release().await.unwrap();
 }
@@ -136,7 +133,7 @@ pub(crate) async fn the_next_has_it_when_release_returns(setting: &Setting) {
 
 pub(crate) async fn many_keys_share_one_connection(setting: &Setting) {
     let name = random_key();
-    let mutex = setting.mutex_with(ms(20_000), ms(20_000)).await;
+    let mutex = setting.mutex().await;
     let before = setting.at(&name).client_count();
     let mut guards = Vec::new();
     for number in 0..50 {

@@ -1,9 +1,9 @@
 //! Runtimes come and go; the mutex stays.
 
-use crate::face::{eventually, ms};
+use crate::face::{RENEWED_LEASE, ms, until_released, until_renewed};
 use redismutex::RedisMutex;
 use redismutex_testkit::proxy::Direction;
-use redismutex_testkit::{Proxy, Server, random_key};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, random_key};
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
@@ -12,7 +12,8 @@ fn runtime() -> tokio::runtime::Runtime {
 #[test]
 fn a_mutex_outlives_the_runtime_it_began_in() {
     let server = Server::start();
-    let mutex = RedisMutex::builder(server.url()).build().unwrap();
+    let mutex =
+        RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE).build().unwrap();
     for _ in 0..3 {
         runtime().block_on(async {
             let guard = mutex.acquire("key").await.unwrap();
@@ -24,31 +25,43 @@ fn a_mutex_outlives_the_runtime_it_began_in() {
 #[test]
 fn a_guard_outlives_the_runtime_it_began_in() {
     let server = Server::start();
-    let mutex = RedisMutex::builder(server.url()).expiry(ms(600)).build().unwrap();
+    let mutex = RedisMutex::builder(server.url())
+        .expiry(RENEWED_LEASE)
+        .block_time(PATIENCE)
+        .build()
+        .unwrap();
     let guard = runtime().block_on(mutex.acquire("key")).unwrap();
-    std::thread::sleep(ms(1500));
+    runtime().block_on(until_renewed(|| guard.remaining()));
     assert!(guard.is_valid(), "renewed by a thread that needs no runtime");
+    // Only a release can remove the key now.
+    server.admin().cmd(&["PERSIST", "key"]);
     drop(guard);
-    runtime().block_on(eventually("given back", async || server.admin().get("key").is_none()));
+    runtime().block_on(until_released(|| server.admin().get("key")));
 }
 
 /// Nobody runs the first runtime any more, and it still has the connection.
 #[test]
 fn guard_is_used_in_another_runtime_than_it_began_in() {
-    let server = Server::start();
-    let mutex = RedisMutex::builder(server.url()).expiry(ms(60_000)).build().unwrap();
-    let (first, second) = (runtime(), runtime());
-    let mut guard = first.block_on(mutex.acquire("key")).unwrap();
-    let began = std::time::Instant::now();
-    second.block_on(guard.extend(ms(50_000))).unwrap();
-    second.block_on(guard.release()).unwrap();
-    assert!(began.elapsed() < ms(900), "{:?}: nobody read the replies", began.elapsed());
+    let time = |_| {
+        let server = Server::start();
+        let mutex = RedisMutex::builder(server.url()).expiry(LONG_LEASE).build().unwrap();
+        let (first, second) = (runtime(), runtime());
+        let mut guard = first.block_on(mutex.acquire("key")).unwrap();
+        let began = std::time::Instant::now();
+        second.block_on(guard.extend(ms(50_000))).unwrap();
+        second.block_on(guard.release()).unwrap();
+        began.elapsed()
+    };
+    // An unread reply costs a second each time, and a stall only once.
+    let least = (0..3).map(time).min().unwrap();
+    assert!(least < ms(900), "{least:?}: nobody read the replies");
 }
 
 #[test]
 fn any_executor_will_do() {
     let server = Server::start();
-    let mutex = RedisMutex::builder(server.url()).build().unwrap();
+    let mutex =
+        RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE).build().unwrap();
     // No tokio on this thread: a reader thread takes its place.
     let mut acquiring = std::pin::pin!(mutex.acquire("key"));
     let waker = std::task::Waker::noop();
@@ -67,7 +80,7 @@ async fn guard_dropped_on_dead_connection_is_released_on_another() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     let key = random_key();
-    let builder = RedisMutex::builder(proxy.url()).expiry(ms(60_000)).block_time(ms(5000));
+    let builder = RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).block_time(PATIENCE);
     let mutex = builder.connect().await.unwrap();
     let guard = mutex.acquire(&key).await.unwrap();
     proxy.blackhole(Direction::Both);
@@ -75,5 +88,5 @@ async fn guard_dropped_on_dead_connection_is_released_on_another() {
     tokio::time::sleep(ms(100)).await;
     proxy.close_all();
     proxy.heal();
-    eventually("given back", async || server.admin().get(&key).is_none()).await;
+    until_released(|| server.admin().get(&key)).await;
 }

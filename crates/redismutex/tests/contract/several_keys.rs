@@ -1,14 +1,14 @@
 //! Acquiring several keys at once.
 
-use crate::face::{Setting, eventually, ms};
+use crate::face::{Setting, ms};
 use redismutex::Error;
-use redismutex_testkit::random_key;
+use redismutex_testkit::{LONG_LEASE, random_key};
 
 /// The keys are random, so in a cluster they are in different slots.
 pub(crate) async fn all_keys_are_taken_or_none(setting: &Setting) {
     let mut keys: Vec<_> = (0..3).map(|_| random_key()).collect();
     keys.sort();
-    let mutex = setting.mutex_with(ms(60_000), ms(30_000)).await;
+    let mutex = setting.mutex_with(LONG_LEASE, LONG_LEASE / 2).await;
     let holder = mutex.acquire(&keys[1]).await.unwrap();
     let failed = mutex.clone().with_block_time(ms(100)).acquire_all(keys.clone()).await;
     assert!(
@@ -16,7 +16,7 @@ pub(crate) async fn all_keys_are_taken_or_none(setting: &Setting) {
         "{failed:?}"
     );
     for key in [&keys[0], &keys[2]] {
-        eventually("the other keys are free", async || setting.at(key).get(key).is_none()).await;
+        setting.until_released(key).await;
     }
     holder.release().await.unwrap();
 

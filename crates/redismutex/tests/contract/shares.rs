@@ -1,19 +1,17 @@
 //! Semaphores and read-write locks.
 
-use crate::face::{AnyGuard, AnyMutex, Setting, eventually, ms};
+use crate::face::{AnyGuard, AnyMutex, RENEWED_LEASE, Setting, eventually, ms};
 use redismutex::Error;
-use redismutex_testkit::random_key;
+use redismutex_testkit::{LONG_LEASE, PATIENCE, random_key};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::task::JoinHandle;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A client whose leases outlast every wait. It does not renew, because a renewal admits waiters,
 /// and would hide that a release has not admitted them.
 async fn client(setting: &Setting) -> AnyMutex {
-    setting.mutex_with(PATIENCE * 2, PATIENCE).await.with_renew(false)
+    setting.mutex_with(LONG_LEASE, LONG_LEASE / 2).await.with_renew(false)
 }
 
 fn permits(mutex: &AnyMutex, permits: u32, limit: u32) -> AnyMutex {
@@ -243,15 +241,15 @@ pub(crate) async fn each_share_has_its_own_lease(setting: &Setting) {
 
     // An adopted share keeps its permits, and its giver alone loses.
     let mut adopted = mutex.adopt(&key, &heir.value()).await.unwrap();
-    assert!(matches!(heir.extend(PATIENCE).await, Err(Error::Lost { .. })));
-    survivor.extend(PATIENCE).await.unwrap();
+    assert!(matches!(heir.extend(LONG_LEASE).await, Err(Error::Lost { .. })));
+    survivor.extend(LONG_LEASE).await.unwrap();
     assert_eq!(usage(&mutex, &key).await, (2, 3, 0));
 
     // A forced release ends all shares, and they do not count in the next group.
     assert!(mutex.release_by_force(&key).await);
     let next = [light.acquire(&key).await.unwrap(), heavy.acquire(&key).await.unwrap()];
     for guard in [&mut survivor, &mut adopted] {
-        assert!(matches!(guard.extend(PATIENCE).await, Err(Error::Lost { .. })));
+        assert!(matches!(guard.extend(LONG_LEASE).await, Err(Error::Lost { .. })));
         assert!(!guard.is_valid());
     }
     release_all(next).await;
@@ -271,7 +269,7 @@ pub(crate) async fn each_share_has_its_own_lease(setting: &Setting) {
 pub(crate) async fn waiters_do_not_poll_while_shares_are_renewed(setting: &Setting) {
     let (key, mutex) = (random_key(), client(setting).await);
     let semaphore = permits(&mutex, 1, 2);
-    let renewing = semaphore.clone().with_expiry(ms(6000)).with_renew(true);
+    let renewing = semaphore.clone().with_expiry(RENEWED_LEASE).with_renew(true);
     let holders = [semaphore.acquire(&key).await.unwrap(), renewing.acquire(&key).await.unwrap()];
     let labels = ["waiting-writer", "waiting-share"];
     let writer = enqueue(setting, &mutex.with_label(labels[0]), &key).await;
@@ -334,7 +332,7 @@ pub(crate) async fn a_downgrade_admits_readers_and_no_writer(setting: &Setting) 
     assert!(downgraded.fence() > write_fence);
     assert_eq!(usage(&writer, &key).await, (2, 2, 1));
     reader.await.release().await.unwrap();
-    downgraded.extend(PATIENCE).await.unwrap();
+    downgraded.extend(LONG_LEASE).await.unwrap();
     assert_eq!(usage(&writer, &key).await, (1, 1, 1));
     downgraded.release().await.unwrap();
     next_writer.await.release().await.unwrap();

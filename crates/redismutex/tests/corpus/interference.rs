@@ -1,7 +1,8 @@
 //! What others may do to the key while we hold it.
 
-use crate::support::{Bench, Kind, ms, on_both_faces};
+use crate::support::{Bench, Kind, RENEWED_LEASE, ms, on_both_faces};
 use redismutex::Error;
+use redismutex_testkit::{PATIENCE, eventually};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -32,7 +33,7 @@ fn foreign_changes_of_the_key_are_noticed_and_not_undone(kind: Kind) {
         let guard = bench.direct().expiry(ms(900)).acquire("k").unwrap();
         let value = guard.value().to_owned();
         bench.admin.cmd(command);
-        assert!(guard.lost_within(ms(5000)), "{command:?}: nobody is told");
+        assert!(guard.lost_within(PATIENCE), "{command:?}: nobody is told");
         assert!(!guard.is_valid(), "{command:?}");
         let outcome = guard.release();
         assert!(matches!(outcome, Err(Error::Lost { .. })), "{command:?}: {outcome:?}");
@@ -52,19 +53,26 @@ fn foreign_changes_of_the_key_are_noticed_and_not_undone(kind: Kind) {
 /// Each leaves the record ours, with another expiry: the next renewal makes it long enough.
 fn what_leaves_the_key_ours_is_no_loss(kind: Kind) {
     let commands = [
-        (&["PERSIST", "k"][..], 900),
-        (&["PEXPIRE", "k", "60000"], 60_000),
-        (&["PEXPIRE", "k", "700"], 900),
+        ("k0", &["PERSIST", "k0"][..], 6000),
+        ("k1", &["PEXPIRE", "k1", "60000"], 60_000),
+        ("k2", &["PEXPIRE", "k2", "5500"], 6000),
     ];
-    for (command, most) in commands {
-        let bench = Bench::new(kind);
-        let guard = bench.direct().expiry(ms(900)).acquire("k").unwrap();
+    let bench = Bench::new(kind);
+    let guards = commands.map(|(key, command, _)| {
+        let guard = bench.direct().expiry(RENEWED_LEASE).acquire(key).unwrap();
         bench.admin.cmd(command);
-        thread::sleep(ms(1500));
+        guard
+    });
+    let changed = Instant::now();
+    for (guard, (key, command, most)) in guards.into_iter().zip(commands) {
+        eventually(|| {
+            let age = changed.elapsed();
+            age + guard.remaining() > RENEWED_LEASE
+        });
         assert!(guard.is_valid(), "{command:?}");
-        assert!((1..=most).contains(&bench.admin.pttl("k")), "{command:?}");
+        assert!((1..=most).contains(&bench.admin.pttl(key)), "{command:?}");
         guard.release().unwrap();
-        assert!(!bench.admin.exists("k"), "{command:?}");
+        assert!(!bench.admin.exists(key), "{command:?}");
     }
 }
 
@@ -80,9 +88,10 @@ fn fences_grow_over_everything_that_can_be_deleted(kind: Kind) {
         drop(guard);
     }
     // A record from a server whose clock was ahead is respected, however far.
+    assert!(bench.is_released("k"));
     let ahead = "4000000000000000 1 t";
     bench.admin.cmd(&["SET", "redismutex:{k}:grant", ahead, "PX", "60000"]);
-    thread::sleep(ms(20));
+
     let guard = mutex.acquire("k").unwrap();
     assert_eq!(guard.fence().map(u64::from), Some(4_000_000_000_000_001));
     assert!(guard.fence() > last);
@@ -90,7 +99,7 @@ fn fences_grow_over_everything_that_can_be_deleted(kind: Kind) {
 
 fn a_restart_without_data_does_not_set_fences_back(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.direct().block(ms(10_000));
+    let mutex = bench.direct().expiry(RENEWED_LEASE);
     let before = mutex.acquire("k").unwrap().fence();
     bench.server.restart();
     let guard = mutex.acquire("k").unwrap();
@@ -102,7 +111,7 @@ fn a_restart_without_data_does_not_set_fences_back(kind: Kind) {
 /// each takes its turn and lets go at once.
 fn queue(bench: &Bench, count: usize) -> Vec<JoinHandle<Instant>> {
     let waiter = |so_many: usize| {
-        let mutex = bench.mutex().expiry(ms(2000)).block(ms(60_000));
+        let mutex = bench.mutex().expiry(ms(2000));
         let waiter = thread::spawn(move || {
             drop(mutex.acquire("k").unwrap());
             Instant::now()
@@ -128,7 +137,7 @@ fn distant_waiters_wake_after_flushall_when_the_lease_ends(kind: Kind) {
     let waiters = queue(&bench, 20);
     let flushed = Instant::now();
     bench.admin.flush_all();
-    all_within(waiters, flushed, ms(2000 + 2500));
+    all_within(waiters, flushed, PATIENCE / 2);
     drop(guard);
 }
 
@@ -138,9 +147,9 @@ fn distant_waiters_wake_after_flushall_if_lock_was_retaken(kind: Kind) {
     let waiters = queue(&bench, 20);
     let flushed = Instant::now();
     bench.admin.flush_all();
-    let other = bench.direct().expiry(ms(30_000)).acquire("k").unwrap();
+    let other = bench.direct().acquire("k").unwrap();
     thread::sleep(ms(2500));
     other.release().unwrap();
-    all_within(waiters, flushed, ms(2500 + 2500));
+    all_within(waiters, flushed, PATIENCE / 2);
     drop(guard);
 }

@@ -4,8 +4,8 @@
 use crate::support::{
     Bench, Kind, Mutex, acquire_requests, ms, on_both_faces, release_requests, within,
 };
-use redismutex_testkit::Server;
 use redismutex_testkit::proxy::Matcher;
+use redismutex_testkit::{PATIENCE, Server, eventually};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
@@ -44,14 +44,14 @@ fn crowd(mutex: &Mutex, count: usize) -> Vec<JoinHandle<()>> {
 fn a_hand_over_takes_a_few_requests_however_many_wait(kind: Kind) {
     const WAITERS: usize = 30;
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().block(ms(20_000));
+    let mutex = bench.mutex();
     let guard = mutex.acquire("k").unwrap();
     let waiters = crowd(&mutex, WAITERS);
     bench.queued("k", WAITERS as i64);
     bench.proxy.clear_log();
     guard.release().unwrap();
     waiters.into_iter().for_each(|waiter| waiter.join().unwrap());
-    assert!(bench.gone_within("k", ms(5000)));
+    assert!(bench.is_released("k"));
     let requests = bench.proxy.requests_matching(&scripts());
     assert!(requests <= 4 * WAITERS, "{requests} requests for {WAITERS} hand-overs");
 }
@@ -61,18 +61,21 @@ fn a_slow_network_is_not_added_to_block_time_again_and_again(kind: Kind) {
     let guard = bench.direct().acquire("k").unwrap();
     let mutex = bench.mutex().block(ms(600)).delay(ms(50));
     // Opens the connection.
-    mutex.acquire("other").unwrap().release().unwrap();
+    mutex.clone().patient().acquire("other").unwrap().release().unwrap();
     bench.proxy.delay_all(ms(100));
+    bench.proxy.clear_log();
     let begun = Instant::now();
     assert!(mutex.acquire("k").is_err());
-    // A last question when block_time ends, and its answer.
-    assert!(begun.elapsed() >= ms(600) && begun.elapsed() < ms(1800), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() >= ms(600), "{:?}", begun.elapsed());
+    // Three round trips fit into the block time, and a last request comes at its end.
+    let requests = bench.proxy.requests_matching(&acquire_requests());
+    assert!(requests <= 5, "{requests} requests in {:?}", begun.elapsed());
     assert!(guard.is_valid());
 }
 
 fn hundreds_of_waiters_survive_cut_connections_without_a_storm(kind: Kind) {
     // They have to be back before they can be cut off again.
-    storm(kind, 200, |bench| assert!(within(ms(5000), || bench.admin.kill_clients() > 0)));
+    storm(kind, 200, |bench| eventually(|| bench.admin.kill_clients() > 0));
 }
 
 /// The queue is deleted too. Those far back in a long one would find out when they next look, after
@@ -86,7 +89,7 @@ fn waiters_survive_a_flushed_server_without_a_storm(kind: Kind) {
 fn storm(kind: Kind, count: usize, strike: impl Fn(&Bench)) {
     const STRIKES: usize = 3;
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().block(ms(60_000)).expiry(ms(2000));
+    let mutex = bench.mutex().expiry(ms(2000));
     let guard = mutex.acquire("k").unwrap();
     let waiters = crowd(&mutex, count);
     bench.queued("k", count as i64);
@@ -103,9 +106,9 @@ fn storm(kind: Kind, count: usize, strike: impl Fn(&Bench)) {
     assert!(requests <= rounds * 2 * count + 20, "{requests} requests in {:?}", begun.elapsed());
     drop(guard);
     waiters.into_iter().for_each(|waiter| waiter.join().unwrap());
-    assert!(begun.elapsed() < ms(30_000), "{:?}", begun.elapsed());
-    assert!(bench.gone_within("k", ms(5000)));
-    assert!(within(ms(5000), || bench.admin.keys_matching("*:queue").is_empty()));
+    assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
+    assert!(bench.is_released("k"));
+    assert!(within(PATIENCE, || bench.admin.keys_matching("*:queue").is_empty()));
 }
 
 fn what_may_be_denied_is_done_without(kind: Kind) {
@@ -127,7 +130,7 @@ fn what_may_be_denied_is_done_without(kind: Kind) {
         admin.acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all", denied]);
         let bench = Bench::on(kind, server);
         let url = bench.server.url().replace("redis://", "redis://app:secret@");
-        let mutex = Mutex::new(kind, url).block(ms(10_000)).delay(ms(50));
+        let mutex = Mutex::new(kind, url).patient().delay(ms(50));
         let guard = mutex.acquire("k").unwrap_or_else(|error| panic!("{denied}: {error}"));
         let waiter = mutex.acquiring("k");
         bench.queued("k", 1);
@@ -136,6 +139,6 @@ fn what_may_be_denied_is_done_without(kind: Kind) {
         let guard = waiter.end().0.unwrap_or_else(|error| panic!("{denied}: {error}"));
         assert!(guard.fence() > before, "{denied}");
         guard.release().unwrap();
-        assert!(bench.gone_within("k", ms(5000)), "{denied}");
+        assert!(bench.is_released("k"), "{denied}");
     }
 }

@@ -1,8 +1,8 @@
 //! Waiters that could be forgotten.
 
-use crate::support::{Bench, Kind, Mutex, ms, on_both_faces};
+use crate::support::{Bench, Kind, Mutex, RENEWED_LEASE, ms, on_both_faces};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Server, child};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
@@ -22,7 +22,7 @@ fn worker() {
     }
     let url = std::env::var("URL").unwrap();
     let mutex = redismutex::blocking::RedisMutex::builder(url).expiry(ms(400)).connect().unwrap();
-    let mutex = mutex.with_block_time(ms(60_000));
+    let mutex = mutex.with_block_time(PATIENCE);
     let waiting: Vec<_> = (0..3)
         .map(|_| {
             let mutex = mutex.clone();
@@ -37,17 +37,17 @@ fn worker() {
 fn a_release_while_the_subscription_is_on_its_way_is_not_missed(kind: Kind) {
     for action in [Action::HoldReply, Action::HoldRequest] {
         let bench = Bench::new(kind);
-        let guard = bench.direct().expiry(ms(30_000)).acquire("k").unwrap();
+        let guard = bench.direct().acquire("k").unwrap();
         let subscribes = Matcher::command("SUBSCRIBE");
         let held = bench.proxy.rule(Rule::when(subscribes).nth(1).then(action));
-        let waiter = bench.mutex().block(ms(20_000)).acquiring("k");
-        assert!(held.wait_fired(ms(10_000)), "{action:?}");
+        let waiter = bench.mutex().acquiring("k");
+        assert!(held.wait_fired(PATIENCE), "{action:?}");
         guard.release().unwrap();
         thread::sleep(ms(200));
         assert!(!waiter.is_over(), "it knows of nothing yet");
         bench.proxy.let_go();
         let (guard, wait) = waiter.guard_after(Instant::now());
-        assert!(wait < ms(2000), "{action:?}: {wait:?}");
+        assert!(wait < LONG_LEASE / 2, "{action:?}: {wait:?}");
         guard.release().unwrap();
     }
 }
@@ -56,7 +56,7 @@ fn a_doubled_push_is_one_grant(kind: Kind) {
     let bench = Bench::new(kind);
     let pushes = Matcher::push_containing("message");
     let doubled = bench.proxy.rule(Rule::when(pushes).then(Action::DuplicateRequest));
-    let mutex = bench.mutex().block(ms(20_000));
+    let mutex = bench.mutex();
     for _ in 0..5 {
         let guard = bench.direct().acquire("k").unwrap();
         let waiter = mutex.acquiring("k");
@@ -67,7 +67,7 @@ fn a_doubled_push_is_one_grant(kind: Kind) {
         assert!(guard.is_valid());
         assert_eq!(bench.admin.get("k").as_deref(), Some(guard.value()), "not passed on");
         guard.release().unwrap();
-        assert!(bench.gone_within("k", ms(5000)), "and not taken again");
+        assert!(bench.is_released("k"), "and not taken again");
     }
     assert!(doubled.fired() >= 5);
 }
@@ -92,8 +92,8 @@ fn channels_that_are_taken_away_leave_nobody_waiting(kind: Kind) {
     admin.acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all"]);
     let bench = Bench::on(kind, server);
     let url = bench.server.url().replace("redis://", "redis://app:secret@");
-    let mutex = Mutex::new(kind, url).expiry(ms(800)).block(ms(20_000));
-    let guard = bench.direct().expiry(ms(800)).acquire("k").unwrap();
+    let mutex = Mutex::new(kind, url).patient();
+    let guard = bench.direct().acquire("k").unwrap();
     let waiters = three(&bench, &mutex.delay(ms(50)));
     admin.acl_setuser("app", &["resetchannels"]);
     thread::sleep(ms(300));
@@ -101,21 +101,21 @@ fn channels_that_are_taken_away_leave_nobody_waiting(kind: Kind) {
     let free = Instant::now();
     for waiter in waiters {
         let wait = waiter.join().unwrap() - free;
-        assert!(wait < ms(3 * 1800), "a lease and a second for each at the very most: {wait:?}");
+        assert!(wait < LONG_LEASE / 2, " {wait:?}");
     }
 }
 
 fn a_queue_that_was_deleted_is_made_again(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.direct().expiry(ms(700)).block(ms(20_000));
-    let guard = mutex.acquire("k").unwrap();
+    let mutex = bench.direct();
+    let guard = mutex.clone().expiry(RENEWED_LEASE).acquire("k").unwrap();
     let waiters = three(&bench, &mutex);
     bench.admin.del("redismutex:{k}:queue");
     guard.release().unwrap();
     let free = Instant::now();
     for waiter in waiters {
         let wait = waiter.join().unwrap() - free;
-        assert!(wait < ms(4000), "{wait:?}");
+        assert!(wait < PATIENCE / 2, "{wait:?}");
     }
 }
 
@@ -123,8 +123,8 @@ fn a_queue_that_was_deleted_is_made_again(kind: Kind) {
 /// the lock in its turn and lets it lapse.
 fn waiters_of_a_stopped_process_cost_a_lease_each_at_most(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.direct().expiry(ms(400)).block(ms(30_000));
-    let guard = mutex.acquire("k").unwrap();
+    let mutex = bench.direct();
+    let guard = mutex.clone().expiry(RENEWED_LEASE).acquire("k").unwrap();
     let crowd = child::spawn("waiting::worker", "crowd", &[("URL", &bench.server.url())]);
     bench.queued("k", 3);
     let live = mutex.acquiring("k");
@@ -132,7 +132,7 @@ fn waiters_of_a_stopped_process_cost_a_lease_each_at_most(kind: Kind) {
     let stopped = crowd.pause();
     guard.release().unwrap();
     let (guard, wait) = live.guard_after(Instant::now());
-    assert!(wait < ms(3 * 400 + 1500), "{wait:?}");
+    assert!(wait < PATIENCE / 2, "{wait:?}");
     println!("three waiters of a stopped process, a lease of 400 ms: {wait:?}");
     guard.release().unwrap();
     stopped.resume();

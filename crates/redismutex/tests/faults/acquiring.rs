@@ -1,11 +1,13 @@
 //! Requests for the lock, and releases of it, whose replies are lost, late, doubled or in pieces.
 
-use crate::support::{Bench, Kind, acquire_requests, ms, on_both_faces, release_requests, within};
+use crate::support::{
+    Bench, Kind, RENEWED_LEASE, acquire_requests, ms, on_both_faces, release_requests, within,
+};
 use redismutex::{Error, RedisMutex};
-use redismutex_testkit::Reply;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Reply};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 on_both_faces! {
     acquire_whose_reply_is_lost_is_granted_and_locks_nobody_out
@@ -28,7 +30,10 @@ fn acquire_whose_reply_is_lost_is_granted_and_locks_nobody_out(kind: Kind) {
         bench.proxy.rule(Rule::when(acquire_requests()).nth(1).then(Action::ResetAfterForward));
     let begun = Instant::now();
     let guard = mutex.acquire("k").unwrap();
-    assert!(begun.elapsed() < ms(3000), "not for as long as the lease of its own first request");
+    assert!(
+        begun.elapsed() < LONG_LEASE / 2,
+        "not for as long as the lease of its own first request"
+    );
     assert_eq!(lost.fired(), 1);
     assert_eq!(bench.admin.get("k").as_deref(), Some(guard.value()), "exactly one holder: us");
     assert!(guard.is_valid());
@@ -38,12 +43,12 @@ fn acquire_whose_reply_is_lost_is_granted_and_locks_nobody_out(kind: Kind) {
 
 fn acquire_whose_reply_never_comes_is_granted_in_the_end(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().block(ms(10_000)).expiry(ms(30_000));
+    let mutex = bench.mutex();
     let lost = bench.proxy.rule(Rule::when(acquire_requests()).nth(1).then(Action::DropReply));
     let begun = Instant::now();
     let guard = mutex.acquire("k").unwrap();
     assert!(
-        begun.elapsed() < ms(8000),
+        begun.elapsed() < LONG_LEASE / 2,
         "a silent connection is given up long before the lease ends"
     );
     assert_eq!(lost.fired(), 1);
@@ -55,7 +60,7 @@ fn acquire_whose_reply_never_comes_is_granted_in_the_end(kind: Kind) {
 /// They came in time, so the connection was taken for a good one for as long as they came.
 fn messages_do_not_keep_a_connection_whose_requests_are_stuck(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().block(ms(10_000)).expiry(ms(30_000));
+    let mutex = bench.mutex();
     let publisher = bench.server.admin();
     bench.admin.cmd(&["SET", "busy", "somebody", "PX", "60000"]);
     let is_over = AtomicBool::new(false);
@@ -65,7 +70,7 @@ fn messages_do_not_keep_a_connection_whose_requests_are_stuck(kind: Kind) {
             let channels = bench.admin.cmd(&["PUBSUB", "CHANNELS", "redismutex:*"]);
             channels.parts().first().and_then(Reply::text)
         };
-        assert!(within(ms(5000), || channel().is_some()), "it listens");
+        assert!(within(PATIENCE, || channel().is_some()), "it listens");
         let channel = channel().unwrap();
         let is_over = &is_over;
         scope.spawn(move || {
@@ -83,24 +88,25 @@ fn messages_do_not_keep_a_connection_whose_requests_are_stuck(kind: Kind) {
         bench.admin.cmd(&["DEL", "busy"]);
         assert!(matches!(acquired, Ok(Ok(()))), "{acquired:?}");
         assert_eq!(stuck.fired(), 1);
-        assert!(waited < ms(8000), "{waited:?}");
+        assert!(waited < LONG_LEASE / 2, "{waited:?}");
     });
 }
 
 fn acquire_that_fails_leaves_no_key_behind(kind: Kind) {
     for action in [Action::ResetAfterForward, Action::CloseAfterForward, Action::DropReply] {
         let bench = Bench::new(kind);
-        let mutex = bench.mutex().block(ms(300)).expiry(ms(60_000));
+        let mutex = bench.mutex().block(ms(300));
         bench.proxy.rule(Rule::when(acquire_requests()).then(action));
         let outcome = mutex.acquire("k").map(|_| ());
         assert!(matches!(outcome, Err(Error::Unavailable { .. })), "{action:?}: {outcome:?}");
-        assert!(bench.gone_within("k", ms(5000)), "{action:?}: {}", bench.admin.pttl("k"));
+        assert!(bench.is_released("k"), "{action:?}: {}", bench.admin.pttl("k"));
     }
 }
 
 fn acquire_that_arrives_after_its_timeout_leaves_no_key(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().block(ms(100)).expiry(ms(60_000));
+    let mutex = bench.mutex().block(ms(100));
+    mutex.clone().patient().acquire("warm").unwrap().release().unwrap();
     bench.proxy.rule(Rule::when(acquire_requests()).then(Action::HoldRequest));
     let outcome = mutex.acquire("k").map(|_| ());
     assert!(matches!(outcome, Err(Error::Unavailable { .. })), "{outcome:?}");
@@ -108,10 +114,10 @@ fn acquire_that_arrives_after_its_timeout_leaves_no_key(kind: Kind) {
     bench.proxy.clear_rules();
     let late = bench.proxy.requests_matching(&acquire_requests()) + 1;
     bench.proxy.let_go();
-    assert!(bench.proxy.wait_for(&acquire_requests(), late, ms(2000)), "it arrives late");
+    assert!(bench.proxy.wait_for(&acquire_requests(), late, PATIENCE), "it arrives late");
     // The server may not have executed it yet.
     std::thread::sleep(ms(200));
-    assert!(bench.gone_within("k", ms(5000)), "{}", bench.admin.pttl("k"));
+    assert!(bench.is_released("k"), "{}", bench.admin.pttl("k"));
     std::thread::sleep(ms(200));
     assert!(!bench.admin.exists("k"));
 }
@@ -120,7 +126,7 @@ fn acquire_that_arrives_after_its_timeout_leaves_no_key(kind: Kind) {
 /// back; then the first one arrives after all.
 fn the_late_twin_of_a_repeated_acquire_leaves_no_key_behind(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().block(ms(10_000)).expiry(ms(60_000));
+    let mutex = bench.mutex();
     let stuck = Rule::when(acquire_requests()).first(1).then(Action::HoldRequest);
     let stuck = bench.proxy.rule(stuck);
     mutex.acquire("k").unwrap().release().unwrap();
@@ -128,8 +134,8 @@ fn the_late_twin_of_a_repeated_acquire_leaves_no_key_behind(kind: Kind) {
     let last_grant = || bench.admin.get("redismutex:{k}:grant");
     let before = last_grant();
     bench.proxy.let_go();
-    assert!(within(ms(5000), || last_grant() != before), "it arrives late");
-    assert!(bench.gone_within("k", ms(10_000)), "{}", bench.admin.pttl("k"));
+    assert!(within(PATIENCE, || last_grant() != before), "it arrives late");
+    assert!(bench.is_released("k"), "{}", bench.admin.pttl("k"));
 }
 
 /// Where an acquisition is dropped must not matter.
@@ -137,13 +143,13 @@ fn the_late_twin_of_a_repeated_acquire_leaves_no_key_behind(kind: Kind) {
 async fn acquire_that_is_cancelled_leaves_no_key_behind() {
     let bench = Bench::new(Kind::Async);
     let mutex = RedisMutex::connect(bench.proxy.url()).await.unwrap();
-    let mutex = mutex.with_expiry(Duration::from_secs(60));
+    let mutex = mutex.with_expiry(LONG_LEASE).with_block_time(PATIENCE);
     bench.proxy.delay_all(ms(3));
     for step in 0..24 {
         let key = format!("k{step}");
         let acquiring = tokio::time::timeout(ms(step), mutex.acquire(&key)).await;
         drop(acquiring);
-        assert!(bench.gone_within(&key, ms(5000)), "cancelled after {step} ms");
+        assert!(bench.is_released(&key), "cancelled after {step} ms");
     }
     // The same for one that waits behind another.
     let guard = mutex.acquire("busy").await.unwrap();
@@ -151,35 +157,28 @@ async fn acquire_that_is_cancelled_leaves_no_key_behind() {
         drop(tokio::time::timeout(ms(step), mutex.acquire("busy")).await);
     }
     guard.release().await.unwrap();
-    assert!(bench.gone_within("busy", ms(5000)), "nobody is left to hold it");
+    assert!(bench.is_released("busy"), "nobody is left to hold it");
     let queues = || bench.admin.keys_matching("redismutex:*:queue");
-    assert!(within(ms(5000), || queues().is_empty()), "{:?}", queues());
+    assert!(within(LONG_LEASE / 2, || queues().is_empty()), "{:?}", queues());
 }
 
 fn guard_never_outlives_the_lease_however_late_the_reply(kind: Kind) {
     for percent in [50, 99, 150] {
-        // A machine that is too busy to answer within a second beyond block time gives no guard at
-        // all.
-        assert!(
-            (0..5).any(|_| got_a_guard_that_is_right(kind, percent)),
-            "{percent} %: never a guard"
-        );
+        assert_guard_is_right(kind, percent);
     }
 }
 
 /// Acquires with a first reply that takes that part of the expiry.
-fn got_a_guard_that_is_right(kind: Kind, percent: u32) -> bool {
+fn assert_guard_is_right(kind: Kind, percent: u32) {
     let expiry = ms(400);
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().expiry(expiry).block(expiry).no_renewal();
+    let mutex = bench.mutex().expiry(expiry).no_renewal();
     // Opens the connection.
-    if mutex.acquire("other").and_then(|guard| guard.release()).is_err() {
-        return false;
-    }
+    mutex.clone().patient().acquire("other").unwrap().release().unwrap();
     let delay = expiry * percent / 100;
     let late =
         bench.proxy.rule(Rule::when(acquire_requests()).nth(1).then(Action::DelayReply(delay)));
-    let Ok(guard) = mutex.acquire("k") else { return false };
+    let guard = mutex.acquire("k").unwrap();
     // Asked in this order, for both run out.
     let on_server = bench.admin.pttl("k");
     let remaining = guard.remaining();
@@ -189,7 +188,6 @@ fn got_a_guard_that_is_right(kind: Kind, percent: u32) -> bool {
         assert!(remaining <= expiry - delay, "{percent} %: {remaining:?}");
     }
     assert!(percent == 50 || late.matched() > 1, "{percent} %: the first lease was over");
-    true
 }
 
 fn release_whose_reply_is_lost_is_a_release(kind: Kind) {
@@ -211,20 +209,19 @@ fn release_whose_reply_never_comes_is_not_called_a_loss(kind: Kind) {
     let begun = Instant::now();
     let outcome = guard.release();
     assert!(matches!(outcome, Ok(()) | Err(Error::Unavailable { .. })), "{outcome:?}");
-    assert!(begun.elapsed() < ms(5000));
+    assert!(begun.elapsed() < LONG_LEASE / 2);
     assert!(!bench.admin.exists("k"));
 }
 
 fn doubled_requests_do_no_harm(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().expiry(ms(600));
+    let mutex = bench.mutex().expiry(RENEWED_LEASE);
     let scripts = Matcher::test(|args| args[0].starts_with(b"EVAL"));
     let doubled = bench.proxy.rule(Rule::when(scripts).then(Action::DuplicateRequest));
     let guard = mutex.acquire("k").unwrap();
     let waiter = mutex.acquiring("k");
     bench.queued("k", 1);
-    // Long enough for renewals.
-    assert!(!guard.lost_within(ms(1000)));
+    guard.await_renewal();
     let first = guard.fence();
     guard.release().unwrap();
     let guard = waiter.end().0.unwrap();
@@ -237,15 +234,15 @@ fn doubled_requests_do_no_harm(kind: Kind) {
 
 fn replies_byte_by_byte_are_understood(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex();
+    let mutex = bench.mutex().expiry(LONG_LEASE / 2);
     let mut guard = mutex.acquire("other").unwrap();
-    guard.extend(ms(20_000)).unwrap();
+    guard.extend(LONG_LEASE).unwrap();
     guard.release().unwrap();
     // Not before the scripts are loaded: in drops, these would take seconds.
     bench.proxy.drip(true);
     let mut guard = mutex.acquire("k").unwrap();
-    guard.extend(ms(20_000)).unwrap();
-    assert!(bench.admin.pttl("k") > 10_000);
+    guard.extend(LONG_LEASE).unwrap();
+    assert!(bench.admin.pttl("k") > 30_000);
     let waiter = mutex.acquiring("k");
     bench.queued("k", 1);
     guard.release().unwrap();

@@ -3,7 +3,7 @@
 use crate::support::{Bench, Guard, Kind, Mutex, acquire_requests, extend_requests, ms};
 use redismutex::Error;
 use redismutex_testkit::proxy::{Action, Direction, Matcher, Rule};
-use redismutex_testkit::{Admin, Server};
+use redismutex_testkit::{Admin, PATIENCE, Server};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -133,7 +133,9 @@ fn a_guard_that_says_it_is_valid_is_right() {
         }
         let mut dice = Dice(seed);
         let until = Instant::now() + length;
-        while Instant::now() < until {
+        // A busy machine gets longer to see the lock held.
+        let has_seen_enough = || held.load(Ordering::SeqCst) > 5 || until.elapsed() > PATIENCE;
+        while Instant::now() < until || !has_seen_enough() {
             strike(bench, &mut dice);
         }
         bench.proxy.heal();
@@ -142,6 +144,6 @@ fn a_guard_that_says_it_is_valid_is_right() {
     println!("held {} times", held.load(Ordering::SeqCst));
     assert!(held.load(Ordering::SeqCst) > 5, "somebody gets it in spite of everything");
     // When it is over nothing of it stays.
-    bench.direct().block(ms(5000)).acquire("k").unwrap().release().unwrap();
-    assert!(bench.gone_within("k", ms(3000)));
+    bench.direct().acquire("k").unwrap().release().unwrap();
+    assert!(bench.is_released("k"));
 }

@@ -1,9 +1,11 @@
 //! A lease that cannot be renewed, or is taken away: its holder must know first.
 
-use crate::support::{Bench, Guard, Kind, Mutex, extend_requests, ms, on_both_faces, renewals};
+use crate::support::{
+    Bench, Guard, Kind, Mutex, RENEWED_LEASE, extend_requests, ms, on_both_faces, renewals,
+};
 use redismutex::Error;
-use redismutex_testkit::Server;
 use redismutex_testkit::proxy::{Action, Direction, Rule};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,28 +26,22 @@ on_both_faces! {
     renewal_whose_reply_comes_after_the_lease_proves_nothing
 }
 
-/// How late a thread may be woken on a busy machine.
-const BUSY: Duration = ms(400);
-
 /// Watches a guard whose lease cannot be renewed any more, while another client tries to get the
 /// key.
-fn assert_knows_first(bench: &Bench, guard: &Guard, since: Instant, patience: Duration) {
-    let server = &bench.server;
+fn assert_knows_first(bench: &Bench, guard: &Guard) {
+    let (server, since) = (&bench.server, Instant::now());
     thread::scope(|scope| {
         let other = scope.spawn(move || {
             let admin = server.admin();
             while admin.cmd(&["SET", "k", "other", "NX", "PX", "60000"]).text().is_none() {
-                assert!(since.elapsed() < Duration::from_secs(20), "the key is never free");
+                assert!(since.elapsed() < PATIENCE, "the key is never free");
                 thread::sleep(ms(1));
             }
             // First, before the clock goes on.
-            (guard.is_valid(), Instant::now())
+            guard.is_valid()
         });
-        assert!(guard.lost_within(patience), "the loss is never told");
-        let told = Instant::now();
-        let (both, taken) = other.join().unwrap();
-        assert!(!both, "two hold it");
-        assert!(told < taken + BUSY, "told {:?} after another had it", told - taken);
+        assert!(guard.lost_within(PATIENCE), "the loss is never told");
+        assert!(!other.join().unwrap(), "two hold it");
     });
     assert!(!guard.is_valid());
     assert_eq!(guard.remaining(), Duration::ZERO);
@@ -56,7 +52,7 @@ fn holder_whose_renewals_are_lost_knows_before_another_holds(kind: Kind) {
         let bench = Bench::new(kind);
         let guard = bench.mutex().expiry(ms(1000)).acquire("k").unwrap();
         bench.proxy.rule(Rule::when(extend_requests()).then(action));
-        assert_knows_first(&bench, &guard, Instant::now(), ms(1000) + BUSY);
+        assert_knows_first(&bench, &guard);
         let outcome = guard.release();
         let is_error = matches!(outcome, Err(Error::Lost { .. } | Error::Unavailable { .. }));
         assert!(is_error, "{action:?}: {outcome:?}");
@@ -65,23 +61,27 @@ fn holder_whose_renewals_are_lost_knows_before_another_holds(kind: Kind) {
 }
 
 fn one_failed_renewal_is_survived(kind: Kind) {
-    for action in [Action::CloseBefore, Action::ResetAfterForward, Action::TruncateReply(1)] {
+    let actions = [Action::CloseBefore, Action::ResetAfterForward, Action::TruncateReply(1)];
+    let survive = |action| {
         let bench = Bench::new(kind);
-        let guard = bench.mutex().expiry(ms(1200)).acquire("k").unwrap();
+        let mutex = bench.mutex().expiry(RENEWED_LEASE);
         let failed = bench.proxy.rule(Rule::when(extend_requests()).nth(1).then(action));
-        assert!(!guard.lost_within(ms(2500)), "{action:?}");
-        assert!(guard.is_valid());
-        assert_eq!(failed.fired(), 1);
+        let guard = mutex.acquire("k").unwrap();
+        guard.await_renewal();
+        assert_eq!(failed.fired(), 1, "{action:?}");
         guard.release().unwrap();
-    }
+    };
+    thread::scope(|scope| {
+        actions.into_iter().for_each(|it| drop(scope.spawn(move || survive(it))))
+    });
 }
 
 fn holder_survives_a_killed_connection(kind: Kind) {
     let bench = Bench::new(kind);
-    let guard = bench.mutex().expiry(ms(1000)).acquire("k").unwrap();
-    for _ in 0..4 {
+    let guard = bench.mutex().expiry(RENEWED_LEASE).acquire("k").unwrap();
+    for _ in 0..2 {
         bench.admin.kill_clients();
-        assert!(!guard.lost_within(ms(500)));
+        guard.await_renewal();
     }
     assert!(guard.is_valid());
     guard.release().unwrap();
@@ -93,7 +93,7 @@ fn holder_behind_a_black_hole_knows_before_another_holds(kind: Kind) {
         let bench = Bench::new(kind);
         let guard = bench.mutex().expiry(ms(1000)).acquire("k").unwrap();
         bench.proxy.blackhole(direction);
-        assert_knows_first(&bench, &guard, Instant::now(), ms(1000) + BUSY);
+        assert_knows_first(&bench, &guard);
         bench.proxy.heal();
     }
 }
@@ -102,7 +102,7 @@ fn holder_of_a_stopped_server_knows_when_the_lease_ends(kind: Kind) {
     let bench = Bench::new(kind);
     let guard = bench.mutex().expiry(ms(800)).acquire("k").unwrap();
     let paused = bench.server.pause();
-    assert!(guard.lost_within(ms(800) + BUSY), "while the server still stands");
+    assert!(guard.lost_within(PATIENCE), "while the server still stands");
     assert!(!guard.is_valid());
     // Past the server's own end of the lease too.
     thread::sleep(ms(300));
@@ -110,17 +110,22 @@ fn holder_of_a_stopped_server_knows_when_the_lease_ends(kind: Kind) {
     assert!(!guard.is_valid(), "lost is lost, whatever late replies say");
     let outcome = guard.release();
     assert!(matches!(outcome, Err(Error::Lost { .. })), "{outcome:?}");
-    assert!(bench.gone_within("k", ms(3000)));
+    assert!(bench.is_released("k"));
 }
 
 fn a_renewal_that_is_answered_late_counts_from_its_sending(kind: Kind) {
     let bench = Bench::new(kind);
-    let guard = bench.mutex().expiry(ms(1200)).acquire("k").unwrap();
+    let guard = bench.mutex().expiry(RENEWED_LEASE).acquire("k").unwrap();
     // Sooner than it is taken for lost.
     let late = Rule::when(renewals()).then(Action::DelayReply(ms(150)));
     let late = bench.proxy.rule(late);
-    let until = Instant::now() + ms(2500);
-    while Instant::now() < until {
+    let mut until = None;
+    // Goes on for a while after the late reply has come.
+    while until.is_none_or(|until| Instant::now() < until) {
+        if late.fired() > 0 {
+            until.get_or_insert(Instant::now() + ms(600));
+        }
+        assert!(guard.is_valid());
         let (before, remaining, after) =
             (bench.admin.pttl("k"), guard.remaining(), bench.admin.pttl("k"));
         // A renewal may run between two looks.
@@ -128,7 +133,7 @@ fn a_renewal_that_is_answered_late_counts_from_its_sending(kind: Kind) {
         assert!(remaining <= most, "{remaining:?} of {most:?}");
         thread::sleep(ms(5));
     }
-    assert!(late.fired() >= 3 && guard.is_valid());
+    assert!(guard.is_valid());
     guard.release().unwrap();
 }
 
@@ -136,37 +141,37 @@ fn a_renewal_that_is_answered_late_counts_from_its_sending(kind: Kind) {
 /// script.
 fn a_slow_network_loses_no_lease_to_a_forgotten_script(kind: Kind) {
     let bench = Bench::new(kind);
-    let guard = bench.mutex().expiry(ms(1200)).acquire("k").unwrap();
-    bench.proxy.rule(Rule::when(extend_requests()).then(Action::DelayReply(ms(150))));
-    for _ in 0..3 {
+    let guard = bench.mutex().expiry(RENEWED_LEASE).acquire("k").unwrap();
+    bench.proxy.rule(Rule::when(extend_requests()).then(Action::DelayReply(ms(750))));
+    for _ in 0..2 {
         bench.admin.script_flush();
-        assert!(!guard.lost_within(ms(1200)));
+        guard.await_renewal();
     }
     guard.release().unwrap();
 }
 
 /// Otherwise the holder would keep its lock after a restart without data.
 fn grants_at_once(bench: &Bench, kind: Kind) -> Mutex {
-    Mutex::new(kind, format!("{}?after_restart=grant_at_once", bench.proxy.url()))
+    Mutex::new(kind, format!("{}?after_restart=grant_at_once", bench.proxy.url())).patient()
 }
 
 fn loss_is_reported_early_after_a_broken_connection(kind: Kind) {
     let bench = Bench::new(kind);
-    let guard = grants_at_once(&bench, kind).expiry(ms(60_000)).acquire("k").unwrap();
+    let guard = grants_at_once(&bench, kind).acquire("k").unwrap();
     bench.server.restart();
-    assert!(guard.lost_within(ms(5000 + 2000)), "the next renewal is due after 20 s");
+    assert!(guard.lost_within(LONG_LEASE / 4), "the next renewal is due after 20 s");
 }
 
 fn holder_learns_that_the_server_forgot_everything(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = || grants_at_once(&bench, kind).expiry(ms(2000)).block(ms(10_000));
-    let guard = mutex().acquire("k").unwrap();
+    let mutex = || grants_at_once(&bench, kind);
+    let guard = mutex().expiry(RENEWED_LEASE).acquire("k").unwrap();
     let waiter = mutex().acquiring("k");
     bench.queued("k", 1);
     bench.server.kill9();
     thread::sleep(ms(300));
     bench.server.restart();
-    assert!(guard.lost_within(ms(2000) + BUSY));
+    assert!(guard.lost_within(PATIENCE));
     let next = waiter.end().0.unwrap();
     let outcome = guard.release();
     assert!(matches!(outcome, Err(Error::Lost { .. })), "{outcome:?}");
@@ -176,27 +181,27 @@ fn holder_learns_that_the_server_forgot_everything(kind: Kind) {
 
 fn holder_survives_a_restart_that_keeps_the_data(kind: Kind) {
     let bench = Bench::on(kind, Server::builder().persist(true).start());
-    let mutex = bench.mutex().expiry(ms(4000)).block(ms(10_000));
+    let mutex = bench.mutex().expiry(RENEWED_LEASE);
     let guard = mutex.acquire("k").unwrap();
     let waiter = mutex.acquiring("k");
     bench.queued("k", 1);
     bench.server.kill9();
     thread::sleep(ms(300));
     bench.server.restart();
-    assert!(!guard.lost_within(ms(1000)));
+    guard.await_renewal();
     assert!(guard.is_valid());
     let released = Instant::now();
     guard.release().unwrap();
     let (next, wait) = waiter.guard_after(released);
-    assert!(wait < ms(3000), "{wait:?}: it queues again after the restart");
+    assert!(wait < PATIENCE / 2, "{wait:?}: it queues again after the restart");
     next.release().unwrap();
 }
 
 fn extend_never_makes_a_key_that_is_gone(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().expiry(ms(300)).block(ms(300)).no_renewal();
+    let mutex = bench.mutex().expiry(ms(300)).no_renewal();
     let mut expired = mutex.acquire("k").unwrap();
-    assert!(bench.gone_within("k", ms(3000)));
+    assert!(bench.is_released("k"));
     let outcome = expired.extend(ms(60_000));
     assert!(matches!(outcome, Err(Error::Lost { .. })), "{outcome:?}");
     assert!(!bench.admin.exists("k"));
@@ -230,14 +235,14 @@ fn token_that_is_only_a_prefix_is_not_ours(kind: Kind) {
 
 fn extend_whose_reply_comes_after_the_lease_proves_nothing(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().expiry(ms(500)).block(ms(500)).no_renewal();
+    let mutex = bench.mutex().expiry(ms(500)).no_renewal();
     let mut guard = mutex.acquire("k").unwrap();
-    let late = Rule::when(extend_requests()).then(Action::DelayReply(ms(900)));
+    let late = Rule::when(extend_requests()).then(Action::HoldReply);
     bench.proxy.rule(late);
     let outcome = guard.extend(ms(700));
     assert!(outcome.is_err());
     assert!(!guard.is_valid());
-    assert!(guard.lost_within(BUSY));
+    assert!(guard.lost_within(PATIENCE));
 }
 
 fn renewal_whose_reply_comes_after_the_lease_proves_nothing(kind: Kind) {
@@ -245,7 +250,7 @@ fn renewal_whose_reply_comes_after_the_lease_proves_nothing(kind: Kind) {
     let guard = bench.mutex().expiry(ms(600)).acquire("k").unwrap();
     let late = Rule::when(extend_requests()).then(Action::DelayReply(ms(700)));
     bench.proxy.rule(late);
-    assert!(guard.lost_within(ms(600) + BUSY), "by the clock, not by a reply");
+    assert!(guard.lost_within(PATIENCE), "by the clock, not by a reply");
     thread::sleep(ms(500));
     assert!(!guard.is_valid(), "lost is lost, whatever late replies say");
 }

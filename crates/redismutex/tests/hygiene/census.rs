@@ -4,7 +4,6 @@
 
 use redismutex_testkit::Admin;
 use std::fs;
-use std::time::{Duration, Instant};
 
 #[derive(Debug)]
 pub(crate) struct Census {
@@ -55,13 +54,4 @@ fn resident_kib() -> usize {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
-}
-
-/// Waits, for long enough on a busy machine, until it is so.
-pub(crate) fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let until = Instant::now() + Duration::from_secs(15);
-    while !is_so() {
-        assert!(Instant::now() < until, "never: {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }

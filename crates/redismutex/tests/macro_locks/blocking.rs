@@ -3,7 +3,7 @@
 use crate::{AppError, Bench};
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, with_redismutex};
-use redismutex_testkit::Admin;
+use redismutex_testkit::{Admin, LONG_LEASE};
 use std::cell::Cell;
 use std::fmt::Display;
 use std::sync::LazyLock;
@@ -70,8 +70,8 @@ impl<T: Display> Counter<T> {
 fn methods_keep_their_self() {
     let (mutex, _admin, _server) = Bench::blocking();
     let mut counter = Counter { mutex, id: "c".to_owned(), count: 0 };
-    assert_eq!(*counter.add(Duration::from_secs(1), 2_u8).unwrap(), 2);
-    assert_eq!(*counter.add(Duration::from_secs(1), 3_u32).unwrap(), 5);
+    assert_eq!(*counter.add(LONG_LEASE, 2_u8).unwrap(), 2);
+    assert_eq!(*counter.add(LONG_LEASE, 3_u32).unwrap(), 5);
     assert_eq!(counter.dissolve().unwrap(), ("c".to_owned(), 6));
 }
 

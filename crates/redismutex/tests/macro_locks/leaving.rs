@@ -2,7 +2,7 @@
 
 use crate::{AppError, Bench};
 use redismutex::{Error, RedisMutex, blocking, with_redismutex};
-use redismutex_testkit::Server;
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -62,7 +62,11 @@ async fn work_under_the_lock_counts_if_the_server_is_gone() {
     let Bench { mutex, server, .. } = &Bench::new().await;
     assert_eq!(left_alone(mutex, server).await.unwrap(), 7);
     server.restart();
-    let mutex = blocking::RedisMutex::connect(server.url()).unwrap();
+    let mutex = blocking::RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .unwrap();
     assert_eq!(left_alone_too(&mutex, server).unwrap(), 7);
 }
 
@@ -114,10 +118,17 @@ async fn endless(mutex: &RedisMutex) -> Result<(), Error> {
 #[tokio::test]
 async fn a_call_that_is_dropped_gives_the_lock_back() {
     let Bench { mutex, admin, .. } = &Bench::new().await;
-    let call = tokio::time::timeout(Duration::from_millis(200), endless(mutex));
-    assert!(call.await.is_err());
+    let is_held = async {
+        while !admin.exists("dropped") {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        ended = endless(mutex) => panic!("{ended:?}"),
+        () = is_held => {}
+    }
     // The next one gets it at once, not when the lease has ended.
-    let next = mutex.clone().with_block_time(Duration::from_secs(2)).acquire("dropped").await;
+    let next = mutex.clone().with_block_time(LONG_LEASE / 2).acquire("dropped").await;
     assert!(next.is_ok(), "{next:?}");
     assert!(admin.exists("dropped"));
 }

@@ -11,7 +11,7 @@ mod shapes;
 mod wait_for_release;
 
 use redismutex::{Error, RedisMutex};
-use redismutex_testkit::{Admin, Server};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server};
 
 /// A server, a mutex on it, and a look into it from outside.
 struct Bench {
@@ -23,13 +23,22 @@ struct Bench {
 impl Bench {
     async fn new() -> Self {
         let server = Server::start();
-        let mutex = RedisMutex::connect(server.url()).await.unwrap();
+        let mutex = RedisMutex::builder(server.url())
+            .expiry(LONG_LEASE)
+            .block_time(PATIENCE)
+            .connect()
+            .await
+            .unwrap();
         Self { mutex, admin: server.admin(), server }
     }
 
     fn blocking() -> (redismutex::blocking::RedisMutex, Admin, Server) {
         let server = Server::start();
-        let mutex = redismutex::blocking::RedisMutex::connect(server.url()).unwrap();
+        let mutex = redismutex::blocking::RedisMutex::builder(server.url())
+            .expiry(LONG_LEASE)
+            .block_time(PATIENCE)
+            .connect()
+            .unwrap();
         (mutex, server.admin(), server)
     }
 }

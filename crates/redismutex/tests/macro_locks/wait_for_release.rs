@@ -2,10 +2,8 @@
 
 use redismutex::{Error, RedisMutex, blocking, with_redismutex};
 use redismutex_testkit::proxy::{Action, Matcher, Rule, RuleHandle};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server};
 use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn proxied() -> (Server, Proxy) {
     let server = Server::start();
@@ -18,7 +16,7 @@ fn on_next_script(proxy: &Proxy, action: Action) -> RuleHandle {
 }
 
 /// Only the reply to the release could tell this function that its key was deleted.
-#[with_redismutex(mutex, key = "key", expiry = PATIENCE, wait_for_release = wait)]
+#[with_redismutex(mutex, key = "key", expiry = LONG_LEASE, wait_for_release = wait)]
 async fn robbed(mutex: &RedisMutex, server: &Server, wait: bool) -> Result<(), Error> {
     assert!(server.admin().del("key"));
     Ok(())
@@ -27,7 +25,12 @@ async fn robbed(mutex: &RedisMutex, server: &Server, wait: bool) -> Result<(), E
 #[tokio::test]
 async fn the_macro_does_not_read_the_reply() {
     let server = Server::start();
-    let mutex = RedisMutex::connect(server.url()).await.unwrap();
+    let mutex = RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .await
+        .unwrap();
     assert!(matches!(robbed(&mutex, &server, true).await, Err(Error::Lost { .. })));
     robbed(&mutex, &server, false).await.unwrap();
 }
@@ -35,7 +38,8 @@ async fn the_macro_does_not_read_the_reply() {
 #[test]
 fn release_returns_while_its_reply_is_held_back() {
     let (server, proxy) = proxied();
-    let builder = blocking::RedisMutex::builder(proxy.url()).expiry(PATIENCE);
+    let builder =
+        blocking::RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).block_time(PATIENCE);
     let mutex = builder.wait_for_release(false).connect().unwrap();
     let guard = mutex.acquire("key").unwrap();
     let held = on_next_script(&proxy, Action::HoldReply);
@@ -49,9 +53,14 @@ fn release_returns_while_its_reply_is_held_back() {
 #[test]
 fn another_mutex_waits_for_a_release_that_it_has_overtaken() {
     let (server, proxy) = proxied();
-    let builder = blocking::RedisMutex::builder(proxy.url()).expiry(PATIENCE);
+    let builder =
+        blocking::RedisMutex::builder(proxy.url()).expiry(LONG_LEASE).block_time(PATIENCE);
     let mutex = builder.wait_for_release(false).connect().unwrap();
-    let other = blocking::RedisMutex::connect(server.url()).unwrap();
+    let other = blocking::RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .unwrap();
     let delay = Action::DelayRequest(Duration::from_millis(100));
     mutex.with("overtaken", |_| on_next_script(&proxy, delay)).unwrap();
     assert!(other.try_acquire("overtaken").unwrap().is_some());
@@ -60,7 +69,12 @@ fn another_mutex_waits_for_a_release_that_it_has_overtaken() {
 #[test]
 fn a_known_loss_is_an_error() {
     let server = Server::start();
-    let mutex = blocking::RedisMutex::connect(server.url()).unwrap().with_wait_for_release(false);
+    let mutex = blocking::RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .connect()
+        .unwrap()
+        .with_wait_for_release(false);
     let lost = mutex.with_expiry(Duration::from_secs(1)).with("key", |guard| {
         server.admin().del("key");
         guard.lost();

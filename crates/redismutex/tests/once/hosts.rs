@@ -8,7 +8,7 @@
 use super::support::ms;
 use redismutex::Once;
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{Server, child};
+use redismutex_testkit::{PATIENCE, Server, child};
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -27,7 +27,7 @@ pub(crate) fn live() {
     let builder = RedisMutex::builder(url).expiry(ms(400)).block_time(ms(2000));
     let mutex = builder.label(&*role).build().unwrap();
     if role == "dies" {
-        let _turn = mutex.once("k", super::AGE).unwrap();
+        let _turn = mutex.clone().with_block_time(PATIENCE).once("k", super::AGE).unwrap();
         child::say("runs");
         thread::sleep(ms(600_000));
     }
@@ -100,7 +100,7 @@ pub(crate) fn run_periods(periods: usize) -> Said {
 impl Said {
     fn take(&mut self, process: &child::Process, name: &str) {
         // What it has said is heard to the end.
-        let _ = process.wait(ms(10_000));
+        let _ = process.wait(PATIENCE);
         for line in process.said() {
             let words: Vec<_> = line.split(' ').collect();
             match &*words {

@@ -2,7 +2,7 @@
 
 use crate::support::ms;
 use redismutex::{Error, Guard, RedisMutex};
-use redismutex_testkit::{Admin, Proxy, Sentinels, Server};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Sentinels, Server};
 use std::task::{Context, Waker};
 
 const LOCKS: usize = 200;
@@ -32,7 +32,8 @@ fn guard(tried: &Tried) -> &Guard {
 }
 
 async fn connect(url: String) -> RedisMutex {
-    let mutex = RedisMutex::builder(url).expiry(ms(50_000)).connect().await.unwrap();
+    let mutex =
+        RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE).connect().await.unwrap();
     mutex.acquire("first").await.unwrap().release().await.unwrap();
     mutex
 }
@@ -161,7 +162,7 @@ async fn burst_at_a_dead_server_ends_as_unavailable() {
 #[tokio::test]
 async fn waiter_in_a_batch_is_not_overtaken() {
     let server = Server::start();
-    let mutex = connect(server.url()).await.with_block_time(ms(30_000));
+    let mutex = connect(server.url()).await;
     let _held = burst(|_| mutex.clone()).await;
     // From its first wait on, a process queues with its first request.
     mutex.clone().with_block_time(ms(500)).acquire("0").await.unwrap_err();

@@ -1,10 +1,10 @@
 //! Connecting has limits of its own: a callback that hangs holds up the connection that needs it,
 //! and no other.
 
-use crate::support::{acquire_requests, ms, renewals, within};
+use crate::support::{RENEWED_LEASE, acquire_requests, await_renewal, ms, renewals};
 use redismutex::{Error, RedisMutex};
 use redismutex_testkit::proxy::{Action, Rule};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{PATIENCE, Proxy, Server};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -21,7 +21,7 @@ fn mutex(
         ask(counted.fetch_add(1, Ordering::SeqCst))?;
         Ok((None, None))
     });
-    (builder.block_time(ms(30_000)).build().unwrap(), calls)
+    (builder.block_time(PATIENCE).build().unwrap(), calls)
 }
 
 fn runtime() -> tokio::runtime::Runtime {
@@ -35,19 +35,18 @@ fn hanging_credentials_call_loses_no_renewed_lock() {
     let (mutex, calls) = mutex(proxy.url(), |call| {
         // The third is the first after the cut.
         if call == 2 {
-            thread::sleep(ms(60_000));
+            thread::sleep(PATIENCE);
         }
         Ok(())
     });
     runtime().block_on(async {
         let guard = mutex.clone().with_expiry(ms(7000)).acquire("k").await.unwrap();
-        tokio::time::sleep(ms(2700)).await;
+        await_renewal(|| guard.remaining());
         assert_eq!(calls.load(Ordering::SeqCst), 2, "one for each connection");
         proxy.close_all();
-        let admin = server.admin();
-        assert!(admin.pttl("k") < 6900);
-        let renewed = within(ms(8000), || admin.pttl("k") > 6900);
-        assert!(renewed && guard.is_valid(), "one call hangs, and the others would have done");
+
+        // One call hangs, and the others would have done.
+        await_renewal(|| guard.remaining());
         guard.release().await.unwrap();
     });
 }
@@ -58,7 +57,7 @@ fn login_that_has_ended_is_made_anew() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     let (mutex, calls) = mutex(proxy.url(), |_| Ok(()));
-    let mutex = mutex.with_expiry(ms(1500));
+    let mutex = mutex.with_expiry(RENEWED_LEASE);
     let ended = |requests| {
         let refuse = Action::Refuse("NOAUTH Authentication required.");
         proxy.rule(Rule::when(requests).first(1).then(refuse))
@@ -70,7 +69,7 @@ fn login_that_has_ended_is_made_anew() {
         assert!(refused.wait_fired(ms(0)));
         assert_eq!(calls.load(Ordering::SeqCst), 2, "one for each login");
         let refused = ended(renewals());
-        assert!(tokio::time::timeout(ms(3000), guard.lost()).await.is_err());
+        await_renewal(|| guard.remaining());
         assert!(refused.wait_fired(ms(0)));
         guard.release().await.unwrap();
     });
@@ -81,7 +80,7 @@ fn login_that_has_ended_is_made_anew() {
 fn slow_step_of_connecting_is_named() {
     let server = Server::start();
     let (slow, _) = mutex(server.url(), |_| {
-        thread::sleep(ms(60_000));
+        thread::sleep(PATIENCE);
         Ok(())
     });
     let silent = Proxy::start(server.address());
@@ -110,6 +109,6 @@ fn failing_and_panicking_credentials_are_named() {
         assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
         assert!(error.to_string().contains("credentials"), "{error}");
         assert!(error.to_string().contains(words), "{error}");
-        assert!(begun.elapsed() < ms(3000));
+        assert!(begun.elapsed() < PATIENCE / 2);
     }
 }

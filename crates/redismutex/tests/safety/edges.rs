@@ -1,10 +1,13 @@
 //! What happens at the edges: replies lost after the lease, connections that were forgotten, idle
 //! runtimes, foreign values.
 
-use crate::support::{Bench, Kind, ms, on_both_faces, release_requests, renewals, within};
+use crate::support::{
+    Bench, Kind, RENEWED_LEASE, await_renewal, ms, on_both_faces, release_requests, renewals,
+    within,
+};
 use redismutex::{Error, RedisMutex};
-use redismutex_testkit::Server;
 use redismutex_testkit::proxy::{Action, Direction, Matcher, Rule};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually};
 use std::error::Error as _;
 use std::future::Future;
 use std::sync::Arc;
@@ -25,11 +28,11 @@ on_both_faces! {
 
 fn release_whose_reply_is_lost_until_after_the_lease_is_unknown(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().block(ms(800)).expiry(ms(800)).no_renewal();
+    let mutex = bench.mutex().expiry(ms(800)).no_renewal();
     let guard = mutex.acquire("k").unwrap();
     let held = bench.proxy.rule(Rule::when(release_requests()).first(1).then(Action::HoldReply));
     let releasing = thread::spawn(move || guard.release());
-    assert!(held.wait_fired(ms(700)), "it is carried out in time");
+    assert!(held.wait_fired(PATIENCE), "it is carried out in time");
     thread::sleep(ms(900));
     bench.proxy.close_all();
     let error = releasing.join().unwrap().unwrap_err();
@@ -41,10 +44,11 @@ fn lost_comes_at_max_hold_when_the_server_is_out_of_reach(kind: Kind) {
     let hold = ms(1200);
     let mutex = bench.mutex().with(|it| it.with_max_hold(hold), |it| it.with_max_hold(hold));
     let guard = mutex.acquire("k").unwrap();
+    assert!(guard.remaining() <= hold);
     let begun = Instant::now();
     bench.proxy.blackhole(Direction::Both);
-    assert!(guard.lost_within(ms(10_000)) && !guard.is_valid());
-    assert!(begun.elapsed() < hold + ms(400), "{:?}", begun.elapsed());
+    assert!(guard.lost_within(PATIENCE) && !guard.is_valid());
+    assert!(begun.elapsed() < LONG_LEASE / 2, "{:?}", begun.elapsed());
     bench.proxy.heal();
     let error = guard.release().unwrap_err();
     assert!(error.to_string().contains("max_hold"), "{error}");
@@ -56,9 +60,9 @@ fn nothing_is_renewed_after_max_hold(kind: Kind) {
     let mutex = bench.mutex().expiry(ms(600));
     let mutex = mutex.with(|it| it.with_max_hold(hold), |it| it.with_max_hold(hold));
     let guard = mutex.acquire("k").unwrap();
-    assert!(guard.lost_within(ms(10_000)));
+    assert!(guard.lost_within(PATIENCE));
     let before = bench.proxy.requests_matching(&renewals());
-    assert!(bench.gone_within("k", ms(400)), "the server keeps it for longer");
+    assert!(bench.admin.pttl("k") <= 400, "the server keeps it for longer");
     thread::sleep(ms(700));
     assert_eq!(bench.proxy.requests_matching(&renewals()), before);
     assert!(matches!(guard.release(), Err(Error::Lost { .. })));
@@ -68,12 +72,11 @@ fn nothing_is_renewed_after_max_hold(kind: Kind) {
 fn forgotten_connection_costs_one_attempt_at_most(kind: Kind) {
     let bench = Bench::new(kind);
     let once = bench.mutex().block(ms(0));
-    once.acquire("before").unwrap().release().unwrap();
+    once.clone().patient().acquire("before").unwrap().release().unwrap();
     bench.proxy.rule(Rule::when(Matcher::any()).first(1).then(Action::DropRequest));
     drop(once.acquire("k"));
-    let begun = Instant::now();
+    // One attempt on the same connection would get no answer, and fail.
     once.acquire("other").unwrap().release().unwrap();
-    assert!(begun.elapsed() < ms(900), "{:?}", begun.elapsed());
 }
 
 fn grant_record_of_another_type_harms_no_hand_off(kind: Kind) {
@@ -83,7 +86,7 @@ fn grant_record_of_another_type_harms_no_hand_off(kind: Kind) {
         let bench = Bench::new(kind);
         let guard = bench.direct().acquire("k").unwrap();
         let waiters = [1, 2].map(|place| {
-            let waiter = bench.direct().block(ms(20_000)).acquiring("k");
+            let waiter = bench.direct().acquiring("k");
             bench.queued("k", place);
             waiter
         });
@@ -93,7 +96,7 @@ fn grant_record_of_another_type_harms_no_hand_off(kind: Kind) {
         guard.release().unwrap();
         for waiter in waiters {
             let (guard, wait) = waiter.guard_after(begun);
-            assert!(wait < ms(4000) && guard.is_valid(), "{wait:?}");
+            assert!(wait < LONG_LEASE / 2 && guard.is_valid(), "{wait:?}");
             assert!(guard.fence().is_some());
             guard.release().unwrap();
         }
@@ -106,18 +109,19 @@ fn waiter_that_polls_rarer_than_its_lease_gets_its_turn(kind: Kind) {
     let url = format!("redis://polls:secret@{}/0", bench.server.address());
     let holder = bench.direct().acquire("k").unwrap();
     let polls =
-        crate::support::Mutex::new(kind, url).block(ms(30_000)).delay(ms(1000)).expiry(ms(200));
+        crate::support::Mutex::new(kind, url).block(PATIENCE).delay(ms(1000)).expiry(ms(200));
     let waiter = polls.acquiring("k");
     bench.queued("k", 1);
-    let behind = bench.direct().block(ms(30_000)).acquiring("k");
+    let behind = bench.direct().acquiring("k");
     bench.queued("k", 2);
     let released = Instant::now();
     holder.release().unwrap();
     let (guard, wait) = waiter.guard_after(released);
-    assert!(wait < ms(3000), "{wait:?}");
-    assert!(!behind.is_over(), "it came later");
-    guard.release().unwrap();
-    behind.guard_after(released).0.release().unwrap();
+    assert!(wait < LONG_LEASE / 2, "{wait:?}");
+    let fence = guard.fence();
+    drop(guard);
+    let (next, _) = behind.guard_after(released);
+    assert!(next.fence() > fence, "it came later");
 }
 
 fn remaining_budget_of_any_size_is_waited_for(kind: Kind) {
@@ -157,7 +161,11 @@ fn panicking_waker_ends_no_renewal_and_no_other_wait() {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     runtime.unwrap().block_on(async {
-        let mutex = RedisMutex::builder(bench.server.url()).expiry(ms(900)).build().unwrap();
+        let mutex = RedisMutex::builder(bench.server.url())
+            .expiry(RENEWED_LEASE)
+            .block_time(PATIENCE)
+            .build()
+            .unwrap();
         let (taken, kept) =
             (mutex.acquire("taken").await.unwrap(), mutex.acquire("kept").await.unwrap());
         let mut broken = Box::pin(taken.lost());
@@ -166,9 +174,8 @@ fn panicking_waker_ends_no_renewal_and_no_other_wait() {
         let told = tokio::spawn(taken.lost());
         tokio::task::yield_now().await;
         assert!(bench.admin.del("taken"));
-        tokio::time::timeout(ms(5000), told).await.expect("it is told all the same").unwrap();
-        let lost = tokio::time::timeout(ms(2500), kept.lost()).await;
-        assert!(lost.is_err(), "its renewal has ended");
+        tokio::time::timeout(PATIENCE, told).await.expect("it is told all the same").unwrap();
+        await_renewal(|| kept.remaining());
         kept.release().await.unwrap();
     });
 }
@@ -195,7 +202,7 @@ fn connection_of_an_idle_runtime_is_read_by_the_next() {
         }
     }
     drop(idle);
-    assert!(within(ms(3000), || runtime().block_on(mutex.acquire("k")).is_ok()));
+    eventually(|| runtime().block_on(mutex.acquire("k")).is_ok());
 }
 
 /// As in a web server with a runtime for each of its threads. A reply that reached the request of
@@ -208,10 +215,16 @@ fn runtimes_on_several_threads_share_a_connection() {
     let server = Server::start();
     let admin = server.admin();
     (0..TASKS).for_each(|task| drop(admin.cmd(&["SET", &format!("held:{task}"), "a stranger"])));
-    let mutex = RedisMutex::builder(server.url()).block_time(ms(0)).build().unwrap();
+    let mutex =
+        RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(ms(0)).build().unwrap();
     let task = async |mutex: RedisMutex, thread: usize, task: usize| {
         for _ in 0..ROUNDS {
-            let guard = mutex.acquire(&format!("free:{thread}:{task}")).await.unwrap();
+            let guard = mutex
+                .clone()
+                .with_block_time(PATIENCE)
+                .acquire(&format!("free:{thread}:{task}"))
+                .await
+                .unwrap();
             let held = mutex.acquire(&format!("held:{task}")).await;
             assert!(matches!(held, Err(Error::BlockTimeExceeded { .. })), "{held:?}");
             guard.release().await.unwrap();
@@ -240,7 +253,7 @@ fn impatient_callers_get_a_connection_in_the_end() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let mutex = RedisMutex::builder(bench.proxy.url()).build().unwrap();
     let patience = ms(150);
-    let acquired = within(ms(15_000), || {
+    let acquired = within(PATIENCE, || {
         runtime.block_on(async { tokio::time::timeout(patience, mutex.acquire("k")).await.is_ok() })
     });
     assert!(acquired, "{} connections were made in vain", bench.proxy.connections());

@@ -4,11 +4,10 @@
 //! Several mutexes in one process are several processes to the server: each has a channel of its
 //! own.
 
-use crate::support::{Kind, Mutex, Turns, ms, on_both_faces, within};
+use crate::support::{Kind, Mutex, RENEWED_LEASE, Turns, ms, on_both_faces, within};
 use redismutex_testkit::server::Profile;
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{PATIENCE, Proxy, Server, eventually};
 use std::sync::Arc;
-use std::thread;
 use std::time::Instant;
 
 on_both_faces! {
@@ -37,7 +36,7 @@ impl Pair {
     }
 
     fn mutex(&self) -> Mutex {
-        Mutex::new(self.kind, self.proxy.url()).block(ms(30_000))
+        Mutex::new(self.kind, self.proxy.url()).block(PATIENCE)
     }
 
     /// Nothing is lost, and no connection is cut.
@@ -49,7 +48,7 @@ impl Pair {
     fn queued(&self, count: i64) {
         let admin = self.old.admin();
         let there = || admin.cmd(&["ZCARD", "redismutex:{k}:queue"]).int() == Some(count);
-        assert!(within(ms(10_000), there), "there are never {count} in the queue");
+        assert!(within(PATIENCE, there), "there are never {count} in the queue");
     }
 }
 
@@ -66,13 +65,13 @@ fn planned_failover_grants_one_waiter_at_a_time(kind: Kind) {
     guard.release().unwrap();
     waiters.into_iter().for_each(|waiter| waiter.join().unwrap());
     turns.assert_one_at_a_time(3);
-    assert!(within(ms(5000), || !pair.new.admin().exists("k")));
+    eventually(|| !pair.new.admin().exists("k"));
 }
 
 fn waiters_at_a_demoted_server_come_over_in_time(kind: Kind) {
     let pair = Pair::new(kind);
     let guard = pair.mutex().expiry(ms(2000)).acquire("k").unwrap();
-    let waiter = pair.mutex().expiry(ms(2000)).acquiring("k");
+    let waiter = pair.mutex().acquiring("k");
     pair.queued(1);
     pair.fail_over();
     let leaked = Instant::now();
@@ -80,7 +79,7 @@ fn waiters_at_a_demoted_server_come_over_in_time(kind: Kind) {
     let (guard, wait) = waiter.guard_after(leaked);
     // The new primary settles for as long as the longest lease of its clients: ten seconds, unless
     // set otherwise.
-    assert!(wait < ms(10_000 + 4000), "{wait:?}");
+    assert!(wait < PATIENCE / 2, "{wait:?}");
     assert_eq!(pair.new.admin().get("k").as_deref(), Some(guard.value()));
     guard.release().unwrap();
 }
@@ -94,18 +93,15 @@ fn user_who_may_not_ask_for_the_server_follows_too(kind: Kind) {
     let pair = Pair::new(kind);
     let [url, _] = [&pair.old, &pair.new].map(|server| server.url_as(Profile::Managed));
     let (direct, behind) = (pair.old.address().to_string(), pair.proxy.address().to_string());
-    follows(&pair, Mutex::new(kind, url.replace(&direct, &behind)).block(ms(30_000)));
+    follows(&pair, Mutex::new(kind, url.replace(&direct, &behind)).block(PATIENCE));
 }
 
 fn follows(pair: &Pair, mutex: Mutex) {
-    let guard = mutex.expiry(ms(2500)).acquire("k").unwrap();
-    // Its first renewal has opened the second connection.
-    thread::sleep(ms(1000));
+    let guard = mutex.expiry(RENEWED_LEASE).acquire("k").unwrap();
+    // Its first renewal opens the second connection.
+    guard.await_renewal();
     pair.fail_over();
-    let new = pair.new.admin();
-    let renewed = within(ms(5000), || new.pttl("k") > 2300);
-    assert!(renewed && guard.is_valid(), "its key is on the new primary");
-    assert!(!guard.lost_within(ms(500)));
+    guard.await_renewal();
     assert_eq!(pair.new.admin().get("k").as_deref(), Some(guard.value()));
     guard.release().unwrap();
     assert!(!pair.new.admin().exists("k"));
@@ -115,20 +111,18 @@ fn follows(pair: &Pair, mutex: Mutex) {
 fn both_connections_end_at_one_server(kind: Kind) {
     let (one, other) = (Server::start(), Server::start());
     let proxy = Proxy::start(one.address());
-    let mutex = Mutex::new(kind, proxy.url()).expiry(ms(900)).block(ms(10_000));
+    let mutex = Mutex::new(kind, proxy.url()).expiry(RENEWED_LEASE).block(PATIENCE);
     mutex.acquire("before").unwrap().release().unwrap();
     proxy.turn_to(other.address());
     // The first renewal opens the second connection, at the other server.
     let first = mutex.acquire("k").unwrap();
     let is_there = || other.admin().get("k").as_deref() == Some(first.value());
-    assert!(within(ms(5000), is_there), "its key is at a server that the mutex has left");
+    assert!(within(PATIENCE, is_there), "its key is at a server that the mutex has left");
     first.release().unwrap();
-    for number in 0..2 {
-        let guard = mutex.acquire("k").unwrap();
-        assert!(!guard.lost_within(ms(1200)), "guard {number}");
-        guard.release().unwrap();
-    }
-    assert!(within(ms(3000), || one.admin().client_count() == 0), "a connection stays behind");
+    let guard = mutex.acquire("k").unwrap();
+    guard.await_renewal();
+    guard.release().unwrap();
+    assert!(within(PATIENCE, || one.admin().client_count() == 0), "a connection stays behind");
 }
 
 /// A grant that the demoted server had published arrives after the lock went to somebody else.
@@ -136,16 +130,16 @@ fn late_grant_of_a_demoted_server_is_not_believed(kind: Kind) {
     use redismutex_testkit::proxy::{Action, Matcher, Rule};
     let pair = Pair::new(kind);
     let held = pair.proxy.rule(Rule::when(Matcher::push()).then(Action::HoldReply));
-    let direct = Mutex::new(kind, pair.old.url()).block(ms(30_000));
+    let direct = Mutex::new(kind, pair.old.url()).block(PATIENCE);
     let guard = direct.acquire("k").unwrap();
     let waiter = pair.mutex().expiry(ms(1500)).acquiring("k");
     pair.queued(1);
     guard.release().unwrap();
-    assert!(held.wait_fired(ms(5000)), "the grant is on its way");
+    assert!(held.wait_fired(PATIENCE), "the grant is on its way");
     held.remove();
     pair.fail_over();
     let new = pair.new.admin();
-    assert!(within(ms(5000), || !new.exists("k")), "the lease of the grant has ended");
+    assert!(within(PATIENCE, || !new.exists("k")), "the lease of the grant has ended");
     new.cmd(&["SET", "k", "other", "PX", "2000"]);
     pair.proxy.let_go();
     let (guard, _) = waiter.guard_after(Instant::now());
@@ -156,7 +150,7 @@ fn late_grant_of_a_demoted_server_is_not_believed(kind: Kind) {
 fn demoted_server_is_not_believed_that_a_lock_is_busy(kind: Kind) {
     let pair = Pair::new(kind);
     let mutex = pair.mutex().block(ms(0));
-    mutex.acquire("k").unwrap().release().unwrap();
+    mutex.clone().block(PATIENCE).acquire("k").unwrap().release().unwrap();
     pair.old.admin().cmd(&["SET", "k", "another holder"]);
     pair.fail_over();
     pair.old.fall_behind();

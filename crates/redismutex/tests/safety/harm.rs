@@ -6,7 +6,7 @@ use crate::support::ms;
 use redismutex::{Guard, RedisMutex};
 use redismutex_testkit::proxy::{Action, Direction, Matcher, Rule};
 use redismutex_testkit::server::Profile;
-use redismutex_testkit::{Flavor, Proxy, Rng, Server};
+use redismutex_testkit::{Flavor, PATIENCE, Proxy, Rng, Server};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,8 +15,6 @@ use tokio::time::{sleep, timeout};
 const HOLDERS: u64 = 6;
 /// An attack that saw fewer locks held proves nothing.
 const LEAST_HELD: usize = 4;
-/// A busy machine has this much longer to get there.
-const MOST_EXTRA_TIME: Duration = Duration::from_secs(20);
 
 /// How long the attack goes on; longer by hand, to search.
 fn attack_lasts() -> Duration {
@@ -35,7 +33,7 @@ type Turn = (Instant, Instant, String);
 /// Whether the attack goes on.
 fn is_on(until: Instant, turns: &Mutex<Vec<Turn>>) -> bool {
     let now = Instant::now();
-    now < until || (now < until + MOST_EXTRA_TIME && turns.lock().unwrap().len() < LEAST_HELD)
+    now < until || (now < until + PATIENCE && turns.lock().unwrap().len() < LEAST_HELD)
 }
 
 /// One holder after another, each treated badly.

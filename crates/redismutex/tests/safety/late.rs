@@ -1,11 +1,11 @@
 //! Requests that arrive late, after their senders gave them up: no guard believes more than they
 //! leave.
 
-use crate::support::{acquire_requests, extend_requests, ms, within};
+use crate::support::{RENEWED_LEASE, acquire_requests, extend_requests, ms, within};
 use redismutex::{Guard, RedisMutex};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::server::Profile;
-use redismutex_testkit::{Admin, Flavor, Proxy, Server};
+use redismutex_testkit::{Admin, Flavor, LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -35,7 +35,7 @@ impl Late {
     }
 
     fn mutex(&self, expiry: Duration) -> RedisMutex {
-        let builder = RedisMutex::builder(&self.url).expiry(expiry).block_time(ms(20_000));
+        let builder = RedisMutex::builder(&self.url).expiry(expiry).block_time(PATIENCE);
         builder.build().unwrap()
     }
 
@@ -63,18 +63,21 @@ fn hold_next(late: &Late, matcher: Matcher) -> redismutex_testkit::proxy::RuleHa
 fn cancelled_extension_that_arrives_late_cuts_no_belief() {
     let late = Late::new();
     runtime().block_on(async {
-        let mutex = late.mutex(ms(8000)).with_renew(false).with_block_time(ms(8000));
+        let mutex = late.mutex(ms(50_000)).with_renew(false);
         let mut guard = mutex.acquire("k").await.unwrap();
         let held = hold_next(&late, extend_requests());
-        assert!(timeout(ms(200), guard.extend(ms(4000))).await.is_err());
-        assert!(held.fired() == 1 && guard.remaining() < ms(4000));
+        assert!(timeout(ms(200), guard.extend(ms(25_000))).await.is_err());
+        assert!(held.wait_fired(PATIENCE) && guard.remaining() < ms(25_000));
         // Its connection is found to be silent, and is given up.
         assert!(mutex.try_acquire("other").await.is_err());
-        guard.extend(ms(9000)).await.unwrap();
-        assert!(late.admin.pttl("k") > 8000);
+        guard.extend(LONG_LEASE).await.unwrap();
+        assert!(late.admin.pttl("k") > 30_000);
         late.assert_covered(&guard, "before");
         late.proxy.let_go();
-        assert!(within(ms(3000), || late.admin.pttl("k") < 4100), "the late one never arrives");
+        assert!(
+            within(ms(20_000), || late.admin.pttl("k") <= 25_000),
+            "the late one never arrives"
+        );
         late.assert_covered(&guard, "after");
     });
 }
@@ -83,12 +86,12 @@ fn cancelled_extension_that_arrives_late_cuts_no_belief() {
 fn extension_finds_another_connection_in_time() {
     let late = Late::new();
     runtime().block_on(async {
-        let mutex = late.mutex(ms(4000)).with_renew(false).with_block_time(ms(4000));
+        let mutex = late.mutex(RENEWED_LEASE).with_renew(false);
         let mut guard = mutex.acquire("k").await.unwrap();
         hold_next(&late, extend_requests());
-        guard.extend(ms(5000)).await.unwrap();
+        guard.extend(LONG_LEASE).await.unwrap();
         late.assert_covered(&guard, "extended");
-        assert!(guard.remaining() > ms(3500));
+        assert!(guard.remaining() > LONG_LEASE / 2);
     });
 }
 
@@ -125,9 +128,9 @@ fn plain_requests() -> Matcher {
 fn late_renewal_without_scripts_cuts_no_extension() {
     let Some(late) = Late::without_scripts("late_renewal_without_scripts") else { return };
     runtime().block_on(async {
-        let mut guard = late.mutex(ms(1500)).acquire("k").await.unwrap();
+        let mut guard = late.mutex(RENEWED_LEASE).acquire("k").await.unwrap();
         let held = hold_next(&late, plain_requests());
-        assert!(within(ms(3000), || held.fired() == 1), "it is never renewed");
+        assert!(within(PATIENCE, || held.fired() == 1), "it is never renewed");
         guard.extend(ms(30_000)).await.unwrap();
         late.assert_covered(&guard, "before");
         late.proxy.let_go();
@@ -143,7 +146,7 @@ fn late_renewal_without_scripts_cuts_no_extension() {
 fn late_acquire_without_scripts_cuts_no_extension() {
     let Some(late) = Late::without_scripts("late_acquire_without_scripts") else { return };
     runtime().block_on(async {
-        let mutex = late.mutex(ms(1500));
+        let mutex = late.mutex(RENEWED_LEASE);
         mutex.acquire("before").await.unwrap().release().await.unwrap();
         hold_next(&late, plain_requests());
         // The first request is silent, the second goes over a new connection.
@@ -161,7 +164,7 @@ fn late_acquire_without_scripts_cuts_no_extension() {
 fn late_acquire_cuts_no_extension() {
     let late = Late::new();
     runtime().block_on(async {
-        let mutex = late.mutex(ms(1500));
+        let mutex = late.mutex(RENEWED_LEASE);
         mutex.acquire("before").await.unwrap().release().await.unwrap();
         hold_next(&late, acquire_requests());
         let mut guard = mutex.acquire("k").await.unwrap();
@@ -178,13 +181,13 @@ fn late_acquire_cuts_no_extension() {
 fn late_adoption_cuts_no_extension() {
     let late = Late::new();
     runtime().block_on(async {
-        let mutex = late.mutex(ms(1500));
-        let value = mutex.clone().with_expiry(ms(60_000)).acquire("k").await.unwrap().into_value();
+        let mutex = late.mutex(RENEWED_LEASE);
+        let value = mutex.clone().with_expiry(LONG_LEASE).acquire("k").await.unwrap().into_value();
         // Whose connection is given up soon, so that the next request is repeated over another one.
         let held = hold_next(&late, acquire_requests());
         let first = mutex.clone();
         let first = tokio::spawn(async move { first.try_acquire("other").await.map(drop) });
-        assert!(within(ms(3000), || held.fired() == 1));
+        eventually(|| held.fired() == 1);
         sleep(ms(300)).await;
         let mut guard = mutex.adopt("k", value).await.unwrap();
         assert!(first.await.unwrap().is_err());
@@ -204,14 +207,15 @@ fn silence_is_doubt_and_what_arrives_late_is_given_back() {
     const MANY: usize = 300;
     let late = Late::new();
     runtime().block_on(async {
-        let mutex = late.mutex(ms(60_000)).with_block_time(ms(1000));
+        let mutex = late.mutex(LONG_LEASE);
         mutex.acquire("before").await.unwrap().release().await.unwrap();
-        hold_next(&late, acquire_requests());
+        let held = hold_next(&late, acquire_requests());
         let mut trying = tokio::task::JoinSet::new();
         for number in 0..MANY {
             let mutex = mutex.clone();
             trying.spawn(async move { mutex.try_acquire(format!("k{number}")).await.map(drop) });
         }
+        assert!(held.wait_fired(PATIENCE));
         sleep(ms(300)).await;
         late.proxy.refuse();
         for outcome in trying.join_all().await {
@@ -222,6 +226,6 @@ fn silence_is_doubt_and_what_arrives_late_is_given_back() {
         late.proxy.heal();
         late.proxy.let_go();
         let left = || late.admin.keys_matching("k*").len();
-        assert!(within(ms(15_000), || left() == 0), "{} are held by nobody", left());
+        assert!(within(LONG_LEASE / 2, || left() == 0), "{} are held by nobody", left());
     });
 }

@@ -1,11 +1,11 @@
 //! Renewals go first and wait for nobody: not for a late release, not for a slow network, not for
 //! each other.
 
-use crate::support::{Bench, Kind, ms, on_both_faces, release_requests};
+use crate::support::{Bench, Kind, RENEWED_LEASE, ms, on_both_faces, release_requests};
 use redismutex::{RedisMutex, blocking};
 use redismutex_testkit::proxy::{Action, Rule};
 use redismutex_testkit::server::Profile;
-use redismutex_testkit::{Flavor, Proxy, Server};
+use redismutex_testkit::{Flavor, PATIENCE, Proxy, Server};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -21,14 +21,14 @@ on_both_faces! {
 fn dropped_guard_costs_no_other_lease(kind: Kind) {
     let bench = Bench::new(kind);
     let mutex = bench.mutex();
-    let kept = mutex.clone().expiry(ms(2000)).acquire("kept").unwrap();
+    let kept = mutex.clone().expiry(RENEWED_LEASE).acquire("kept").unwrap();
     let dropped = mutex.acquire("dropped").unwrap();
     let silent =
         bench.proxy.rule(Rule::when(release_requests()).first(1).then(Action::DropRequest));
     drop(dropped);
-    assert!(!kept.lost_within(ms(3000)));
+    kept.await_renewal();
     assert_eq!(silent.fired(), 1);
-    assert!(bench.gone_within("dropped", ms(4000)), "it is released all the same");
+    assert!(bench.is_released("dropped"), "it is released all the same");
     kept.release().unwrap();
 }
 
@@ -55,7 +55,7 @@ fn short_lease_is_kept_over_a_long_way(kind: Kind) {
 fn lease_of_a_few_round_trips_costs_no_connections(kind: Kind) {
     let bench = Bench::new(kind);
     bench.proxy.delay_all(ms(120));
-    let mutex = bench.mutex().expiry(ms(600)).block(ms(10_000));
+    let mutex = bench.mutex().expiry(ms(600));
     for _ in 0..3 {
         let guard = mutex.acquire("k").unwrap();
         guard.lost_within(ms(1500));
@@ -78,7 +78,7 @@ fn two_thousand_leases_without_scripts_are_kept() {
     let expiry = Duration::from_secs(5);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(1).enable_all().build().unwrap().block_on(async {
-        let builder = RedisMutex::builder(url).expiry(expiry).block_time(ms(60_000));
+        let builder = RedisMutex::builder(url).expiry(expiry).block_time(PATIENCE);
         let mutex = builder.connect().await.unwrap();
         let mut taking = JoinSet::new();
         for number in 0..GUARDS {

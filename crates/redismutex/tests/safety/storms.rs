@@ -2,7 +2,7 @@
 
 use crate::support::{Bench, Guard, Kind, Mutex, Turns, ms, on_both_faces, within};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{Proxy, Server, eventually};
 use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
@@ -39,6 +39,14 @@ fn troubles() -> Vec<(&'static str, Rule)> {
     ]
 }
 
+/// The connections made in `WATCHED_SECS`, less the five allowed for each second of a stall.
+fn watch_connections(proxy: &Proxy) -> u64 {
+    let (begun, before) = (Instant::now(), proxy.connections());
+    thread::sleep(ms(WATCHED_SECS * 1000));
+    let count = proxy.connections() - before;
+    count.saturating_sub(begun.elapsed().as_millis() as u64 / 200 - 5 * WATCHED_SECS)
+}
+
 fn server_in_trouble_sees_five_connections_a_second(kind: Kind) {
     let watched = thread::scope(|scope| {
         let watch = |(name, rule)| scope.spawn(move || (name, connections(kind, rule)));
@@ -53,8 +61,8 @@ fn server_in_trouble_sees_five_connections_a_second(kind: Kind) {
 /// How many connections a process makes that holds a lock and waits for many.
 fn connections(kind: Kind, trouble: Rule) -> u64 {
     let bench = Bench::new(kind);
-    let other = bench.direct().expiry(ms(60_000)).acquire("k").unwrap();
-    let mutex = bench.mutex().block(ms(60_000)).expiry(ms(30_000));
+    let other = bench.direct().acquire("k").unwrap();
+    let mutex = bench.mutex();
     let _guard = mutex.acquire("held").unwrap();
     let turns = Arc::new(Turns::default());
     let take_one = |_| turns.clone().take_one(mutex.clone(), "k", ms(0));
@@ -63,9 +71,7 @@ fn connections(kind: Kind, trouble: Rule) -> u64 {
     bench.proxy.rule(trouble);
     // The connections that are there have to meet the trouble as well.
     bench.proxy.close_all();
-    let before = bench.proxy.connections();
-    thread::sleep(ms(WATCHED_SECS * 1000));
-    let count = bench.proxy.connections() - before;
+    let count = watch_connections(&bench.proxy);
     bench.proxy.clear_rules();
     other.release().unwrap();
     // Each finds back, and gets its turn.
@@ -79,13 +85,18 @@ fn replica_sees_five_connections_a_second(kind: Kind) {
     let replica = Server::replica_of(&primary);
     let proxy = Proxy::start(replica.address());
     let mutex = Mutex::new(kind, proxy.url()).block(ms(WATCHED_SECS * 1000));
+    let begun = Instant::now();
     let waiting: Vec<_> = (0..WAITERS).map(|_| mutex.acquiring("k")).collect();
-    let errors: Vec<_> =
-        waiting.into_iter().map(|it| it.end().0.err().unwrap().to_string()).collect();
-    let names_the_remedy = |it: &String| it.contains("READONLY") && it.contains("primary");
-    assert!(errors.iter().any(names_the_remedy), "{errors:?}");
-    let most = 5 * WATCHED_SECS + FIRST_CONNECTIONS;
-    assert!(proxy.connections() <= most, "{} in {WATCHED_SECS} s", proxy.connections());
+    waiting.into_iter().for_each(|it| assert!(it.end().0.is_err()));
+    let (count, watched) = (proxy.connections(), begun.elapsed());
+    assert!(
+        count <= watched.as_millis() as u64 / 200 + FIRST_CONNECTIONS,
+        "{count} in {watched:?}"
+    );
+    // A wait that ends before its connection stands names the connection instead.
+    let brief = mutex.block(ms(500));
+    let names_the_remedy = |it: String| it.contains("READONLY") && it.contains("primary");
+    eventually(|| names_the_remedy(brief.acquire("k").err().unwrap().to_string()));
 }
 
 /// Mutexes of one process that hold a lock each, and wait for another.
@@ -100,9 +111,7 @@ impl Many {
 
     fn new(kind: Kind) -> Self {
         let bench = Bench::new(kind);
-        let mutexes: Vec<_> = (0..Self::MUTEXES)
-            .map(|_| bench.mutex().block(ms(60_000)).expiry(ms(30_000)))
-            .collect();
+        let mutexes: Vec<_> = (0..Self::MUTEXES).map(|_| bench.mutex()).collect();
         let hold = |(number, mutex): (usize, &Mutex)| mutex.acquire(&format!("held{number}"));
         let guards = mutexes.iter().enumerate().map(|it| hold(it).unwrap()).collect();
         bench.admin.cmd(&["SET", "k", "somebody else", "PX", "60000"]);
@@ -123,9 +132,7 @@ fn many_mutexes_of_a_process_make_five_connections_a_second(kind: Kind) {
                 bench.proxy.close_all();
                 // The first attempt of each is free.
                 thread::sleep(ms(1500));
-                let before = bench.proxy.connections();
-                thread::sleep(ms(WATCHED_SECS * 1000));
-                let count = bench.proxy.connections() - before;
+                let count = watch_connections(&bench.proxy);
                 bench.proxy.clear_rules();
                 bench.admin.del("k");
                 drop(guards);
@@ -149,8 +156,10 @@ fn many_mutexes_of_a_process_are_back_soon(kind: Kind) {
     bench.proxy.heal();
     let channels = || bench.admin.cmd(&["PUBSUB", "CHANNELS", "redismutex:*"]);
     let all_are_back = || channels().parts().len() == Many::MUTEXES;
+    // The line would form behind the first.
+    eventually(|| !channels().parts().is_empty());
     let begun = Instant::now();
-    assert!(within(ms(4000), all_are_back), "{:?} after {:?}", channels(), begun.elapsed());
+    assert!(within(ms(3000), all_are_back), "{:?} after {:?}", channels(), begun.elapsed());
     println!("{kind:?}: all are back after {:?}", begun.elapsed());
     bench.admin.del("k");
     drop(guards);

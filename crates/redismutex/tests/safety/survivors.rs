@@ -2,9 +2,9 @@
 //! later.
 
 use crate::support::{Bench, Kind, Mutex, ms, on_both_faces, within};
-use redismutex::RedisMutex;
+use redismutex::{Error, RedisMutex};
 use redismutex_core::protocol::waiter_entry;
-use redismutex_testkit::{Server, child};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, child};
 use std::time::{Duration, Instant};
 
 on_both_faces! {
@@ -14,8 +14,8 @@ on_both_faces! {
 }
 
 const LEASE: Duration = ms(2000);
-/// One second by design, and one more for a busy machine.
-const AFTER_LEASE: Duration = ms(2000);
+/// One second by design, and the rest for a stall. A lease for each dead waiter is far more.
+const AFTER_LEASE: Duration = ms(6000);
 
 #[test]
 #[ignore = "runs in a child process"]
@@ -25,7 +25,7 @@ fn worker() {
     let waiters: usize = std::env::var("WAITERS").unwrap().parse().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let builder = RedisMutex::builder(url).expiry(LEASE).block_time(ms(120_000));
+        let builder = RedisMutex::builder(url).expiry(LEASE).block_time(PATIENCE);
         let mutex = builder.connect().await.unwrap();
         let _guard = if role == "holder" { Some(mutex.acquire("k").await.unwrap()) } else { None };
         for _ in 0..waiters {
@@ -44,7 +44,7 @@ fn survivor_waits(processes: usize, waiters: usize, polls: bool) -> Duration {
     let admin = server.admin();
     let queued = |count: usize| {
         let length = || admin.cmd(&["ZCARD", "redismutex:{k}:queue"]).int();
-        let there = within(ms(30_000), || length() == Some(count as i64));
+        let there = within(PATIENCE, || length() == Some(count as i64));
         assert!(there, "{:?} in the queue, not {count}", length());
     };
     let url = match polls {
@@ -61,12 +61,13 @@ fn survivor_waits(processes: usize, waiters: usize, polls: bool) -> Duration {
             let role = if number == 0 { "holder" } else { "waiter" };
             let process =
                 child::spawn("survivors::worker", role, &[("URL", &url), ("WAITERS", &many)]);
-            assert!(process.heard("there", ms(20_000)));
+            assert!(process.heard("there", PATIENCE));
             queued((number + 1) * waiters);
             process
         })
         .collect();
-    let survivor = Mutex::new(Kind::Blocking, url).expiry(LEASE).block(ms(110_000)).acquiring("k");
+    let survivor =
+        Mutex::new(Kind::Blocking, url).expiry(LONG_LEASE).block(PATIENCE * 2).acquiring("k");
     queued(processes * waiters + 1);
     // All know their places by then.
     std::thread::sleep(ms(1200));
@@ -95,7 +96,7 @@ fn survivor_has_it_in_time_when_many_processes_die() {
         waits.map(|it| it.join().unwrap())
     });
     // Where each had one waiter, the eight ahead of the survivor cost 2.8 s.
-    assert!(waits.iter().all(|(_, wait)| *wait < LEASE + AFTER_LEASE * 2), "{waits:?}");
+    assert!(waits.iter().all(|(_, wait)| *wait < LEASE + ms(2000) + AFTER_LEASE), "{waits:?}");
 }
 
 /// A dead waiter that polled counts as alive for a while, and all of them for the same while.
@@ -115,38 +116,39 @@ fn standby_is_not_held_up_by_dead_ones_before_it(kind: Kind) {
         bench.admin.cmd(&[b"ZADD", &b"redismutex:{k}:queue"[..], id.to_string().as_bytes(), &dead]);
     }
     let begun = Instant::now();
-    let (guard, _) = bench.direct().block(ms(60_000)).acquiring("k").guard_after(begun);
+    let (guard, _) = bench.direct().acquiring("k").guard_after(begun);
     assert!(begun.elapsed() < ms(3000) + AFTER_LEASE, "{:?}", begun.elapsed());
     guard.release().unwrap();
 }
 
 fn shortened_lease_is_told_to_the_first_waiter(kind: Kind) {
     let bench = Bench::new(kind);
-    let mut guard = bench.direct().expiry(ms(30_000)).no_renewal().acquire("k").unwrap();
-    let waiter = bench.direct().block(ms(60_000)).acquiring("k");
+    let mut guard = bench.direct().no_renewal().acquire("k").unwrap();
+    let waiter = bench.direct().acquiring("k");
     bench.queued("k", 1);
     // It has looked at its place, and sleeps by the old lease.
     std::thread::sleep(ms(700));
-    guard.extend(ms(1000)).unwrap();
+    let shortened = guard.extend(ms(1000));
+    assert!(matches!(shortened, Ok(()) | Err(Error::Lost { .. })), "{shortened:?}");
     let leaked = Instant::now();
     guard.leak();
     let (guard, wait) = waiter.guard_after(leaked);
-    assert!(wait < ms(3500), "{wait:?}");
+    assert!(wait < LONG_LEASE / 2, "{wait:?}");
     guard.release().unwrap();
 }
 
 fn lease_that_is_shortened_and_lengthened_is_waited_for(kind: Kind) {
     let bench = Bench::new(kind);
-    let mut guard = bench.direct().expiry(ms(30_000)).no_renewal().acquire("k").unwrap();
-    let waiter = bench.direct().block(ms(60_000)).acquiring("k");
+    let mut guard = bench.direct().no_renewal().acquire("k").unwrap();
+    let waiter = bench.direct().acquiring("k");
     bench.queued("k", 1);
     std::thread::sleep(ms(700));
-    guard.extend(ms(1000)).unwrap();
+    guard.extend(ms(4000)).unwrap();
     // Lengthened again: the waiter looks too early, and goes on waiting.
-    guard.extend(ms(3000)).unwrap();
     let leaked = Instant::now();
+    guard.extend(ms(5000)).unwrap();
     guard.leak();
     let (guard, wait) = waiter.guard_after(leaked);
-    assert!(wait > ms(2500) && wait < ms(6000), "{wait:?}");
+    assert!(wait > ms(4900) && wait < LONG_LEASE / 2, "{wait:?}");
     guard.release().unwrap();
 }

@@ -4,7 +4,7 @@
 
 use redismutex::{Error, Fence, blocking};
 use redismutex_testkit::proxy::Matcher;
-use redismutex_testkit::{Admin, Proxy, Server};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,6 +13,10 @@ use tokio::runtime::Runtime;
 pub(crate) const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
+
+/// The expiry where renewal is the subject: it is renewed after two seconds, and outlasts a stall
+/// of four.
+pub(crate) const RENEWED_LEASE: Duration = ms(6000);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
@@ -71,6 +75,11 @@ impl Mutex {
             Self::Async(runtime, mutex) => Self::Async(runtime, change_async(mutex)),
             Self::Blocking(mutex) => Self::Blocking(change_blocking(mutex)),
         }
+    }
+
+    /// With a lease and a block time that no stall ends.
+    pub(crate) fn patient(self) -> Self {
+        self.expiry(LONG_LEASE).block(PATIENCE)
     }
 
     pub(crate) fn expiry(self, expiry: Duration) -> Self {
@@ -146,6 +155,12 @@ impl Guard {
 
     pub(crate) fn remaining(&self) -> Duration {
         of_either!(self, guard => guard.remaining())
+    }
+
+    /// Waits until a renewal has moved the deadline. Panics if the lock is lost first.
+    #[track_caller]
+    pub(crate) fn await_renewal(&self) {
+        await_renewal(|| self.remaining());
     }
 
     pub(crate) fn lost_within(&self, patience: Duration) -> bool {
@@ -241,26 +256,42 @@ impl Bench {
         Self { kind, proxy: Proxy::start(server.address()), admin: server.admin(), server }
     }
 
-    /// A mutex behind the proxy.
+    /// A patient mutex behind the proxy.
     pub(crate) fn mutex(&self) -> Mutex {
-        Mutex::new(self.kind, self.proxy.url())
+        Mutex::new(self.kind, self.proxy.url()).patient()
     }
 
-    /// A mutex that the proxy does not disturb.
+    /// A patient mutex that the proxy does not disturb.
     pub(crate) fn direct(&self) -> Mutex {
-        Mutex::new(self.kind, self.server.url())
+        Mutex::new(self.kind, self.server.url()).patient()
     }
 
     /// Waits until `count` waiters stand in the queue of `key`.
     pub(crate) fn queued(&self, key: &str, count: i64) {
         let queue = format!("redismutex:{{{key}}}:queue");
         let there = || self.admin.cmd(&["ZCARD", &queue]).int() == Some(count);
-        assert!(within(ms(5000), there), "there are never {count} in the queue");
+        assert!(within(PATIENCE, there), "there are never {count} in the queue");
+    }
+
+    /// Whether `key` goes away long before a `LONG_LEASE` would end.
+    pub(crate) fn is_released(&self, key: &str) -> bool {
+        self.gone_within(key, LONG_LEASE / 2)
     }
 
     pub(crate) fn gone_within(&self, key: &str, patience: Duration) -> bool {
         within(patience, || !self.admin.exists(key))
     }
+}
+
+/// Waits until the `remaining` time of a lease grows. Panics if the lease ends first.
+#[track_caller]
+pub(crate) fn await_renewal(remaining: impl Fn() -> Duration) {
+    let mut before = remaining();
+    eventually(|| {
+        let now = remaining();
+        now.is_zero() || now > std::mem::replace(&mut before, now)
+    });
+    assert!(!remaining().is_zero(), "the lease has ended without a renewal");
 }
 
 /// Whether it comes true in time.

@@ -1,10 +1,11 @@
 //! `Guard::downgrade`.
 
-use super::{PATIENCE, connect, eventually};
+use super::connect;
+use crate::face::RENEWED_LEASE;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Loss};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::thread;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ fn waiting_readers_enter_and_the_waiting_writer_does_not() {
     let mut enqueue = |waiter: RedisMutex| {
         let thread = thread::spawn(move || waiter.acquire("page").unwrap());
         queued += 1;
-        eventually("it has queued", || mutex.inspect("page").unwrap().waiting == queued);
+        eventually(|| mutex.inspect("page").unwrap().waiting == queued);
         thread
     };
     let readers = [enqueue(mutex.clone().shared()), enqueue(mutex.clone().shared())];
@@ -46,21 +47,21 @@ fn waiting_readers_enter_and_the_waiting_writer_does_not() {
 #[test]
 fn renewal_goes_on_and_no_time_limit_starts_again() {
     let server = Server::start();
-    let mutex = connect(&server.url()).with_expiry(Duration::from_secs(6));
-    let unrenewed = mutex.clone().with_renew(false).with_expiry(PATIENCE * 2);
-    let limited = mutex.clone().with_expiry(PATIENCE * 4).with_max_hold(PATIENCE * 2);
+    let mutex = connect(&server.url()).with_expiry(RENEWED_LEASE);
+    let unrenewed = mutex.clone().with_renew(false).with_expiry(LONG_LEASE);
+    let limited = mutex.clone().with_expiry(LONG_LEASE * 2).with_max_hold(LONG_LEASE);
     let writers = [unrenewed.acquire("unrenewed").unwrap(), limited.acquire("limited").unwrap()];
     let renewed = mutex.acquire("renewed").unwrap().downgrade().unwrap();
 
     let mut before = renewed.remaining();
-    eventually("the read lock is renewed", || {
+    eventually(|| {
         let now = renewed.remaining();
         now > std::mem::replace(&mut before, now)
     });
     // The renewal came after two seconds, so a limit that started again would exceed this bound.
     for writer in writers {
         let left = writer.downgrade().unwrap().remaining();
-        assert!(left > PATIENCE && left < PATIENCE * 2 - Duration::from_secs(1), "{left:?}");
+        assert!(left > LONG_LEASE / 2 && left < LONG_LEASE - Duration::from_secs(1), "{left:?}");
     }
 }
 
@@ -73,7 +74,7 @@ fn refused_downgrade_returns_the_guard() {
     let cases = [
         ("reader", mutex.clone().shared(), "only a write lock"),
         ("permit", mutex.with_limit(2), "only a write lock"),
-        ("quorum", quorum.block_time(PATIENCE).expiry(PATIENCE).connect().unwrap(), "a quorum"),
+        ("quorum", quorum.block_time(PATIENCE).expiry(LONG_LEASE).connect().unwrap(), "a quorum"),
         ("plain", connect(&format!("redis://narrow:secret@{}", one.address())), "need scripts"),
     ];
     for (key, mutex, reason) in cases {
@@ -101,7 +102,7 @@ fn lost_lock_is_not_downgraded() {
 fn failed_downgrade_leaves_neither_lock() {
     let server = Server::start();
     let (proxy, admin) = (Proxy::start(server.address()), server.admin());
-    let mutex = connect(&proxy.url()).with_expiry(PATIENCE * 4);
+    let mutex = connect(&proxy.url()).with_expiry(LONG_LEASE * 2);
     // Load the scripts, so that a request that reaches the server is executed.
     mutex.acquire("warm").unwrap().downgrade().unwrap().release().unwrap();
     for action in [Action::CloseBefore, Action::CloseAfterForward] {
@@ -110,19 +111,17 @@ fn failed_downgrade_leaves_neither_lock() {
         let error = writer.downgrade().unwrap_err().into_guard().unwrap_err();
         assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
         rule.remove();
-        eventually("the key is released", || !admin.exists("page"));
+        eventually(|| !admin.exists("page"));
     }
 }
 
 #[test]
 fn downgrade_in_a_failover_pause_admits_readers() {
     let server = Server::start();
-    let mutex = connect(&server.url()).with_expiry(PATIENCE * 2);
+    let mutex = connect(&server.url()).with_expiry(LONG_LEASE);
     let writer = mutex.acquire("page").unwrap();
     server.restart_empty();
-    eventually("the pause has begun", || {
-        mutex.try_acquire("other").is_err_and(|error| error.retry_after().is_some())
-    });
+    eventually(|| mutex.try_acquire("other").is_err_and(|error| error.retry_after().is_some()));
     let reader = writer.downgrade().unwrap();
     mutex.clone().shared().acquire("page").unwrap().release().unwrap();
     reader.release().unwrap();
@@ -134,7 +133,7 @@ async fn cancelled_downgrade_releases_the_read_lock_that_the_server_has_made() {
     let server = Server::start();
     let (proxy, admin) = (Proxy::start(server.address()), server.admin());
     let builder = redismutex::RedisMutex::builder(proxy.url());
-    let mutex = builder.block_time(PATIENCE).expiry(PATIENCE * 4).connect().await.unwrap();
+    let mutex = builder.block_time(PATIENCE).expiry(LONG_LEASE * 2).connect().await.unwrap();
     let warm = mutex.acquire("warm").await.unwrap().downgrade().await.unwrap();
     warm.release().await.unwrap();
     let writer = mutex.acquire("page").await.unwrap();
@@ -145,5 +144,5 @@ async fn cancelled_downgrade_releases_the_read_lock_that_the_server_has_made() {
     drop(task.await);
     rule.remove();
     proxy.let_go();
-    eventually("the key is released", || !admin.exists("page"));
+    eventually(|| !admin.exists("page"));
 }

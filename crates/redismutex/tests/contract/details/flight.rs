@@ -1,40 +1,27 @@
 //! Single flight: `get_or_compute` on one server and in a cluster.
 
+use super::connect;
 use redismutex::blocking::RedisMutex;
 use redismutex::{AfterFailover, Error, MAX_RESULT_BYTES};
 use redismutex_testkit::server::Profile;
-use redismutex_testkit::{Cluster, Server};
+use redismutex_testkit::{Cluster, LONG_LEASE, PATIENCE, Server, eventually};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(30);
-/// A waiter that gets no message sleeps for this long, which is longer than any test waits.
-const LEASE: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(600);
 
 type Outcome = Result<Vec<u8>, Error>;
 
-/// Each mutex has its own connection and channel, as a separate process would.
-fn connect(url: &str) -> RedisMutex {
-    RedisMutex::builder(url).expiry(LEASE).block_time(LEASE).connect().unwrap()
-}
-
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < until, "{what}");
-        thread::sleep(Duration::from_millis(5));
-    }
-}
-
 fn await_waiters(mutex: &RedisMutex, key: &str, count: u64) {
-    eventually("the waiters queue", || mutex.inspect(key).unwrap().waiting == count);
+    eventually(|| mutex.inspect(key).unwrap().waiting == count);
 }
 
 fn join<T>(thread: JoinHandle<T>) -> T {
-    eventually("the caller returns", || thread.is_finished());
+    let begun = Instant::now();
+    eventually(|| thread.is_finished());
+    assert!(begun.elapsed() < LONG_LEASE / 2, "without a message, it slept until the lease ended");
     thread.join().unwrap()
 }
 
@@ -140,7 +127,7 @@ fn hit_costs_one_request_and_result_expires() {
 
     let ttl = Duration::from_millis(20);
     mutex.get_or_compute("short", ttl, || "old").unwrap();
-    eventually("it expires", || mutex.get_or_compute("short", ttl, || "new").unwrap() == b"new");
+    eventually(|| mutex.get_or_compute("short", ttl, || "new").unwrap() == b"new");
 }
 
 #[test]
@@ -176,7 +163,7 @@ fn each_waiter_has_its_own_block_time() {
 #[tokio::test]
 async fn cancelled_tasks_disturb_nobody_and_a_process_queues_once() {
     let server = Server::start();
-    let builder = redismutex::RedisMutex::builder(server.url()).expiry(LEASE);
+    let builder = redismutex::RedisMutex::builder(server.url()).expiry(LONG_LEASE);
     let mutex = builder.block_time(PATIENCE).connect().await.unwrap();
     let await_state = async |is_held: bool, waiting: u64| {
         let reached = async {
@@ -188,7 +175,7 @@ async fn cancelled_tasks_disturb_nobody_and_a_process_queues_once() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, reached).await.unwrap();
+        tokio::time::timeout(LONG_LEASE / 2, reached).await.unwrap();
     };
     let start_stuck = || {
         let mutex = mutex.clone();
@@ -230,7 +217,7 @@ fn failover_pause_delays_a_computation_unless_the_mutex_skips_it() {
     let hasty = builder.block_time(PATIENCE).connect().unwrap();
     careful.acquire("key").unwrap().release().unwrap();
     server.restart_empty();
-    eventually("the pause begins", || {
+    eventually(|| {
         careful.get_or_compute("key", TTL, never).is_err_and(|it| it.retry_after().is_some())
     });
     assert_eq!(hasty.get_or_compute("key", TTL, || "result").unwrap(), b"result");

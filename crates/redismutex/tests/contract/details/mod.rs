@@ -7,30 +7,20 @@ mod flight;
 mod several_keys;
 
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::Server;
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
-
-const PATIENCE: Duration = Duration::from_secs(30);
+use std::time::Duration;
 
 /// A mutex whose waits and leases outlast a stall of the machine.
 fn connect(url: &str) -> RedisMutex {
-    RedisMutex::builder(url).block_time(PATIENCE).expiry(PATIENCE).connect().unwrap()
-}
-
-fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
-        thread::sleep(Duration::from_millis(5));
-    }
+    RedisMutex::builder(url).block_time(PATIENCE).expiry(LONG_LEASE).connect().unwrap()
 }
 
 #[test]
 fn contending_threads_use_the_whole_limit_and_no_more() {
     let server = Server::start();
-    let mutex = RedisMutex::builder(server.url()).block_time(PATIENCE).connect().unwrap();
+    let mutex = connect(&server.url());
     let (used, most) = (AtomicU32::new(0), AtomicU32::new(0));
     thread::scope(|scope| {
         for permits in [1, 1, 1, 1, 2, 2, 3, 4] {

@@ -1,9 +1,10 @@
 //! `acquire_all`.
 
-use super::{PATIENCE, connect, eventually};
+use super::connect;
+use crate::face::RENEWED_LEASE;
 use redismutex::{Error, Loss};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Cluster, Proxy, Server};
+use redismutex_testkit::{Cluster, LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -31,8 +32,8 @@ fn keys_are_sorted_and_free_ones_are_requested_before_any_reply() {
     assert!(guard.fence("a").is_some() && guard.fence("b").is_none());
     let shown = format!("{guard:?} {:?}", guard.lease());
     assert!(shown.contains("\"c\"") && !shown.contains(guard.guards()[0].value()), "{shown}");
-    guard.extend(PATIENCE * 4).unwrap();
-    assert!(guard.remaining() > PATIENCE * 2 && admin.pttl("c") > 60_000);
+    guard.extend(LONG_LEASE * 2).unwrap();
+    assert!(guard.remaining() > LONG_LEASE && admin.pttl("c") > 60_000);
     guard.release().unwrap();
     assert!(keys.iter().all(|key| !admin.exists(key)));
 }
@@ -44,7 +45,7 @@ fn waiter_holds_only_the_keys_before_the_busy_one() {
     let rival = mutex.acquire("b").unwrap();
     thread::scope(|scope| {
         let acquiring = scope.spawn(|| mutex.acquire_all(["c", "b", "a"]).unwrap());
-        eventually("it waits for b", || mutex.inspect("b").unwrap().waiting == 1);
+        eventually(|| mutex.inspect("b").unwrap().waiting == 1);
         assert!(admin.exists("a"));
         mutex.acquire("c").unwrap().release().unwrap();
         rival.release().unwrap();
@@ -74,13 +75,13 @@ fn failure_names_the_key_and_keeps_none() {
 fn loss_of_one_key_ends_the_guard_or_the_wait() {
     let server = Server::start();
     let (mutex, admin) = (connect(&server.url()), server.admin());
-    let brief = mutex.clone().with_expiry(Duration::from_secs(6));
+    let brief = mutex.clone().with_expiry(RENEWED_LEASE);
     let guard = brief.acquire_all(["x", "y"]).unwrap();
     #[cfg(feature = "tokio-util")]
     let token = guard.cancellation_token();
     let _rival = mutex.acquire("b").unwrap();
     let acquiring = thread::spawn(move || brief.acquire_all(["a", "b"]).unwrap_err());
-    eventually("it waits for b", || mutex.inspect("b").unwrap().waiting == 1);
+    eventually(|| mutex.inspect("b").unwrap().waiting == 1);
     assert!(admin.del("a") && admin.del("y"));
 
     let error = acquiring.join().unwrap();
@@ -90,7 +91,7 @@ fn loss_of_one_key_ends_the_guard_or_the_wait() {
     assert_eq!(lease.loss(), Some(Loss::TakenAway));
     assert_eq!(lease.lost_key().unwrap().as_bytes(), b"y");
     #[cfg(feature = "tokio-util")]
-    eventually("the token is cancelled", || token.is_cancelled());
+    eventually(|| token.is_cancelled());
     assert!(admin.exists("x"));
     assert!(matches!(guard.release(), Err(Error::Lost { .. })));
     assert!(!admin.exists("x"));
@@ -101,11 +102,11 @@ fn leases_without_renewal_are_extended_during_the_wait() {
     let server = Server::start();
     let (mutex, admin) = (connect(&server.url()), server.admin());
     let rival = mutex.acquire("b").unwrap();
-    let unrenewed = mutex.clone().with_renew(false).with_expiry(Duration::from_secs(6));
+    let unrenewed = mutex.clone().with_renew(false).with_expiry(RENEWED_LEASE);
     let acquiring = thread::spawn(move || unrenewed.acquire_all(["a", "b"]).unwrap());
-    eventually("it waits for b", || mutex.inspect("b").unwrap().waiting == 1);
+    eventually(|| mutex.inspect("b").unwrap().waiting == 1);
     let mut before = admin.pttl("a");
-    eventually("a is extended", || {
+    eventually(|| {
         let now = admin.pttl("a");
         now > std::mem::replace(&mut before, now)
     });
@@ -153,13 +154,13 @@ async fn cancelled_call_leaves_no_key_and_no_waiter() {
     let server = Server::start();
     let admin = server.admin();
     let builder = redismutex::RedisMutex::builder(server.url());
-    let mutex = builder.block_time(PATIENCE * 4).expiry(PATIENCE * 4).connect().await.unwrap();
+    let mutex = builder.block_time(PATIENCE * 2).expiry(LONG_LEASE * 2).connect().await.unwrap();
     let rival = mutex.acquire_all(["b", "d"]).await.unwrap();
     let waiter = mutex.clone();
     let task = tokio::spawn(async move { waiter.acquire_all(["a", "b", "c"]).await });
-    eventually("it waits for b", || !admin.keys_matching("*:queue").is_empty());
+    eventually(|| !admin.keys_matching("*:queue").is_empty());
     task.abort();
-    eventually("nothing is left", || {
+    eventually(|| {
         !admin.exists("a") && !admin.exists("c") && admin.keys_matching("*:queue").is_empty()
     });
     rival.release().await.unwrap();
