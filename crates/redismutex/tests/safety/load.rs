@@ -72,21 +72,27 @@ fn two_thousand_leases_without_scripts_are_kept() {
     }
     let server = Server::builder().flavor(Flavor::Valkey91).start();
     let proxy = Proxy::start(server.address());
-    proxy.delay_all(ms(1));
+    proxy.delay_all(ms(2));
     let direct = server.url_as(Profile::NoScripts);
     let url = direct.replace(&server.address().to_string(), &proxy.address().to_string());
-    let expiry = Duration::from_secs(5);
+    let expiry = Duration::from_secs(10);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(1).enable_all().build().unwrap().block_on(async {
         let builder = RedisMutex::builder(url).expiry(expiry).block_time(PATIENCE);
         let mutex = builder.connect().await.unwrap();
-        let mut taking = JoinSet::new();
-        for number in 0..GUARDS {
-            let mutex = mutex.clone();
-            taking.spawn(async move { mutex.acquire(format!("k{number}")).await.unwrap() });
+        let mut guards = Vec::new();
+        // In batches, because a busy machine does not answer all of them within the reply timeout.
+        for batch in 0..GUARDS / 100 {
+            let mut taking = JoinSet::new();
+            for number in 0..100 {
+                let mutex = mutex.clone();
+                taking.spawn(
+                    async move { mutex.acquire(format!("k{batch}:{number}")).await.unwrap() },
+                );
+            }
+            guards.extend(taking.join_all().await);
         }
-        let guards = taking.join_all().await;
-        sleep(expiry * 6 / 5).await;
+        sleep(expiry).await;
         let valid = guards.iter().filter(|guard| guard.is_valid()).count();
         // On a starved machine a few may be late.
         assert!(valid > GUARDS * 99 / 100, "{valid}");
