@@ -72,7 +72,7 @@ fn one_failed_renewal_is_survived(kind: Kind) {
         guard.release().unwrap();
     };
     thread::scope(|scope| {
-        actions.into_iter().for_each(|it| drop(scope.spawn(move || survive(it))))
+        actions.into_iter().for_each(|it| drop(scope.spawn(move || survive(it))));
     });
 }
 
