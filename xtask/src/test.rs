@@ -95,7 +95,11 @@ pub(crate) fn stress(rounds: u32) -> Result {
     python::install()?;
     for _ in 0..BUSY_LOOPS {
         // The threads end with this process.
-        std::thread::spawn(|| std::iter::repeat(()).for_each(std::hint::black_box));
+        std::thread::spawn(|| {
+            loop {
+                std::hint::spin_loop();
+            }
+        });
     }
     let mut failures = Vec::new();
     for round in 1..=rounds {

@@ -4,7 +4,7 @@ use crate::{DEFAULT_RETRY_AFTER, refusal};
 use axum_core::extract::{FromRef, FromRequestParts};
 use axum_core::response::{IntoResponse, Response};
 use http::request::Parts;
-use redismutex::{Error, Guard, RedisMutex};
+use redismutex::{Guard, RedisMutex};
 use std::time::Duration;
 
 /// Names the lock that a handler needs; see the [crate](crate) for an example.
