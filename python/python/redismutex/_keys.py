@@ -48,9 +48,9 @@ def _is_collection(key: object) -> bool:
     if isinstance(key, (str, bytes, int, memoryview)) or not isinstance(key, Iterable):
         return False
     if isinstance(key, tuple):
-        # A named tuple, or one of mixed types such as `("user", 7)`, is a record that names one thing.
+        # A named tuple, or one of mixed types such as `("user", 7)`, names one thing.
         return not hasattr(key, "_fields") and len(set(map(type, key))) <= 1
-    # An iterable with its own text, such as a lazy string or an IP network, is one key; an array is not.
+    # An iterable with its own text, such as an IP network, is one key, unless it is an array.
     return type(key).__str__ is object.__str__ or bool(getattr(key, "ndim", 0))
 
 
@@ -64,7 +64,7 @@ def warn_if_collection(key: object) -> None:
 
 
 def key_list(keys: Iterable[KeyLike], user: str, single: str) -> list[KeyLike]:
-    """Refuses one key in the place of several. `user` takes several keys, and `single` takes one."""
+    """Refuses one key in the place of several. `user` takes several keys, `single` takes one."""
     if isinstance(keys, (str, bytes, bytearray, memoryview)) or not isinstance(keys, Iterable):
         raise TypeError(f"{user} needs a list of keys, not one {type(keys).__name__}: pass [key], or use {single}")
     return list(keys)

@@ -147,7 +147,7 @@ class Settings:
         for name, value in settings.items():
             setattr(self, name, value)
         if self.blocking and waiting(settings["block_time"]) > 0:
-            # `renew` as it was passed, because `renew="false"` with a long `block_time` must keep running.
+            # `renew` as passed, because `renew="false"` with a long `block_time` must keep running.
             self._check(renews=bool(settings["renew"]))
 
     def _check(self, renews: bool) -> None:

@@ -77,8 +77,8 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
 
         The lock belongs to the calling task, even if another task awaits the result. The options
         are those of `redismutex.RedisMutex.acquire_lock`."""
-        # Look up the stack and the owner now: `asyncio.gather` awaits the result in a temporary task,
-        # and the lock would end with that task.
+        # Look up the stack and the owner now: `asyncio.gather` awaits the result in a temporary
+        # task, and the lock would end with that task.
         stack, share = self._task_stack(), self._call_share(limit, permits, shared)
         owner = lock_owner() if self._reentrant else None
 

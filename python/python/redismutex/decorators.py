@@ -53,8 +53,8 @@ class with_redismutex(Generic[_Busy]):
     def`.
 
     `key` is a string, or a function of the decorated function's arguments. A subclass may override
-    `generate_key` instead. For several locks, as `acquire_all` takes them, pass `keys`: a list, or a
-    function that returns one. The other settings are those of `RedisMutex`.
+    `generate_key` instead. For several locks, as `acquire_all` takes them, pass `keys`: a list, or
+    a function that returns one. The other settings are those of `RedisMutex`.
 
     `on_busy` is the action if the lock is busy. `"raise"` raises the error. `"skip"` logs a warning
     and returns `None`. `"retry"` calls the `retry` of a Celery task with `bind=True`, also for

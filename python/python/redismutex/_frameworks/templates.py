@@ -8,8 +8,8 @@ from typing import Any
 
 from .._warn import warn_caller
 
-# The name in a field of `str.format` (`{user}`, `{user.id}`, `{0}`, `{}`), of `%`, of `string.Template`,
-# or of a URL route.
+# The name in a field of `str.format` (`{user}`, `{user.id}`, `{0}`, `{}`), of `%`,
+# of `string.Template`, or of a URL route.
 _FIELD = re.compile(r"\{\s*(\w*)\s*[}.!:\[]|%\((\w+)\)|\$(\w+)|<(?:\w+:)?(\w+)>")
 
 
@@ -22,8 +22,8 @@ def parameter_names(function: Any) -> list[str]:
 
 
 def warn_if_template(key: object, name: str, parameters: list[str], option: str) -> None:
-    """The key is never filled in, because braces are also the hash tags of a cluster. `name` is that
-    of the function, and `option` the setting that takes a key function."""
+    """The key is never filled in, because braces are also the hash tags of a cluster. `name` is
+    that of the function, and `option` the setting that takes a key function."""
     text = key.decode(errors="replace") if isinstance(key, bytes) else key
     if not isinstance(text, str) or not parameters:
         return

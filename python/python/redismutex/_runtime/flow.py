@@ -61,7 +61,8 @@ def is_inherited(flow: object) -> bool:
     return _flow.get() is flow
 
 
-# The functions of pools that run a caller's function, by name and module. Each frame of these runs one call.
+# The functions of pools that run a caller's function, by name and module. Each frame of these
+# runs one call.
 _CALL_RUNNERS = {("run", "concurrent.futures.thread"), ("__run_task", "gevent.threadpool")}
 # These run one call after another, so the frame of the called function stands for the call.
 _CALL_LOOPS = {
@@ -95,8 +96,8 @@ def _pool_call() -> object:
 
 
 def _mark_of(frame: FrameType) -> object:
-    """An object that stands for `frame`. The frame's `id` is reused by the next call, and a reference
-    to the frame would keep its dropped guards alive."""
+    """An object that stands for `frame`. The frame's `id` is reused by the next call, and a
+    reference to the frame would keep its dropped guards alive."""
     return frame.f_locals.setdefault("<redismutex call>", object())
 
 
