@@ -5,7 +5,7 @@
 use crate::Error;
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
-use jiff::tz::TimeZone;
+use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ZonedDateTime};
 use redismutex_core::protocol::DuePeriod;
 
@@ -58,12 +58,23 @@ impl Calendar {
         let now = now.to_zoned_datetime(self.zone.clone().unwrap_or(TimeZone::UTC));
         let millis =
             |time: ZonedDateTime| u64::try_from(time.timestamp().as_millisecond()).unwrap_or(0);
-        let since = self.cron.find_previous_occurrence(&now, true).map_err(|error| {
+        let next = self.cron.find_next_occurrence(&now, false).ok();
+        let since = self.cron.find_previous_occurrence(&now, true).map_err(|_| {
             let line = self.cron.as_str();
-            Error::config(format!("the calendar {line:?} has no time before now: {error}"))
+            Error::config(match &next {
+                Some(first) => format!(
+                    "the calendar {line:?} has no time before now, its first is {}: leave out the \
+                     year, or start it then",
+                    first.timestamp()
+                ),
+                None => format!(
+                    "the calendar {line:?} names a date that never comes, like 30 February: change \
+                     the day or the month. For the last day of a month, write L"
+                ),
+            })
         })?;
         // A schedule with a year field may have no next occurrence.
-        let next_ms = self.cron.find_next_occurrence(&now, false).map_or(u64::MAX, millis);
+        let next_ms = next.map_or(u64::MAX, millis);
         Ok(DuePeriod { since_ms: millis(since), next_ms })
     }
 }
@@ -87,8 +98,11 @@ fn parser_for(fields: &[&str]) -> CronParser {
         .build()
 }
 
+/// The system's rules for the zone, or else the built-in ones. jiff itself falls back only if the
+/// system has no zone at all, but Debian, for one, ships names like `US/Eastern` separately.
 fn find_zone(name: &str) -> Result<TimeZone, Error> {
-    TimeZone::get(name.trim()).ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
+    let zone = TimeZone::get(name.trim()).or_else(|_| TimeZoneDatabase::bundled().get(name.trim()));
+    zone.ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
         Error::config(format!("{name:?} is not a time zone: use a name like America/New_York"))
     })
 }
