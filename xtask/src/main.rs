@@ -58,6 +58,7 @@ cargo xtask <command>
   chaos                   holders killed at random, the history checked
     --seconds N             for that long (default 60)
     --topology NAME         sentinel, cluster or quorum: servers fail over, die and stop, too
+    --busy-host             instead: locks lost among 1 500 idle and 16 busy processes
   failovers               real failovers, compared with how other libraries lock
     --count N               that many (default 30)
     --planned               planned maintenance with the default settings instead
@@ -159,6 +160,7 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             let (quick, only_page) = (args.contains("--quick"), args.contains("--page"));
             Box::new(move || bench::command(quick, only_page))
         }
+        "chaos" if args.contains("--busy-host") => Box::new(slow::busy_host),
         "chaos" => {
             let seconds = option(args, "--seconds")?.unwrap_or(60);
             match option::<String>(args, "--topology")? {

@@ -14,6 +14,13 @@ pub(crate) fn chaos(seconds: u64) -> Result {
     run::run(hosts.args(["--", "--ignored", "--nocapture"]))
 }
 
+/// Checks that the command line ends a job in time on a busy host, and leaves no descendant.
+pub(crate) fn busy_host() -> Result {
+    let mut test = cargo();
+    test.args(["test", "-p", "redismutex-cli", "--test", "process_tree", "--"]);
+    run::run(test.args(["--ignored", "--nocapture", "--test-threads=1"]))
+}
+
 /// Runs the chaos test for ten seconds, with an already built test `binary`.
 pub(crate) fn short_chaos(binary: &mut Command) -> Result {
     run::run(for_seconds(binary, FOR_LONG, 10))

@@ -75,11 +75,14 @@ fn hold(
         let pending = signals.pending();
         let mut watched = lock(watched);
         let is_awaited = may_attach && !watched.is_attached && began.elapsed() < ATTACH_TIMEOUT;
-        let has_ended = shell > 0 && !is_awaited && !watched.shells.iter().any(is_running);
         let is_released = pending.contains(&(RELEASE_SIGNAL as i32));
-        watched.is_closed = has_ended || is_released || pending.contains(&SIGTERM);
+        let is_lost = pending.contains(&SIGTERM) && !is_released;
+        // `is_running` may search /proc, so a loss does not wait for it.
+        watched.is_closed = is_lost
+            || is_released
+            || shell > 0 && !is_awaited && !watched.shells.iter_mut().any(is_running);
         if watched.is_closed {
-            if !has_ended && !is_released {
+            if is_lost {
                 // Rename the process, so that `redismutex release` in a trap does not wait for it.
                 #[cfg(target_os = "linux")]
                 let _ = nix::sys::prctl::set_name(c"lock-lost");

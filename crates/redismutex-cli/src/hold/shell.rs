@@ -2,12 +2,13 @@
 
 use super::KILL_AFTER;
 use super::steps::{StepFinder, is_interactive};
-use crate::process::{Process, ProcessSet, all};
+use crate::process::{Kinship, Orphans, Process, ProcessStat, ProcessTree, now_ticks};
 use crate::signals::mask_of;
-use nix::libc::{SIGKILL, SIGTERM};
-use nix::unistd::{Pid, getpgid, getpgrp};
+use nix::libc::{O_NONBLOCK, SIGKILL, SIGTERM};
+use nix::unistd::getpgrp;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::parent_id;
 use std::sync::{OnceLock, mpsc};
 use std::time::{Duration, Instant};
@@ -33,69 +34,81 @@ impl Shell {
 }
 
 /// Whether the shell is alive, or a foreground command of the killed shell is still running.
-pub(super) fn is_running(shell: &Shell) -> bool {
-    shell.process.is_alive() || shell.steps.as_ref().is_some_and(|steps| steps.left().is_alive())
+pub(super) fn is_running(shell: &mut Shell) -> bool {
+    shell.process.is_alive() || shell.steps.as_mut().is_some_and(StepFinder::has_running)
 }
 
-/// Terminates all shells and their steps in parallel, after the lock is lost.
+/// Terminates all shells after the lock is lost, and their steps, which they would wait for.
 pub(super) fn terminate_all(shells: &[Shell]) {
-    // Nested shells are skipped: they end with their ancestor, and must not get TERM twice.
-    let is_nested = |shell: &&Shell| {
-        let parent = Process::parent_of(shell.process.pid());
+    let alive: Vec<Process> =
+        shells.iter().map(|it| it.process).filter(|it| it.is_alive()).collect();
+    let is_nested = |shell: &Process| {
+        let parent = Process::parent_of(shell.pid());
         let mut ancestors = std::iter::successors(parent, |pid| Process::parent_of(*pid));
-        ancestors.any(|pid| shells.iter().any(|it| Some(it.process) == Process::of(pid)))
+        ancestors.any(|pid| alive.iter().any(|it| it.pid() == pid))
     };
-    let outermost: Vec<&Shell> = shells.iter().filter(|shell| !is_nested(shell)).collect();
-    let end = |shell: &Shell| match &shell.steps {
-        _ if shell.process.is_alive() => terminate(shell.process),
-        Some(steps) => {
-            steps.left().end(KILL_AFTER, |processes| processes.add_new_descendants(None), |_| {});
+    // Nested shells end with their ancestor, which alone is told the reason.
+    let outermost: Vec<Process> = alive.iter().copied().filter(|it| !is_nested(it)).collect();
+    // Standard error is opened first, because its /proc entry disappears when the shell exits.
+    let errors: Vec<fs::File> = outermost.iter().filter_map(|it| standard_error(*it)).collect();
+    // An interactive shell shows the reason and stays open. Only its jobs are terminated.
+    let (prompts, mut roots): (Vec<_>, Vec<_>) =
+        outermost.into_iter().partition(|it| is_interactive(*it));
+    let killed = shells.iter().filter(|it| !alive.contains(&it.process));
+    roots.extend(killed.filter_map(|it| it.steps.as_ref()).flat_map(StepFinder::known));
+    let immune = roots.iter().copied().find(|it| is_immune_to_sigterm(*it));
+    let orphans = orphans_of(shells, &alive, &roots);
+    // Spare our own process group: if the shell is PID 1, we are among its descendants.
+    let mut work = ProcessTree::new(roots, orphans).sparing(getpgrp());
+    prompts.iter().for_each(|shell| work.add_children_of(shell.pid()));
+    let forward = |errors| std::thread::Builder::new().spawn(move || forward_reason(errors)).ok();
+    let reasons: Vec<_> = errors.into_iter().filter_map(forward).collect();
+    let kill_at = Instant::now() + KILL_AFTER;
+    // Nothing can be done about a shell of another user.
+    let _ = work.terminate();
+    // SIGTERM cannot end this shell, so terminate each step as the shell starts it.
+    while immune.is_some_and(Process::is_alive) {
+        std::thread::sleep(STEP_POLL_INTERVAL);
+        match Instant::now() < kill_at {
+            true => work.signal_new(),
+            false => drop(work.signal(&[SIGKILL])),
         }
-        None => {}
-    };
-    std::thread::scope(|scope| {
-        for shell in outermost {
-            scope.spawn(move || end(shell));
-        }
-    });
+    }
+    work.wait_or_kill(kill_at);
+    let deadline = Instant::now() + REASON_TIMEOUT + SHELL_POLL_INTERVAL;
+    while !reasons.iter().all(|it| it.is_finished()) && Instant::now() < deadline {
+        std::thread::sleep(STEP_POLL_INTERVAL);
+    }
 }
 
-/// Terminates the shell and its current step, which the shell would otherwise wait for.
-fn terminate(shell: Process) {
-    // Open the shell's standard error first, because its /proc entry disappears when it exits.
-    let errors = OpenOptions::new().append(true).open(format!("/proc/{}/fd/2", shell.pid()));
-    let reason = std::thread::spawn(move || forward_reason(errors?));
-    let ours = getpgrp();
-    // Spare our own process group: if the shell is PID 1, we are among its descendants.
-    let steps = |processes: &mut ProcessSet| processes.add_new_descendants(Some(ours));
-    let mut work = ProcessSet::of(Some(shell));
-    if is_immune_to_sigterm(shell) {
-        // SIGTERM cannot end this shell, so terminate each step as the shell starts it.
-        let kill_at = Instant::now() + KILL_AFTER;
-        while shell.is_alive() {
-            work.terminate_new(steps);
-            if Instant::now() >= kill_at {
-                work.signal(SIGKILL);
-            }
-            std::thread::sleep(STEP_POLL_INTERVAL);
+/// Recognises the orphans of `shells`, which init adopts, since we are not their ancestor.
+fn orphans_of(shells: &[Shell], alive: &[Process], roots: &[Process]) -> Orphans {
+    let finder = |it: &Shell| Some((it.steps.clone()?, alive.contains(&it.process)));
+    let finders: Vec<_> = shells.iter().filter_map(finder).collect();
+    let groups: Vec<i32> = roots.iter().filter_map(|it| it.group()).collect();
+    let oldest = shells.iter().map(|it| it.process.start_ticks()).min().unwrap_or(0);
+    let (began, mut ended) = (now_ticks(), None);
+    Orphans::Recognised(Box::new(move |stat: &ProcessStat| {
+        // The search begins when the known processes have had their signal. A process that was
+        // forked in that time is recognised by its group, whatever its environment.
+        let signalling = began..=*ended.get_or_insert_with(now_ticks);
+        let started = stat.process.start_ticks();
+        if started < oldest {
+            return Kinship::Stranger;
         }
-        return;
-    }
-    if is_interactive(shell) {
-        // An interactive shell shows the reason and stays open. Only its running jobs are
-        // terminated.
-        steps(&mut work);
-        work.remove(shell);
-    }
-    let (group, before) = (getpgid(Some(Pid::from_raw(shell.pid()))), all());
-    let last = |processes: &mut ProcessSet| {
-        let _ = group.map(|group| processes.adopt(group, &before));
-    };
-    work.end(KILL_AFTER, steps, last);
-    let deadline = Instant::now() + REASON_TIMEOUT + SHELL_POLL_INTERVAL;
-    while !reason.is_finished() && Instant::now() < deadline {
-        std::thread::sleep(SHELL_POLL_INTERVAL);
-    }
+        let is_latecomer = signalling.contains(&started) && groups.contains(&stat.group);
+        if is_latecomer && Process::of(stat.parent).and_then(Process::group) != Some(stat.group) {
+            return Kinship::Orphan;
+        }
+        let found = finders.iter().map(|(steps, is_alive)| steps.kinship(stat, *is_alive));
+        found.chain(is_latecomer.then_some(Kinship::Undecided)).min().unwrap_or(Kinship::Stranger)
+    }))
+}
+
+/// Opens the shell's standard error without blocking, as a named pipe may have no reader.
+fn standard_error(shell: Process) -> Option<fs::File> {
+    let path = format!("/proc/{}/fd/2", shell.pid());
+    OpenOptions::new().append(true).custom_flags(O_NONBLOCK).open(path).ok()
 }
 
 /// Copies the reason for the lost lock to `errors`, a shell's standard error. The reason is read

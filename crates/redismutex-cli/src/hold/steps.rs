@@ -3,7 +3,7 @@
 
 use super::HOLDER_NAME;
 use crate::env::{HOLD_FOR, VALUE};
-use crate::process::{Process, ProcessSet, of_session, session_id};
+use crate::process::{Kinship, Process, ProcessStat, of_session, session_id};
 use crate::signals::mask_of;
 use nix::libc::SIGINT;
 use nix::unistd::Pid;
@@ -11,6 +11,7 @@ use std::fs;
 use std::os::unix::ffi::OsStringExt as _;
 
 /// Recognises the foreground commands ("steps") of one shell, even after the shell is killed.
+#[derive(Clone)]
 pub(super) struct StepFinder {
     session: Pid,
     /// The owner token, which steps inherit in their environment.
@@ -22,9 +23,12 @@ pub(super) struct StepFinder {
     /// The child that the shell was waiting for at the last poll. It counts as a step even if its
     /// environment, session or standard input suggest otherwise.
     foreground: Option<Process>,
+    /// The steps that the last search found, after the shell was killed.
+    found: Vec<Process>,
 }
 
 /// The signs of an `&` job: a shell starts it with SIGINT ignored and /dev/null as its input.
+#[derive(Clone)]
 struct BackgroundJobSigns {
     ignores_sigint: bool,
     has_no_input: bool,
@@ -41,7 +45,8 @@ impl StepFinder {
         let is_copy = |it: &Process| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
         let (stack, marks) = (stack(shell).filter(|_| is_first), BackgroundJobSigns::of(shell));
-        let finder = Self { session, token, stack, shell: marks, foreground: None };
+        let finder =
+            Self { session, token, stack, shell: marks, foreground: None, found: Vec::new() };
         (!is_interactive(shell)).then_some(finder)
     }
 
@@ -61,25 +66,55 @@ impl StepFinder {
         }
     }
 
-    /// The foreground commands that still run. `&` jobs are left out, as they may outlive a shell.
-    pub(super) fn left(&self) -> ProcessSet {
-        let is_other_step = |it: &Process| Some(*it) != self.foreground && self.is_step(*it);
-        ProcessSet::of(of_session(self.session).filter(is_other_step).chain(self.foreground))
+    /// The steps that are known without a search. Some may have exited.
+    pub(super) fn known(&self) -> impl Iterator<Item = Process> {
+        self.foreground.into_iter().chain(self.found.iter().copied())
+    }
+
+    /// Whether a foreground command still runs. `&` jobs are left out, as they may outlive a shell.
+    pub(super) fn has_running(&mut self) -> bool {
+        // A search would delay the reaction to a loss, so it waits until the known steps are gone.
+        if self.known().any(Process::is_alive) {
+            return true;
+        }
+        self.found = of_session(self.session).filter(|it| self.is_step(*it)).collect();
+        !self.found.is_empty()
+    }
+
+    /// Whether the process was started by the shell, and has lost its parent. `&` jobs count only
+    /// `with_jobs`.
+    pub(super) fn kinship(&self, stat: &ProcessStat, with_jobs: bool) -> Kinship {
+        let is_work = |it| if with_jobs { self.is_descendant(it) } else { self.is_step(it) };
+        if stat.session != self.session.as_raw() {
+            Kinship::Stranger
+        } else if is_work(stat.process) {
+            let has_parent = Process::of(stat.parent).is_some_and(is_work);
+            if has_parent { Kinship::Undecided } else { Kinship::Orphan }
+        } else if stack(stat.process).is_none() || environment(stat.process).is_empty() {
+            // A process in the middle of `exec` shows neither.
+            Kinship::Undecided
+        } else {
+            Kinship::Stranger
+        }
     }
 
     fn is_step(&self, process: Process) -> bool {
-        let is_copy = self.stack.is_some() && stack(process) == self.stack;
-        (is_copy || self.has_token(process)) && !self.is_in_background(process)
+        self.is_descendant(process) && !self.is_in_background(process)
+    }
+
+    fn is_descendant(&self, process: Process) -> bool {
+        self.stack.is_some() && stack(process) == self.stack || self.has_token(process)
     }
 
     /// Whether the process has the owner token in its environment, and is not part of redismutex.
     fn has_token(&self, process: Process) -> bool {
-        let read = |what| fs::read(format!("/proc/{}/{what}", process.pid())).unwrap_or_default();
-        let environment = read("environ");
+        let environment = environment(process);
         let has = |text: &[u8]| environment.windows(text.len()).any(|it| it == text);
-        let name = read("comm");
-        let keeps_a_lock = [HOLDER_NAME.to_bytes(), b"lock-guardian"].contains(&name.trim_ascii());
-        has(&self.token) && !has(HOLD_FOR.as_bytes()) && !keeps_a_lock
+        let keeps_a_lock = || {
+            let name = fs::read(format!("/proc/{}/comm", process.pid())).unwrap_or_default();
+            [HOLDER_NAME.to_bytes(), b"lock-guardian"].contains(&name.trim_ascii())
+        };
+        has(&self.token) && !has(HOLD_FOR.as_bytes()) && !keeps_a_lock()
     }
 
     fn is_in_background(&self, process: Process) -> bool {
@@ -98,6 +133,10 @@ impl BackgroundJobSigns {
             has_no_input: input.is_ok_and(|input| input.as_os_str() == "/dev/null"),
         }
     }
+}
+
+fn environment(process: Process) -> Vec<u8> {
+    fs::read(format!("/proc/{}/environ", process.pid())).unwrap_or_default()
 }
 
 /// The `startstack` field of /proc/PID/stat, if readable.

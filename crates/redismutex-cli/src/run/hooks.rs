@@ -5,9 +5,9 @@ use super::interrupt::interrupting_signal;
 use super::output::OutputCapture;
 use crate::args::RunArgs;
 use crate::exit::{self, Failure};
-use crate::process::{Process, ProcessSet};
+use crate::process::{Orphans, Process, ProcessTree};
 use crate::signals::Signals;
-use nix::libc::SIGKILL;
+use nix::libc::{SIGCONT, SIGKILL, SIGSTOP};
 use nix::sys::signal::SigSet;
 use std::cell::Cell;
 use std::ffi::OsStr;
@@ -81,7 +81,7 @@ impl<'a> Hooks<'a> {
         loop {
             // Reading signals consumes the hook's SIGCHLD, so it must come before `try_wait`.
             if let Some(number) = interrupting_signal(signals) {
-                ProcessSet::of(Process::of(hook.id().cast_signed())).signal_all(number);
+                signal_hook_tree(&hook, number);
                 return Some(number);
             }
             if !matches!(hook.try_wait(), Ok(None)) {
@@ -89,7 +89,7 @@ impl<'a> Hooks<'a> {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                ProcessSet::of(Process::of(hook.id().cast_signed())).signal_all(SIGKILL);
+                signal_hook_tree(&hook, SIGKILL);
                 let message = format!("the hook was killed after {HOOK_TIMEOUT:?}");
                 Failure::new(code, message).report();
                 return None;
@@ -116,5 +116,15 @@ impl<'a> Hooks<'a> {
         let stdin = hook.as_mut().and_then(|hook| hook.stdin.take());
         let _ = stdin.map(|mut stdin| stdin.write_all(input));
         hook
+    }
+}
+
+/// Signals a hook and its descendants. They are stopped meanwhile, so that none becomes an orphan:
+/// it could not be told from a background process of the command.
+fn signal_hook_tree(hook: &Child, number: i32) {
+    let mut tree = ProcessTree::new(Process::of(hook.id().cast_signed()), Orphans::Ignored);
+    for signal in [SIGSTOP, number, SIGCONT] {
+        // Nothing can be done about a hook that runs as another user.
+        let _ = tree.signal(&[signal]);
     }
 }

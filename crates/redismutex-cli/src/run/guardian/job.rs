@@ -1,8 +1,8 @@
 //! Starts, signals and reaps the command.
 
-use crate::process::{ProcessSet, has_procfs, signal_to};
+use crate::process::{Orphans, Process, ProcessTree, has_procfs, signal_to};
 use crate::signals;
-use nix::libc::{ENOEXEC, SIGCONT, SIGTERM};
+use nix::libc::{ENOEXEC, SIGCONT, SIGKILL, SIGTERM};
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 use rustix::process::{WaitOptions, wait};
@@ -29,7 +29,7 @@ pub(super) struct RunningCommand {
     /// gets one only if there is no /proc to find its descendants in, and no terminal to share.
     pub(super) leads_group: bool,
     status: Option<i32>,
-    processes: ProcessSet,
+    tree: ProcessTree,
 }
 
 impl RunningCommand {
@@ -54,7 +54,8 @@ impl RunningCommand {
             started => started,
         };
         let pid = Pid::from_raw(started?.id().cast_signed());
-        Ok(Self { pid, leads_group, status: None, processes: ProcessSet::default() })
+        let tree = ProcessTree::new(Process::of(pid.as_raw()), Orphans::Adopted);
+        Ok(Self { pid, leads_group, status: None, tree })
     }
 
     /// Reaps all exited children, including adopted orphans. Returns the command's wait status if
@@ -85,31 +86,34 @@ impl RunningCommand {
         if self.has_ended() { Ok(()) } else { signal_to(self.pid, number) }
     }
 
-    /// Records the command's descendants. Call before sending a termination signal.
+    /// Records the command's descendants, so that [`Self::pursue`] waits for them.
     pub(super) fn record_descendants(&mut self) {
-        self.processes.add_descendants(self.pid);
+        // Without a signal, nothing can be refused.
+        let _ = self.tree.signal(&[]);
     }
 
-    /// Sends a termination signal to the command and its descendants.
-    pub(super) fn signal_tree(&mut self, number: i32) -> nix::Result<()> {
-        if self.leads_group {
-            return signal_to(Pid::from_raw(-self.pid.as_raw()), number);
+    /// Sends signals to the command and its descendants.
+    pub(super) fn signal_tree(&mut self, signals: &[i32]) -> nix::Result<()> {
+        if has_procfs() {
+            return self.tree.signal(signals);
         }
-        self.record_descendants();
-        let sent = self.signal(number);
-        self.processes.signal(number);
-        sent
+        signals.iter().try_for_each(|number| match self.leads_group {
+            true => signal_to(Pid::from_raw(-self.pid.as_raw()), *number),
+            false => self.signal(*number),
+        })
     }
 
     /// Sends SIGTERM, then SIGCONT so that stopped processes handle it.
     pub(super) fn terminate(&mut self) -> nix::Result<()> {
-        let sent = self.signal_tree(SIGTERM);
-        let _ = self.signal_tree(SIGCONT);
-        sent
+        self.signal_tree(&[SIGTERM, SIGCONT])
     }
 
-    /// Whether a recorded descendant is still running.
-    pub(super) fn has_survivors(&self) -> bool {
-        if self.leads_group { killpg(self.pid, None).is_ok() } else { self.processes.is_alive() }
+    pub(super) fn kill(&mut self) -> nix::Result<()> {
+        if has_procfs() { self.tree.kill() } else { self.signal_tree(&[SIGKILL]) }
+    }
+
+    /// Sends the last signals to new orphans. Returns whether a descendant is still running.
+    pub(super) fn pursue(&mut self) -> bool {
+        if self.leads_group { killpg(self.pid, None).is_ok() } else { self.tree.pursue() }
     }
 }

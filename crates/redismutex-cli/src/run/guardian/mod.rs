@@ -16,7 +16,7 @@ use super::program::Program;
 use crate::args::OnLost;
 use crate::exit::{Failure, OTHER};
 use crate::identity::current_exe;
-use crate::process::ProcessSet;
+use crate::process::{Orphans, ProcessTree};
 use crate::server;
 use clap::ValueEnum as _;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
@@ -137,8 +137,11 @@ fn send_stdin(socket: &UnixStream) -> io::Result<()> {
 
 /// Terminates the command and its descendants, which become our children if the guardian is killed.
 pub(super) fn end_orphans(kill_after: Duration) {
-    let us = nix::unistd::Pid::this();
-    ProcessSet::default().end(kill_after, |processes| processes.add_descendants(us), |_| {});
+    let mut tree = ProcessTree::new(None, Orphans::Adopted);
+    tree.add_children_of(std::process::id().cast_signed());
+    // Only a root can refuse, and there is none.
+    let _ = tree.terminate();
+    tree.wait_or_kill(Instant::now() + kill_after);
 }
 
 fn failed(error: impl Into<io::Error>) -> Failure {

@@ -9,7 +9,7 @@ use crate::exit::{Failure, OTHER};
 use crate::process::{self, POLL_INTERVAL};
 use crate::signals::{self, Signals, block_uncommon};
 use clap::ValueEnum as _;
-use nix::libc::{SIGCHLD, SIGINT, SIGKILL, SIGQUIT};
+use nix::libc::{SIGCHLD, SIGINT, SIGQUIT};
 use nix::sys::signal::SigSet;
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
@@ -203,20 +203,23 @@ impl GuardianLoop {
         }
     }
 
-    fn is_done(&self) -> bool {
+    fn is_done(&mut self) -> bool {
         // Without a supervisor, the guardian stays only to finish terminating the command.
         let is_left_alone = !self.is_supervisor_alive && self.lost && !self.is_terminating;
         // Wait for a decision on each recent signal: the one that ended the command may have to be
         // forwarded to its descendants.
         let is_judged = self.signal_log.due().is_none() && self.terminate_rest_at.is_none();
         let is_over = self.job.has_ended() && is_judged;
-        is_left_alone || is_over && !(self.is_terminating && self.job.has_survivors())
+        // Orphans are pursued while the command still runs too, since it may be slow to exit.
+        let is_pursuing = self.is_terminating && (is_over || self.kill_at.is_some());
+        let has_survivors = is_pursuing && self.job.pursue();
+        is_left_alone || is_over && !has_survivors
     }
 
     fn next_timeout(&self) -> Option<Duration> {
         let until = |when: Instant| when.saturating_duration_since(Instant::now());
         let lease = (!self.lost).then(|| self.lease_end.left());
-        let look = self.job.has_ended().then_some(POLL_INTERVAL);
+        let look = (self.job.has_ended() || self.kill_at.is_some()).then_some(POLL_INTERVAL);
         let others = [self.kill_at, self.signal_log.due()].into_iter().flatten().map(until);
         others.chain(lease).chain(look).min()
     }
@@ -266,13 +269,14 @@ impl GuardianLoop {
         self.emit(Notice::Ended(status));
         let signal = ExitStatus::from_raw(status).signal();
         // After a normal exit, Ctrl-C or Ctrl-\, background processes are allowed to keep running.
-        if self.lost || signal.is_none_or(|number| matches!(number, SIGINT | SIGQUIT)) {
+        let may_stay = signal.is_none_or(|number| matches!(number, SIGINT | SIGQUIT));
+        if self.lost || self.is_terminating || may_stay {
             return;
         }
         // A signal killed the command, so terminate its children too. Wait briefly first, because
         // they already have the signal if it was sent to the whole process group.
         self.job.record_descendants();
-        if self.job.has_survivors() {
+        if self.job.pursue() {
             self.terminate_rest_at = Some(Instant::now() + SAME_SIGNAL_WINDOW);
         }
     }
@@ -297,12 +301,14 @@ impl GuardianLoop {
         // After a termination signal, the lock is kept until all descendants have exited. Ctrl-C
         // and Ctrl-\ are exceptions, because background processes may ignore them and keep running.
         if is_ending && !(times == 0 && matches!(number, SIGINT | SIGQUIT)) {
-            self.is_terminating = true;
-            self.job.record_descendants();
+            let was_terminating = std::mem::replace(&mut self.is_terminating, true);
+            if times == 0 && !was_terminating {
+                self.job.record_descendants();
+            }
         }
         for _ in 0..times {
             let sent =
-                if is_ending { self.job.signal_tree(number) } else { self.job.signal(number) };
+                if is_ending { self.job.signal_tree(&[number]) } else { self.job.signal(number) };
             if sent.is_err() {
                 self.is_terminating = false;
                 self.emit(Notice::Refused(number));
@@ -329,9 +335,9 @@ impl GuardianLoop {
 
     fn kill(&mut self) -> nix::Result<()> {
         self.kill_at = None;
-        // There is no need to wait for killed processes.
+        // `RunningCommand::kill` does the waiting.
         self.is_terminating = false;
-        self.job.signal_tree(SIGKILL)
+        self.job.kill()
     }
 
     fn emit(&self, notice: Notice) {
