@@ -109,7 +109,7 @@ impl From<redismutex::Error> for Failure {
         let message = match &error {
             // Only the cause is shown, because the library's prefix would add nothing.
             Error::Unavailable { key: None, cause, .. } => cause.to_string(),
-            _ => error.to_string(),
+            _ => crate::server::blame_empty_file(&error).unwrap_or_else(|| error.to_string()),
         };
         Self::new(code, message)
     }

@@ -43,6 +43,9 @@ pub(crate) struct RunArgs {
     /// Exit with 0 and print nothing if the lock is busy.
     #[arg(long, conflicts_with = "conflict_exit_code")]
     pub(crate) quiet_busy: bool,
+    /// flock's option, which changes nothing: the command never inherits the lock.
+    #[arg(short = 'o', long, hide = true)]
+    pub(crate) close: bool,
 
     /// How long the lease lasts unless renewed: if this machine dies, the lock is free after this
     /// time. A longer server outage loses the lock. The default is capped by `longest_lease` in the
@@ -123,7 +126,7 @@ pub(crate) enum OnLost {
 #[derive(Args, Clone, Default)]
 pub(crate) struct BusyArgs {
     /// Do not wait: give up at once if the lock is busy.
-    #[arg(short, long, visible_alias = "nb", conflicts_with = "wait")]
+    #[arg(short, long, visible_alias = "nb", alias = "nonblocking", conflicts_with = "wait")]
     pub(crate) nonblock: bool,
     /// Give up after this time [default: wait for as long as it takes]
     #[arg(short, long, visible_alias = "timeout", value_name = "SECS", value_parser = parse_duration)]

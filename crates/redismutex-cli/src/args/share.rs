@@ -5,7 +5,7 @@ use clap::Args;
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::{Share, ShareSettings};
 
-/// `--limit`, `--permits` and `--shared`.
+/// `--limit`, `--permits`, `--shared` and `--exclusive`.
 #[derive(Args, Clone, Copy, Default)]
 pub(crate) struct ShareArgs {
     /// Use the lock as a semaphore with N permits, so that up to N commands run at a time. If the
@@ -17,15 +17,24 @@ pub(crate) struct ShareArgs {
     permits: Option<u32>,
     /// Take a read lock. Any number of readers run together, but never beside a plain lock on the
     /// same key, which is the write lock.
-    #[arg(short, long)]
+    #[arg(short, long, overrides_with_all = ["shared", "exclusive"])]
     shared: bool,
+    /// Take the whole lock, which is the default. As in flock, the last of -s and -x counts.
+    #[arg(
+        short = 'x',
+        visible_short_alias = 'e',
+        long,
+        overrides_with_all = ["shared", "exclusive"],
+        conflicts_with_all = ["limit", "permits"]
+    )]
+    exclusive: bool,
 }
 
 impl ShareArgs {
     /// The share that the options ask for, or `None` for the whole lock. Fails if they contradict
     /// each other.
     pub(crate) fn share(self) -> Result<Option<Share>, Failure> {
-        let Self { limit, permits, shared } = self;
+        let Self { limit, permits, shared, .. } = self;
         let message = match (limit, permits) {
             (Some(_), _) if shared => {
                 "--shared and --limit contradict each other: use --shared for any number of \

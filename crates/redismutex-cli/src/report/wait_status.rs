@@ -43,8 +43,10 @@ fn awaited<'a>(
     let is_ours = |inspection: &Inspection| {
         token.is_some_and(|token| shares::tokens(inspection).any(|it| it.ends_with(token)))
     };
-    let mut inspected = keys.iter().map(|key| (key, mutex.inspect(key)));
-    inspected.find(|(key, state)| Some(*key) == keys.last() || !state.as_ref().is_ok_and(is_ours))
+    let keys = Vec::from_iter(keys);
+    let (_, earlier) = keys.split_last()?;
+    let key = keys[earlier.partition_point(|key| mutex.inspect(key).as_ref().is_ok_and(is_ours))];
+    Some((key, mutex.inspect(key)))
 }
 
 /// One update about a wait for a lock: the parts of the status line and of the `waiting` event.

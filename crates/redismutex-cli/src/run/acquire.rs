@@ -22,6 +22,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// The status line appears only after this time.
 pub(super) const MESSAGE_AFTER: Duration = Duration::from_secs(1);
+/// The check for a pause looks at every key, so it is not repeated for each key that is acquired.
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 #[allow(clippy::large_enum_variant, reason = "there is one in the whole run")]
 pub(crate) enum AcquireOutcome {
@@ -81,10 +83,14 @@ pub(crate) fn acquire(
         let line =
             (!quiet).then(|| wait_status::updater(&mutex, keys.clone(), token.clone(), &report));
         let line = RefCell::new(line);
+        let next_pause_check = Cell::new(args.busy.wait_out_pause.then_some(started));
         Rc::new(move || {
             interrupted.set(interrupting_signal(&signals));
-            let mut faults = keys.iter().filter_map(|key| mutex.wait_trouble(key));
-            budget.update(faults.any(|fault| fault.retry_after().is_some()));
+            if next_pause_check.get().is_some_and(|when| when <= Instant::now()) {
+                let mut faults = keys.iter().filter_map(|key| mutex.wait_trouble(key));
+                budget.update(faults.any(|fault| fault.retry_after().is_some()));
+                next_pause_check.set(Some(Instant::now() + PAUSE_CHECK_INTERVAL));
+            }
             warn_of_pauses(quiet, &report);
             if let Some(start) = line.borrow_mut().take_if(|_| started.elapsed() >= MESSAGE_AFTER) {
                 start();

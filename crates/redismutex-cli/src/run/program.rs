@@ -43,8 +43,8 @@ impl Program {
 /// The environment variables that tell the command about the lock and, for `once`, the due time.
 pub(super) fn environment(args: &RunArgs, lock: &HeldLock) -> Vec<(&'static str, OsString)> {
     let fence_of = |key: &OsString| {
-        let guard = lock.guards().iter().find(|guard| guard.key().as_bytes() == key.as_bytes());
-        Some(guard?.fence()?.0.to_string())
+        let at = lock.guards().binary_search_by(|it| it.key().as_bytes().cmp(key.as_bytes()));
+        Some(lock.guards()[at.ok()?].fence()?.0.to_string())
     };
     // All keys of a run have the same owner token.
     let token = lock.guards()[0].value();

@@ -11,6 +11,8 @@ use std::os::unix::ffi::OsStrExt as _;
 
 /// Linux allows 128 KiB for a variable, with its name and the final NUL.
 const LONGEST_KEY: usize = 128 * 1024 - "REDISMUTEX_KEY=\0".len();
+/// REDISMUTEX_FENCES has the same limit, and 16 digits and a separator for each key.
+const MOST_KEYS: usize = (128 * 1024 - "REDISMUTEX_FENCES=".len()) / 17;
 
 pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
     args.share.share()?;
@@ -18,6 +20,13 @@ pub(super) fn check_options(args: &RunArgs) -> Result<(), Failure> {
         return Err(Failure::usage(format!(
             "the key has {} bytes, and REDISMUTEX_KEY holds {LONGEST_KEY}: use a shorter key",
             args.key.len()
+        )));
+    }
+    let count = args.keys().count();
+    if count > MOST_KEYS {
+        return Err(Failure::usage(format!(
+            "there are {count} keys, and REDISMUTEX_FENCES holds the fences of {MOST_KEYS}: use \
+             fewer --also, or one key that stands for them all"
         )));
     }
     match (args.min_hold, args.max_hold) {

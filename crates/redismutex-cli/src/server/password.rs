@@ -20,10 +20,13 @@ const MAX_BYTES: usize = 64 * 1024;
 /// How long to wait for new content when the file is a pipe that was read before: 200 ms.
 const PIPE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
+/// The name of the file, if it held no password when it was last read.
+static EMPTY_FILE: Mutex<Option<String>> = Mutex::new(None);
+
 pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failure> {
     let name = describe_file("--password-file", file);
     let content = peek(file).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
-    if content.is_some_and(|it| it.is_empty()) {
+    if content.is_some_and(|it| it.trim().is_empty()) {
         static WARNED: Once = Once::new();
         WARNED
             .call_once(|| warn(&format!("{name} is empty: logging in without a password"), false));
@@ -31,8 +34,20 @@ pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failur
     let (file, probe, accepted) = (file.to_owned(), builder.clone(), Mutex::new(None));
     Ok(builder.credentials(move || {
         let line = read(&file).map_err(|error| format!("{name}: {error}"))?;
-        Ok((None, Some(password_in(&line, &probe, &mut lock(&accepted)))))
+        let password = password_in(&line, &probe, &mut lock(&accepted));
+        *lock(&EMPTY_FILE) = password.is_empty().then(|| name.clone());
+        Ok((None, Some(password)))
     }))
+}
+
+/// The cause and the remedy, if `error` is a login that failed because the file was empty.
+pub(crate) fn blame_empty_file(error: &Error) -> Option<String> {
+    let Error::Denied { cause, .. } = error else { return None };
+    let code = cause.code().filter(|code| matches!(*code, "NOAUTH" | "WRONGPASS"))?;
+    let name = lock(&EMPTY_FILE).clone()?;
+    Some(format!(
+        "{name} is empty, but the server needs a password ({code}): write it into the file"
+    ))
 }
 
 /// Checks the file before the first connection, and returns its content. Returns `None` for a pipe
