@@ -163,7 +163,7 @@ jobs:
 
   publish:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [linux, macos, windows, source]
+    needs: [linux, free-threaded, macos, windows, source]
     runs-on: ubuntu-24.04
     environment: pypi
     permissions:

@@ -7,8 +7,10 @@ built, set `REDISMUTEX_WHEEL_PROGRAM` to its absolute path.
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
+import sys
 import tempfile
 import zipfile
 from collections.abc import Iterator, Mapping
@@ -38,15 +40,39 @@ prepare_metadata_for_build_wheel = maturin.prepare_metadata_for_build_wheel
 def build_wheel(
     wheel_directory: str, config_settings: Mapping[str, Any] | None = None, metadata_directory: str | None = None
 ) -> str:
-    with _staged_program(config_settings):
+    with _only_build_in_tree(), _staged_program(config_settings):
         return maturin.build_wheel(wheel_directory, config_settings, metadata_directory)
 
 
 def build_editable(
     wheel_directory: str, config_settings: Mapping[str, Any] | None = None, metadata_directory: str | None = None
 ) -> str:
-    with _staged_program(config_settings):
+    with _only_build_in_tree(), _staged_program(config_settings):
         return maturin.build_editable(wheel_directory, config_settings, metadata_directory)
+
+
+@contextmanager
+def _only_build_in_tree() -> Iterator[None]:
+    """Waits for other builds, which share `WHEEL_DATA` and maturin's files in target/."""
+    (ROOT / "target").mkdir(exist_ok=True)
+    # The system releases the lock when the file is closed, also if the build is killed.
+    with (ROOT / "target" / "wheel.lock").open("a") as file:
+        if sys.platform == "win32":
+            import msvcrt
+
+            while True:
+                try:
+                    msvcrt.locking(file.fileno(), msvcrt.LK_LOCK, 1)
+                    break
+                except OSError as error:
+                    # `LK_LOCK` gives up after ten seconds.
+                    if error.errno != errno.EDEADLOCK:
+                        raise
+        else:
+            import fcntl
+
+            fcntl.flock(file, fcntl.LOCK_EX)
+        yield
 
 
 @contextmanager
