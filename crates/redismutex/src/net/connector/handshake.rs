@@ -1,5 +1,6 @@
 //! The handshake: log in, and find out which server this is and what it supports.
 
+use super::read_only::ReadOnlyProbe;
 use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
 use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
@@ -42,9 +43,8 @@ pub(crate) async fn run(
     let server = connection.command(&["INFO", "server"]);
     let may_be_replica = address.access.accepts_replica;
     let history = (!may_be_replica).then(|| {
-        let commands: [&[&[u8]]; 3] =
-            [&[b"INFO", b"replication"], &[b"GET", ERA], &[b"CONFIG", b"GET", b"slave-read-only"]];
-        commands.map(|words| connection.command(words))
+        let commands: [&[&[u8]]; 2] = [&[b"INFO", b"replication"], &[b"GET", ERA]];
+        (commands.map(|words| connection.command(words)), ReadOnlyProbe::send(connection, login))
     });
     let asks_role = role.is_none() && !may_be_replica;
     let asked_role = asks_role.then(|| connection.command(&["ROLE"]));
@@ -93,12 +93,12 @@ pub(crate) async fn run(
 }
 
 /// Records the server's run id, and whether the server may have lost locks. `history` has the
-/// replies to `INFO replication`, `GET ERA` and `CONFIG GET slave-read-only`. The `ERA` key stores
-/// the replication id that clients last saw.
+/// replies to `INFO replication` and `GET ERA`. The `ERA` key stores the replication id that
+/// clients last saw.
 async fn identify(
     connection: &Connection,
     server: Reply,
-    history: Option<[Reply; 3]>,
+    history: Option<([Reply; 2], ReadOnlyProbe)>,
 ) -> Result<(), Fault> {
     let server = optional_text(server).await?.unwrap_or_default();
     if let Some(run) = info_field(&server, "run_id:") {
@@ -107,7 +107,7 @@ async fn identify(
     let number = |name| info_field(&server, name)?.parse::<u64>().ok();
     let uptime = number("uptime_in_seconds:");
     let mut facts = ServerFacts { uptime: uptime.map(Duration::from_secs), ..Default::default() };
-    if let Some([replication, era, read_only]) = history {
+    if let Some(([replication, era], read_only)) = history {
         let replication = optional_text(replication).await?.unwrap_or_default();
         let history = info_field(&replication, "master_replid:").unwrap_or_default();
         let era = sent(era).await;
@@ -121,12 +121,7 @@ async fn identify(
             (era, _) => matches!(era, Some(Value::Bytes(_))),
         };
         connection.settles.store(settles, Ordering::Release);
-        // If `CONFIG` is refused, as on managed servers, assume that replicas are read-only.
-        let read_only = match sent(read_only).await {
-            Err(fault) if &*fault.code == "BUSY" => return Err(fault),
-            reply => reply.ok().and_then(|reply| text(field(&reply, "slave-read-only")?)),
-        };
-        facts.writes_as_replica = read_only.as_deref() == Some("no");
+        facts.writes_as_replica = read_only.writes_as_replica(connection).await?;
     }
     connection.facts.get_or_init(|| facts);
     Ok(())

@@ -1,0 +1,103 @@
+//! The `ACL SETUSER` lines of docs/topologies.md, on each version of the server.
+
+use crate::common::call;
+use redismutex::blocking::RedisMutex;
+use redismutex_testkit::cluster::Failover;
+use redismutex_testkit::{Cluster, Flavor, LONG_LEASE, ManualSentinel, PATIENCE, Server, server};
+use std::thread;
+
+const KEY: &str = "app:1";
+
+fn on_each_version(test: impl Fn(Flavor) + Sync) {
+    thread::scope(|scope| {
+        for (flavor, _) in server::available() {
+            let (named, test) = (thread::Builder::new().name(flavor.to_string()), &test);
+            named.spawn_scoped(scope, move || test(flavor)).unwrap();
+        }
+    });
+}
+
+/// Runs the first `count` lines. The second is for a cluster.
+fn run_documented_lines(server: &Server, count: usize) {
+    let page = include_str!("../../../../docs/topologies.md");
+    let mut lines = page.lines().filter(|line| line.starts_with("ACL SETUSER "));
+    for _ in 0..count {
+        let reply = server.admin().cmd(&lines.next().unwrap().split(' ').collect::<Vec<_>>());
+        assert!(!reply.is_error(), "{reply:?}");
+    }
+}
+
+/// With this URL, a pause outlasts every wait of a test.
+fn as_app(url: &str) -> String {
+    format!("{}?longest_lease=1h", url.replacen("://", "://app:PASSWORD@", 1))
+}
+
+fn succeeds(url: &str, command: &[&str]) {
+    let wait = PATIENCE.as_secs().to_string();
+    let came = call(url, &[command, &["-w", &wait, KEY, "true"]].concat());
+    assert_eq!(came.code, 0, "{command:?}: {came:?}");
+}
+
+fn assert_nothing_was_denied(server: &Server) {
+    let log = server.admin().cmd(&["ACL", "LOG"]);
+    assert!(log.parts().is_empty(), "{log:?}");
+}
+
+#[test]
+fn documented_user_is_denied_nothing_and_a_clean_failover_needs_no_pause() {
+    on_each_version(|flavor| {
+        let old = Server::builder().flavor(flavor).start();
+        let new = Server::builder().flavor(flavor).replica_of(&old);
+        let sentinel = ManualSentinel::start(old.address());
+        for server in [&old, &new] {
+            run_documented_lines(server, 1);
+        }
+        for _ in 0..5 {
+            succeeds(&as_app(&old.url()), &["run"]);
+        }
+        succeeds(&as_app(&old.url()), &["run", "--limit", "2"]);
+        succeeds(&as_app(&old.url()), &["once", "--every", "1d"]);
+        assert_nothing_was_denied(&old);
+
+        succeeds(&as_app(&sentinel.url()), &["run"]);
+        sentinel.fail_over(&old, &new);
+        succeeds(&as_app(&sentinel.url()), &["run"]);
+        [&old, &new].into_iter().for_each(assert_nothing_was_denied);
+    });
+}
+
+#[test]
+fn documented_user_of_a_cluster_is_denied_nothing_and_a_clean_failover_needs_no_pause() {
+    on_each_version(|flavor| {
+        let cluster = Cluster::builder().flavor(flavor).replicas(1).start();
+        cluster.servers().iter().for_each(|server| run_documented_lines(server, 2));
+        let (url, old) = (as_app(&cluster.url()), cluster.owner_of_key(KEY));
+        succeeds(&url, &["run"]);
+        old.wait_until_linked(cluster.failover(old, Failover::Planned));
+        succeeds(&url, &["run"]);
+        cluster.servers().iter().for_each(assert_nothing_was_denied);
+    });
+}
+
+#[test]
+fn login_that_may_read_the_configuration_gets_no_lock_from_a_writable_replica() {
+    on_each_version(|flavor| {
+        let old = Server::builder().flavor(flavor).arg("replica-read-only", "no").start();
+        let new = Server::builder().flavor(flavor).replica_of(&old);
+        // Redis 6 cannot tell a named user whether CONFIG is allowed.
+        let named = (!old.version().starts_with('6')).then_some("app");
+        let mutexes = named.into_iter().chain(["default"]).map(|user| {
+            old.admin().acl_setuser(user, &["reset", "on", "nopass", "~*", "allchannels", "+@all"]);
+            let url = old.url().replacen("://", &format!("://{user}:any@"), 1);
+            let mutex = RedisMutex::builder(url).expiry(LONG_LEASE).connect().unwrap();
+            mutex.acquire(KEY).unwrap().release().unwrap();
+            mutex
+        });
+        let mutexes: Vec<_> = mutexes.collect();
+        old.failover_to(&new);
+        for mutex in mutexes {
+            let error = mutex.try_acquire(KEY).unwrap_err();
+            assert!(error.to_string().contains("replica"), "{error}");
+        }
+    });
+}
