@@ -119,7 +119,7 @@ def test_grant_at_once_is_refused_with_acknowledged_by(server: Server, key: str)
         {"longest_lease": 0},
         {"longest_lease": -1},
         {"after_restart": "wait"},
-        {"after_failover": "settle"},
+        {"after_failover": "wait"},
         {"acknowledged_by": -1},
     ],
     ids=str,

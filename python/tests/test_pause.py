@@ -35,7 +35,7 @@ def pause(server: Server) -> RedisMutex:
 
 def pause_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [
-        one.getMessage() for one in caplog.records if one.levelno == logging.WARNING and "settling" in one.message
+        one.getMessage() for one in caplog.records if one.levelno == logging.WARNING and "paused for" in one.message
     ]
 
 

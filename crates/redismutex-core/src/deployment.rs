@@ -14,12 +14,19 @@ pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AfterRestart {
     /// Clients that were connected before the restart keep their locks. Free locks are granted once
-    /// every lease that the server may have lost has ended.
+    /// every lease that the server may have lost has ended. Write it as [`Self::Pause`].
     #[default]
     Settle,
     /// Free locks are granted immediately, although a client may still hold one. Not allowed with
     /// Sentinel, a cluster or `acknowledged_by`.
     GrantAtOnce,
+}
+
+impl AfterRestart {
+    /// The default: free locks pause until every lease that the server may have lost has ended.
+    // A constant, because a new variant would break a released program's exhaustive `match`.
+    #[allow(non_upper_case_globals, reason = "it is used like a variant")]
+    pub const Pause: Self = Self::Settle;
 }
 
 /// Whether a mutex waits for the pause of a server that may have forgotten grants.
@@ -33,6 +40,13 @@ pub enum AfterFailover {
     /// Free locks are granted immediately, although another client may still hold one. For locks
     /// that only save work. The locks of other clients keep their pause.
     GrantAtOnce,
+}
+
+impl AfterFailover {
+    /// Another name for [`Self::Pause`], so that both policies take the same words.
+    #[doc(hidden)]
+    #[allow(non_upper_case_globals, reason = "it is used like a variant")]
+    pub const Settle: Self = Self::Pause;
 }
 
 /// The settings that keep a server from granting a held lock again after it has lost data.
@@ -123,6 +137,17 @@ mod tests {
         assert_eq!(with(short).restart_pause(), short);
         assert_eq!(with(HOUR).restart_pause(), DEFAULT_LONGEST_LEASE);
         assert_eq!(Deployment { longest_lease: Some(HOUR), ..with(short) }.restart_pause(), HOUR);
+    }
+
+    #[test]
+    fn both_policies_pause_by_default_under_both_names() {
+        assert_eq!([AfterRestart::Pause, AfterRestart::Settle], [AfterRestart::default(); 2]);
+        assert_eq!([AfterFailover::Pause, AfterFailover::Settle], [AfterFailover::default(); 2]);
+        let is_pause = match AfterRestart::default() {
+            AfterRestart::Pause => true,
+            AfterRestart::GrantAtOnce => false,
+        };
+        assert!(is_pause);
     }
 
     #[test]

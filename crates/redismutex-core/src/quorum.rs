@@ -316,7 +316,7 @@ mod tests {
         let settles = Response { reply: Ok(settles), ..answer(Vote::Refused, 1) };
         assert_eq!(ballot.count(settles.clone()), None);
         let fault = ballot.count(settles).expect("one is left").reply.unwrap_err();
-        assert!(fault.may_pass() && fault.message.contains("settling for 4.2 s"), "{fault}");
+        assert!(fault.may_pass() && fault.message.contains("paused for 4.2 s"), "{fault}");
     }
 
     #[test]

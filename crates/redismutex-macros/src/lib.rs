@@ -16,7 +16,7 @@ use proc_macro::TokenStream;
 /// use redismutex::{Error, RedisMutex, with_redismutex};
 ///
 /// #[with_redismutex(mutex, key = "user:{user_id}")]
-/// async fn settle(mutex: &RedisMutex, user_id: u64) -> Result<(), Error> {
+/// async fn charge(mutex: &RedisMutex, user_id: u64) -> Result<(), Error> {
 ///     // Only one call runs at a time for each user, across all machines.
 ///     Ok(())
 /// }

@@ -26,8 +26,8 @@ OnLost = Literal["raise", "log"]
 #: The action of a decorated function or task whose lock is busy.
 OnBusy = Literal["raise", "skip", "retry"]
 #: Whether a restarted server waits for earlier leases to end before granting locks.
-AfterFailover = Literal["pause", "grant_at_once"]
-AfterRestart = Literal["settle", "grant_at_once"]
+AfterFailover = Literal["pause", "settle", "grant_at_once"]
+AfterRestart = AfterFailover
 TransportChoice = Literal["auto", "native", "client"]
 
 
@@ -326,10 +326,9 @@ def failover(
     after_failover: Optional[AfterFailover] = None,
 ) -> FailoverSettings:
     longest = None if longest_lease is None else _expiry("longest_lease", longest_lease)
-    if after_restart not in (None, "settle", "grant_at_once"):
-        raise MutexConfigError(f"after_restart is 'settle' or 'grant_at_once', not {after_restart!r}")
-    if after_failover not in (None, "pause", "grant_at_once"):
-        raise MutexConfigError(f"after_failover is 'pause' or 'grant_at_once', not {after_failover!r}")
+    for name, policy in (("after_restart", after_restart), ("after_failover", after_failover)):
+        if policy not in (None, "pause", "settle", "grant_at_once"):
+            raise MutexConfigError(f"{name} is 'pause' or 'grant_at_once', not {policy!r}")
     if acknowledged_by is not None:
         count("acknowledged_by", acknowledged_by)
     at_once = None if after_restart is None else after_restart == "grant_at_once"

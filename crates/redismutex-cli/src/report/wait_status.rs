@@ -89,7 +89,7 @@ impl WaitStatus {
         let turn = turn(place, behind, inspection.waiting);
         let mut line = Self::held(name, turn, held_by(inspection), held);
         if let (None, Some(left)) = (&inspection.holder, inspection.settles) {
-            (line.state, line.without_times) = (settling(left), "settling".to_owned());
+            (line.state, line.without_times) = (settling(left), "paused".to_owned());
             line.error_text = Some(line.state.clone());
         }
         Self { place, waiting: inspection.waiting, ..line }
@@ -176,7 +176,7 @@ fn turn(place: Option<usize>, behind: Option<usize>, waiting: u64) -> String {
 /// The message for a server that grants no locks for `left` after a restart or a failover.
 pub(crate) fn settling(left: Duration) -> String {
     let left = text::span(left);
-    format!("settling for {left} more: the server may have forgotten who holds its locks")
+    format!("paused for {left} more: the server may have forgotten who holds its locks")
 }
 
 pub(crate) fn held_by(inspection: &Inspection) -> Option<String> {

@@ -90,6 +90,22 @@ fn a_user_who_cannot_lock_is_told_the_remedy() {
 }
 
 #[test]
+fn doctor_says_whether_once_will_fail() {
+    let server = Server::start();
+    let rules = ["~app:*", "+@all", "-@dangerous"];
+    for (more, expected) in [(&[][..], "warning"), (&["~redismutex:{app:*"], "ok")] {
+        let url = url_of(&server, "app", &[&rules, more].concat());
+        let came = call(&url, &["doctor", "app:*"]);
+        assert_eq!((came.code, &*level(&came, "once")), (0, expected), "{came:?}");
+        let row = came.out.lines().find(|line| line.contains("`once` will fail"));
+        assert_eq!(row.is_some_and(|it| it.contains("~redismutex:{app:*")), more.is_empty());
+        let ran = call(&url, &["once", "--every", "1d", "app:1", "true"]);
+        assert_eq!(ran.code == 0, expected == "ok", "{ran:?}");
+    }
+    assert_eq!(server.admin().keys_matching("*doctor*"), [""; 0]);
+}
+
+#[test]
 fn what_may_not_be_asked_is_a_warning() {
     let server = Server::start();
     let rules = ["~*", "&*", "+@all", "-info", "-config", "-scan"];

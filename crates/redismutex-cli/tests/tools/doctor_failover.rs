@@ -2,11 +2,35 @@
 
 use crate::common::{Came, call};
 use crate::pause::{keyspace, plant_foreign_era};
-use redismutex_testkit::{Cluster, Sentinels, Server};
+use redismutex_testkit::{Cluster, ManualSentinel, Sentinels, Server};
 
 fn row<'a>(came: &'a Came, check: &str) -> &'a str {
     let found = came.out.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
     found.unwrap_or_else(|| panic!("no {check}: {came:?}"))
+}
+
+/// Checks the recommended parameters against the row of "Settings to copy" for `topology`.
+fn assert_recommends_the_documented_url(came: &Came, topology: &str) {
+    let page = include_str!("../../../../docs/failover.md");
+    let documented = page.lines().find(|line| line.starts_with(&format!("| {topology}"))).unwrap();
+    let query = |text: &str| text.split_once('?')?.1.split([' ', '`']).next().map(str::to_owned);
+    assert_eq!(query(row(came, "url")), query(documented), "{came:?}");
+    assert!(page.contains("`expiry` to 15 s") && came.out.contains("`--expiry 15`"), "{came:?}");
+}
+
+#[test]
+fn doctor_recommends_the_settings_to_copy() {
+    let primary = Server::start();
+    assert_recommends_the_documented_url(&call(&primary.url(), &["doctor"]), "single server");
+    let _replicas = [(); 2].map(|()| Server::replica_of(&primary));
+    assert_recommends_the_documented_url(&call(&primary.url(), &["doctor"]), "managed primary");
+    let sentinel = ManualSentinel::start(primary.address());
+    assert_recommends_the_documented_url(&call(&sentinel.url(), &["doctor"]), "Sentinel");
+
+    let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.url());
+    let came = call(&own, &["doctor"]);
+    assert!(row(&came, "url").contains(&format!("{own} ")), "{came:?}");
+    assert!(row(&came, "url").contains("`--expiry 8`"), "{came:?}");
 }
 
 fn doctor_without_a_trace(url: &str, servers: &[Server]) -> Came {
@@ -21,7 +45,7 @@ fn doctor_leaves_no_key_in_a_cluster_or_a_quorum() {
     let cluster = Cluster::start();
     let came = doctor_without_a_trace(&cluster.url(), cluster.servers());
     assert!(row(&came, "acquire").starts_with("ok"), "{came:?}");
-    assert!(row(&came, "url").contains("?longest_lease=7 "), "{came:?}");
+    assert!(row(&came, "url").contains("?longest_lease=15 "), "{came:?}");
     let servers = [(); 3].map(|()| Server::start());
     let came = doctor_without_a_trace(&servers.each_ref().map(Server::url).join(" "), &servers);
     assert!(row(&came, "unplanned").contains("no vote for 1m 00s"), "{came:?}");
@@ -36,10 +60,9 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     assert!(row(&came, "planned").starts_with("ok"), "{came:?}");
     assert!(row(&came, "unplanned").contains("1m 00s"), "{came:?}");
     assert!(row(&came, "unplanned").contains("--set-length"), "{came:?}");
-    assert!(row(&came, "url").contains("`--expiry 7`"), "{came:?}");
     let recommended = row(&came, "url").split_whitespace().nth(2).unwrap();
-    assert!(recommended.ends_with("?longest_lease=19"), "{came:?}");
-    assert!(row(&call(recommended, &["doctor"]), "unplanned").contains("19s"));
+    assert!(recommended.contains("?longest_lease=27"), "{came:?}");
+    assert!(row(&call(recommended, &["doctor"]), "unplanned").contains("27s"));
 
     // The replicas do not know this user.
     primary.admin().acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all"]);
@@ -50,5 +73,5 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
 
     plant_foreign_era(primary, "redismutex:{0}:era");
     let came = doctor_without_a_trace(&url, sentinels.servers());
-    assert!(row(&came, "settling").contains("redismutex pause"), "{came:?}");
+    assert!(row(&came, "pause").contains("redismutex pause"), "{came:?}");
 }

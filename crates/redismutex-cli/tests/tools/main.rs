@@ -14,6 +14,7 @@ mod limits;
 mod look;
 mod pages;
 mod pause;
+mod pause_word;
 mod released;
 mod settling;
 mod shares;

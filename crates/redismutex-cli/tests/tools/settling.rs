@@ -17,11 +17,11 @@ fn every_command_says_so(url: &str, forget: impl FnOnce()) {
     });
     for args in [&["ls"][..], &["ls", "*"], &["inspect", "free"], &["doctor"]] {
         let came = call(url, args);
-        assert!(came.code == 0 && came.out.contains("settling for"), "{args:?}: {came:?}");
+        assert!(came.code == 0 && came.out.contains("paused for"), "{args:?}: {came:?}");
     }
     assert_eq!(crate::json::told(&call(url, &["ls", "--json"]).out), ["settling"]);
     // A holder that was forgotten may be at work.
-    Logged::start(url, &["wait", "free"]).says("settling for");
+    Logged::start(url, &["wait", "free"]).says("paused for");
     let came = call(url, &["wait", "-w", "0", "free"]);
     assert_eq!(came.code, 1, "{came:?}");
 }

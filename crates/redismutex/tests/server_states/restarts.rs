@@ -10,7 +10,7 @@ fn assert_waits(mutex: &RedisMutex) -> String {
     let mut message = String::new();
     let is_settling = || {
         message = mutex.try_acquire("k").expect_err("the lock may be held").to_string();
-        message.contains("settling for")
+        message.contains("paused for")
     };
     assert!(within(ms(5000), is_settling), "{message}");
     message

@@ -73,7 +73,7 @@ fn client_that_never_asked_for_the_slots_waits_too() {
     // Somebody has met the new primary, and made it settle.
     eventually("it settles", || {
         let tried = mutex.try_acquire(cluster.key_at(new));
-        tried.is_err_and(|error| error.to_string().contains("settling for"))
+        tried.is_err_and(|error| error.to_string().contains("paused for"))
     });
     let url = format!("redis+cluster://127.0.0.1:{}", new.port());
     let late = RedisMutex::builder(url).expiry(LEASE).longest_lease(LEASE).build().unwrap();

@@ -21,9 +21,8 @@ fn skips_only_its_own_pause(builder: Builder, [key, other]: [&str; 2], forget: i
         mutex.acquire(key).unwrap().release().unwrap();
     }
     forget();
-    let is_paused = |key| {
-        careful.try_acquire(key).is_err_and(|error| error.to_string().contains("settling for"))
-    };
+    let is_paused =
+        |key| careful.try_acquire(key).is_err_and(|error| error.to_string().contains("paused for"));
     eventually("the pause begins", || is_paused(key));
 
     // The lock outlives its expiry, so it has been renewed.
@@ -101,7 +100,7 @@ fn url_is_checked() {
     assert!(build("after_failover=pause&acknowledged_by=1").is_ok());
     assert!(build("after_failover=grant_at_once").is_ok());
     for (query, remedy) in [
-        ("after_failover=settle", "pause or grant_at_once"),
+        ("after_failover=wait", "pause or grant_at_once"),
         ("after_failover=grant_at_once&acknowledged_by=1", "remove one of them"),
         ("after_restart=grant_at_once", "use after_failover=grant_at_once"),
     ] {

@@ -13,7 +13,7 @@ const LONGEST: Duration = Duration::from_secs(2);
 
 /// The pause that `mutex` meets at `key`.
 fn pause(mutex: &RedisMutex, key: &str) -> Duration {
-    let is_paused = |error: Error| error.to_string().contains("settling for");
+    let is_paused = |error: Error| error.to_string().contains("paused for");
     eventually("the server pauses", || mutex.try_acquire(key).is_err_and(is_paused));
     mutex.inspect(key).unwrap().settles.unwrap()
 }

@@ -73,7 +73,7 @@ fn living_keep_their_locks<'a>(place: &Place, dies: impl FnOnce(&mut dyn FnMut()
     assert!(guard.is_valid());
     let error = other.try_acquire(free).unwrap_err();
     assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
-    assert!(error.to_string().contains("settling for"), "{error}");
+    assert!(error.to_string().contains("paused for"), "{error}");
     let left = other.inspect(free).unwrap().settles.unwrap();
     assert!(left <= *lease + Duration::from_millis(1), "{left:?}");
     assert!(!next.is_finished() && !heir.is_finished());

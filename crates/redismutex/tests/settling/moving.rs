@@ -178,7 +178,7 @@ fn settling_server_that_gets_a_new_home_slot_goes_on_settling() {
     let end = hold(&mutex, &key);
     server.restart_empty();
     eventually("it settles", || {
-        mutex.try_acquire(&free).unwrap_err().to_string().contains("settling")
+        mutex.try_acquire(&free).unwrap_err().to_string().contains("paused for")
     });
     move_slot_of(&cluster, &home, server);
     is_granted_after(&connect(&cluster), &key, end);

@@ -232,7 +232,7 @@ fn client_with_short_leases_waits_for_those_of_others() {
     server.restart_empty();
     let refuses = |mutex: &RedisMutex| {
         let tried = mutex.try_acquire("key");
-        tried.is_err_and(|error| error.to_string().contains("settling"))
+        tried.is_err_and(|error| error.to_string().contains("paused for"))
     };
     eventually("the first asks", || refuses(&short));
     eventually("the second asks for more", || refuses(&long));

@@ -87,7 +87,7 @@ fn uptime_of_the_new_primary_shortens_no_pause() {
         admin.cmd(&["SENTINEL", "REMOVE", Sentinels::SERVICE]);
         admin.cmd(&["SENTINEL", "MONITOR", Sentinels::SERVICE, "127.0.0.1", &port, "2"]);
     }
-    let settles = || mutex.try_acquire("key").unwrap_err().to_string().contains("settling for");
+    let settles = || mutex.try_acquire("key").unwrap_err().to_string().contains("paused for");
     eventually("the new primary answers", settles);
     let pause = mutex.inspect("key").unwrap().settles.unwrap() + granted.elapsed();
     assert!(pause >= LEASE, "it grants the lock {pause:?} after the old primary did");

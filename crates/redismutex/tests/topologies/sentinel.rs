@@ -137,7 +137,7 @@ fn stopped_primary_that_resumes_is_not_believed() {
             let key = format!("{who}:{turn}");
             match mutex.try_acquire(&key) {
                 Ok(guard) => assert!(guard.is_some() && new.admin().exists(&key), "{key}"),
-                Err(error) => assert!(error.to_string().contains("settling"), "{key}: {error}"),
+                Err(error) => assert!(error.to_string().contains("paused for"), "{key}: {error}"),
             }
         }
         thread::sleep(ms(50));

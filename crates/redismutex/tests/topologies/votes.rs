@@ -158,7 +158,7 @@ fn server_that_forgot_a_lock_does_not_vote() {
     assert!(held.is_valid());
     servers[0].kill9();
     let error = other.try_acquire("another").unwrap_err();
-    assert!(error.to_string().contains("settling for"), "{error}");
+    assert!(error.to_string().contains("paused for"), "{error}");
 }
 
 /// What a quorum cannot promise: clients that are new to a server without data do not know that it

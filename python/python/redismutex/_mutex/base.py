@@ -128,7 +128,7 @@ class BaseMutex(Settings):
         `"grant_at_once"` it takes free locks immediately, although an earlier holder may still be
         running. Use that for locks that only save work. Other clients keep their pause.
 
-        `after_restart`: with `"settle"`, the default, a restarted server waits for `longest_lease`.
+        `after_restart`: with `"pause"`, the default, a restarted server waits for `longest_lease`.
         With `"grant_at_once"`, a standalone server grants free locks immediately, although an
         earlier holder may still be running.
 

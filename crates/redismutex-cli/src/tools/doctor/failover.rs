@@ -1,24 +1,22 @@
-//! Says what a failover or a restart would cost on these servers, and which URL lowers that cost.
+//! Says what a failover or a restart would cost on these servers.
 
-use super::Finding;
 use super::server::{configured, merged};
+use super::{Finding, string_of};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::report::wait_status::settling;
 use crate::server::{deployment, summaries};
 use crate::text::span;
 use redismutex::blocking::{RedisMutex, Server};
-use redismutex::unstable::UrlSummary;
 use redismutex::unstable::pause::{PauseStatus, Primary, ReplicaSurvey};
+use redismutex_core::protocol::settling::info_field;
 use redismutex_core::protocol::settling::proof::MAX_CLOCK_LEAD;
-use redismutex_core::{AfterFailover, AfterRestart, DEFAULT_EXPIRY};
+use redismutex_core::{AfterFailover, AfterRestart};
 use std::time::Duration;
 
+pub(super) const PAUSE: &str = "settling";
 const PLANNED: &str = "planned";
 const UNPLANNED: &str = "unplanned";
-
-/// How long a primary that Sentinel has replaced may go on renewing leases.
-const SENTINEL_SLACK: Duration = Duration::from_secs(12);
 
 pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Finding>, Failure> {
     let (urls, settings) = (summaries(args)?, deployment(args)?);
@@ -42,8 +40,17 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         (primary.address(), findings)
     };
     let mut findings = merged(primaries.iter().enumerate().map(examine).collect());
-    findings.push(recommended_url(&urls, is_quorum || primaries.iter().any(Primary::fails_over)));
+    findings.push(super::url::recommended(&urls, !skips_pause && has_spare_replicas(&servers)));
     Ok(findings)
+}
+
+/// Whether each primary has two replicas, so that one may fail while the other acknowledges.
+fn has_spare_replicas(primaries: &[Server]) -> bool {
+    let replicas = |primary: &Server| {
+        let info = string_of(&primary.command(&["INFO", "replication"]).ok()?)?;
+        info_field(&info, "connected_slaves:")?.parse::<u32>().ok()
+    };
+    primaries.iter().map(replicas).min().flatten() >= Some(2)
 }
 
 fn costs(
@@ -84,7 +91,7 @@ fn costs(
 /// The warning for a server that grants no locks for `left`, after a restart or a failover.
 pub(super) fn pause(left: Duration) -> Finding {
     let remedy = "`redismutex pause` shows why, and `redismutex pause --end` ends it";
-    Finding::warning("settling", format!("{}; {remedy}", settling(left)))
+    Finding::warning(PAUSE, format!("{}; {remedy}", settling(left)))
 }
 
 /// The longest pause that runs or is about to begin, unless the servers are a quorum.
@@ -144,49 +151,6 @@ fn planned(survey: &ReplicaSurvey, backlog_ttl: Option<u64>, length: Duration) -
         return vec![Finding::ok(PLANNED, text)];
     }
     problems.into_iter().map(|text| Finding::warning(PLANNED, text)).collect()
-}
-
-/// The URL for all clients, without logins. `has_fixed_pause` is false for a single server, whose
-/// pause already follows the clients' expiry.
-fn recommended_url(urls: &[UrlSummary], has_fixed_pause: bool) -> Finding {
-    let has_sentinel = urls.iter().any(|url| url.address.contains("+sentinel://"));
-    let slack = if has_sentinel { SENTINEL_SLACK } else { Duration::ZERO };
-    let with_settings = |url: &UrlSummary| {
-        let settings = url.deployment;
-        let longest = settings.longest_lease.or(has_fixed_pause.then_some(DEFAULT_EXPIRY + slack));
-        let parameters = [
-            longest.map(|longest| format!("longest_lease={}", longest.as_secs_f64())),
-            settings.acknowledged_by.map(|replicas| format!("acknowledged_by={replicas}")),
-            (settings.after_restart == Some(AfterRestart::GrantAtOnce))
-                .then(|| "after_restart=grant_at_once".into()),
-            (settings.after_failover == Some(AfterFailover::GrantAtOnce))
-                .then(|| "after_failover=grant_at_once".into()),
-        ];
-        let query = parameters.into_iter().flatten().collect::<Vec<_>>().join("&");
-        format!("{}{}{query}", url.address, if query.is_empty() { "" } else { "?" })
-    };
-    let mut text = urls.iter().map(with_settings).collect::<Vec<_>>().join(" ");
-    text += " for all clients, with your login and TLS parameters";
-    if has_fixed_pause {
-        let (default, slack) = (DEFAULT_EXPIRY.as_secs(), slack.as_secs());
-        text += &format!("; longest_lease should be their longest expiry ({default} s by default)");
-        if has_sentinel {
-            text += &format!(", plus {slack} s with Sentinel. ");
-            text += &expiry_advice(urls.iter().find_map(|url| url.deployment.longest_lease));
-        }
-    }
-    Finding::ok("url", text)
-}
-
-/// Says which `--expiry` keeps the margin for Sentinel. The command line's default is longer than
-/// the libraries', and may use all of `longest_lease`.
-fn expiry_advice(longest_lease: Option<Duration>) -> String {
-    let room = longest_lease.map_or(DEFAULT_EXPIRY, |it| it.saturating_sub(SENTINEL_SLACK));
-    if room.is_zero() {
-        return "Yours leaves no such margin: raise it".into();
-    }
-    let room = room.as_secs_f64();
-    format!("To keep that margin, pass `--expiry {room}` or less to run, once, lead and hold")
 }
 
 #[cfg(test)]

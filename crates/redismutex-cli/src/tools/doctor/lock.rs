@@ -53,16 +53,16 @@ pub(super) fn examine(
     findings.extend(hand_off(&mutex, &account, guard));
     findings.push(listing(&mutex, key));
     findings.push(super::shares::examine(&mutex, &account, has_queue));
-    delete_everywhere(args, &account.grant);
+    findings.push(super::once::examine(&mutex, &account));
+    delete_everywhere(args, [&account.grant, &account.last]);
     findings
 }
 
-/// Deletes the test lock's `:grant` key at each voter and shard. Where that fails, the key expires
-/// in ten minutes.
-fn delete_everywhere(args: &ServerArgs, key: &[u8]) {
+/// Deletes the test lock's companion keys at each voter and shard. Where that fails, they expire.
+fn delete_everywhere(args: &ServerArgs, keys: [&[u8]; 2]) {
     for voter in voters(args).unwrap_or_default() {
         for server in voter.build().and_then(|voter| voter.servers()).unwrap_or_default() {
-            let _ = server.command(&[b"DEL", key]);
+            let _ = server.commands(&keys.map(|key| [b"DEL", key]));
         }
     }
 }

@@ -3,9 +3,11 @@
 mod commands;
 mod failover;
 mod lock;
+mod once;
 mod permissions;
 mod server;
 mod shares;
+mod url;
 mod voters;
 
 use super::json::JsonRecord;
@@ -61,6 +63,11 @@ impl Finding {
         Self { text: format!("{name}: {}", self.text), ..self }
     }
 
+    /// The name of the check in the table. JSON keeps the released name of the pause.
+    fn title(&self) -> &'static str {
+        if self.check == failover::PAUSE { "pause" } else { self.check }
+    }
+
     fn level_name(&self) -> &'static str {
         match self.level {
             Severity::Ok => "ok",
@@ -114,7 +121,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
             JsonRecord::Checked { check, level, text }.write(&mut out)?;
         }
     } else {
-        let row = |it: &Finding| vec![it.level_name().into(), it.check.into(), it.text.clone()];
+        let row = |it: &Finding| vec![it.level_name().into(), it.title().into(), it.text.clone()];
         table(&mut out, &findings.iter().map(row).collect::<Vec<_>>())?;
     }
     let needs_remedy = findings.iter().any(|finding| finding.level == Severity::Remedy);

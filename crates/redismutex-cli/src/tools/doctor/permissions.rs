@@ -23,6 +23,8 @@ pub(super) struct AclUser {
     pub(super) key: Vec<u8>,
     /// The test lock's `:grant` key, which stores the holder's fence and label.
     pub(super) grant: Vec<u8>,
+    /// The test lock's `:last` key, which stores the last run of `once`.
+    pub(super) last: Vec<u8>,
     keys: String,
     companions: String,
 }
@@ -36,7 +38,8 @@ impl AclUser {
         let prefix = prefix.unwrap_or_else(|| ANYWHERE.to_vec());
         let random = identity::token().unwrap_or_else(|| std::process::id().to_string());
         let key = [&prefix, MARK.as_bytes(), random.as_bytes()].concat();
-        let grant = LockKeys::of(&key)?.grant().to_vec();
+        let lock = LockKeys::of(&key)?;
+        let (grant, last) = (lock.grant().to_vec(), lock.last().to_vec());
         let companions = String::from_utf8_lossy(&grant);
         let companions = companions.split(MARK).next().unwrap_or_default();
         Ok(Self {
@@ -46,6 +49,7 @@ impl AclUser {
             companions: format!("~{companions}*"),
             key,
             grant,
+            last,
         })
     }
 

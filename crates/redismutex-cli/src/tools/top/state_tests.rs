@@ -148,7 +148,7 @@ fn server_that_settles_is_told_beside_its_locks() {
     let (mut state, _) = view();
     state.settles = Some(Duration::from_secs(12));
     let picture = drawn(&mut state);
-    assert!(picture.contains("settling for 12s") && picture.contains("deploy"), "{picture}");
+    assert!(picture.contains("paused for 12s") && picture.contains("deploy"), "{picture}");
 }
 
 #[test]

@@ -51,7 +51,7 @@ pub(crate) fn fault_at(address: &str, left: Duration, origin: PauseOrigin) -> Fa
 fn explained(left: Duration, origin: PauseOrigin) -> Fault {
     let (seconds, origin) = (left.as_secs_f64(), origin.text());
     let message = format!(
-        "settling for {seconds:.1} s more: after {origin}, the server may have forgotten \
+        "paused for {seconds:.1} s more: after {origin}, the server may have forgotten \
          grants{REMEDY}"
     );
     Fault::with_code(FaultKind::Refusing, "SETTLING", message).in_pause(left)

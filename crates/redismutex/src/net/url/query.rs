@@ -229,7 +229,7 @@ fn seconds(name: &str, text: &str) -> Result<Duration, String> {
 
 fn after_failover(text: &str) -> Result<AfterFailover, String> {
     match &*text.to_ascii_lowercase() {
-        "pause" => Ok(AfterFailover::Pause),
+        "pause" | "settle" => Ok(AfterFailover::Pause),
         "grant_at_once" => Ok(AfterFailover::GrantAtOnce),
         _ => Err("after_failover has to be pause or grant_at_once".into()),
     }
@@ -237,9 +237,9 @@ fn after_failover(text: &str) -> Result<AfterFailover, String> {
 
 fn after_restart(text: &str) -> Result<AfterRestart, String> {
     match &*text.to_ascii_lowercase() {
-        "settle" => Ok(AfterRestart::Settle),
+        "pause" | "settle" => Ok(AfterRestart::Pause),
         "grant_at_once" => Ok(AfterRestart::GrantAtOnce),
-        _ => Err("after_restart has to be settle or grant_at_once".into()),
+        _ => Err("after_restart has to be pause or grant_at_once".into()),
     }
 }
 
