@@ -87,6 +87,8 @@ pub struct LeaseState {
     is_last: bool,
     overwrites: Vec<TtlOverwrite>,
     next_id: u64,
+    /// The highest id of a request that has succeeded.
+    proved_id: u64,
     fault: Option<Fault>,
 }
 
@@ -105,6 +107,7 @@ impl LeaseState {
             is_last: false,
             overwrites: Vec::new(),
             next_id: 0,
+            proved_id: 0,
             fault: None,
         }
     }
@@ -325,7 +328,10 @@ impl LeaseState {
                 ExtensionResult::Refused(fault)
             }
             Err(fault) => {
-                self.fault = Some(fault);
+                // A later request, such as this renewal's copy, may have succeeded already.
+                if extension.id > self.proved_id {
+                    self.fault = Some(fault);
+                }
                 let pause = retry_pause(self.renewal_validity()).min(now.until(self.deadline) / 2);
                 let is_over = pause < SHORTEST_RETRY_PAUSE;
                 ExtensionResult::RetryAt(if is_over { self.deadline } else { now + pause })
@@ -360,6 +366,7 @@ impl LeaseState {
             return ExtensionResult::Lost;
         }
         self.fault = None;
+        self.proved_id = self.proved_id.max(extension.id);
         if let Some(requested_expiry) = extension.requested_expiry {
             self.expiry = requested_expiry;
         }

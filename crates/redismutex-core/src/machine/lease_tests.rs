@@ -202,6 +202,21 @@ fn loss_names_the_last_fault_of_the_renewals() {
     assert_eq!(fault.message, "no reply");
 }
 
+/// The watchdog sends a renewal on both connections, and the replies come in either order.
+#[test]
+fn renewal_whose_copy_succeeded_leaves_no_fault() {
+    for is_copy_first in [false, true] {
+        let mut lease = lease(SECOND, None);
+        let [renewal, copy] = [(); 2].map(|()| lease.renew(START, false).unwrap());
+        let mut responses = [(renewal, silence(START)), (copy, reply(START, 2, 1))];
+        responses.rotate_left(usize::from(is_copy_first));
+        for (extension, response) in responses {
+            lease.on_response(START, &extension, response);
+        }
+        assert_eq!(lease.renewal_fault(), None, "copy first: {is_copy_first}");
+    }
+}
+
 /// Without scripts a renewal replaces what is left: one that arrives after an extension cuts it.
 #[test]
 fn replacing_renewal_under_way_caps_an_extension() {
