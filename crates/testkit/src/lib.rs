@@ -60,4 +60,4 @@ pub use server::{Flavor, Server, host_path};
 pub use simulated::{
     LoadedScript, Members, PublishedMessage, Replication, SimulatedServer, with_lua54,
 };
-pub use wait::{LONG_LEASE, PATIENCE, eventually};
+pub use wait::{BEYOND_PATIENCE, LONG_LEASE, PATIENCE, RENEWED_LEASE, eventually, next_renewal};

@@ -15,6 +15,11 @@ const QUICK_PERIODS: [&str; 4] = ["PUBLISH-PERIOD", "50", "INFO-PERIOD", "100"];
 /// Turns off TILT mode, in which a sentinel on a busy machine would do nothing for 30 s.
 const NO_TILT: [&str; 2] = ["TILT-TRIGGER", "600000"];
 
+/// `down-after-milliseconds` while the sentinels are to replace a silent primary.
+const DOWN_SOON: &str = "1000";
+/// `down-after-milliseconds` at all other times, so that a stall starts no failover.
+const DOWN_NEVER: &str = "600000";
+
 /// When to retry a failover that has not finished: `failover-timeout` plus a margin.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -106,7 +111,7 @@ impl Builder {
         let name = Sentinels::SERVICE;
         let mut lines = vec![
             ("monitor", format!("{name} 127.0.0.1 {} {QUORUM}", primary.port())),
-            ("down-after-milliseconds", format!("{name} 1000")),
+            ("down-after-milliseconds", format!("{name} {DOWN_NEVER}")),
             ("parallel-syncs", format!("{name} {}", self.parallel_syncs)),
             // Sentinel waits twice this timeout before it starts another failover.
             ("failover-timeout", format!("{name} 5000")),
@@ -188,15 +193,29 @@ impl Sentinels {
         self.servers.iter().filter(|server| server.port() != primary).collect()
     }
 
-    /// Waits until the sentinels have replaced `old`, which was killed or paused, and gives the new
-    /// primary.
+    /// Lets the sentinels replace a primary that is silent for a second, also in a stall. Without
+    /// this they do so only during [`replacement_of`](Self::replacement_of).
+    pub fn allow_automatic_failover(&self) {
+        self.set_down_after(DOWN_SOON);
+    }
+
+    fn set_down_after(&self, millis: &str) {
+        for sentinel in self.sentinels.iter().filter(|sentinel| sentinel.is_awake()) {
+            sentinel.must(&["SENTINEL", "SET", Self::SERVICE, "down-after-milliseconds", millis]);
+        }
+    }
+
+    /// Lets the sentinels replace `old`, which was killed or paused, and gives the new primary.
     #[must_use]
     pub fn replacement_of(&self, old: &Server) -> &Server {
-        until(&format!("the sentinels replace {old:?}"), || {
+        self.allow_automatic_failover();
+        let new = until(&format!("the sentinels replace {old:?}"), || {
             let primary = self.agreed()?;
             let replaced = primary.port() != old.port();
             replaced.then_some(primary).ok_or_else(|| "they still name it".to_string())
-        })
+        });
+        self.set_down_after(DOWN_NEVER);
+        new
     }
 
     /// Waits until all other servers replicate from the current primary.

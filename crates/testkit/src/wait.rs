@@ -10,6 +10,14 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// it. It is the default `longest_lease`, so it is granted in one piece.
 pub const LONG_LEASE: Duration = Duration::from_secs(60);
 
+/// The expiry for a test that waits for a renewal, which is due after a third of it. It outlasts a
+/// stall of the other two thirds.
+pub const RENEWED_LEASE: Duration = Duration::from_secs(6);
+
+/// A lease, pause or block time that must not end a wait by itself. Even the first renewal of such
+/// a lease comes after [`PATIENCE`].
+pub const BEYOND_PATIENCE: Duration = Duration::from_secs(600);
+
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Polls `ask` until it returns `Ok`. Panics after [`PATIENCE`], with `what` and the last error.
@@ -33,5 +41,18 @@ pub fn eventually(mut condition: impl FnMut() -> bool) {
     while !condition() {
         assert!(Instant::now() < deadline, "the condition stayed false for {PATIENCE:?}");
         thread::sleep(PAUSE);
+    }
+}
+
+/// A condition for [`eventually`]: the lease whose time `remaining` tells was renewed after this
+/// call. The condition panics if the lease is lost.
+pub fn next_renewal(remaining: impl Fn() -> Duration) -> impl FnMut() -> bool {
+    // The order of the readings makes `end` too late and later ends too early, whatever stalls.
+    let left = remaining();
+    let end = Instant::now() + left + Duration::from_millis(100);
+    move || {
+        let (now, left) = (Instant::now(), remaining());
+        assert!(!left.is_zero(), "the lease was lost, not renewed");
+        now + left > end
     }
 }

@@ -1,12 +1,11 @@
 //! Child processes run, speak, stop, die; and histories that they write together find a lock out.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redismutex_testkit::history::{Recorder, Report, check, deadline_ns, now_ns, read};
-use redismutex_testkit::{Admin, Reply, Server, child};
+use redismutex_testkit::{Admin, BEYOND_PATIENCE, PATIENCE, Reply, Server, child, eventually};
 
-const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const SILENCE: Duration = Duration::from_millis(100);
 
 #[test]
@@ -24,7 +23,7 @@ fn worker() {
         "host" => {
             let server = Server::start();
             child::say(server.socket().to_str().unwrap_or_default());
-            std::thread::sleep(TEST_TIMEOUT);
+            std::thread::sleep(BEYOND_PATIENCE);
         }
         "competitor" => compete(&env("SOCKET"), &env("HISTORY"), &env("CONDITION")),
         other => panic!("no such role: {other}"),
@@ -34,34 +33,32 @@ fn worker() {
 #[test]
 fn a_child_says_what_it_was_told() {
     let greeter = child::spawn("worker", "greeter", &[("GREETING", "hello, parent")]);
-    assert!(greeter.heard("hello, parent", TEST_TIMEOUT));
-    assert!(greeter.wait(TEST_TIMEOUT).unwrap().success());
+    assert!(greeter.heard("hello, parent", PATIENCE));
+    assert!(greeter.wait(PATIENCE).unwrap().success());
     assert_eq!(greeter.said(), ["hello, parent"]);
-    assert!(!greeter.heard("anything else", TEST_TIMEOUT));
+    assert!(!greeter.heard("anything else", PATIENCE));
 }
 
 #[test]
 fn a_failing_child_is_seen_to_fail() {
     let mourner = child::spawn("worker", "mourner", &[]);
-    assert!(!mourner.wait(TEST_TIMEOUT).unwrap().success());
+    assert!(!mourner.wait(PATIENCE).unwrap().success());
 }
 
 #[test]
 fn a_child_stands_still_and_goes_on() {
     let clock = child::spawn("worker", "clock", &[]);
-    assert!(clock.heard("tick", TEST_TIMEOUT));
+    assert!(clock.heard("tick", PATIENCE));
     let paused = clock.pause();
     // What it had said before may still be on its way.
-    std::thread::sleep(SILENCE);
-    let ticks = clock.said().len();
-    std::thread::sleep(SILENCE);
-    assert_eq!(clock.said().len(), ticks);
+    let mut ticks = 0;
+    eventually(|| {
+        ticks = clock.said().len();
+        std::thread::sleep(SILENCE);
+        clock.said().len() == ticks
+    });
     paused.resume();
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    while clock.said().len() == ticks {
-        assert!(Instant::now() < deadline, "the clock has stopped for good");
-        std::thread::sleep(Duration::from_millis(2));
-    }
+    eventually(|| clock.said().len() > ticks);
     assert!(clock.wait(SILENCE).is_none());
     clock.kill9();
     clock.kill9();
@@ -70,18 +67,12 @@ fn a_child_stands_still_and_goes_on() {
 #[test]
 fn a_killed_process_takes_its_server_with_it() {
     let host = child::spawn("worker", "host", &[]);
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    while host.said().is_empty() {
-        assert!(Instant::now() < deadline, "the server never started");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    eventually(|| !host.said().is_empty());
     let socket = host.said().remove(0);
     assert!(Admin::connect_unix(&socket).is_ok());
     host.kill9();
     if cfg!(target_os = "linux") {
-        while Admin::connect_unix(&socket).is_ok() {
-            assert!(Instant::now() < deadline, "the server lives on");
-        }
+        eventually(|| Admin::connect_unix(&socket).is_err());
     }
     // Nobody was left to remove it.
     let dir = Path::new(&socket).parent().unwrap();
@@ -96,11 +87,11 @@ fn competition(condition: &str) -> Report {
     let (socket, history) = (server.socket().display().to_string(), path.display().to_string());
     let env = [("SOCKET", &socket[..]), ("HISTORY", &history), ("CONDITION", condition)];
     let all: Vec<_> = (0..3).map(|_| child::spawn("worker", "competitor", &env)).collect();
-    assert!(all[0].heard("underway", TEST_TIMEOUT));
+    assert!(all[0].heard("underway", PATIENCE));
     all[0].kill9();
     recorder.killed(all[0].pid());
     for other in &all[1..] {
-        assert!(other.wait(TEST_TIMEOUT).is_some_and(|status| status.success()));
+        assert!(other.wait(PATIENCE).is_some_and(|status| status.success()));
     }
     check(&read(&path).expect("whole lines only"))
 }

@@ -11,12 +11,14 @@ fn main() -> ExitCode {
     match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["sentinel", _] => {
             let sentinels = Sentinels::start();
+            sentinels.allow_automatic_failover();
             serve(&sentinels.url(), || {
                 sentinels.failover();
             });
         }
         ["cluster", key] => {
             let cluster = Cluster::builder().replicas(1).start();
+            cluster.allow_automatic_failover();
             let owner = cluster.owner_of_key(key);
             serve(&cluster.url(), || {
                 cluster.failover(owner, Failover::Planned);

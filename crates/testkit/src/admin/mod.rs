@@ -12,12 +12,10 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::PATIENCE;
 use crate::resp::{self, Reply};
 
 pub(crate) use commands::field;
-
-/// The default timeout of a command. It is longer than any deliberate pause in a test.
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A blocking connection to one server. It speaks RESP2 until `HELLO 3` is sent.
 ///
@@ -54,9 +52,9 @@ impl Admin {
         self.try_cmd(args).unwrap_or_else(|error| panic!("no reply to {}: {error}", shown(args)))
     }
 
-    /// Like [`cmd`](Self::cmd), but returns connection errors, and `TimedOut` after 30 s.
+    /// Like [`cmd`](Self::cmd), but returns connection errors, and `TimedOut` after [`PATIENCE`].
     pub fn try_cmd<A: AsRef<[u8]>>(&self, args: &[A]) -> io::Result<Reply> {
-        self.try_cmd_within(TIMEOUT, args)
+        self.try_cmd_within(PATIENCE, args)
     }
 
     /// Like [`try_cmd`](Self::try_cmd), with a custom timeout.

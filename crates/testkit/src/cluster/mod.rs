@@ -136,8 +136,16 @@ impl Cluster {
         })
     }
 
-    /// Waits until another node has the slot of `key`, whose owner `old` was killed or paused.
+    /// Lets the running replicas replace a silent primary from now on, also in a stall.
+    pub fn allow_automatic_failover(&self) {
+        for server in self.servers.iter().filter(|server| server.is_awake()) {
+            server.must(&["CONFIG", "SET", "cluster-replica-no-failover", "no"]);
+        }
+    }
+
+    /// Lets another node take the slot of `key`, whose owner `old` was killed or paused.
     pub fn replacement_of(&self, old: &Server, key: &str) -> &Server {
+        self.allow_automatic_failover();
         let slot = self.slot(key);
         until(&format!("a replica replaces {old:?}"), || {
             let owner = self.agreed_owner(slot)?;

@@ -46,6 +46,8 @@ impl Builder {
     #[must_use]
     pub fn start(self) -> Cluster {
         let node = self.servers.arg("cluster-node-timeout", "2000");
+        // Otherwise a stall of that length would start a failover.
+        let node = node.arg("cluster-replica-no-failover", "yes");
         let count = PRIMARIES * (1 + self.replicas);
         let servers: Vec<Server> = (0..count).map(|_| node.clone().start()).collect();
         let (primaries, replicas) = servers.split_at(PRIMARIES);

@@ -21,7 +21,7 @@ pub use flavor::{Flavor, available};
 #[cfg(unix)]
 pub(crate) use flavor::{named_by, on_path};
 pub(crate) use login::Login;
-pub(crate) use port::Port;
+pub use port::Port;
 pub use profile::Profile;
 pub(crate) use replication::named_by_all;
 pub use spawn::host_path;

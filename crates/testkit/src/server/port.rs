@@ -11,7 +11,7 @@ use socket2::{Domain, Socket, Type};
 /// stays bound to the port. The socket never listens, so connections are refused while the server
 /// is down. Linux lets the server bind too, because both sockets set `SO_REUSEADDR`.
 #[derive(Debug)]
-pub(crate) struct Port {
+pub struct Port {
     number: u16,
     _kept: Vec<Socket>,
 }
@@ -22,7 +22,7 @@ const BUS_PORT_OFFSET: u16 = 10_000;
 const TRIES: usize = 100;
 
 impl Port {
-    pub(crate) fn reserve() -> io::Result<Self> {
+    pub fn reserve() -> io::Result<Self> {
         Self::reserve_number(0)
     }
 
@@ -51,7 +51,8 @@ impl Port {
         Ok(Self { number: address.port(), _kept: kept })
     }
 
-    pub(crate) fn number(&self) -> u16 {
+    #[must_use]
+    pub fn number(&self) -> u16 {
         self.number
     }
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{Builder, Server};
-use crate::Reply;
 use crate::admin::field;
 use crate::wait::until;
+use crate::{PATIENCE, Reply};
 
-/// The timeout of one command, needed because a paused or starting server does not reply.
+/// The timeout of one poll, needed because a paused or starting server does not reply.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Server {
@@ -110,7 +110,7 @@ impl Server {
     /// Whether the server reports the role of primary, which a replaced primary may still do.
     #[must_use]
     pub fn is_primary(&self) -> bool {
-        self.says_primary().unwrap_or_else(|error| panic!("{error}"))
+        until("the server tells its role", || self.says_primary())
     }
 
     pub(crate) fn says_primary(&self) -> Result<bool, String> {
@@ -120,7 +120,7 @@ impl Server {
     /// The replication id (`master_replid`), which changes with every promotion and restart.
     #[must_use]
     pub fn history(&self) -> String {
-        let info = self.replication().unwrap_or_else(|error| panic!("{error}"));
+        let info = until("the server tells its history", || self.replication());
         field(&info, "master_replid").unwrap_or_else(|| panic!("no master_replid in {info}"))
     }
 
@@ -138,13 +138,17 @@ impl Server {
 
     /// Sends a command on a new connection, because a role change closes existing ones.
     pub(crate) fn ask(&self, args: &[&str]) -> Result<Reply, String> {
-        let asked = self.connect().and_then(|admin| admin.try_cmd_within(TIMEOUT, args));
+        self.ask_within(TIMEOUT, args)
+    }
+
+    fn ask_within(&self, timeout: Duration, args: &[&str]) -> Result<Reply, String> {
+        let asked = self.connect().and_then(|admin| admin.try_cmd_within(timeout, args));
         asked.map_err(|error| format!("{self:?} does not answer {}: {error}", args.join(" ")))
     }
 
-    /// Like [`ask`](Self::ask), but panics on an error.
+    /// Like [`ask`](Self::ask), but waits for [`PATIENCE`] and panics on an error.
     pub(crate) fn must(&self, args: &[&str]) -> Reply {
-        match self.ask(args) {
+        match self.ask_within(PATIENCE, args) {
             Ok(Reply::Error(error)) => panic!("{self:?} refused {}: {error}", args.join(" ")),
             Ok(reply) => reply,
             Err(error) => panic!("{error}"),

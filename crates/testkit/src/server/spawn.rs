@@ -15,13 +15,12 @@ use super::flavor::on_path;
 use crate::process::Child;
 #[cfg(windows)]
 use crate::wine::spawn;
-use crate::{Admin, Reply};
+use crate::{Admin, PATIENCE, Reply};
 
 pub(super) const SOCKET: &str = "socket";
 pub(super) const CONFIG: &str = "server.conf";
 pub(super) const LOG: &str = "log";
 
-const START_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_TAIL_LINES: usize = 20;
 
 /// Starts the server that is configured in `dir`, and waits until it responds. The error includes
@@ -82,7 +81,7 @@ pub(super) fn is_kvrocks(binary: &Path) -> bool {
 }
 
 fn wait_until_ready(child: &mut Child, dir: &Path, port: Option<&Port>) -> Result<(), String> {
-    let deadline = Instant::now() + START_TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     while Instant::now() < deadline {
         if let Ok(Some(status)) = child.try_wait() {
             return Err(format!("ended at once, {status}"));
@@ -92,7 +91,7 @@ fn wait_until_ready(child: &mut Child, dir: &Path, port: Option<&Port>) -> Resul
         }
         thread::sleep(Duration::from_millis(2));
     }
-    Err(format!("does not answer PING within {START_TIMEOUT:?}"))
+    Err(format!("does not answer PING within {PATIENCE:?}"))
 }
 
 /// Whether the server is up. An error reply such as `NOAUTH` counts, but `LOADING` does not.
