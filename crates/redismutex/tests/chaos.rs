@@ -33,8 +33,6 @@ const EXPIRY: Duration = Duration::from_millis(500);
 const FAILOVER_EXPIRY: Duration = Duration::from_secs(5);
 /// No wait may take longer than a lease and this.
 const GRACE: Duration = Duration::from_secs(1);
-/// Longer than any wait, so that one that never ended would be seen.
-const BLOCK_TIME: Duration = Duration::from_secs(30);
 
 #[test]
 #[ignore = "runs in a child process"]

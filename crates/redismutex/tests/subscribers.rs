@@ -10,7 +10,7 @@ mod support;
 
 use metrics::{Counter, Gauge, GaugeFn, Histogram, HistogramFn};
 use metrics::{KeyName, Metadata, Recorder, SharedString, Unit};
-use redismutex_testkit::Server;
+use redismutex_testkit::{LONG_LEASE, PATIENCE, RENEWED_LEASE, Server, eventually, next_renewal};
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, Once, PoisonError};
@@ -23,10 +23,10 @@ use tracing::span;
 #[derive(Clone, Copy, PartialEq)]
 enum Behaviour {
     Quick,
-    Sleeps,
-    /// Sleeps in what only calls tell: gauges, histograms and spans. Not in the rest as well: that
-    /// would lengthen every test.
-    SleepsInCalls,
+    /// Hangs in events and counters, until the test sets another behaviour.
+    Hangs,
+    /// Hangs in what only calls tell: gauges, histograms and spans.
+    HangsInCalls,
     Panics,
 }
 
@@ -35,12 +35,11 @@ static BEHAVIOUR: Mutex<Behaviour> = Mutex::new(Behaviour::Quick);
 static TOLD: Mutex<Vec<String>> = Mutex::new(Vec::new());
 /// What each gauge shows, by its name and label.
 static GAUGES: LazyLock<Mutex<HashMap<String, f64>>> = LazyLock::new(Mutex::default);
-const SLEEP: Duration = ms(1500);
 
 /// What a gauge comes to show.
 fn shows(name: &str, label: &str, value: f64) -> bool {
     let metric = format!("{name} {label:?}");
-    within(ms(10_000), || lock(&GAUGES).get(&metric).copied().unwrap_or_default() == value)
+    within(PATIENCE, || lock(&GAUGES).get(&metric).copied().unwrap_or_default() == value)
 }
 
 fn lock<T>(mutex: &'static Mutex<T>) -> MutexGuard<'static, T> {
@@ -49,10 +48,11 @@ fn lock<T>(mutex: &'static Mutex<T>) -> MutexGuard<'static, T> {
 
 fn behave(is_of_call: bool) {
     let behaviour = *lock(&BEHAVIOUR);
+    let hang = || _ = within(PATIENCE * 2, || *lock(&BEHAVIOUR) != behaviour);
     match behaviour {
-        Behaviour::Sleeps if !is_of_call => thread::sleep(SLEEP),
-        Behaviour::SleepsInCalls if is_of_call => thread::sleep(SLEEP),
-        Behaviour::Quick | Behaviour::Sleeps | Behaviour::SleepsInCalls => {}
+        Behaviour::Hangs if !is_of_call => hang(),
+        Behaviour::HangsInCalls if is_of_call => hang(),
+        Behaviour::Quick | Behaviour::Hangs | Behaviour::HangsInCalls => {}
         // Without a message for each.
         Behaviour::Panics => std::panic::resume_unwind(Box::new("a subscriber panics")),
     }
@@ -174,12 +174,21 @@ fn set(behaviour: Behaviour) {
 }
 
 fn was_told(words: &[&str]) -> bool {
-    within(ms(10_000), || lock(&TOLD).iter().any(|line| words.iter().all(|it| line.contains(it))))
+    within(PATIENCE, || lock(&TOLD).iter().any(|line| words.iter().all(|it| line.contains(it))))
+}
+
+fn mutex(kind: Kind, server: &Server) -> AnyMutex {
+    AnyMutex::new(kind, server.url()).expiry(LONG_LEASE).block(PATIENCE)
+}
+
+fn await_renewals(guards: &[Guard]) {
+    let renewals: Vec<_> = guards.iter().map(|it| next_renewal(|| it.remaining())).collect();
+    renewals.into_iter().for_each(eventually);
 }
 
 /// Guards of both APIs, taken while the subscriber is quick.
 fn guards(server: &Server, expiry: Duration) -> Vec<Guard> {
-    let guard = |(kind, key)| AnyMutex::new(kind, server.url()).expiry(expiry).acquire(key);
+    let guard = |(kind, key)| mutex(kind, server).expiry(expiry).acquire(key);
     let keys =
         [(Kind::Async, "a"), (Kind::Blocking, "b"), (Kind::Async, "c"), (Kind::Blocking, "d")];
     keys.map(|it| guard(it).unwrap()).into()
@@ -199,7 +208,7 @@ fn losses(guards: &[Guard], begun: Instant, patience: Duration) -> Vec<Option<Du
 /// Each call waits for what it tells itself, and ends.
 fn acquire_wait_and_release(server: &Server) {
     for kind in [Kind::Async, Kind::Blocking] {
-        let mutex = AnyMutex::new(kind, server.url()).expiry(ms(30_000)).block(ms(30_000));
+        let mutex = mutex(kind, server);
         let guard = mutex.acquire("waited for").unwrap();
         let waiter = mutex.acquiring("waited for");
         thread::sleep(ms(100));
@@ -215,9 +224,20 @@ fn wait_for_a_quorum_is_reported_with_all_its_rounds() {
     set(Behaviour::Quick);
     let servers = [(); 3].map(|()| Server::start());
     let builder = redismutex::blocking::RedisMutex::builder(servers[0].url());
-    let mutex = builder.node(servers[1].url()).node(servers[2].url()).connect().unwrap();
-    servers.iter().for_each(|it| drop(it.admin().cmd(&["SET", "voted", "other", "PX", "2000"])));
-    mutex.acquire("voted").unwrap().release().unwrap();
+    let mutex = builder
+        .node(servers[1].url())
+        .node(servers[2].url())
+        .block_time(PATIENCE)
+        .connect()
+        .unwrap();
+    servers.iter().for_each(|it| drop(it.admin().cmd(&["SET", "voted", "other"])));
+    let admin = servers[0].admin();
+    admin.cmd(&["CONFIG", "RESETSTAT"]);
+    let waiter = thread::spawn(move || mutex.acquire("voted").unwrap().release().unwrap());
+    eventually(|| admin.info("commandstats", "cmdstat_evalsha").is_some());
+    thread::sleep(ms(1000));
+    servers.iter().for_each(|it| _ = it.admin().del("voted"));
+    waiter.join().unwrap();
     let waited = |line: &String| line.split_once("waited_ms=")?.1.split(' ').next()?.parse().ok();
     let waited_ms = lock(&TOLD).iter().filter(|it| it.contains("voted")).find_map(waited);
     assert!(waited_ms > Some(500), "{waited_ms:?}");
@@ -227,17 +247,15 @@ fn wait_for_a_quorum_is_reported_with_all_its_rounds() {
 fn every_lease_is_renewed_whatever_a_subscriber_does() {
     let _turn = my_turn();
     let server = Server::start();
-    for behaviour in [Behaviour::Sleeps, Behaviour::Panics] {
-        let held = guards(&server, ms(900));
+    for behaviour in [Behaviour::Hangs, Behaviour::Panics] {
+        let held = guards(&server, RENEWED_LEASE);
         set(behaviour);
-        let lost = thread::scope(|scope| {
-            let waiting = scope.spawn(|| acquire_wait_and_release(&server));
-            let lost = losses(&held, Instant::now(), ms(1800));
-            waiting.join().unwrap();
-            lost
+        thread::scope(|scope| {
+            scope.spawn(|| acquire_wait_and_release(&server));
+            // The subscriber is told of the first renewal, and must not hold up the second.
+            (0..2).for_each(|_| await_renewals(&held));
+            set(Behaviour::Quick);
         });
-        set(Behaviour::Quick);
-        assert_eq!(lost, [None; 4]);
         held.into_iter().for_each(|guard| guard.release().unwrap());
     }
 }
@@ -246,20 +264,20 @@ fn every_lease_is_renewed_whatever_a_subscriber_does() {
 fn losses_are_told_in_time_whatever_a_subscriber_does() {
     let _turn = my_turn();
     let server = Server::start();
-    for behaviour in [Behaviour::Sleeps, Behaviour::Panics] {
+    for behaviour in [Behaviour::Hangs, Behaviour::Panics] {
         let held = guards(&server, ms(1000));
         let paused = server.pause();
         set(behaviour);
-        let lost = losses(&held, Instant::now(), ms(10_000));
+        let lost = losses(&held, Instant::now(), PATIENCE);
         set(Behaviour::Quick);
         drop(paused);
-        let is_in_time = |lost: &Option<Duration>| lost.is_some_and(|it| it < ms(1000) + SLEEP / 2);
+        let is_in_time = |lost: &Option<Duration>| lost.is_some_and(|it| it < PATIENCE / 2);
         assert!(lost.iter().all(is_in_time), "{lost:?}");
     }
     // What was lost last is renewed again, and waits end.
-    let held = guards(&server, ms(700));
-    assert_eq!(losses(&held, Instant::now(), ms(1500)), [None; 4]);
-    let waiting = AnyMutex::new(Kind::Async, server.url()).block(ms(300)).acquiring("a");
+    let held = guards(&server, RENEWED_LEASE);
+    await_renewals(&held);
+    let waiting = mutex(Kind::Async, &server).block(ms(300)).acquiring("a");
     assert!(waiting.end().0.is_err());
 }
 
@@ -267,12 +285,12 @@ fn losses_are_told_in_time_whatever_a_subscriber_does() {
 fn losses_and_failing_renewals_are_told_in_one_line_each() {
     let _turn = my_turn();
     let server = Server::start();
-    let mutex = AnyMutex::new(Kind::Blocking, server.url()).expiry(ms(1500));
+    let mutex = mutex(Kind::Blocking, &server).expiry(ms(1500));
     let mutex = mutex.with(|it| it, |it| it.with_label("night\nly"));
     let fence = {
         let guard = mutex.acquire("two\nlines").unwrap();
         let paused = server.pause();
-        assert!(guard.lost_within(ms(10_000)));
+        assert!(guard.lost_within(PATIENCE));
         drop(paused);
         u64::from(guard.fence().unwrap()).to_string()
     };
@@ -291,7 +309,7 @@ fn losses_and_failing_renewals_are_told_in_one_line_each() {
 fn loss_that_is_found_at_the_release_is_told() {
     let _turn = my_turn();
     let server = Server::start();
-    let guard = AnyMutex::new(Kind::Blocking, server.url()).acquire("taken away").unwrap();
+    let guard = mutex(Kind::Blocking, &server).acquire("taken away").unwrap();
     server.admin().del("taken away");
     assert!(guard.release().is_err());
     assert!(was_told(&["ERROR", "lost", "taken away", "TakenAway"]), "{:?}", lock(&TOLD));
@@ -305,7 +323,7 @@ fn end_of_a_dropped_guard_is_told() {
     let server = Server::start();
     for (kind, name) in [(Kind::Async, "async"), (Kind::Blocking, "blocking")] {
         let (dropped, taken) = (format!("{name} dropped"), format!("{name} taken"));
-        let mutex = AnyMutex::new(kind, server.url());
+        let mutex = mutex(kind, &server);
         drop(mutex.acquire(&dropped).unwrap());
         assert!(was_told(&["DEBUG", "released", &dropped]), "{:?}", lock(&TOLD));
         let guard = mutex.acquire(&taken).unwrap();
@@ -316,7 +334,7 @@ fn end_of_a_dropped_guard_is_told() {
 }
 
 fn labelled(kind: Kind, server: &Server, label: &'static str) -> AnyMutex {
-    AnyMutex::new(kind, server.url()).with(|it| it.with_label(label), |it| it.with_label(label))
+    mutex(kind, server).with(|it| it.with_label(label), |it| it.with_label(label))
 }
 
 #[test]
@@ -386,10 +404,10 @@ fn slow_recorder_does_not_delay_the_next_holder() {
     let server = Server::start();
     for kind in [Kind::Async, Kind::Blocking] {
         for ends in [drop as fn(Guard), |guard| guard.release().unwrap()] {
-            let guard = AnyMutex::new(kind, server.url()).acquire("wanted").unwrap();
-            set(Behaviour::SleepsInCalls);
+            let guard = mutex(kind, &server).acquire("wanted").unwrap();
+            set(Behaviour::HangsInCalls);
             let ending = thread::spawn(move || ends(guard));
-            let is_free = within(SLEEP, || !server.admin().exists("wanted"));
+            let is_free = within(LONG_LEASE / 2, || !server.admin().exists("wanted"));
             let was_still_told = !ending.is_finished();
             set(Behaviour::Quick);
             ending.join().unwrap();

@@ -5,15 +5,18 @@
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use redismutex::{Error, RedisMutex, blocking};
-use redismutex_testkit::{Flavor, ManualSentinel, Server, host_path, random_key};
-use std::net::TcpListener;
+use redismutex_testkit::server::Port;
+use redismutex_testkit::{
+    BEYOND_PATIENCE, Flavor, LONG_LEASE, ManualSentinel, PATIENCE, RENEWED_LEASE, Server,
+    eventually, host_path, next_renewal, random_key,
+};
 use std::path::PathBuf;
-use std::time::Duration;
 
 /// A server that speaks only TLS on `port`, and the certificate of its authority.
 struct Encrypted {
     server: Server,
     port: u16,
+    _reserved: Port,
     authority: String,
     folder: PathBuf,
 }
@@ -22,7 +25,8 @@ impl Encrypted {
     fn start() -> Option<Self> {
         // The other servers of the tests are built without TLS.
         Flavor::Redis70.find_or_say("encrypted connections")?;
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let reserved = Port::reserve().unwrap();
+        let port = reserved.number();
         let folder = std::env::temp_dir().join(format!("redismutex-tls-{port}"));
         std::fs::create_dir_all(&folder).unwrap();
         let (authority, certificate, key) = certificates();
@@ -39,7 +43,7 @@ impl Encrypted {
             .arg("tls-cert-file", file("server.pem", &certificate))
             .arg("tls-key-file", file("server.key", &key))
             .start();
-        Some(Self { server, port, authority, folder })
+        Some(Self { server, port, _reserved: reserved, authority, folder })
     }
 
     fn url(&self) -> String {
@@ -71,15 +75,17 @@ fn certificates() -> (String, String, String) {
 async fn a_private_authority_is_trusted_when_told_to() {
     let Some(server) = Encrypted::start() else { return };
     let builder = RedisMutex::builder(server.url()).tls_roots(server.authority.clone());
-    let mutex = builder.expiry(Duration::from_millis(600)).connect().await.unwrap();
+    let mutex = builder.expiry(RENEWED_LEASE).block_time(PATIENCE).connect().await.unwrap();
     let guard = mutex.acquire("key").await.unwrap();
     let waiter = tokio::spawn({
         let mutex = mutex.clone();
         async move { mutex.acquire("key").await }
     });
-    // Long enough to be renewed, over the watchdog's own connection.
-    tokio::time::sleep(Duration::from_millis(1000)).await;
-    assert!(guard.is_valid());
+    // The watchdog renews over a connection of its own.
+    let lease = guard.lease();
+    tokio::task::spawn_blocking(move || eventually(next_renewal(|| lease.remaining())))
+        .await
+        .unwrap();
     guard.release().await.unwrap();
     waiter.await.unwrap().unwrap().release().await.unwrap();
 }
@@ -93,17 +99,17 @@ fn planned_failover_is_proved_over_tls() {
         admin.config_set("tls-replication", "yes");
     }
     let wait_for_replica = |primary: &Encrypted| {
-        let (admin, begun) = (primary.server.admin(), std::time::Instant::now());
-        while !admin.info("replication", "slave0").is_some_and(|it| it.contains("state=online")) {
-            assert!(begun.elapsed() < Duration::from_secs(30), "no replica has attached");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let admin = primary.server.admin();
+        eventually(|| {
+            admin.info("replication", "slave0").is_some_and(|it| it.contains("state=online"))
+        });
     };
     new.server.admin().cmd(&["REPLICAOF", "127.0.0.1", &old.port.to_string()]);
     wait_for_replica(&old);
     let sentinel = ManualSentinel::start(([127, 0, 0, 1], old.port).into());
     let url = sentinel.url().replace("redis+sentinel://127.0.0.1", "rediss+sentinel://localhost");
     let builder = blocking::RedisMutex::builder(url + "?sentinel_ssl=false");
+    let builder = builder.expiry(LONG_LEASE).longest_lease(BEYOND_PATIENCE).block_time(PATIENCE);
     let mutex = builder.tls_roots(old.authority.clone() + &new.authority).connect().unwrap();
     mutex.acquire("key").unwrap().release().unwrap();
 
@@ -117,7 +123,7 @@ fn planned_failover_is_proved_over_tls() {
 fn threads_share_an_encrypted_connection() {
     let Some(server) = Encrypted::start() else { return };
     let builder = blocking::RedisMutex::builder(server.url()).tls_roots(server.authority.clone());
-    let mutex = builder.connect().unwrap();
+    let mutex = builder.expiry(LONG_LEASE).block_time(PATIENCE).connect().unwrap();
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -167,8 +173,8 @@ fn authority_file_in_the_url_is_read_at_each_connection() {
     let url = format!("{}?ssl_ca_certs={}", server.url(), file.display());
     let (stranger, _, _) = certificates();
     std::fs::write(&file, stranger).unwrap();
-    let mutex = blocking::RedisMutex::builder(url).block_time(Duration::from_secs(30));
-    let mutex = mutex.expiry(Duration::from_secs(30)).build().unwrap();
+    let mutex = blocking::RedisMutex::builder(url).block_time(PATIENCE);
+    let mutex = mutex.expiry(LONG_LEASE).build().unwrap();
     assert!(mutex.try_acquire("key").is_err(), "it is signed by another authority");
     std::fs::write(&file, &server.authority).unwrap();
     mutex.acquire("key").unwrap().release().unwrap();
@@ -185,8 +191,7 @@ async fn insecure_trusts_whoever_answers() {
 async fn ten_thousand_requests_at_once_pass_through_encryption() {
     let Some(server) = Encrypted::start() else { return };
     let builder = RedisMutex::builder(server.url()).tls_roots(server.authority.clone());
-    let long = Duration::from_secs(60);
-    let mutex = builder.expiry(long).block_time(long).connect().await.unwrap();
+    let mutex = builder.expiry(LONG_LEASE).block_time(PATIENCE).connect().await.unwrap();
     let taking: Vec<_> = (0..10_000)
         .map(|number| {
             let mutex = mutex.clone();

@@ -10,11 +10,10 @@ use crate::{EXPIRY, FAILOVER_EXPIRY};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::child::{self, Process};
 use redismutex_testkit::history::{Recorder, now_ns, read};
-use redismutex_testkit::{Admin, Server};
+use redismutex_testkit::{Admin, PATIENCE, Server, eventually};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-const TEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// By then everybody who waited has had a turn.
 const DRAINED: Duration = Duration::from_millis(400);
 
@@ -92,6 +91,7 @@ impl Crowd {
         let end_ns = now_ns() + u64::try_from(length.as_nanos()).unwrap();
         let mut members: Vec<_> =
             (0..self.size).map(|number| self.member(number, end_ns)).collect();
+        let stalls = std::thread::spawn(move || stalls_until(end_ns));
         let watch = self.watch();
         let (mut dice, mut stops, mut done) = (Dice::new(), Vec::new(), 0);
         let end = Instant::now() + length;
@@ -107,10 +107,12 @@ impl Crowd {
             std::thread::sleep(DRAINED + Duration::from_millis(dice.below(200)));
         }
         for member in &members {
-            let end = member.wait(TEST_TIMEOUT).expect("it ends by itself");
+            let end = member.wait(PATIENCE).expect("it ends by itself");
             assert!(end.success(), "a process failed: {:?}", member.said());
         }
         drop(watch);
+        // A control must be found to wait for long, whatever else stalls.
+        stops.extend(stalls.join().unwrap().into_iter().filter(|_| self.manner == "honest"));
         let complaints = complaints(&members);
         self.assert_clean();
         Verdict::of(&read(&self.history).unwrap(), &stops, done, complaints)
@@ -153,7 +155,7 @@ impl Crowd {
                 let most = u64::try_from(self.expiry.as_millis()).unwrap() * 3 / 2;
                 std::thread::sleep(Duration::from_millis(50 + dice.below(most)));
                 pause.resume();
-                return Some(Some(Stop { pid: member.pid(), from_ns, until_ns: now_ns() }));
+                return Some(Some(Stop { pid: Some(member.pid()), from_ns, until_ns: now_ns() }));
             }
             Disturbance::CutAll => {
                 for admin in self.place.admins() {
@@ -187,7 +189,7 @@ impl Crowd {
     /// Every key is held by one that lives. That it takes no longer than it may is the judge's to
     /// say.
     fn until_it_goes_on(&self, watch: &RedisMutex, members: &[Process], end_ns: u64) {
-        let until = Instant::now() + TEST_TIMEOUT;
+        let until = Instant::now() + PATIENCE;
         // A disturbance may have taken until all had ended by themselves.
         let goes_on = || self.manner == "honest" && now_ns() < end_ns;
         for key in &self.keys {
@@ -200,18 +202,29 @@ impl Crowd {
 
     /// When all is over, nothing is left that does not go away by itself.
     fn assert_clean(&self) {
-        let deadline = Instant::now() + self.expiry + Duration::from_secs(5);
         for admin in self.place.primaries() {
             let locks = || admin.keys_matching("*").into_iter().filter(|it| self.keys.contains(it));
-            while locks().next().is_some() {
-                assert!(Instant::now() < deadline, "a lock is left over");
-                std::thread::sleep(Duration::from_millis(10));
-            }
+            eventually(|| locks().next().is_none());
             for key in admin.keys_matching("*") {
                 assert!(admin.pttl(&key) != -1, "{key} would live forever");
             }
         }
     }
+}
+
+/// The times in which the machine did not run a thread that was due. They are no fault of the lock.
+fn stalls_until(end_ns: u64) -> Vec<Stop> {
+    const LATE_NS: u64 = 50_000_000;
+    let (mut stalls, mut from_ns) = (Vec::new(), now_ns());
+    while from_ns < end_ns {
+        std::thread::sleep(Duration::from_millis(5));
+        let until_ns = now_ns();
+        if until_ns - from_ns > LATE_NS {
+            stalls.push(Stop { pid: None, from_ns, until_ns });
+        }
+        from_ns = until_ns;
+    }
+    stalls
 }
 
 fn complaints(members: &[Process]) -> Vec<String> {

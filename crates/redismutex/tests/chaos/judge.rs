@@ -9,9 +9,9 @@ use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
-/// A process stood still.
+/// A process stood still, or without `pid` the whole machine.
 pub(crate) struct Stop {
-    pub(crate) pid: u32,
+    pub(crate) pid: Option<u32>,
     pub(crate) from_ns: u64,
     pub(crate) until_ns: u64,
 }
@@ -95,7 +95,8 @@ fn longest_wait(events: &[Event], stops: &[Stop]) -> Duration {
             EventKind::Wait => drop(since.insert(attempt, event.t_ns)),
             EventKind::Acquired => {
                 let from = since.remove(&attempt).unwrap_or(event.t_ns);
-                let stopped = stops.iter().filter(|stop| stop.pid == event.pid);
+                let stopped =
+                    stops.iter().filter(|stop| stop.pid.is_none_or(|pid| pid == event.pid));
                 let stopped: u64 = stopped
                     .map(|stop| {
                         stop.until_ns.min(event.t_ns).saturating_sub(stop.from_ns.max(from))

@@ -94,6 +94,7 @@ impl Place {
         match self {
             Self::One(_) => panic!("nobody takes over from a single server"),
             Self::Sentinel(sentinels) => {
+                sentinels.allow_automatic_failover();
                 match blow {
                     Blow::Killed | Blow::Stopped => fell(sentinels.primary(), blow, dice),
                     _ => _ = sentinels.failover(),
@@ -101,6 +102,7 @@ impl Place {
                 sentinels.wait_until_linked();
             }
             Self::Cluster(cluster) => {
+                cluster.allow_automatic_failover();
                 let old = cluster.owner_of_key(key);
                 let shard = cluster.shard(old);
                 match blow {

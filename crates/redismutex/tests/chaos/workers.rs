@@ -3,11 +3,11 @@
 //! Knows the lock and the recorder. Must not know the other processes, nor what is done to them.
 
 use crate::dice::Dice;
-use crate::{BLOCK_TIME, EXPIRY, FAILOVER_EXPIRY};
+use crate::{EXPIRY, FAILOVER_EXPIRY};
 use redismutex::blocking::RedisMutex as Blocking;
 use redismutex::{Error, RedisMutex};
-use redismutex_testkit::child;
 use redismutex_testkit::history::{Recorder, deadline_ns, now_ns};
+use redismutex_testkit::{PATIENCE, child};
 use std::time::Duration;
 
 /// Two in each process, so that a lock also changes hands within one.
@@ -65,7 +65,7 @@ macro_rules! mutex {
         let (first, others) = $orders.urls.split_first().unwrap();
         let builder = others.iter().fold($face::builder(first), |builder, url| builder.node(url));
         let builder = builder.expiry($orders.expiry).longest_lease($orders.expiry);
-        builder.block_time(BLOCK_TIME).label(std::process::id().to_string()).build().unwrap()
+        builder.block_time(PATIENCE).label(std::process::id().to_string()).build().unwrap()
     }};
 }
 

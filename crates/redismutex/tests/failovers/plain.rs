@@ -13,7 +13,7 @@ const RENEW: &str = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end 
 const RELEASE: &str =
     "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('DEL', KEYS[1])";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const PATIENCE: Duration = Duration::from_millis(500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Connects to the server that is said to be the primary.
 pub(crate) type Finder = Arc<dyn Fn() -> Option<Admin> + Send + Sync>;
@@ -35,7 +35,7 @@ impl Plain {
                 Some(connection) => connection,
                 None => (self.find)()?,
             };
-            match connection.try_cmd_within(PATIENCE, words) {
+            match connection.try_cmd_within(REPLY_TIMEOUT, words) {
                 Ok(Reply::Error(error)) => {
                     self.connection = moved(&error).and_then(|to| Admin::connect_tcp(to).ok());
                 }
@@ -71,7 +71,7 @@ impl Plain {
         let Some(connection) = self.connection.take().filter(|_| self.waits) else {
             return !self.waits;
         };
-        let replicas = connection.try_cmd_within(PATIENCE, &["WAIT", "1", "100"]);
+        let replicas = connection.try_cmd_within(REPLY_TIMEOUT, &["WAIT", "1", "100"]);
         let is_confirmed = replicas.is_ok_and(|it| it.int() >= Some(1));
         self.connection = Some(connection);
         is_confirmed

@@ -43,11 +43,6 @@ fn planned_maintenance() {
     drop((service, replica));
 
     let service = Stage::of_service(Sentinels::builder().flavor(Flavor::Valkey91).start());
-    // With the testkit's one second, the Sentinels may take the hand-over itself for an outage.
-    for sentinel in service.as_service().sentinels() {
-        let command = ["SENTINEL", "SET", Sentinels::SERVICE, "down-after-milliseconds", "5000"];
-        assert!(!sentinel.admin().cmd(&command).is_error());
-    }
     is_sound &= measure("`SENTINEL FAILOVER … COORDINATED`, 3 times", &service, || {
         for _ in 0..3 {
             service.as_service().coordinated_failover();

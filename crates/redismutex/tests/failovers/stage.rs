@@ -237,7 +237,6 @@ impl Stage {
                 let behind = if how.behind == Behind::Next { Behind::All } else { how.behind };
                 let replace = || service.replacement_of(old);
                 How { behind, ..how }.happen(old, &service.replicas(), replace);
-                // On a busy machine they may have replaced the new one, too.
                 service.wait_until_linked();
             }
         }

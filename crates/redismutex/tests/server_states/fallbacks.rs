@@ -1,18 +1,18 @@
 //! Servers that lack a command. Only a permanent refusal leads to a fallback, which is logged once.
 
-use crate::support::{Bench, Kind, ms, within};
+use crate::support::{Bench, Kind, ms};
 use crate::warnings::{self, assert_warned_once};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::settling::ERA;
 use redismutex_core::protocol::waiter_entry;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::time::{Duration, SystemTime};
 
 fn mutex(url: impl Into<String>) -> RedisMutex {
     warnings::collect();
-    RedisMutex::builder(url).expiry(ms(1500)).block_time(ms(10_000)).build().unwrap()
+    crate::builder(url).build().unwrap()
 }
 
 /// The URL of a user who may do everything but `denied`.
@@ -80,7 +80,10 @@ fn acknowledgement_works_where_scripts_may_not_call_info() {
     let info = format!("role:master\r\nmaster_replid:{}\r\n", server.history());
     proxy.rule(Rule::when(Matcher::command("INFO")).then(Action::Answer(info.leak())));
     url_without(&server, "-info");
-    let mutex = mutex(format!("redis://app:secret@{}/0?acknowledged_by=1", proxy.address()));
+    warnings::collect();
+    let url = format!("redis://app:secret@{}/0?acknowledged_by=1", proxy.address());
+    // The first grant may wait for a pause as long as this expiry.
+    let mutex = crate::builder(url).expiry(ms(1500)).build().unwrap();
     for _ in 0..2 {
         let mut guard = mutex.clone().with_expiry(ms(5000)).acquire("k").unwrap();
         guard.extend(ms(6000)).unwrap();
@@ -98,7 +101,7 @@ fn lock_works_without_a_fence_where_scripts_may_not_call_time() {
         assert_eq!(guard.fence(), None);
         assert!(mutex.try_acquire("k").unwrap().is_none());
         assert!(mutex.inspect("k").unwrap().holder.is_some());
-        guard.extend(ms(5000)).unwrap();
+        guard.extend(LONG_LEASE).unwrap();
         guard.release().unwrap();
     }
     assert_warned_once(server.port(), "TIME");
@@ -113,7 +116,7 @@ fn dead_waiter_is_skipped_where_pubsub_is_refused() {
     let guard = mutex.acquire("k").unwrap();
     let dead = waiter_entry(Duration::from_secs(600), Ok("redismutex:dead"), 1, "dead", "");
     bench.admin.cmd(&[&b"ZADD"[..], b"redismutex:{k}:queue", b"1", &dead]);
-    let alive = bench.direct().block(ms(10_000)).acquiring("k");
+    let alive = bench.direct().block(PATIENCE).acquiring("k");
     bench.queued("k", 2);
     guard.release().unwrap();
     assert_ne!(bench.admin.get("k").as_deref(), Some("dead"));
@@ -123,12 +126,12 @@ fn dead_waiter_is_skipped_where_pubsub_is_refused() {
 #[test]
 fn scripts_are_sent_in_full_where_evalsha_is_renamed() {
     let server = Server::builder().without("EVALSHA").start();
-    let mutex = mutex(server.url()).with_expiry(ms(8000));
+    let mutex = mutex(server.url());
     mutex.acquire("k").unwrap().release().unwrap();
     let guard = mutex.acquire("k").unwrap();
     assert!(guard.fence().is_some());
     server.restart_empty();
-    assert!(within(ms(8000), || server.admin().exists("k")), "the lock is restored");
+    eventually(|| server.admin().exists("k"));
     guard.release().unwrap();
     assert_warned_once(server.port(), "EVALSHA");
 }

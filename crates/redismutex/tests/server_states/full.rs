@@ -1,37 +1,39 @@
 //! A server at `maxmemory` with `noeviction`: holders keep, finish and release their locks.
 
-use crate::support::ms;
 use redismutex::Once;
-use redismutex::blocking::RedisMutex;
-use redismutex_testkit::Server;
+use redismutex_testkit::{LONG_LEASE, RENEWED_LEASE, Server, eventually, next_renewal};
 use std::time::Duration;
 
 /// The connection for renewals opens after the servers are full, and asks `settle` first.
 #[test]
 fn holder_keeps_its_lock_on_full_servers_that_vote() {
     let servers = [(); 3].map(|()| Server::start());
-    let builder = RedisMutex::builder(servers[0].url());
-    let mutex =
-        builder.node(servers[1].url()).node(servers[2].url()).expiry(ms(1500)).connect().unwrap();
+    let builder = crate::builder(servers[0].url());
+    let mutex = builder
+        .node(servers[1].url())
+        .node(servers[2].url())
+        .expiry(RENEWED_LEASE)
+        .connect()
+        .unwrap();
     let mut guard = mutex.acquire("k").unwrap();
     for server in &servers {
         server.admin().config_set("maxmemory", "1");
         server.admin().kill_clients();
     }
-    assert!(!guard.lost_within(ms(2000)));
-    guard.extend(ms(5000)).unwrap();
+    eventually(next_renewal(|| guard.remaining()));
+    guard.extend(LONG_LEASE).unwrap();
     guard.release().unwrap();
 }
 
 #[test]
 fn run_of_a_period_ends_on_a_full_server() {
     let server = Server::start();
-    let mutex = RedisMutex::builder(server.url()).expiry(ms(1500)).connect().unwrap();
+    let mutex = crate::builder(server.url()).connect().unwrap();
     let period = Duration::from_secs(9 * 365 * 24 * 3600);
     let Once::Run(turn) = mutex.once("k", period).unwrap() else { panic!("it has not run") };
     server.admin().config_set("maxmemory", "1");
     let finishing = std::thread::spawn(move || turn.finish(3));
-    assert!(crate::support::within(ms(5000), || finishing.is_finished()), "it does not end");
+    eventually(|| finishing.is_finished());
     finishing.join().unwrap().unwrap();
     assert_eq!(mutex.inspect("k").unwrap().last_run.unwrap().exit_code, Some(3));
     assert!(server.admin().pttl("redismutex:{k}:last") > 0);

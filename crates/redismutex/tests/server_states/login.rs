@@ -1,7 +1,8 @@
 //! We are the user that the URL names, or nobody.
 
-use crate::support::{self, Bench, Kind, ms, on_both_faces};
-use redismutex::{Error, blocking};
+use crate::support::{self, Bench, Kind, on_both_faces};
+use redismutex::Error;
+use redismutex_testkit::{RENEWED_LEASE, eventually, next_renewal};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -53,10 +54,9 @@ fn password_that_changes_costs_neither_locks_nor_waits() {
     bench.admin.acl_setuser("app", &rules(">old"));
     let password = Arc::new(Mutex::new("old"));
     let known = password.clone();
-    let mutex = blocking::RedisMutex::builder(url(&bench, "app@", ""))
+    let mutex = crate::builder(url(&bench, "app@", ""))
         .credentials(move || Ok((None, Some((*known.lock().unwrap()).to_owned()))))
-        .expiry(ms(6000))
-        .block_time(ms(30_000))
+        .expiry(RENEWED_LEASE * 2)
         .connect()
         .unwrap();
     let kept = mutex.acquire("kept").unwrap();
@@ -66,9 +66,9 @@ fn password_that_changes_costs_neither_locks_nor_waits() {
     bench.queued("k", 1);
     bench.admin.acl_setuser("app", &rules(">new"));
     bench.admin.kill_clients();
-    thread::sleep(ms(2000));
+    eventually(|| kept.lease().renewal_fault().is_some());
     *password.lock().unwrap() = "new";
-    assert!(!kept.lost_within(ms(7000)), "{:?}", kept.lease().loss());
+    eventually(next_renewal(|| kept.remaining()));
     waited_for.release().unwrap();
     waiter.join().unwrap().unwrap();
     kept.release().unwrap();
@@ -79,7 +79,7 @@ fn password_from_a_callback_is_for_the_user_of_the_url() {
     let bench = Bench::new(Kind::Blocking);
     bench.admin.acl_setuser("app", &["on", ">secret", "~*app:*", "&*", "+@all"]);
     for (who, parameters) in [("app@", ""), ("", "?username=app"), ("app:old@", "")] {
-        let mutex = blocking::RedisMutex::builder(url(&bench, who, parameters))
+        let mutex = crate::builder(url(&bench, who, parameters))
             .credentials(|| Ok((None, Some("secret".into()))))
             .connect()
             .unwrap();

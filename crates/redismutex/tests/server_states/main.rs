@@ -19,3 +19,10 @@ mod states;
 mod support;
 #[cfg(feature = "tracing")]
 mod warnings;
+
+use redismutex::blocking::{Builder, RedisMutex};
+use redismutex_testkit::{LONG_LEASE, PATIENCE};
+
+fn builder(url: impl Into<String>) -> Builder {
+    RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE)
+}

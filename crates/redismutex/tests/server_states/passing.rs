@@ -3,6 +3,7 @@
 use crate::states::State;
 use crate::support::{Bench, Kind, ms, on_both, on_both_faces};
 use redismutex::Error;
+use redismutex_testkit::{BEYOND_PATIENCE, PATIENCE, RENEWED_LEASE, eventually, next_renewal};
 use std::thread;
 use std::time::Instant;
 
@@ -67,18 +68,18 @@ fn names_the_remedy_and_leaves_nothing(kind: Kind, state: State) {
 
 fn acquire_that_waits_for_longer_succeeds(kind: Kind, state: State) {
     let bench = state.bench(kind);
-    let mutex = bench.direct().block(ms(15_000));
+    let mutex = bench.direct().block(BEYOND_PATIENCE);
     mutex.acquire("other").unwrap().release().unwrap();
     let entered = state.enter(&bench);
     let old = mutex.acquiring("k");
-    let new = bench.direct().block(ms(15_000)).acquiring("k2");
+    let new = bench.direct().block(BEYOND_PATIENCE).acquiring("k2");
     thread::sleep(ms(700));
     assert!(!old.is_over() && !new.is_over());
     let left = Instant::now();
     entered.leave();
     for acquiring in [old, new] {
         let (guard, wait) = acquiring.guard_after(left);
-        assert!(wait < ms(3000), "{wait:?}");
+        assert!(wait < PATIENCE, "{wait:?}");
         assert!(guard.is_valid());
         guard.release().unwrap();
     }
@@ -86,19 +87,20 @@ fn acquire_that_waits_for_longer_succeeds(kind: Kind, state: State) {
 
 fn holder_survives(kind: Kind, state: State) {
     let bench = state.bench(kind);
-    let guard = bench.direct().expiry(ms(1800)).acquire("k").unwrap();
+    let guard = bench.direct().expiry(RENEWED_LEASE).acquire("k").unwrap();
+    let is_renewed = next_renewal(|| guard.remaining());
     let entered = state.enter(&bench);
-    // Past the first renewals, not past the lease.
-    thread::sleep(ms(800));
+    // Past the first renewal, not past the lease.
+    thread::sleep(RENEWED_LEASE / 3 + ms(200));
     entered.leave();
-    assert!(!guard.lost_within(ms(1800)));
+    eventually(is_renewed);
     guard.release().unwrap();
     assert!(!bench.admin.exists("k"));
 }
 
 fn release_goes_on_until_it_is_done(kind: Kind, state: State) {
     let bench = state.bench(kind);
-    let mutex = bench.direct().expiry(ms(30_000));
+    let mutex = bench.direct().expiry(BEYOND_PATIENCE);
     let guard = mutex.acquire("k").unwrap();
     let dropped = mutex.acquire("dropped").unwrap();
     let entered = state.enter(&bench);
@@ -108,7 +110,7 @@ fn release_goes_on_until_it_is_done(kind: Kind, state: State) {
     entered.leave();
     releasing.join().unwrap().unwrap();
     assert!(!bench.admin.exists("k"));
-    assert!(bench.gone_within("dropped", ms(3000)), "long before its lease ends");
+    eventually(|| !bench.admin.exists("dropped"));
 }
 
 fn too_many_clients_pass(kind: Kind) {
@@ -116,31 +118,31 @@ fn too_many_clients_pass(kind: Kind) {
     bench.admin.config_set("maxclients", "1");
     let begun = Instant::now();
     let error = bench.direct().block(ms(300)).acquire("k").err().unwrap();
-    assert!(begun.elapsed() < ms(3000));
+    assert!(begun.elapsed() < PATIENCE);
     assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
     assert!(error.to_string().contains("max number of clients"), "{error}");
-    let acquiring = bench.direct().block(ms(15_000)).acquiring("k");
+    let acquiring = bench.direct().block(BEYOND_PATIENCE).acquiring("k");
     thread::sleep(ms(500));
     assert!(!acquiring.is_over());
     let left = Instant::now();
     bench.admin.config_set("maxclients", "1000");
     let (guard, wait) = acquiring.guard_after(left);
-    assert!(wait < ms(3000), "{wait:?}");
+    assert!(wait < PATIENCE, "{wait:?}");
     guard.release().unwrap();
 }
 
 fn memory_is_needed_for_no_renewal_and_no_hand_off(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = bench.direct().expiry(ms(900)).block(ms(15_000));
+    let mutex = bench.direct().expiry(RENEWED_LEASE).block(BEYOND_PATIENCE);
     let guard = mutex.acquire("k").unwrap();
     let waiter = mutex.acquiring("k");
     bench.queued("k", 1);
     let entered = State::OutOfMemory.enter(&bench);
-    assert!(!guard.lost_within(ms(1500)), "renewed without room");
+    eventually(next_renewal(|| guard.remaining()));
     let released = Instant::now();
     guard.release().unwrap();
     let (guard, wait) = waiter.guard_after(released);
-    assert!(wait < ms(2500), "{wait:?}: handed over without room");
+    assert!(wait < PATIENCE, "{wait:?}: handed over without room");
     guard.release().unwrap();
     assert!(!bench.admin.exists("k"));
     entered.leave();

@@ -2,7 +2,9 @@
 
 use crate::support::{Bench, Kind, Mutex, ms, on_both_faces};
 use redismutex::Error;
-use redismutex_testkit::{Flavor, Server};
+use redismutex_testkit::{
+    BEYOND_PATIENCE, Flavor, LONG_LEASE, PATIENCE, RENEWED_LEASE, Server, eventually, next_renewal,
+};
 use std::thread;
 use std::time::Instant;
 
@@ -26,13 +28,15 @@ on_both_faces! {
 fn user(bench: &Bench, rules: &[&str]) -> Mutex {
     bench.admin.acl_setuser("app", &[&["reset", "on", ">secret"], rules].concat());
     Mutex::new(bench.kind, format!("redis://app:secret@{}/0", bench.server.address()))
+        .expiry(LONG_LEASE)
+        .block(PATIENCE)
 }
 
 fn refusal(mutex: &Mutex, key: &str) -> String {
     let begun = Instant::now();
-    let error = mutex.acquire(key).err().unwrap();
+    let error = mutex.clone().block(PATIENCE).acquire(key).err().unwrap();
     assert!(matches!(error, Error::Denied { .. } | Error::Config { .. }), "{error:?}");
-    assert!(begun.elapsed() < ms(3000), "it is not waited for what does not pass");
+    assert!(begun.elapsed() < PATIENCE, "it is not waited for what does not pass");
     error.to_string()
 }
 
@@ -43,24 +47,25 @@ fn without_scripts_valkey_locks_all_the_same(kind: Kind) {
         return;
     }
     let bench = Bench::on(kind, Server::builder().flavor(Flavor::Valkey91).start());
-    let mutex = user(&bench, &NO_SCRIPTS).expiry(ms(900)).delay(ms(100));
-    let guard = mutex.acquire("k").unwrap();
+    let mutex = user(&bench, &NO_SCRIPTS).expiry(RENEWED_LEASE).delay(ms(100));
+    let mut guard = mutex.acquire("k").unwrap();
     assert_eq!(guard.fence(), None, "there is nothing to count with");
     let old = bench.admin.cmd(&["SET", "k", "old", "NX", "PX", "60000"]);
     assert_eq!(old.text(), None, "clients of another kind are kept out");
     let outcome = mutex.clone().block(ms(300)).acquire("k").map(drop);
     assert!(matches!(outcome, Err(Error::BlockTimeExceeded { .. })), "{outcome:?}");
-    assert!(!guard.lost_within(ms(1500)), "renewed");
+    eventually(next_renewal(|| guard.remaining()));
     assert_eq!(bench.admin.get("k").as_deref(), Some(guard.value()));
-    let waiter = mutex.clone().block(ms(10_000)).acquiring("k");
+    guard.extend(BEYOND_PATIENCE).unwrap();
+    let waiter = mutex.acquiring("k");
     thread::sleep(ms(300));
     assert!(!waiter.is_over());
     let released = Instant::now();
     guard.release().unwrap();
     let (mut guard, wait) = waiter.guard_after(released);
-    assert!(wait < ms(1000), "{wait:?}: it polls");
-    guard.extend(ms(5000)).unwrap();
-    assert!(bench.admin.pttl("k") > 3000);
+    assert!(wait < PATIENCE / 2, "{wait:?}: it polls");
+    guard.extend(BEYOND_PATIENCE).unwrap();
+    assert!(bench.admin.pttl("k") > 500_000);
     bench.admin.cmd(&["SET", "k", "other", "PX", "60000"]);
     let outcome = guard.release();
     assert!(matches!(outcome, Err(Error::Lost { .. })), "{outcome:?}");
@@ -72,21 +77,21 @@ fn without_scripts_a_lock_survives_new_connections(kind: Kind) {
         return;
     }
     let bench = Bench::on(kind, Server::builder().flavor(Flavor::Valkey91).start());
-    let mutex = user(&bench, &NO_SCRIPTS).expiry(ms(1200));
+    let mutex = user(&bench, &NO_SCRIPTS).expiry(RENEWED_LEASE);
     let guard = mutex.acquire("k").unwrap();
     // What a connection can do has to be found out anew on each.
-    for _ in 0..3 {
+    for _ in 0..2 {
         bench.admin.kill_clients();
-        assert!(!guard.lost_within(ms(600)));
+        eventually(next_renewal(|| guard.remaining()));
     }
     bench.admin.kill_clients();
     guard.release().unwrap();
     assert!(!bench.admin.exists("k"));
-    let mutex = mutex.expiry(ms(30_000));
+    let mutex = mutex.expiry(BEYOND_PATIENCE);
     let dropped = mutex.acquire("k").unwrap();
     bench.admin.kill_clients();
     drop(dropped);
-    assert!(bench.gone_within("k", ms(3000)), "long before its lease ends");
+    eventually(|| !bench.admin.exists("k"));
 }
 
 fn without_scripts_and_without_a_safe_release_nothing_is_taken(kind: Kind) {
@@ -125,7 +130,7 @@ fn lock_works_when_only_its_own_key_is_allowed(kind: Kind) {
 fn lock_whose_companions_are_denied_leaves_the_others_their_queue(kind: Kind) {
     let bench = Bench::new(kind);
     let rules = ["~app:*", "~redismutex:{app:*", "~redismutex:{0}:era", "&*", "+@all"];
-    let mutex = user(&bench, &rules).block(ms(20_000));
+    let mutex = user(&bench, &rules);
     for _ in 0..2 {
         mutex.acquire("app:{user7}").unwrap().release().unwrap();
     }
@@ -154,7 +159,7 @@ fn keys_out_of_bounds_are_named(kind: Kind) {
 
 fn without_channels_waiters_poll_and_keep_their_order(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = user(&bench, &["~*", "resetchannels", "+@all"]).block(ms(20_000)).delay(ms(100));
+    let mutex = user(&bench, &["~*", "resetchannels", "+@all"]).delay(ms(500));
     let mut guard = mutex.acquire("k").unwrap();
     assert!(guard.fence().is_some());
     let mut waiters = Vec::new();
@@ -168,7 +173,7 @@ fn without_channels_waiters_poll_and_keep_their_order(kind: Kind) {
         let released = Instant::now();
         guard.release().unwrap();
         let (next, wait) = first.guard_after(released);
-        assert!(wait < ms(1500), "{wait:?}: it polls");
+        assert!(wait < PATIENCE / 2, "{wait:?}: it polls");
         assert!(rest.as_slice().iter().all(|later| !later.is_over()), "first come, first served");
         assert!(next.fence() > fence);
         guard = next;
@@ -179,15 +184,15 @@ fn without_channels_waiters_poll_and_keep_their_order(kind: Kind) {
 
 fn holder_without_channels_lets_the_next_have_it(kind: Kind) {
     let bench = Bench::new(kind);
-    let mutex = user(&bench, &["~*", "resetchannels", "+@all"]).expiry(ms(1500));
+    let mutex = user(&bench, &["~*", "resetchannels", "+@all"]).expiry(RENEWED_LEASE);
     let guard = mutex.acquire("k").unwrap();
-    let waiter = bench.direct().block(ms(20_000)).acquiring("k");
+    let waiter = bench.direct().block(PATIENCE).acquiring("k");
     bench.queued("k", 1);
     let released = Instant::now();
     guard.release().unwrap();
     let (guard, wait) = waiter.guard_after(released);
     // The holder may not tell it: then it finds out when the lease would have ended.
-    assert!(wait < ms(1500 + 1000), "{wait:?}");
+    assert!(wait < PATIENCE / 2, "{wait:?}");
     guard.release().unwrap();
 }
 
@@ -231,10 +236,10 @@ fn key_that_is_no_lock_is_told_and_left_alone(kind: Kind) {
 
 fn key_that_becomes_something_else_is_a_loss(kind: Kind) {
     let bench = Bench::new(kind);
-    let guard = bench.direct().expiry(ms(1500)).acquire("k").unwrap();
+    let guard = bench.direct().expiry(RENEWED_LEASE).acquire("k").unwrap();
     bench.admin.del("k");
     bench.admin.cmd(&["LPUSH", "k", "a"]);
-    assert!(guard.lost_within(ms(2000)));
+    assert!(guard.lost_within(PATIENCE));
     let outcome = guard.release();
     assert!(matches!(outcome, Err(Error::Lost { .. })), "{outcome:?}");
     assert_eq!(bench.admin.cmd(&["LLEN", "k"]).int(), Some(1));

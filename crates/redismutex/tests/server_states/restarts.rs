@@ -3,7 +3,7 @@
 use crate::support::{ms, within};
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Loss};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, RENEWED_LEASE, Server, eventually};
 
 /// Asserts that the next answer of the server is its pause.
 fn assert_waits(mutex: &RedisMutex) -> String {
@@ -12,7 +12,7 @@ fn assert_waits(mutex: &RedisMutex) -> String {
         message = mutex.try_acquire("k").expect_err("the lock may be held").to_string();
         message.contains("paused for")
     };
-    assert!(within(ms(5000), is_settling), "{message}");
+    assert!(within(PATIENCE, is_settling), "{message}");
     message
 }
 
@@ -20,7 +20,7 @@ fn assert_waits(mutex: &RedisMutex) -> String {
 fn client_that_was_refused_waits_at_a_young_server() {
     let server = Server::start();
     server.kill9();
-    let mutex = RedisMutex::builder(server.url()).expiry(ms(30_000)).build().unwrap();
+    let mutex = crate::builder(server.url()).build().unwrap();
     mutex.try_acquire("k").unwrap_err();
     assert_eq!(mutex.try_acquire("k").unwrap_err().retry_after(), None);
     server.restart_empty();
@@ -29,7 +29,7 @@ fn client_that_was_refused_waits_at_a_young_server() {
         assert!(message.contains(part), "{message}");
     }
     let left = mutex.try_acquire("k").unwrap_err().retry_after().unwrap();
-    assert!(ms(10_000) < left && left <= ms(60_000), "{left:?}");
+    assert!(ms(10_000) < left && left <= LONG_LEASE + ms(1), "{left:?}");
 }
 
 #[test]
@@ -37,25 +37,28 @@ fn client_that_was_refused_does_not_wait_at_a_server_that_kept_running() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     let uptime = || server.admin().info("server", "uptime_in_seconds").unwrap();
-    assert!(within(ms(5000), || uptime().parse::<u32>().unwrap() >= 3));
+    eventually(|| uptime().parse::<u32>().unwrap() >= 3);
     proxy.refuse();
-    let mutex = RedisMutex::builder(proxy.url()).expiry(ms(30_000)).build().unwrap();
+    let mutex = crate::builder(proxy.url()).build().unwrap();
     mutex.try_acquire("k").unwrap_err();
     proxy.heal();
-    mutex.acquire("k").unwrap().release().unwrap();
+    // Shorter than a pause.
+    mutex.with_block_time(LONG_LEASE / 2).acquire("k").unwrap().release().unwrap();
 }
 
 #[test]
 fn holder_blames_the_other_holder_and_not_the_outage() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let mutex = RedisMutex::builder(proxy.url()).expiry(ms(6000)).connect().unwrap();
+    let mutex = crate::builder(proxy.url()).expiry(RENEWED_LEASE * 2).connect().unwrap();
     let guard = mutex.acquire("k").unwrap();
     proxy.refuse();
-    assert!(within(ms(5000), || guard.lease().renewal_fault().is_some()));
+    // A renewal is also sent on the callers' connection, and would succeed there.
+    proxy.close_all();
+    eventually(|| guard.lease().renewal_fault().is_some());
     server.admin().cmd(&["SET", "k", "other"]);
     proxy.heal();
-    guard.lost();
+    assert!(guard.lost_within(PATIENCE));
     assert_eq!(guard.lease().renewal_fault().map(|cause| cause.to_string()), None);
     let outcome = guard.release();
     assert!(matches!(outcome, Err(Error::Lost { loss: Loss::TakenAway, .. })), "{outcome:?}");
@@ -64,21 +67,21 @@ fn holder_blames_the_other_holder_and_not_the_outage() {
 #[test]
 fn quorum_in_its_pause_says_so() {
     let servers = [(); 3].map(|()| Server::start());
-    let builder = RedisMutex::builder(servers[0].url());
+    let builder = crate::builder(servers[0].url());
     let mutex = builder.node(servers[1].url()).node(servers[2].url()).connect().unwrap();
     mutex.acquire("k").unwrap().release().unwrap();
     let has_met = |server: &Server| server.admin().exists("redismutex:{0}:era");
-    assert!(within(ms(5000), || {
+    eventually(|| {
         drop(mutex.try_acquire("other"));
         servers.iter().all(has_met)
-    }));
+    });
     servers.iter().for_each(Server::restart_empty);
     let message = assert_waits(&mutex);
     assert!(message.contains("not granted yet") && !message.contains("answered"), "{message}");
     let named = |message: &str| {
         servers.iter().filter(|it| message.contains(&it.address().to_string())).count()
     };
-    assert!(within(ms(5000), || mutex.try_acquire("k").unwrap_err().retry_after().is_some()));
+    eventually(|| mutex.try_acquire("k").unwrap_err().retry_after().is_some());
     let message = assert_waits(&mutex);
     assert!(named(&message) >= 2 && message.contains("after a restart"), "{message}");
 }
@@ -87,7 +90,7 @@ fn quorum_in_its_pause_says_so() {
 fn words_in_the_address_hide_no_outage() {
     let server = Server::start();
     let socket = server.socket().with_file_name("certificate.sock");
-    let mutex = RedisMutex::builder(format!("unix://{}", socket.display())).build().unwrap();
+    let mutex = crate::builder(format!("unix://{}", socket.display())).build().unwrap();
     mutex.try_acquire("k").expect_err("nothing listens there");
     server.restart_empty();
     std::os::unix::fs::symlink(server.socket(), socket).unwrap();

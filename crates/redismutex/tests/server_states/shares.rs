@@ -2,15 +2,13 @@
 
 use redismutex::Error;
 use redismutex::blocking::{Guard, RedisMutex};
-use redismutex_testkit::Server;
+use redismutex_testkit::{PATIENCE, Server, eventually};
 use std::thread;
-use std::time::{Duration, Instant};
 
 const KEY: &str = "app:api";
-const PATIENCE: Duration = Duration::from_secs(30);
 
 fn connect(url: String) -> RedisMutex {
-    RedisMutex::builder(url).expiry(PATIENCE * 2).block_time(PATIENCE).connect().unwrap()
+    crate::builder(url).connect().unwrap()
 }
 
 fn connect_as_user(server: &Server, rules: &str) -> RedisMutex {
@@ -19,20 +17,12 @@ fn connect_as_user(server: &Server, rules: &str) -> RedisMutex {
     connect(format!("redis://app:secret@{}/0", server.address()))
 }
 
-fn eventually(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        thread::sleep(Duration::from_millis(10));
-    }
-}
-
 /// Queues `count` acquisitions, releases `holder`, and returns their guards.
 fn hand_over(holder: Guard, mutex: &RedisMutex, count: u64) -> Vec<Guard> {
     thread::scope(|scope| {
         let acquire = |_| scope.spawn(|| mutex.acquire(KEY).unwrap());
         let waiters: Vec<_> = (0..count).map(acquire).collect();
-        eventually("all have queued", || mutex.inspect(KEY).unwrap().waiting == count);
+        eventually(|| mutex.inspect(KEY).unwrap().waiting == count);
         holder.release().unwrap();
         waiters.into_iter().map(|waiter| waiter.join().unwrap()).collect()
     })
@@ -59,7 +49,7 @@ fn holders_survive_a_restart_without_data_and_nobody_joins_them() {
     let guards = semaphores.each_ref().map(|semaphore| semaphore.acquire(KEY).unwrap());
     server.restart_empty();
     let permits = || Some(semaphores[0].inspect(KEY).ok()?.shares?.permits);
-    eventually("both holders are back", || permits() == Some(4));
+    eventually(|| permits() == Some(4));
     // One permit looks free, but its holder may be one that has not come back yet.
     let refused = semaphores[0].clone().with_permits(1).try_acquire(KEY);
     assert!(matches!(refused, Err(Error::Unavailable { .. })), "{refused:?}");

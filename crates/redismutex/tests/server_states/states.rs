@@ -1,7 +1,7 @@
 //! How a server is brought into each state that passes, and out of it.
 
-use crate::support::{Bench, Kind, ms, within};
-use redismutex_testkit::{Admin, Server};
+use crate::support::{Bench, Kind};
+use redismutex_testkit::{Admin, Server, eventually};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
@@ -49,7 +49,7 @@ impl State {
                 admin.config_set("save", "3600 1");
                 admin.cmd(&["BGSAVE"]);
                 let status = || admin.info("persistence", "rdb_last_bgsave_status");
-                assert!(within(ms(5000), || status().as_deref() == Some("err")), "{:?}", status());
+                eventually(|| status().as_deref() == Some("err"));
             }
             Self::Replica => follow_nobody(admin),
             Self::MasterDown => {
@@ -61,7 +61,7 @@ impl State {
                 let spinning = bench.server.admin();
                 spinning.send(&["EVAL", "while true do end", "0"]).unwrap();
                 let is_busy = || admin.cmd(&["GET", "k"]).is_error();
-                assert!(within(ms(5000), is_busy));
+                eventually(is_busy);
                 busy = Some(spinning);
             }
         }
@@ -96,7 +96,7 @@ impl Entered<'_> {
                     admin.cmd(&["SCRIPT", "KILL"]);
                     !admin.cmd(&["GET", "nothing"]).is_error()
                 };
-                assert!(within(ms(5000), killed));
+                eventually(killed);
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Collects the warnings that the library logs.
 
-use crate::support::{ms, within};
+use crate::support::within;
+use redismutex_testkit::PATIENCE;
 use std::fmt::{self, Write};
 use std::sync::{Mutex, Once};
 use tracing::field::Field;
@@ -45,7 +46,7 @@ pub(crate) fn assert_warned_once(port: u16, words: &str) {
         let is_match = |line: &&String| line.contains(&format!(":{port}")) && line.contains(words);
         WARNINGS.lock().unwrap().iter().filter(is_match).count()
     };
-    within(ms(5000), || count() > 0);
+    within(PATIENCE, || count() > 0);
     let all = WARNINGS.lock().unwrap().clone();
     assert_eq!(count(), 1, "{words}: {all:#?}");
 }

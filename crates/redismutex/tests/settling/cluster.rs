@@ -1,17 +1,17 @@
 //! Failovers of a shard that forget the last grants.
 
-use crate::{Place, SOON, eventually, living_keep_their_locks};
+use crate::{Place, TryUntilAnswered, living_keep_their_locks};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::Cluster;
 use redismutex_testkit::cluster::Failover;
+use redismutex_testkit::{Cluster, PATIENCE, eventually};
 use std::time::{Duration, Instant};
 
 const LEASE: Duration = Duration::from_secs(15);
 
 fn connect(cluster: &Cluster) -> RedisMutex {
     let builder = RedisMutex::builder(cluster.url()).expiry(LEASE).longest_lease(LEASE);
-    builder.block_time(LEASE * 6).connect().unwrap()
+    builder.block_time(LEASE + PATIENCE).connect().unwrap()
 }
 
 /// Each lock is in a slot of its own, which nobody had used before.
@@ -32,7 +32,7 @@ fn shard_that_forgot_holders_grants_no_free_lock() {
         let new = cluster.failover(old, Failover::Takeover);
         let begun = Instant::now();
         place.other.acquire(cluster.key_at(sound)).unwrap().release().unwrap();
-        assert!(begun.elapsed() < SOON, "the other shards have forgotten nothing");
+        assert!(begun.elapsed() < LEASE * 2 / 3, "the other shards have forgotten nothing");
         new
     });
 }
@@ -43,13 +43,13 @@ fn server_of_a_cluster_that_restarts_without_data_gets_its_locks_back() {
     let cluster = Cluster::start();
     let server = &cluster.servers()[0];
     let key = cluster.key_at(server);
-    let guard = connect(&cluster).acquire(&key).unwrap();
+    let guard = crate::connect(cluster.url()).acquire(&key).unwrap();
     server.restart_empty();
     let admin = server.admin();
     // At first it says that the cluster is down.
     let is_back = || admin.cmd(&["GET", &key]).text().as_deref() == Some(guard.value());
-    eventually("the holder is back", is_back);
-    let tried = connect(&cluster).try_acquire(cluster.key_at(server));
+    eventually(is_back);
+    let tried = crate::connect(cluster.url()).try_until_answered(cluster.key_at(server));
     assert!(
         matches!(tried, Err(Error::Unavailable { .. })),
         "it may have forgotten more: {tried:?}"
@@ -63,7 +63,7 @@ fn server_of_a_cluster_that_restarts_without_data_gets_its_locks_back() {
 fn client_that_never_asked_for_the_slots_waits_too() {
     let cluster = Cluster::builder().replicas(1).start();
     let old = &cluster.servers()[0];
-    let mutex = connect(&cluster);
+    let mutex = crate::connect(cluster.url());
     mutex.acquire(cluster.key_at(old)).unwrap().release().unwrap();
     cluster.fall_behind(old);
     let key = cluster.key_at(old);
@@ -71,12 +71,12 @@ fn client_that_never_asked_for_the_slots_waits_too() {
     old.kill9();
     let new = cluster.failover(old, Failover::Takeover);
     // Somebody has met the new primary, and made it settle.
-    eventually("it settles", || {
-        let tried = mutex.try_acquire(cluster.key_at(new));
+    eventually(|| {
+        let tried = mutex.try_until_answered(cluster.key_at(new));
         tried.is_err_and(|error| error.to_string().contains("paused for"))
     });
     let url = format!("redis+cluster://127.0.0.1:{}", new.port());
-    let late = RedisMutex::builder(url).expiry(LEASE).longest_lease(LEASE).build().unwrap();
-    let tried = late.try_acquire(&key);
+    let late = crate::builder(url).build().unwrap();
+    let tried = late.try_until_answered(&key);
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "two holders: {tried:?}");
 }

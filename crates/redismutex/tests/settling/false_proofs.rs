@@ -1,10 +1,9 @@
 //! Failovers that lose a grant keep their pause, even if they resemble a lossless one.
 
-use crate::eventually;
 use crate::service::{Service, age_records, assert_paused, takes_a_free_lock};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, ManualSentinel, Server};
+use redismutex_testkit::{Cluster, ManualSentinel, Server, eventually};
 
 /// Checks that the replication ids and offsets are those of a lossless failover.
 fn assert_looks_lossless(former: &Server, new: &Server) {
@@ -30,7 +29,7 @@ fn primary_that_was_demoted_before_the_promotion_proves_nothing() {
     let relay = Server::replica_of(&old);
     let new = Server::replica_of(&relay);
     let sentinel = ManualSentinel::start(old.address());
-    let mutex = RedisMutex::connect(sentinel.url()).unwrap();
+    let mutex = crate::connect(sentinel.url());
     takes_a_free_lock(&mutex, "lost");
     new.wait_until_caught_up(&old);
     let _stopped = relay.pause();
@@ -38,7 +37,7 @@ fn primary_that_was_demoted_before_the_promotion_proves_nothing() {
 
     old.follow(&new);
     new.promote();
-    eventually("the former primary has the new id", || old.history() == new.history());
+    eventually(|| old.history() == new.history());
     old.wait_until_linked(&new);
     sentinel.name(new.address());
     assert_looks_lossless(&old, &new);
@@ -74,7 +73,7 @@ fn client_that_knew_another_successor_accepts_no_proof() {
 fn slot_keeps_its_own_pause_after_a_proof() {
     let cluster = Cluster::builder().replicas(1).start();
     let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
-    let mutex = RedisMutex::connect(cluster.url()).unwrap();
+    let mutex = crate::connect(cluster.url());
     let [lost, free] = [source, target].map(|server| cluster.key_at(server));
     takes_a_free_lock(&mutex, &free);
     mutex.acquire(&lost).unwrap().leak();
@@ -123,8 +122,6 @@ fn primary_that_freed_its_backlog_pauses_for_a_client_that_knew_its_successor() 
     lossy_round_trip(&service, &mutex);
     let admin = service.first.admin();
     admin.config_set("repl-backlog-ttl", "1");
-    eventually("the previous replication id is cleared", || {
-        admin.info("replication", "master_replid2") == Some("0".repeat(40))
-    });
+    eventually(|| admin.info("replication", "master_replid2") == Some("0".repeat(40)));
     assert_paused(&mutex, "lost");
 }

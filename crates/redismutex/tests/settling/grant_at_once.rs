@@ -1,35 +1,32 @@
 //! A mutex with `after_failover=grant_at_once` skips the pause, and other mutexes keep theirs.
 
-use crate::{SOON, eventually};
+use crate::TryUntilAnswered;
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::{AfterFailover, Error};
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Sentinels, Server};
+use redismutex_testkit::{Cluster, RENEWED_LEASE, Sentinels, Server, eventually, next_renewal};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-const EXPIRY: Duration = Duration::from_millis(1500);
-
-/// `forget` makes the servers of both keys begin a pause of a minute.
+/// `forget` makes the servers of both keys begin a pause that outlasts the test.
 fn skips_only_its_own_pause(builder: Builder, [key, other]: [&str; 2], forget: impl FnOnce()) {
-    let careful = builder.clone().expiry(Duration::from_secs(60)).connect().unwrap();
-    let builder = builder.after_failover(AfterFailover::GrantAtOnce).expiry(EXPIRY);
-    let connect = || builder.clone().block_time(SOON * 2).connect().unwrap();
+    let careful = builder.clone().connect().unwrap();
+    let builder = builder.after_failover(AfterFailover::GrantAtOnce).expiry(RENEWED_LEASE);
+    let connect = || builder.clone().connect().unwrap();
     let hasty = connect();
     for mutex in [&careful, &hasty] {
         mutex.acquire(key).unwrap().release().unwrap();
     }
     forget();
-    let is_paused =
-        |key| careful.try_acquire(key).is_err_and(|error| error.to_string().contains("paused for"));
-    eventually("the pause begins", || is_paused(key));
+    let is_paused = |key| {
+        careful.try_until_answered(key).is_err_and(|error| error.to_string().contains("paused for"))
+    };
+    eventually(|| is_paused(key));
 
-    // The lock outlives its expiry, so it has been renewed.
     let guard = hasty.acquire(key).unwrap();
-    assert!(connect().try_acquire(key).unwrap().is_none());
-    thread::sleep(EXPIRY + EXPIRY / 4);
-    assert!(guard.is_valid());
+    assert!(connect().try_until_answered(key).unwrap().is_none());
+    eventually(next_renewal(|| guard.remaining()));
     guard.release().unwrap();
     assert!(is_paused(key) && is_paused(other));
 
@@ -45,7 +42,8 @@ fn skips_only_its_own_pause(builder: Builder, [key, other]: [&str; 2], forget: i
     };
     thread::scope(|scope| {
         // A careful waiter is in the queue, and no release hands the lock to it.
-        let waiter = scope.spawn(|| careful.clone().with_block_time(EXPIRY).acquire(key));
+        let waiter = scope
+            .spawn(|| careful.clone().with_block_time(Duration::from_millis(1500)).acquire(key));
         for mutex in [hasty.clone(), connect(), connect()] {
             scope.spawn(|| contend(mutex));
         }
@@ -58,14 +56,14 @@ fn skips_only_its_own_pause(builder: Builder, [key, other]: [&str; 2], forget: i
 #[test]
 fn on_a_restarted_server() {
     let server = Server::start();
-    let builder = RedisMutex::builder(server.url());
+    let builder = crate::builder(server.url());
     skips_only_its_own_pause(builder, ["key", "other"], || server.restart_empty());
 }
 
 #[test]
 fn under_sentinel() {
     let sentinels = Sentinels::start();
-    skips_only_its_own_pause(RedisMutex::builder(sentinels.url()), ["key", "other"], || {
+    skips_only_its_own_pause(crate::builder(sentinels.url()), ["key", "other"], || {
         let old = sentinels.primary();
         sentinels.replicas()[0].wait_until_linked(old);
         old.kill9();
@@ -78,7 +76,7 @@ fn in_a_cluster() {
     let cluster = Cluster::builder().replicas(1).start();
     let old = &cluster.servers()[0];
     let (key, other) = (cluster.key_at(old), cluster.key_at(old));
-    skips_only_its_own_pause(RedisMutex::builder(cluster.url()), [&key, &other], || {
+    skips_only_its_own_pause(crate::builder(cluster.url()), [&key, &other], || {
         cluster.wait_until_linked(&cluster.shard(old), &key);
         old.kill9();
         cluster.failover(old, Failover::Takeover);
@@ -89,7 +87,7 @@ fn in_a_cluster() {
 fn in_a_quorum() {
     let servers = [(); 3].map(|()| Server::start());
     let [a, b, c] = servers.each_ref().map(Server::url);
-    let builder = RedisMutex::builder(a).node(b).node(c);
+    let builder = crate::builder(a).node(b).node(c);
     let forget = || servers.iter().for_each(Server::restart_empty);
     skips_only_its_own_pause(builder, ["key", "other"], forget);
 }

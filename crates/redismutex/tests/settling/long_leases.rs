@@ -1,20 +1,22 @@
 //! A lease that is longer than `longest_lease` keeps its time and harms no other lock.
 
-use crate::{SOON, eventually};
+use crate::TryUntilAnswered;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Loss};
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Sentinels, Server};
+use redismutex_testkit::{
+    Cluster, LONG_LEASE, PATIENCE, RENEWED_LEASE, Sentinels, Server, eventually, next_renewal,
+};
 use std::thread;
 use std::time::Duration;
 
 const LONG: Duration = Duration::from_secs(600);
-const LONGEST: Duration = Duration::from_secs(2);
+const LONGEST: Duration = RENEWED_LEASE;
 
 /// The pause that `mutex` meets at `key`.
 fn pause(mutex: &RedisMutex, key: &str) -> Duration {
     let is_paused = |error: Error| error.to_string().contains("paused for");
-    eventually("the server pauses", || mutex.try_acquire(key).is_err_and(is_paused));
+    eventually(|| mutex.try_until_answered(key).is_err_and(is_paused));
     mutex.inspect(key).unwrap().settles.unwrap()
 }
 
@@ -23,7 +25,7 @@ fn pause(mutex: &RedisMutex, key: &str) -> Duration {
 fn forgotten_long_lease_is_invalid_before_the_cluster_grants_it_again() {
     let cluster = Cluster::builder().replicas(1).start();
     let old = &cluster.servers()[0];
-    let builder = RedisMutex::builder(cluster.url()).longest_lease(LONGEST).block_time(SOON * 6);
+    let builder = RedisMutex::builder(cluster.url()).longest_lease(LONGEST).block_time(PATIENCE);
     let batch = builder.clone().expiry(LONG).renew(false).connect().unwrap();
     batch.acquire(cluster.key_at(old)).unwrap().release().unwrap();
     let key = cluster.key_at(old);
@@ -35,8 +37,8 @@ fn forgotten_long_lease_is_invalid_before_the_cluster_grants_it_again() {
     let web = RedisMutex::builder(url).longest_lease(LONGEST).connect().unwrap();
     // Either the holder restores its lock in time, or it has given up when the pause ends.
     let mut rival = None;
-    eventually("the lock has a holder on the new primary", || {
-        rival = web.try_acquire(&key).ok().flatten();
+    eventually(|| {
+        rival = web.try_until_answered(&key).ok().flatten();
         rival.is_some() || new.admin().get(&key).as_deref() == Some(guard.value())
     });
     assert!(rival.is_none() || !guard.is_valid(), "two holders");
@@ -61,12 +63,14 @@ fn long_expiry_does_not_lengthen_the_pause() {
 fn long_lease_is_confirmed_but_not_lengthened_without_renewal() {
     let servers = [(); 3].map(|()| Server::start());
     let builder = RedisMutex::builder(servers[0].url()).expiry(LONG).longest_lease(LONGEST);
-    let alone = builder.renew(false);
+    let alone = builder.block_time(PATIENCE).renew(false);
     let quorum = alone.clone().node(servers[1].url()).node(servers[2].url());
     let guards = [(alone, "alone"), (quorum, "quorum")]
         .map(|(builder, key)| builder.connect().unwrap().acquire(key).unwrap());
-    let waited = LONGEST * 3 / 2;
+    let confirmations = guards.each_ref().map(|it| next_renewal(|| it.lease().valid_for()));
+    let waited = LONGEST / 3;
     thread::sleep(waited);
+    confirmations.into_iter().for_each(eventually);
     for guard in guards {
         assert!(guard.is_valid() && guard.lease().valid_for() < LONGEST);
         assert!((LONG / 2..LONG - waited).contains(&guard.remaining()), "{guard:?}");
@@ -82,7 +86,7 @@ fn long_lease_is_lost_when_the_server_stops_answering() {
     let builder = RedisMutex::builder(server.url()).expiry(LONG).longest_lease(LONGEST);
     let guard = builder.renew(false).connect().unwrap().acquire("key").unwrap();
     let _hangs = server.pause();
-    assert!(guard.lease().lost_within(LONGEST + SOON));
+    assert!(guard.lease().lost_within(PATIENCE));
     assert_eq!(guard.remaining(), Duration::ZERO);
     assert!(matches!(guard.lease().loss(), Some(Loss::Expired { .. })));
 }
@@ -90,29 +94,29 @@ fn long_lease_is_lost_when_the_server_stops_answering() {
 #[test]
 fn lock_that_is_handed_to_a_waiter_counts_only_for_the_longest_lease() {
     let server = Server::start();
-    let builder = RedisMutex::builder(server.url()).expiry(LONG).longest_lease(SOON * 4);
-    let mutex = builder.block_time(SOON * 4).connect().unwrap();
+    let builder = RedisMutex::builder(server.url()).expiry(LONG).longest_lease(LONG_LEASE);
+    let mutex = builder.block_time(PATIENCE).connect().unwrap();
     let first = mutex.acquire("key").unwrap();
     let second = thread::scope(|scope| {
         let waiter = scope.spawn(|| mutex.acquire("key").unwrap());
-        eventually("it waits", || !server.admin().keys_matching("*queue*").is_empty());
+        eventually(|| !server.admin().keys_matching("*queue*").is_empty());
         first.release().unwrap();
         waiter.join().unwrap()
     });
-    assert!(second.remaining() > LONG / 2 && second.lease().valid_for() < SOON * 4);
+    assert!(second.remaining() > LONG / 2 && second.lease().valid_for() < LONG_LEASE);
     let adopted = mutex.adopt("key", second.value()).unwrap();
-    assert!(adopted.remaining() > LONG / 2 && adopted.lease().valid_for() < SOON * 4);
+    assert!(adopted.remaining() > LONG / 2 && adopted.lease().valid_for() < LONG_LEASE);
 }
 
 #[test]
 fn restore_puts_back_the_whole_rest_of_a_long_lease() {
     let server = Server::start();
     let builder = RedisMutex::builder(server.url()).expiry(LONG).renew(false);
-    let mutex = builder.longest_lease(SOON * 2).connect().unwrap();
+    let mutex = builder.longest_lease(LONG_LEASE).connect().unwrap();
     let guard = mutex.acquire("key").unwrap();
     server.restart_empty();
-    eventually("the lock is restored", || server.admin().exists("key"));
+    eventually(|| server.admin().exists("key"));
     assert!(server.admin().pttl("key") > 500_000);
-    assert!(pause(&mutex, "free") <= SOON * 2 + Duration::from_millis(1));
+    assert!(pause(&mutex, "free") <= LONG_LEASE + Duration::from_millis(1));
     guard.release().unwrap();
 }

@@ -1,16 +1,16 @@
 //! A server fails while a slot moves key by key.
 
-use crate::eventually;
+use crate::TryUntilAnswered;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Server};
+use redismutex_testkit::{Cluster, LONG_LEASE, PATIENCE, Server, eventually};
 use std::time::{Duration, Instant};
 
 const LEASE: Duration = Duration::from_secs(10);
 
 fn connect(cluster: &Cluster) -> RedisMutex {
     let builder = RedisMutex::builder(cluster.url()).expiry(LEASE).longest_lease(LEASE);
-    builder.block_time(LEASE * 5).connect().unwrap()
+    builder.block_time(LEASE + PATIENCE).connect().unwrap()
 }
 
 /// Takes a lock whose holder is cut off from then on. Returns the end of its lease.
@@ -22,8 +22,13 @@ fn hold(mutex: &RedisMutex, key: &str) -> Instant {
 }
 
 fn is_granted_after(mutex: &RedisMutex, key: &str, end: Instant) {
-    eventually("the server settles", || {
-        mutex.try_acquire(key).expect_err("two holders").to_string().contains("forgotten grants")
+    eventually(|| match mutex.try_until_answered(key) {
+        Err(error) => error.to_string().contains("forgotten grants"),
+        // A stall may outlast the lease and the pause.
+        Ok(guard) => {
+            assert!(guard.is_some() && Instant::now() > end, "two holders");
+            true
+        }
     });
     let guard = mutex.acquire(key).unwrap();
     assert!(Instant::now() > end, "two holders");
@@ -92,7 +97,7 @@ fn slot_that_speaks_for_its_server_waits_for_its_move() {
     let (moving, key) = (cluster.begin_move(cluster.slot(&home), target), home + ":job");
     mutex.acquire(&key).unwrap().release().unwrap();
     moving.move_keys();
-    let error = mutex.try_acquire(&key).unwrap_err();
+    let error = mutex.try_until_answered(&key).unwrap_err();
     assert!(error.to_string().contains("until the move has ended"), "{error}");
     moving.end();
     mutex.acquire(&key).unwrap().release().unwrap();
@@ -105,7 +110,7 @@ fn replicas_confirm_both_servers_of_a_move() {
     let (key, lease) = (cluster.key_at(source), Duration::from_secs(3));
     let _moving = cluster.begin_move(cluster.slot(&key), target);
     let builder = RedisMutex::builder(cluster.url()).expiry(lease).longest_lease(lease);
-    let mutex = builder.acknowledged_by(1).block_time(LEASE * 3).connect().unwrap();
+    let mutex = builder.acknowledged_by(1).block_time(PATIENCE).connect().unwrap();
     drop(mutex.acquire(&key).unwrap());
 }
 
@@ -113,10 +118,10 @@ fn replicas_confirm_both_servers_of_a_move() {
 fn lock_is_released_while_its_slot_settles_and_moves() {
     let cluster = Cluster::builder().replicas(1).start();
     let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
-    let (mutex, key) = (RedisMutex::connect(cluster.url()).unwrap(), cluster.key_at(source));
-    let mut guard = mutex.with_expiry(LEASE * 5).acquire(&key).unwrap();
+    let (mutex, key) = (crate::connect(cluster.url()), cluster.key_at(source));
+    let mut guard = mutex.acquire(&key).unwrap();
     let source = cluster.failover(source, Failover::Takeover);
-    guard.extend(LEASE * 5).unwrap();
+    guard.extend(LONG_LEASE).unwrap();
     let _moving = cluster.begin_move(cluster.slot(&key), target);
     guard.release().unwrap();
     assert_eq!(source.admin().keys_matching(&key), [""; 0]);
@@ -136,7 +141,7 @@ fn target_without_slots_grants_locks_until_it_restarts() {
     }
     admin.cmd(&["EXEC"]);
     let ranges = || target.admin().cmd(&["CLUSTER", "SLOTS"]).parts().len();
-    eventually("the source has all slots", || ranges() == 1);
+    eventually(|| ranges() == 1);
     let _moving = cluster.begin_move(cluster.slot(&key), target);
     target.admin().cmd(&["CLUSTER", "SAVECONFIG"]);
     let mutex = connect(&cluster);
@@ -177,9 +182,7 @@ fn settling_server_that_gets_a_new_home_slot_goes_on_settling() {
     let (mutex, [key, free]) = (connect(&cluster), [(); 2].map(|()| cluster.key_at(server)));
     let end = hold(&mutex, &key);
     server.restart_empty();
-    eventually("it settles", || {
-        mutex.try_acquire(&free).unwrap_err().to_string().contains("paused for")
-    });
+    eventually(|| mutex.try_until_answered(&free).unwrap_err().to_string().contains("paused for"));
     move_slot_of(&cluster, &home, server);
     is_granted_after(&connect(&cluster), &key, end);
 }
@@ -190,10 +193,10 @@ fn slots_move_without_a_pause_in_a_cluster_that_never_failed() {
     let (cluster, lease) = (Cluster::builder().replicas(1).start(), Duration::from_secs(2));
     let [source, target, ..] = cluster.servers() else { panic!("three primaries") };
     let uptime = |server: &Server| server.admin().info("server", "uptime_in_seconds").unwrap();
-    eventually("it has run for long", || uptime(target).parse::<u64>().unwrap() > 6);
+    eventually(|| uptime(target).parse::<u64>().unwrap() > 6);
     let try_as_new_client = |key: &str| {
         let mutex = RedisMutex::builder(cluster.url()).longest_lease(lease).connect().unwrap();
-        mutex.try_acquire(key).unwrap().unwrap().release().unwrap();
+        mutex.try_until_answered(key).unwrap().unwrap().release().unwrap();
     };
     // In slot 3300 of the source, which ranks too low to speak for a server.
     let key = "b";

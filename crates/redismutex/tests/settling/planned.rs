@@ -1,17 +1,16 @@
-//! Changes of the primary that lose nothing cost no pause, with the default settings.
+//! Changes of the primary that lose nothing cost no pause.
 
-use redismutex::blocking::RedisMutex;
+use crate::TryUntilAnswered;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Sentinels, Server};
+use redismutex_testkit::{Cluster, RENEWED_LEASE, Sentinels, Server, eventually};
 use std::thread;
 
 use crate::service::{Service, age_records, assert_paused, pause_start, takes_a_free_lock};
-use crate::{SOON, eventually};
 
 #[test]
 fn cluster_failover_and_back_pauses_no_free_lock() {
     let cluster = Cluster::builder().replicas(1).start();
-    let mutex = RedisMutex::connect(cluster.url()).unwrap();
+    let mutex = crate::connect(cluster.url());
     let mut primary = &cluster.servers()[0];
     let [used, idle, held] = std::array::from_fn(|_| cluster.key_at(primary));
     takes_a_free_lock(&mutex, &idle);
@@ -21,23 +20,23 @@ fn cluster_failover_and_back_pauses_no_free_lock() {
         let former = primary;
         primary = cluster.failover(former, Failover::Planned);
         former.wait_until_linked(primary);
-        mutex.try_acquire(&used).unwrap().unwrap().release().unwrap();
-        assert!(mutex.try_acquire(&held).unwrap().is_none());
+        mutex.try_until_answered(&used).unwrap().unwrap().release().unwrap();
+        assert!(mutex.try_until_answered(&held).unwrap().is_none());
         cluster.wait_until_linked(&cluster.shard(primary), &used);
     }
-    takes_a_free_lock(&RedisMutex::connect(cluster.url()).unwrap(), &idle);
+    takes_a_free_lock(&crate::connect(cluster.url()), &idle);
     guard.release().unwrap();
 }
 
 #[test]
 fn first_replica_pauses_no_free_lock() {
     let sentinels = Sentinels::builder().replicas(0).start();
-    let mutex = RedisMutex::connect(sentinels.url()).unwrap();
+    let mutex = crate::connect(sentinels.url());
     takes_a_free_lock(&mutex, "key");
     let before = sentinels.primary().history();
     let _replica = Server::replica_of(sentinels.primary());
     assert_ne!(sentinels.primary().history(), before);
-    mutex.try_acquire("key").unwrap().unwrap().release().unwrap();
+    mutex.try_until_answered("key").unwrap().unwrap().release().unwrap();
 }
 
 #[test]
@@ -48,7 +47,7 @@ fn failover_command_under_sentinel_keeps_holders_and_pauses_no_free_lock() {
     age_records(&service.first);
     service.sentinel.fail_over(&service.first, &service.second);
     takes_a_free_lock(&other, "free");
-    assert!(other.try_acquire("held").unwrap().is_none());
+    assert!(other.try_until_answered("held").unwrap().is_none());
     thread::scope(|scope| {
         let waiter = scope.spawn(|| takes_a_free_lock(&other, "held"));
         guard.release().unwrap();
@@ -61,7 +60,7 @@ fn try_acquire_of_a_new_client_waits_for_the_proof() {
     let service = Service::start();
     takes_a_free_lock(&service.connect(), "key");
     service.sentinel.fail_over(&service.first, &service.second);
-    service.connect().try_acquire("key").unwrap().unwrap().release().unwrap();
+    service.connect().try_until_answered("key").unwrap().unwrap().release().unwrap();
 }
 
 #[test]
@@ -74,7 +73,7 @@ fn unfinished_pause_goes_on_after_a_proof() {
     let began = pause_start(&service.second);
     service.sentinel.fail_over(&service.second, &service.first);
     assert_paused(&mutex, "lost");
-    eventually("the first pause replaces the second", || pause_start(&service.first) == began);
+    eventually(|| pause_start(&service.first) == began);
     assert_paused(&mutex, "lost");
 }
 
@@ -82,7 +81,7 @@ fn unfinished_pause_goes_on_after_a_proof() {
 fn proof_logs_in_at_the_former_primary() {
     let service = Service::of(&Server::builder().login("app", "secret"));
     let url = service.sentinel.url().replacen("://", "://app:secret@", 1);
-    let mutex = RedisMutex::connect(url).unwrap();
+    let mutex = crate::connect(url);
     takes_a_free_lock(&mutex, "key");
     service.sentinel.fail_over(&service.first, &service.second);
     takes_a_free_lock(&mutex, "key");
@@ -93,12 +92,12 @@ fn user_without_the_lineage_key_keeps_the_queue_and_the_pause() {
     let rules = "app on >secret ~app:* ~redismutex:{app:* ~redismutex:{0}:era &* +@all";
     let service = Service::of(&Server::builder().arg("user", rules));
     let url = service.sentinel.url().replacen("://", "://app:secret@", 1);
-    let mutex = RedisMutex::builder(url).block_time(SOON).connect().unwrap();
+    let mutex = crate::connect(url);
     let guard = mutex.acquire("app:1").unwrap();
     assert!(guard.fence().is_some());
     thread::scope(|scope| {
         scope.spawn(|| takes_a_free_lock(&mutex, "app:1"));
-        eventually("the waiter is queued", || mutex.inspect("app:1").unwrap().waiting == 1);
+        eventually(|| mutex.inspect("app:1").unwrap().waiting == 1);
         guard.release().unwrap();
     });
     service.lose_a_grant(&mutex, "app:2");
@@ -119,16 +118,17 @@ fn proof_leaves_no_connection_to_the_former_primary() {
     takes_a_free_lock(&mutex, "key");
     service.sentinel.fail_over(&service.first, &service.second);
     takes_a_free_lock(&mutex, "key");
-    eventually("the former primary has no client", || clients(&service.first) == 0);
+    eventually(|| clients(&service.first) == 0);
 }
 
 #[test]
 fn dropping_the_mutex_ends_the_search_for_a_proof() {
     let service = Service::start();
-    let mutex = service.connect();
+    // Connections may stay for one lease after the drop.
+    let mutex = crate::builder(service.sentinel.url()).expiry(RENEWED_LEASE).connect().unwrap();
     // The former primary never becomes a replica, so the search would last for the whole pause.
     service.lose_a_grant(&mutex, "lost");
     assert_paused(&mutex, "lost");
     drop(mutex);
-    eventually("the new primary has no client", || clients(&service.second) == 0);
+    eventually(|| clients(&service.second) == 0);
 }

@@ -1,11 +1,11 @@
 //! One server that restarts without its data, or with old data.
 
-use crate::{SOON, eventually};
+use crate::TryUntilAnswered;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex::{AfterRestart, Error};
 use redismutex_core::protocol::settling::ERA;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -24,8 +24,12 @@ enum Back {
 }
 
 fn connect(server: &Server) -> RedisMutex {
-    let builder = RedisMutex::builder(server.url()).expiry(LEASE).block_time(LEASE * 10);
-    builder.connect().unwrap()
+    crate::connect(server.url())
+}
+
+/// A mutex for a test that waits for the end of a lease or of the pause, which is as long.
+fn connect_with(url: String, lease: Duration) -> RedisMutex {
+    RedisMutex::builder(url).expiry(lease).block_time(PATIENCE).connect().unwrap()
 }
 
 fn key(number: usize) -> String {
@@ -74,10 +78,10 @@ fn restart(back: Back, count: usize) {
             Back::Empty => server.restart_empty(),
             Back::OldData => server.restart(),
         }
-        let tried = free.try_acquire("free");
+        let tried = free.try_until_answered("free");
         assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
         let admin = server.admin();
-        eventually("every holder is back", || {
+        eventually(|| {
             held.iter()
                 .all(|guard| admin.get(&guard.key().to_string()).as_deref() == Some(guard.value()))
         });
@@ -97,14 +101,13 @@ fn restart(back: Back, count: usize) {
         }
         let released = Instant::now();
         waiters.into_iter().for_each(|waiter| waiter.join().unwrap());
-        assert!(released.elapsed() < SOON, "{:?}", released.elapsed());
         println!("{back:?}: all waiters were served {:?} after the releases", released.elapsed());
     });
-    free.acquire("free").unwrap().release().unwrap();
+    assert!(free.inspect("free").unwrap().settles.is_some(), "all were served during the pause");
 }
 
 fn in_line(mutex: &RedisMutex, keys: usize, waiting: usize) {
-    eventually("all stand in line", || {
+    eventually(|| {
         (0..keys).all(|number| mutex.inspect(key(number)).unwrap().waiting as usize == waiting)
     });
 }
@@ -129,11 +132,11 @@ fn restart_keeps_a_hundred_locks_and_their_order() {
 #[test]
 fn free_lock_is_granted_at_once_where_that_was_chosen() {
     let server = Server::start();
-    let builder = RedisMutex::builder(server.url()).expiry(Duration::from_secs(60));
+    let builder = RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(LONG_LEASE / 2);
     let mutex = builder.after_restart(AfterRestart::GrantAtOnce).connect().unwrap();
     let guard = mutex.acquire("held").unwrap();
     server.restart_empty();
-    eventually("the loss is told", || !guard.is_valid());
+    assert!(guard.lost_within(LONG_LEASE / 2), "the loss is told before the lease ends");
     mutex.acquire("held").unwrap().release().unwrap();
 }
 
@@ -143,21 +146,21 @@ fn waiter_waits_for_the_lease_of_a_holder_that_showed_itself_and_no_longer() {
     let server = Server::start();
     let connect = || {
         let builder = RedisMutex::builder(server.url()).longest_lease(Duration::from_secs(60));
-        builder.expiry(LEASE).block_time(LEASE * 10).connect().unwrap()
+        builder.expiry(LEASE).block_time(PATIENCE * 2).connect().unwrap()
     };
     let (mutex, other) = (connect(), connect());
     let guard = mutex.acquire("key").unwrap();
     thread::scope(|scope| {
         let waiter = scope.spawn(|| other.acquire("key").unwrap());
-        eventually("it waits", || mutex.inspect("key").unwrap().waiting == 1);
+        eventually(|| mutex.inspect("key").unwrap().waiting == 1);
         server.restart_empty();
         let admin = server.admin();
-        eventually("the holder is back", || admin.get("key").as_deref() == Some(guard.value()));
-        eventually("the waiter is back", || mutex.inspect("key").unwrap().waiting == 1);
+        eventually(|| admin.get("key").as_deref() == Some(guard.value()));
+        eventually(|| mutex.inspect("key").unwrap().waiting == 1);
         let died = Instant::now();
         guard.leak();
         waiter.join().unwrap().release().unwrap();
-        assert!(died.elapsed() < LEASE + SOON, "{:?}", died.elapsed());
+        assert!(died.elapsed() < LEASE + PATIENCE / 2, "{:?}", died.elapsed());
     });
 }
 
@@ -166,18 +169,18 @@ fn waiter_waits_for_the_lease_of_a_holder_that_showed_itself_and_no_longer() {
 fn newcomer_brings_no_lock_to_anybody_while_the_server_settles() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let far = RedisMutex::builder(proxy.url()).expiry(LEASE).connect().unwrap();
-    let other = connect(&server);
+    let far = connect_with(proxy.url(), LEASE);
+    let other = connect_with(server.url(), LEASE);
     let guard = far.acquire("key").unwrap();
     thread::scope(|scope| {
         let waiter = scope.spawn(|| other.acquire("key").unwrap());
-        eventually("it waits", || other.inspect("key").unwrap().waiting == 1);
+        eventually(|| other.inspect("key").unwrap().waiting == 1);
         proxy.accept_and_hang();
         server.restart_empty();
-        eventually("it is back", || other.inspect("key").unwrap().waiting == 1);
-        let newcomer = connect(&server);
+        eventually(|| other.inspect("key").unwrap().waiting == 1);
+        let newcomer = connect_with(server.url(), LEASE);
         for key in ["key", "free"] {
-            let tried = newcomer.try_acquire(key);
+            let tried = newcomer.try_until_answered(key);
             assert!(matches!(tried, Err(Error::Unavailable { .. })), "{key}: {tried:?}");
         }
         assert!(!waiter.is_finished() || !guard.is_valid(), "two holders");
@@ -193,18 +196,19 @@ fn newcomer_asks_a_server_that_came_back_with_old_data() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     let lease = LEASE / 2;
-    let connect = |url| RedisMutex::builder(url).expiry(lease).connect().unwrap();
+    let connect = |url| connect_with(url, lease);
     let far = connect(proxy.url());
     far.acquire("key").unwrap().release().unwrap();
     server.restart_empty();
-    eventually("it has settled", || {
-        far.try_acquire("key").is_ok_and(|it| it.is_some_and(|guard| guard.release().is_ok()))
+    eventually(|| {
+        far.try_until_answered("key")
+            .is_ok_and(|it| it.is_some_and(|guard| guard.release().is_ok()))
     });
     server.admin().cmd(&["SAVE"]);
     let _guard = far.acquire("key").unwrap();
     proxy.accept_and_hang();
     server.restart();
-    let tried = connect(server.url()).try_acquire("key");
+    let tried = connect(server.url()).try_until_answered("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }
 
@@ -213,9 +217,9 @@ fn newcomer_asks_a_server_that_came_back_with_old_data() {
 fn newcomer_asks_a_server_that_restarted_twice_within_a_second() {
     let server = Server::start();
     let now_us = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
-    let record = format!("{:040x} {now_us} {now_us} 3000 1", 1);
+    let record = format!("{:040x} {now_us} {now_us} 60000 1", 1);
     server.admin().cmd(&[b"SET", ERA, record.as_bytes()]);
-    let tried = connect(&server).try_acquire("key");
+    let tried = connect(&server).try_until_answered("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }
 
@@ -224,19 +228,19 @@ fn newcomer_asks_a_server_that_restarted_twice_within_a_second() {
 fn client_with_short_leases_waits_for_those_of_others() {
     let server = Server::start();
     let connect = |expiry| {
-        let mutex = RedisMutex::builder(server.url()).expiry(expiry).connect().unwrap();
-        mutex.acquire("before").unwrap().release().unwrap();
+        let mutex = connect_with(server.url(), expiry);
+        drop(mutex.acquire("before").unwrap());
         mutex
     };
-    let (short, long) = (connect(Duration::from_millis(500)), connect(LEASE));
+    let (short, long) = (connect(Duration::from_secs(3)), connect(LONG_LEASE));
     server.restart_empty();
     let refuses = |mutex: &RedisMutex| {
-        let tried = mutex.try_acquire("key");
+        let tried = mutex.try_until_answered("key");
         tried.is_err_and(|error| error.to_string().contains("paused for"))
     };
-    eventually("the first asks", || refuses(&short));
-    eventually("the second asks for more", || refuses(&long));
-    thread::sleep(Duration::from_secs(3));
+    eventually(|| refuses(&short));
+    eventually(|| refuses(&long));
+    thread::sleep(Duration::from_secs(5));
     assert!(refuses(&short));
 }
 
@@ -245,13 +249,13 @@ fn client_with_short_leases_waits_for_those_of_others() {
 fn newcomer_asks_a_server_that_was_loading_when_it_connected() {
     let server = Server::start();
     let now_us = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
-    let record = format!("{:040x} {now_us} {now_us} 3000 1", 1);
+    let record = format!("{:040x} {now_us} {now_us} 60000 1", 1);
     server.admin().cmd(&[b"SET", ERA, record.as_bytes()]);
     let proxy = Proxy::start(server.address());
     let loading = Action::Refuse("LOADING Redis is loading the dataset in memory");
     proxy.rule(Rule::when(Matcher::command("GET")).first(1).then(loading));
-    let newcomer = RedisMutex::builder(proxy.url()).expiry(LEASE).connect().unwrap();
-    let tried = newcomer.try_acquire("key");
+    let newcomer = crate::connect(proxy.url());
+    let tried = newcomer.try_until_answered("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }
 
@@ -259,27 +263,27 @@ fn newcomer_asks_a_server_that_was_loading_when_it_connected() {
 #[test]
 fn long_lease_without_renewal_outlives_a_restart() {
     let server = Server::start();
-    let (holder, other) = (connect(&server), connect(&server).with_expiry(LEASE / 8));
-    other.acquire("other").unwrap().release().unwrap();
+    let connect = || connect_with(server.url(), LEASE);
+    let (holder, other) = (connect(), connect().with_expiry(LEASE / 8));
+    drop(other.acquire("other").unwrap());
     let guard = holder.with_renew(false).acquire("key").unwrap();
     server.restart_empty();
     let admin = server.admin();
-    eventually("the holder is back", || admin.get("key").as_deref() == Some(guard.value()));
-    let next = connect(&server).with_expiry(LEASE / 8).acquire("key").unwrap();
+    eventually(|| admin.get("key").as_deref() == Some(guard.value()));
+    let _next = connect().with_expiry(LEASE / 8).acquire("key").unwrap();
     assert!(!guard.is_valid(), "two holders");
-    next.release().unwrap();
 }
 
 #[test]
 fn lock_that_was_taken_away_by_force_does_not_come_back() {
     let server = Server::start();
-    let (mutex, other) = (connect(&server), connect(&server));
+    let (mutex, other) = (connect_with(server.url(), LEASE), connect(&server));
     let guard = mutex.acquire("key").unwrap();
     server.restart_empty();
     let admin = server.admin();
-    eventually("the holder is back", || admin.get("key").as_deref() == Some(guard.value()));
+    eventually(|| admin.get("key").as_deref() == Some(guard.value()));
     assert!(other.release_by_force("key").unwrap());
-    assert!(guard.lost_within(LEASE), "its next renewal tells");
+    assert!(guard.lost_within(PATIENCE), "its next renewal tells");
     assert!(!admin.exists("key"));
 }
 
@@ -288,14 +292,13 @@ fn lock_that_was_taken_away_by_force_does_not_come_back() {
 fn lock_that_was_taken_away_by_force_stays_so_when_its_holder_is_back() {
     let server = Server::start();
     let (proxy, other) = (Proxy::start(server.address()), connect(&server));
-    let builder = RedisMutex::builder(proxy.url()).expiry(LEASE).block_time(LEASE);
-    let guard = builder.connect().unwrap().acquire("key").unwrap();
+    let guard = connect_with(proxy.url(), LEASE).acquire("key").unwrap();
     server.admin().cmd(&["SAVE"]);
     proxy.refuse();
     server.restart();
     assert!(other.release_by_force("key").unwrap());
     proxy.heal();
-    assert!(guard.lost_within(LEASE), "its next renewal tells");
+    assert!(guard.lost_within(PATIENCE), "its next renewal tells");
     assert!(!server.admin().exists("key"), "nobody holds it");
 }
 

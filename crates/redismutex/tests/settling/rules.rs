@@ -9,7 +9,7 @@ use redismutex_core::protocol::settling::{
     ERA, EraReport, EraScope, EraState, Lineage, ReplicaConfirmation, Vote, settle,
 };
 use redismutex_testkit::server::Profile;
-use redismutex_testkit::{Flavor, Reply, Server};
+use redismutex_testkit::{Flavor, Reply, Server, eventually};
 use std::time::{Duration, Instant};
 
 #[test]
@@ -100,7 +100,7 @@ fn promoted_server_settles_though_its_record_had() {
     granted(&acquire(&pair.old, "a"));
     pair.new.wait_until_linked(&pair.old);
     let era = || pair.new.admin().get(std::str::from_utf8(ERA).unwrap());
-    until(|| era().is_some_and(|it| it.starts_with(&before)));
+    eventually(|| era().is_some_and(|it| it.starts_with(&before)));
     pair.new.fall_behind();
     assert_eq!(release(&pair.old, "a"), Some(1));
     let forgotten = granted(&acquire(&pair.old, "b"));
@@ -128,7 +128,7 @@ fn holder_who_released_does_not_come_back() {
     let pair = Pair::new();
     settles(&pair.old, LONGEST, "");
     let fence = granted(&acquire(&pair.old, "a"));
-    until(|| pair.new.admin().exists("key"));
+    eventually(|| pair.new.admin().exists("key"));
     let new = pair.fail_over();
     let (history, _) = settles(new, LONGEST, "");
     assert!(acquire(new, "waiter").int().is_some_and(|busy| busy < 0), "it waits for the holder");
@@ -143,7 +143,7 @@ fn holder_takes_the_place_of_an_earlier_one_only() {
     let pair = Pair::new();
     settles(&pair.old, LONGEST, "");
     let earlier = granted(&acquire(&pair.old, "earlier"));
-    until(|| pair.new.admin().exists("key"));
+    eventually(|| pair.new.admin().exists("key"));
     let new = pair.fail_over();
     let (history, _) = settles(new, LONGEST, "");
     assert_eq!(restores(new, "before that", earlier - 1, &history), Some(0));
@@ -217,7 +217,7 @@ fn settling_ends_with_the_longest_lease() {
     let longest = Duration::from_millis(300);
     let (begun, (_, settling)) = (Instant::now(), settles(&server, longest, "another history"));
     assert!((1..=301).contains(&settling), "{settling}");
-    until(|| matches!(acquire(&server, "a"), Reply::Bulk(_)));
+    eventually(|| matches!(acquire(&server, "a"), Reply::Bulk(_)));
     assert!(begun.elapsed() >= longest);
     // Once it is over, it does not begin again for a client that comes late.
     assert_eq!(settles(&server, longest, "another history").1, 0);
@@ -299,7 +299,7 @@ fn slot_settles_with_its_server_unless_it_came_from_one_that_had_not() {
     let before = ask(&pair.old, home, "", EraScope::Server);
     assert!(ask(&pair.old, used, "", EraScope::Slot(&before)).left.is_zero(), "the cluster is new");
     let record = |slot| String::from_utf8(era_of(slot)).unwrap();
-    until(|| pair.new.admin().exists(&record(used)));
+    eventually(|| pair.new.admin().exists(&record(used)));
     let new = pair.fail_over();
     let server = ask(new, home, &before.history, EraScope::Server);
     assert!(server.left > LONGEST / 2);
@@ -360,12 +360,4 @@ fn replica_is_not_asked_to_settle() {
         EraScope::Server,
     ));
     assert!(matches!(&reply, Reply::Error(error) if error.contains("READONLY")), "{reply:?}");
-}
-
-fn until(mut so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !so() {
-        assert!(begun.elapsed() < Duration::from_secs(20));
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }

@@ -1,9 +1,9 @@
 //! Failovers under Sentinels that forget the last grants.
 
-use crate::{Place, eventually, living_keep_their_locks};
+use crate::{Place, TryUntilAnswered, living_keep_their_locks};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{Sentinels, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Sentinels, Server, eventually};
 use std::time::{Duration, Instant};
 
 /// Longer than a failover takes on a busy machine: the holder has to reach the new primary within
@@ -12,7 +12,7 @@ const LEASE: Duration = Duration::from_secs(20);
 
 fn connect(sentinels: &Sentinels) -> RedisMutex {
     let builder = RedisMutex::builder(sentinels.url()).expiry(LEASE).longest_lease(LEASE);
-    builder.block_time(LEASE * 6).connect().unwrap()
+    builder.block_time(LEASE + PATIENCE).connect().unwrap()
 }
 
 /// The primary dies after grants of which its replica has not heard.
@@ -40,7 +40,7 @@ fn forgotten_holders_are_alone_until_they_release() {
 #[test]
 fn holder_who_was_forgotten_releases_in_peace() {
     let sentinels = Sentinels::start();
-    let mutex = connect(&sentinels);
+    let mutex = crate::connect(sentinels.url());
     mutex.acquire("before").unwrap().release().unwrap();
     let mut held = None;
     dies_with_the_last_grants(&sentinels, &mut || {
@@ -48,7 +48,7 @@ fn holder_who_was_forgotten_releases_in_peace() {
     });
     let (one, mut two) = held.unwrap();
     one.release().unwrap();
-    two.extend(LEASE).unwrap();
+    two.extend(LONG_LEASE).unwrap();
     two.release().unwrap();
 }
 
@@ -56,18 +56,18 @@ fn holder_who_was_forgotten_releases_in_peace() {
 #[test]
 fn restart_without_data_takes_no_lock_away() {
     let sentinels = Sentinels::start();
-    let (mutex, other) = (connect(&sentinels), connect(&sentinels));
+    let (mutex, other) = (crate::connect(sentinels.url()), crate::connect(sentinels.url()));
     other.acquire("before").unwrap().release().unwrap();
     let held: Vec<_> = (0..20).map(|n| mutex.acquire(format!("held:{n}")).unwrap()).collect();
     sentinels.primary().restart_empty();
     for guard in &held {
         let key = guard.key().to_string();
-        let tried = other.try_acquire(&key);
+        let tried = other.try_until_answered(&key);
         assert!(matches!(tried, Ok(None) | Err(Error::Unavailable { .. })), "{key}: {tried:?}");
     }
     let is_back = |key: &str| sentinels.primary().admin().exists(key);
     for guard in held {
-        eventually("it is restored", || is_back(&guard.key().to_string()));
+        eventually(|| is_back(&guard.key().to_string()));
         guard.release().unwrap();
     }
 }
@@ -87,8 +87,9 @@ fn uptime_of_the_new_primary_shortens_no_pause() {
         admin.cmd(&["SENTINEL", "REMOVE", Sentinels::SERVICE]);
         admin.cmd(&["SENTINEL", "MONITOR", Sentinels::SERVICE, "127.0.0.1", &port, "2"]);
     }
-    let settles = || mutex.try_acquire("key").unwrap_err().to_string().contains("paused for");
-    eventually("the new primary answers", settles);
+    let settles =
+        || mutex.try_until_answered("key").unwrap_err().to_string().contains("paused for");
+    eventually(settles);
     let pause = mutex.inspect("key").unwrap().settles.unwrap() + granted.elapsed();
     assert!(pause >= LEASE, "it grants the lock {pause:?} after the old primary did");
 }

@@ -1,10 +1,10 @@
 //! A replicated service whose roles a test changes by hand, and checks of the failover pause.
 
-use crate::{SOON, eventually};
+use crate::TryUntilAnswered;
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::server::Builder;
-use redismutex_testkit::{ManualSentinel, Server};
+use redismutex_testkit::{ManualSentinel, Server, eventually};
 use std::time::Duration;
 
 /// Two servers behind a Sentinel. At the start, `first` is the primary and `second` its replica.
@@ -26,7 +26,7 @@ impl Service {
     }
 
     pub(crate) fn connect(&self) -> RedisMutex {
-        RedisMutex::connect(self.sentinel.url()).unwrap()
+        crate::connect(self.sentinel.url())
     }
 
     /// Promotes `second` without the grant of `key`, which is leaked. `first` stays a primary.
@@ -41,19 +41,19 @@ impl Service {
     }
 }
 
-/// Takes and releases `key` in much less time than a pause lasts.
+/// Takes and releases `key` within the block time, which is shorter than a pause.
 pub(crate) fn takes_a_free_lock(mutex: &RedisMutex, key: &str) {
-    mutex.clone().with_block_time(SOON).acquire(key).unwrap().release().unwrap();
+    mutex.acquire(key).unwrap().release().unwrap();
 }
 
 /// Checks that `key` is paused, and still is after a time in which a proof would have been found.
 pub(crate) fn assert_paused(mutex: &RedisMutex, key: &str) {
     let is_paused = || {
-        let tried = mutex.try_acquire(key);
+        let tried = mutex.try_until_answered(key);
         assert!(matches!(tried, Err(Error::Unavailable { .. })), "{key} is not paused: {tried:?}");
         mutex.inspect(key).is_ok_and(|state| state.settles.is_some())
     };
-    eventually("the new primary answers", is_paused);
+    eventually(is_paused);
     std::thread::sleep(Duration::from_millis(500));
     assert!(is_paused());
 }

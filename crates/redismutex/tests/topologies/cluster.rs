@@ -1,9 +1,12 @@
 //! A cluster whose primaries fail over, stop and die.
 
-use crate::{SOON, Waiter, builder, connect, eventually, hand_on, ms, until_replicated};
+use crate::answered::TryUntilAnswered;
+use crate::{Waiter, builder, connect, hand_on, ms, until_replicated};
 use redismutex::Error;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Proxy, Reply, Server};
+use redismutex_testkit::{
+    Cluster, LONG_LEASE, PATIENCE, Proxy, RENEWED_LEASE, Reply, Server, eventually, next_renewal,
+};
 use std::thread;
 use std::time::Instant;
 
@@ -30,7 +33,8 @@ fn replica_shows_the_way_to_the_primaries() {
     let cluster = Cluster::builder().replicas(1).start();
     let replica = cluster.servers().last().unwrap();
     let url = replica.url().replacen("redis://", "redis+cluster://", 1);
-    let mutex = builder(&[url]).expiry(ms(3000)).longest_lease(ms(3000)).connect().unwrap();
+    let mutex =
+        builder(&[url]).expiry(RENEWED_LEASE).longest_lease(RENEWED_LEASE).connect().unwrap();
     let keys = [0, 1, 2].map(|shard| cluster.key_at(&cluster.servers()[shard]));
     let locks = || keys.iter().for_each(|key| mutex.acquire(key).unwrap().release().unwrap());
     locks();
@@ -42,7 +46,7 @@ fn replica_shows_the_way_to_the_primaries() {
     let begun = Instant::now();
     locks();
     // The new primary grants no free lock before.
-    assert!(begun.elapsed() < ms(3000) + SOON, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < PATIENCE / 2, "{:?}", begun.elapsed());
 }
 
 /// The server is asked for its own history and then for that of the slot. The first answer was too
@@ -55,10 +59,10 @@ fn lease_is_renewed_where_every_reply_takes_150_ms() {
     let (key, port) = (cluster.key_at(server), proxy.address().port().to_string());
     server.admin().config_set("cluster-announce-port", &port);
     let mutex = connect(&proxy.url().replacen("redis://", "redis+cluster://", 1));
-    let mutex = mutex.with_expiry(ms(3000));
+    let mutex = mutex.with_expiry(RENEWED_LEASE);
     proxy.delay_all(ms(75));
     let guard = mutex.acquire(key).unwrap();
-    assert!(!guard.lost_within(ms(4500)), "nothing renewed it");
+    eventually(next_renewal(|| guard.remaining()));
     guard.release().unwrap();
 }
 
@@ -67,29 +71,32 @@ fn lease_is_renewed_where_every_reply_takes_150_ms() {
 fn mutex_is_used_in_one_runtime_after_the_other() {
     let cluster = Cluster::start();
     let keys = [0, 1, 2].map(|shard| cluster.key_at(&cluster.servers()[shard]));
-    let mutex = redismutex::RedisMutex::builder(cluster.url()).build().unwrap();
+    let mutex = redismutex::RedisMutex::builder(cluster.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .build()
+        .unwrap();
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let runtimes: Vec<_> = (0..6).map(|_| runtime()).collect();
     let begun = Instant::now();
     for (runtime, key) in runtimes.iter().flat_map(|it| keys.iter().map(move |key| (it, key))) {
         runtime.block_on(async { mutex.acquire(key).await.unwrap().release().await.unwrap() });
     }
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    // A reply that nobody reads costs each of the 15 later locks a timeout of a second or more.
+    assert!(begun.elapsed() < ms(15_000), "{:?}", begun.elapsed());
 }
 
 /// They sleep for long, and the server that lost its data knows none of them.
 #[test]
 fn waiters_learn_that_their_shard_lost_its_data() {
     let cluster = Cluster::start();
-    let holder = builder(&[cluster.url()]).expiry(ms(2000)).connect().unwrap();
+    let holder = builder(&[cluster.url()]).expiry(RENEWED_LEASE).connect().unwrap();
     let guard = holder.acquire("key").unwrap();
     let waiters: Vec<_> = (1..=20)
         .map(|count| {
-            let mutex = builder(&[cluster.url()]).expiry(ms(2000)).connect().unwrap();
+            let mutex = builder(&[cluster.url()]).expiry(RENEWED_LEASE).connect().unwrap();
             let waiter = thread::spawn(move || mutex.acquire("key").unwrap().release().unwrap());
-            eventually("it stands in the queue", || {
-                holder.inspect("key").unwrap().waiting == count
-            });
+            eventually(|| holder.inspect("key").unwrap().waiting == count);
             waiter
         })
         .collect();
@@ -99,7 +106,7 @@ fn waiters_learn_that_their_shard_lost_its_data() {
     // The holder puts its lock back, and gives it on.
     guard.release().unwrap();
     waiters.into_iter().for_each(|waiter| waiter.join().unwrap());
-    assert!(flushed.elapsed() < ms(2000) + SOON, "{:?}", flushed.elapsed());
+    assert!(flushed.elapsed() < PATIENCE / 2, "{:?}", flushed.elapsed());
 }
 
 #[test]
@@ -121,7 +128,7 @@ fn slot_that_nobody_serves_is_waited_for() {
     owner.admin().cmd(&["CLUSTER", "ADDSLOTS", &slot]);
     let served = Instant::now();
     waiter.join().unwrap().unwrap();
-    assert!(served.elapsed() < SOON, "{:?}", served.elapsed());
+    assert!(served.elapsed() < PATIENCE / 2, "{:?}", served.elapsed());
 }
 
 #[test]
@@ -141,7 +148,7 @@ fn every_kind_of_failover_takes_guards_and_waiters_along() {
             Reply::Error(_) => true,
             channels => channels.parts().len() == 1,
         };
-        eventually("the waiter listens at the new primary", listens);
+        eventually(listens);
         hand_on(guard, waiter);
         let guard = mutex.acquire(&key).unwrap();
         assert!(new.admin().exists(&key), "{how:?}");
@@ -153,13 +160,14 @@ fn every_kind_of_failover_takes_guards_and_waiters_along() {
 fn stopped_shard_disturbs_no_lock_on_another() {
     let cluster = Cluster::builder().replicas(1).start();
     let [stopped, sound, ..] = cluster.servers() else { panic!("three primaries") };
-    let mutex = builder(&[cluster.url()]).expiry(ms(15_000)).connect().unwrap();
+    let mutex = builder(&[cluster.url()]).expiry(LONG_LEASE / 2).connect().unwrap();
     let (there, here) = (cluster.key_at(stopped), cluster.key_at(sound));
     let moved = mutex.acquire(&there).unwrap();
     let stays = mutex.acquire(&here).unwrap();
     let replica = cluster.shard(stopped)[1];
     until_replicated(replica, &there);
     let paused = stopped.pause();
+    cluster.allow_automatic_failover();
     let admin = replica.admin();
     admin.cmd(&["READONLY"]);
     let (begun, mut left) = (Instant::now(), admin.pttl(&there));
@@ -183,7 +191,7 @@ fn stopped_shard_disturbs_no_lock_on_another() {
     let begun = Instant::now();
     let error = brief.acquire(&there).unwrap_err();
     assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
     mutex.acquire(&here).unwrap().release().unwrap();
 }
 
@@ -191,7 +199,7 @@ fn stopped_shard_disturbs_no_lock_on_another() {
 #[test]
 fn waiter_leaves_a_stopped_primary_long_before_the_lease_ends() {
     let cluster = Cluster::builder().replicas(1).start();
-    let builder = builder(&[cluster.url()]).expiry(ms(60_000)).longest_lease(ms(60_000));
+    let builder = builder(&[cluster.url()]);
     let [holder, waiting] = [(); 2].map(|()| builder.clone().connect().unwrap());
     let guard = holder.acquire("key").unwrap();
     let waiter = Waiter::of(&waiting, "key");
@@ -201,8 +209,10 @@ fn waiter_leaves_a_stopped_primary_long_before_the_lease_ends() {
     let _paused = old.pause();
     let new = cluster.replacement_of(old, "key").admin();
     let has_asked = || new.info("commandstats", "cmdstat_zrank").is_some();
-    eventually("it waits at the new primary", has_asked);
-    eventually("the holder finds the new primary", || holder.inspect("key").is_ok());
+    let replaced = Instant::now();
+    eventually(has_asked);
+    assert!(replaced.elapsed() < PATIENCE / 2, "it slept for as long as a waiter can");
+    eventually(|| holder.inspect("key").is_ok());
     hand_on(guard, waiter);
 }
 
@@ -250,7 +260,7 @@ fn host_that_has_left_the_cluster_is_passed_over() {
     left.admin().cmd(&["CLUSTER", "RESET", "HARD"]);
     let url = format!("redis+cluster://{},{}", left.address(), member.address());
     assert_eq!(connect(&url).servers().unwrap().len(), 3);
-    assert!(builder(&[url]).build().unwrap().try_acquire("key").unwrap().is_some());
+    assert!(builder(&[url]).build().unwrap().try_until_answered("key").unwrap().is_some());
 }
 
 #[test]

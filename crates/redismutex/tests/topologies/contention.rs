@@ -2,7 +2,7 @@
 
 use crate::ms;
 use redismutex::RedisMutex;
-use redismutex_testkit::{Admin, Cluster, Sentinels, Server};
+use redismutex_testkit::{Admin, Cluster, PATIENCE, Sentinels, Server};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::{JoinSet, block_in_place};
@@ -57,7 +57,7 @@ async fn contend(
     let mut mutexes = Vec::new();
     for _ in 0..processes {
         let builder = urls[1..].iter().fold(RedisMutex::builder(&urls[0]), |it, url| it.node(url));
-        mutexes.push(builder.block_time(ms(60_000)).connect().await.unwrap());
+        mutexes.push(builder.block_time(PATIENCE).connect().await.unwrap());
     }
     let admins: Vec<_> = servers.iter().map(|server| server.admin()).collect();
     let scripts = || admins.iter().map(scripts_run).sum::<u64>();

@@ -1,10 +1,11 @@
 //! Addresses that Sentinels or a cluster announce, and that lead to another server than they mean.
 //! A proxy stands for the address, and is turned to its next owner.
 
-use crate::{builder, connect, eventually, ms};
+use crate::answered::TryUntilAnswered;
+use crate::{builder, connect, ms};
 use redismutex::Error;
 use redismutex_testkit::server::Builder;
-use redismutex_testkit::{Cluster, Proxy, Server};
+use redismutex_testkit::{Cluster, Proxy, Server, eventually};
 use std::net::SocketAddr;
 use std::thread;
 
@@ -40,14 +41,14 @@ fn pair_of_sentinels(primary: &Server) -> (Server, Server, Proxy) {
         sentinel.admin().cmd(&["SENTINEL", "DEBUG", "PUBLISH-PERIOD", "50"]);
     }
     let knows_other = |sentinel| field(sentinel, "num-other-sentinels") == "1";
-    eventually("the Sentinels know each other", || knows_other(&first) && knows_other(&second));
+    eventually(|| knows_other(&first) && knows_other(&second));
     (first, second, proxy)
 }
 
 /// The error of an attempt to lock, which must not succeed.
 fn refusal(url: &str, key: &str) -> String {
     let mutex = builder(&[url.to_owned()]).build().unwrap();
-    let error = mutex.try_acquire(key).map(|guard| guard.is_some()).unwrap_err();
+    let error = mutex.try_until_answered(key).map(|guard| guard.is_some()).unwrap_err();
     assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
     error.to_string()
 }
@@ -93,7 +94,7 @@ fn sentinels_that_disagree_at_equal_epochs_are_refused() {
     let sentinels = primaries.each_ref().map(|it| sentinel_of(it.address()).start());
     let mutex = builder(&[url(&sentinels.each_ref().map(Server::address))]).build().unwrap();
     // On a busy machine the second answer may come too late for the first attempt.
-    eventually("the mutex names both primaries", || {
+    eventually(|| {
         let error = mutex.inspect("key").err().map(|it| it.to_string()).unwrap_or_default();
         let names = |primary: &Server| error.contains(&primary.address().to_string());
         error.contains("disagree") && primaries.iter().all(names)
@@ -121,9 +122,7 @@ fn slow_sentinel_that_disagrees_is_heard() {
     let slow = Proxy::start(sentinels[1].address());
     slow.delay_all(ms(250));
     let mutex = builder(&[url(&[sentinels[0].address(), slow.address()])]).build().unwrap();
-    eventually("the mutex refuses", || {
-        mutex.inspect("key").is_err_and(|error| error.to_string().contains("disagree"))
-    });
+    eventually(|| mutex.inspect("key").is_err_and(|error| error.to_string().contains("disagree")));
     assert!(mutex.try_acquire("key").is_err());
     assert_eq!(primaries[1].admin().keys_matching("*"), [""; 0]);
 }
@@ -133,7 +132,7 @@ fn two_addresses_of_one_primary_are_no_disagreement() {
     let primary = Server::start();
     let alias = Proxy::start(primary.address());
     let sentinels = [primary.address(), alias.address()].map(|it| sentinel_of(it).start());
-    eventually("both know the run id", || sentinels.iter().all(|it| field(it, "runid").len() > 1));
+    eventually(|| sentinels.iter().all(|it| field(it, "runid").len() > 1));
     let mutex = connect(&url(&sentinels.each_ref().map(Server::address)));
     assert!(!mutex.acquire("key").unwrap().lost_within(ms(300)));
 }
@@ -143,9 +142,7 @@ fn primary_is_checked_by_its_run_id() {
     let (primary, foreign) = (Server::start(), Server::start());
     let announced = Proxy::start(primary.address());
     let sentinel = sentinel_of(announced.address()).start();
-    eventually("it has both connections", || {
-        field(&sentinel, "runid").len() > 1 && field(&sentinel, "flags") == "master"
-    });
+    eventually(|| field(&sentinel, "runid").len() > 1 && field(&sentinel, "flags") == "master");
     let url = url(&[sentinel.address()]);
     announced.turn_to(foreign.address());
     let error = refusal(&url, "key");
@@ -158,11 +155,11 @@ fn primary_is_checked_by_its_run_id() {
 fn restarted_primary_is_accepted_before_the_sentinel_knows_its_run_id() {
     let primary = Server::start();
     let sentinel = sentinel_of(primary.address()).start();
-    eventually("it knows the run id", || field(&sentinel, "runid").len() > 1);
+    eventually(|| field(&sentinel, "runid").len() > 1);
     sentinel.admin().cmd(&["SENTINEL", "DEBUG", "INFO-PERIOD", "600000"]);
     primary.restart();
     let mutex = builder(&[url(&[sentinel.address()])]).build().unwrap();
-    eventually("the primary answers", || mutex.inspect("key").is_ok());
+    eventually(|| mutex.inspect("key").is_ok());
 }
 
 #[test]
@@ -189,7 +186,7 @@ fn foreign_node_at_a_learned_address_is_refused() {
     let knows_port = |node: &Server| {
         node.admin().cmd(&["CLUSTER", "NODES"]).text().unwrap().contains(&format!(":{port}@"))
     };
-    eventually("all nodes know the new port", || cluster.servers().iter().all(knows_port));
+    eventually(|| cluster.servers().iter().all(knows_port));
     let url = format!("redis+cluster://{}", seed.address());
     let _guard = connect(&url).acquire(&key).unwrap();
     let standalone = Server::start();
@@ -220,7 +217,7 @@ fn host_of_the_url_is_asked_again_when_all_learned_nodes_are_gone() {
     (0..4).for_each(|_| assert!(mutex.inspect(&key).is_err()));
     name.turn_to(new.servers()[0].address());
     old.servers().iter().for_each(Server::kill9);
-    eventually("the new cluster answers", || mutex.inspect("key").is_ok());
+    eventually(|| mutex.inspect("key").is_ok());
 }
 
 /// Nodes that are to announce a hostname and have none announce `?`.
@@ -241,7 +238,7 @@ fn unknown_endpoint_is_not_taken_for_the_same_host() {
         // Without the slot map, the first request is redirected to `?`.
         let unconnected = builder(std::slice::from_ref(&url)).build().unwrap();
         for mutex in [connect(&url), unconnected] {
-            mutex.try_acquire(key).unwrap().unwrap().release().unwrap();
+            mutex.try_until_answered(key).unwrap().unwrap().release().unwrap();
         }
     }
 }

@@ -1,18 +1,23 @@
 //! Managed servers and proxies, which keep commands from their users.
 
+use crate::answered::TryUntilAnswered;
 use crate::{builder, ms};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::server::Profile;
-use redismutex_testkit::{Cluster, Proxy, RealProxy, Server};
+use redismutex_testkit::{
+    BEYOND_PATIENCE, Cluster, PATIENCE, Proxy, RENEWED_LEASE, RealProxy, Server, eventually,
+    next_renewal,
+};
 use std::thread;
 use std::time::Instant;
 
 /// The lock is exclusive, is renewed, waited for and given back.
 fn locks(mutex: &RedisMutex, key: &str) {
-    let guard = mutex.acquire(key).unwrap();
-    assert!(mutex.try_acquire(key).unwrap().is_none());
-    assert!(!guard.lost_within(ms(1000)), "it is renewed");
+    let mut guard = mutex.acquire(key).unwrap();
+    assert!(mutex.try_until_answered(key).unwrap().is_none());
+    eventually(next_renewal(|| guard.remaining()));
+    guard.extend(BEYOND_PATIENCE).unwrap();
     let (waiting, name) = (mutex.clone(), key.to_owned());
     let waiter = thread::spawn(move || waiting.acquire(&name).unwrap().release());
     thread::sleep(ms(200));
@@ -20,7 +25,7 @@ fn locks(mutex: &RedisMutex, key: &str) {
     let released = Instant::now();
     guard.release().unwrap();
     waiter.join().unwrap().unwrap();
-    assert!(released.elapsed() < ms(3000), "{:?}", released.elapsed());
+    assert!(released.elapsed() < PATIENCE / 2, "{:?}", released.elapsed());
     let value = mutex.acquire(key).unwrap().into_value();
     let adopted = mutex.adopt(key, &value).unwrap();
     assert!(mutex.adopt(key, &value).is_err(), "it was handed over already");
@@ -29,7 +34,7 @@ fn locks(mutex: &RedisMutex, key: &str) {
 }
 
 fn connect(url: &str) -> RedisMutex {
-    builder(&[url.to_owned()]).expiry(ms(900)).delay(ms(100)).connect().unwrap()
+    builder(&[url.to_owned()]).expiry(RENEWED_LEASE).delay(ms(100)).connect().unwrap()
 }
 
 #[test]

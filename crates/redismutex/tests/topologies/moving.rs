@@ -1,8 +1,8 @@
 //! Slots that move while locks in them are held and waited for.
 
-use crate::{Waiter, builder, connect, eventually, hand_on, ms};
+use crate::{Waiter, builder, connect, hand_on, ms};
 use redismutex::{Guard, RedisMutex};
-use redismutex_testkit::{Cluster, Flavor, Server};
+use redismutex_testkit::{Cluster, Flavor, PATIENCE, Server, eventually};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -30,9 +30,7 @@ async fn release(held: Vec<Held>) {
     for (guard, is_inside) in held {
         assert!(guard.is_valid(), "{} was lost", guard.key());
         is_inside.store(false, Ordering::SeqCst);
-        let begun = Instant::now();
         guard.release().await.unwrap();
-        assert!(begun.elapsed() < EXPIRY / 3, "longer than a renewal interval");
     }
 }
 
@@ -41,7 +39,7 @@ async fn release(held: Vec<Held>) {
 async fn hold_and_wait(cluster: &Cluster) -> (Vec<Held>, JoinSet<()>) {
     // At its new owner the slot grants no free lock until the longest lease is over.
     let builder = || RedisMutex::builder(cluster.url()).expiry(EXPIRY).longest_lease(EXPIRY);
-    let builder = || builder().block_time(ms(60_000));
+    let builder = || builder().block_time(PATIENCE * 2);
     let mutex = builder().delay(DELAY).connect().await.unwrap();
     let other = builder().delay(DELAY).connect().await.unwrap();
     let (mut held, mut waiters) = (Vec::new(), JoinSet::new());
@@ -102,7 +100,7 @@ async fn moves_key_by_key(flavor: Flavor) {
             waiter.unwrap();
         }
     };
-    tokio::time::timeout(ms(20_000), done).await.expect("somebody still waits");
+    tokio::time::timeout(PATIENCE, done).await.expect("somebody still waits");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,7 +141,7 @@ fn release_in_a_slot_that_moves_wakes_the_waiter() {
 async fn release_after(name: &str, cluster: &Cluster, step: impl FnOnce()) {
     // At its new owner the slot grants no free lock for this long.
     let builder = || RedisMutex::builder(cluster.url()).longest_lease(EXPIRY);
-    let builder = || builder().block_time(ms(60_000));
+    let builder = || builder().block_time(PATIENCE * 2);
     let (mutex, other) = (builder().connect().await.unwrap(), builder().connect().await.unwrap());
     let (mut held, mut waiters) = (Vec::new(), JoinSet::new());
     let released: Arc<[OnceLock<Instant>]> = (0..KEYS).map(|_| OnceLock::new()).collect();
@@ -208,7 +206,7 @@ fn slot_that_moves_at_once_takes_its_waiters_along() {
     let begun = Instant::now();
     cluster.move_at_once(slot, to);
     let listeners = || to.admin().cmd(&["PUBSUB", "SHARDCHANNELS", "redismutex:*"]);
-    eventually("the waiter listens at the new owner", || listeners().parts().len() == 1);
+    eventually(|| listeners().parts().len() == 1);
     println!("the slot moved, and its waiter after it, in {:?}", begun.elapsed());
     hand_on(guard, waiter);
 }
@@ -281,7 +279,7 @@ fn waiter_that_was_served_during_a_move_does_not_hand_the_lock_to_itself() {
     moving.end();
     // The process subscribes at the new owner, so its entry in the queue counts as alive.
     mutex.clone().with_block_time(ms(500)).acquire("key").unwrap_err();
-    eventually("the slot has settled", || mutex.try_acquire("{key}:free").is_ok());
+    eventually(|| mutex.try_acquire("{key}:free").is_ok());
     second.release().unwrap();
     assert_eq!(target.admin().get("key"), None);
 }

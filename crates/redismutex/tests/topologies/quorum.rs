@@ -1,10 +1,10 @@
 //! Several servers that vote: how long callers wait for them, and who gets a free lock.
 
 use crate::contention::{calls_of, scripts_run};
-use crate::{SOON, builder, eventually, ms};
+use crate::{builder, ms};
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::proxy::{Action, Direction, Matcher, Rule};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{PATIENCE, Proxy, Server, eventually};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -55,7 +55,7 @@ fn silent_server_costs_an_acquire_next_to_nothing() {
 #[test]
 fn first_callers_of_a_process_hand_the_lock_on_at_once() {
     let servers = start(3);
-    let builder = builder(&urls(&servers)).block_time(ms(60_000)).delay(ms(20_000));
+    let builder = builder(&urls(&servers)).delay(PATIENCE);
     let (mutex, begun) = (builder.build().unwrap(), Instant::now());
     thread::scope(|scope| {
         for _ in 0..6 {
@@ -66,18 +66,19 @@ fn first_callers_of_a_process_hand_the_lock_on_at_once() {
             });
         }
     });
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < PATIENCE / 2, "{:?}", begun.elapsed());
 }
 
 #[test]
 fn waiters_hand_the_lock_on_at_once_after_an_outage() {
     let servers = start(3);
     let mutex = builder(&urls(&servers)).longest_lease(ms(1000)).expiry(ms(1000));
-    let mutex = mutex.delay(ms(20_000)).build().unwrap();
+    let mutex = mutex.delay(PATIENCE).build().unwrap();
     servers.iter().for_each(Server::kill9);
     let begun = Instant::now();
     let wait = || {
-        mutex.acquire("key").unwrap().release().unwrap();
+        // A stall may end so short a lease before its release.
+        drop(mutex.acquire("key").unwrap().release());
         begun.elapsed()
     };
     thread::scope(|scope| {
@@ -85,7 +86,7 @@ fn waiters_hand_the_lock_on_at_once_after_an_outage() {
         thread::sleep(ms(2000));
         servers.iter().for_each(Server::restart);
         let last = waiting.into_iter().map(|it| it.join().unwrap()).max().unwrap();
-        assert!(last < ms(2000) + SOON * 2, "{last:?}");
+        assert!(last < PATIENCE / 2, "{last:?}");
     });
 }
 
@@ -115,11 +116,11 @@ fn process_that_takes_a_lock_again_at_once_leaves_it_to_others() {
     assert!(times < 100, "{times}");
 }
 
-/// The next poll would come a minute later.
+/// The next poll would come at the end of its block time.
 #[test]
 fn waiter_of_a_quorum_hears_of_the_release() {
     let servers = start(3);
-    let builder = builder(&urls(&servers)).delay(ms(60_000)).block_time(ms(60_000));
+    let builder = builder(&urls(&servers)).delay(PATIENCE);
     let mutex = builder.connect().unwrap();
     let releases: [fn(Guard); 2] = [drop, |guard| guard.release().unwrap()];
     for release in releases {
@@ -129,7 +130,9 @@ fn waiter_of_a_quorum_hears_of_the_release() {
             thread::sleep(ms(300));
             assert!(!waiter.is_finished(), "two holders");
             release(held);
-            eventually("it has had the lock", || waiter.is_finished());
+            let released = Instant::now();
+            waiter.join().unwrap();
+            assert!(released.elapsed() < PATIENCE / 2, "{:?}", released.elapsed());
         });
     }
 }
@@ -139,7 +142,7 @@ fn waiter_of_a_quorum_hears_of_the_release() {
 fn release_makes_one_waiter_of_a_process_ask() {
     const WAITERS: usize = 30;
     let servers = start(3);
-    let builder = builder(&urls(&servers)).delay(ms(60_000)).block_time(ms(60_000));
+    let builder = builder(&urls(&servers)).delay(PATIENCE);
     let mutex = builder.connect().unwrap();
     let admins: Vec<_> = servers.iter().map(Server::admin).collect();
     let scripts = || admins.iter().map(scripts_run).sum::<u64>();
@@ -167,10 +170,10 @@ fn outvoted_acquire_wakes_no_waiter() {
     let told = || admins.iter().any(|it| it.info("commandstats", "cmdstat_publish").is_some());
     admins[..2].iter().for_each(|it| drop(it.cmd(&["SET", "key", "somebody else"])));
     assert!(matches!(mutex.try_acquire("key"), Ok(None)));
-    eventually("the vote is given back", || !admins[2].exists("key"));
+    eventually(|| !admins[2].exists("key"));
     assert!(!told());
     drop(mutex.acquire("other").unwrap());
-    eventually("a release is told", told);
+    eventually(told);
 }
 
 /// Each of them sent the whole script that asks for it.
@@ -184,7 +187,7 @@ fn holders_ask_a_server_for_its_history_together() {
     let admin = servers[0].admin();
     let [asked, renewed] = ["eval", "evalsha"].map(|command| calls_of(&admin, command));
     admin.kill_clients();
-    eventually("all are renewed", || calls_of(&admin, "evalsha") >= renewed + LOCKS);
+    eventually(|| calls_of(&admin, "evalsha") >= renewed + LOCKS);
     let asked = calls_of(&admin, "eval") - asked;
     assert!(asked < LOCKS / 5, "{asked} questions");
     held.into_iter().for_each(|guard| guard.release().unwrap());

@@ -1,10 +1,9 @@
 //! Failovers under Sentinels.
 
-use crate::{
-    LONG_LEASE, SOON, Waiter, builder, connect, eventually, hand_on, ms, until_replicated,
-};
+use crate::answered::TryUntilAnswered;
+use crate::{Waiter, builder, connect, hand_on, ms, until_replicated};
 use redismutex::{Error, blocking::RedisMutex};
-use redismutex_testkit::{Sentinels, Server};
+use redismutex_testkit::{BEYOND_PATIENCE, PATIENCE, Sentinels, Server, eventually, next_renewal};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,7 +19,7 @@ fn first_switch(sentinels: &Sentinels) -> Receiver<Instant> {
         let (admin, tell) = (sentinel.admin(), tell.clone());
         admin.cmd(&["HELLO", "3"]);
         admin.cmd(&["SUBSCRIBE", "+switch-master"]);
-        thread::spawn(move || admin.push(ms(30_000)).map(|_| tell.send(Instant::now())));
+        thread::spawn(move || admin.push(PATIENCE).map(|_| tell.send(Instant::now())));
     }
     told
 }
@@ -31,6 +30,7 @@ fn planned_failover_takes_guards_and_waiters_along() {
     let sentinels = Sentinels::start();
     let (mutex, other) = (connect(&sentinels.url()), connect(&sentinels.url()));
     let (kept, gone) = (mutex.acquire("kept").unwrap(), mutex.acquire("gone").unwrap());
+    let acquired = Instant::now();
     let waiter = Waiter::of(&other, "kept");
     let replica = sentinels.replicas()[0];
     for key in ["kept", "gone", "redismutex:{kept}:queue"] {
@@ -42,16 +42,15 @@ fn planned_failover_takes_guards_and_waiters_along() {
     admin.cmd(&["SET", "gone", "another's"]);
     admin.config_set("replica-read-only", "yes");
     thread::sleep(ms(1500));
-    let told = first_switch(&sentinels);
-    let lost = thread::spawn(move || gone.lost_within(ms(20_000)).then(Instant::now));
+    let (told, is_renewed) = (first_switch(&sentinels), next_renewal(|| kept.remaining()));
+    let lost = thread::spawn(move || gone.lost_within(PATIENCE).then(Instant::now));
     let new = sentinels.failover();
     assert_eq!(new.port(), replica.port());
     let lost = lost.join().unwrap().expect("somebody else has its key, and nobody told");
     let after = lost.saturating_duration_since(told.recv().unwrap());
     println!("the holder learned of its loss {after:?} after the Sentinels' message");
-    assert!(after < SOON, "{after:?}");
-    let renewed = || left_at(new, "kept") > LONG_LEASE - ms(1000);
-    eventually("the lease is renewed at the new primary", renewed);
+    eventually(is_renewed);
+    eventually(|| left_at(new, "kept") + acquired.elapsed() > BEYOND_PATIENCE + ms(1000));
     hand_on(kept, waiter);
     assert!(!new.admin().exists("kept"));
 }
@@ -71,19 +70,20 @@ fn times_after_the_message(fail: impl FnOnce(&Sentinels)) -> [Duration; 3] {
     admin.config_set("replica-read-only", "yes");
     thread::sleep(ms(1500));
     let told = first_switch(&sentinels);
-    let lost = thread::spawn(move || gone.lost_within(ms(30_000)).then(Instant::now));
+    let lost = thread::spawn(move || gone.lost_within(PATIENCE).then(Instant::now));
+    sentinels.allow_automatic_failover();
     fail(&sentinels);
     let told = told.recv().unwrap();
     let since = |instant: Instant| instant.saturating_duration_since(told);
     let [mut renewed, mut listens] = [None; 2];
     while renewed.is_none() || listens.is_none() {
-        if left_at(new, "kept") > LONG_LEASE - ms(1000) {
+        if left_at(new, "kept") > BEYOND_PATIENCE - ms(1000) {
             renewed = renewed.or(Some(Instant::now()));
         }
         if !new.admin().cmd(&["PUBSUB", "CHANNELS", "redismutex:*"]).parts().is_empty() {
             listens = listens.or(Some(Instant::now()));
         }
-        assert!(told.elapsed() < SOON, "renewed {renewed:?}, listens {listens:?}");
+        assert!(told.elapsed() < PATIENCE, "renewed {renewed:?}, listens {listens:?}");
     }
     hand_on(kept, waiter);
     [renewed.unwrap(), listens.unwrap(), lost.join().unwrap().unwrap()].map(since)
@@ -124,10 +124,10 @@ fn stopped_primary_that_resumes_is_not_believed() {
     let held = mutex.acquire("held").unwrap();
     let old = sentinels.primary();
     until_replicated(sentinels.replicas()[0], "held");
+    let is_renewed = next_renewal(|| held.remaining());
     let paused = old.pause();
     let new = sentinels.replacement_of(old);
-    let renewed = || left_at(new, "held") > LONG_LEASE - ms(1000);
-    eventually("the lease is renewed at the new primary", renewed);
+    eventually(is_renewed);
     paused.resume();
     let fresh = connect(&with_login("word"));
     // The former primary would grant these at once. The new one may have forgotten grants, and
@@ -135,7 +135,7 @@ fn stopped_primary_that_resumes_is_not_believed() {
     for turn in 0..20 {
         for (who, mutex) in [("known", &mutex), ("fresh", &fresh)] {
             let key = format!("{who}:{turn}");
-            match mutex.try_acquire(&key) {
+            match mutex.try_until_answered(&key) {
                 Ok(guard) => assert!(guard.is_some() && new.admin().exists(&key), "{key}"),
                 Err(error) => assert!(error.to_string().contains("paused for"), "{key}: {error}"),
             }
@@ -151,7 +151,7 @@ fn killed_primary_is_left_though_a_sentinel_is_silent() {
     let _silent = sentinels.sentinels()[0].pause();
     let begun = Instant::now();
     let (mutex, other) = (connect(&sentinels.url()), connect(&sentinels.url()));
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
     let held = mutex.acquire("held").unwrap();
     let waiter = Waiter::of(&other, "held");
     let old = sentinels.primary();

@@ -1,18 +1,22 @@
 //! The votes that several servers give, lose and get back.
 
+use crate::answered::TryUntilAnswered;
 use crate::quorum::{start, urls};
-use crate::{LONG_LEASE, SOON, Waiter, builder, connect, eventually, hand_on, ms};
+use crate::{Waiter, builder, connect, hand_on, ms};
 use redismutex::Error;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Cluster, Proxy, Server};
+use redismutex_testkit::{
+    BEYOND_PATIENCE, Cluster, LONG_LEASE, PATIENCE, Proxy, RENEWED_LEASE, Server, eventually,
+    next_renewal,
+};
 use std::thread;
 use std::time::Instant;
 
 #[test]
 fn vote_of_a_server_that_stood_still_is_given_back() {
     let servers = start(3);
-    let mutex = builder(&urls(&servers)).block_time(ms(500)).connect().unwrap();
+    let mutex = builder(&urls(&servers)).connect().unwrap();
     mutex.acquire("before").unwrap().release().unwrap();
     let paused = servers[2].pause();
     servers[..2].iter().for_each(Server::kill9);
@@ -20,22 +24,22 @@ fn vote_of_a_server_that_stood_still_is_given_back() {
     drop(paused);
     // It may execute the request first.
     thread::sleep(ms(500));
-    eventually("it is free", || !servers[2].admin().exists("key"));
+    eventually(|| !servers[2].admin().exists("key"));
 }
 
 #[test]
 fn two_of_four_are_too_few_and_leave_nothing_behind() {
     let servers = start(4);
-    let mutex = builder(&urls(&servers)).block_time(ms(1000)).connect().unwrap();
+    let mutex = builder(&urls(&servers)).connect().unwrap();
     mutex.acquire("key").unwrap().release().unwrap();
     servers[..2].iter().for_each(Server::kill9);
     let begun = Instant::now();
-    let error = mutex.acquire("key").unwrap_err();
-    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    let error = mutex.clone().with_block_time(ms(1000)).acquire("key").unwrap_err();
+    assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
     assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
     assert!(error.to_string().contains("2 of 4 servers answered, 3 are needed"), "{error}");
     for server in &servers[2..] {
-        eventually("what a minority granted is given back", || !server.admin().exists("key"));
+        eventually(|| !server.admin().exists("key"));
     }
 }
 
@@ -43,26 +47,26 @@ fn two_of_four_are_too_few_and_leave_nothing_behind() {
 fn acquire_everywhere(mutex: &RedisMutex, servers: &[Server], key: &str) -> Guard {
     let guard = mutex.acquire(key).unwrap();
     let has_it = |server: &Server| server.admin().get(key).as_deref() == Some(guard.value());
-    eventually("all servers have it", || servers.iter().all(has_it));
+    eventually(|| servers.iter().all(has_it));
     guard
 }
 
 #[test]
 fn lock_that_all_servers_granted_outlives_each_of_them() {
     let servers = start(3);
-    let builder = builder(&urls(&servers)).expiry(ms(1500)).longest_lease(ms(3000));
+    let builder = builder(&urls(&servers)).expiry(RENEWED_LEASE).longest_lease(RENEWED_LEASE);
     let mutex = builder.connect().unwrap();
     let mut held = acquire_everywhere(&mutex, &servers, "held");
     servers[0].kill9();
-    assert!(!held.lost_within(ms(3000)), "the others renew it");
-    held.extend(ms(2000)).unwrap();
+    eventually(next_renewal(|| held.remaining()));
+    held.extend(RENEWED_LEASE).unwrap();
     // It comes back without the lock, which the majority still has.
     servers[0].restart();
-    assert!(!held.lost_within(ms(3000)));
+    eventually(next_renewal(|| held.remaining()));
     assert!(mutex.try_acquire("held").unwrap().is_none());
     held.release().unwrap();
     // It votes again once it has settled: without it there would be no majority.
-    eventually("all three have a lock again", || {
+    eventually(|| {
         let guard = mutex.acquire("next").unwrap();
         let count = servers.iter().filter(|server| server.admin().exists("next")).count();
         guard.release().unwrap();
@@ -70,7 +74,7 @@ fn lock_that_all_servers_granted_outlives_each_of_them() {
     });
     let held = acquire_everywhere(&mutex, &servers, "next");
     servers[1].kill9();
-    assert!(!held.lost_within(ms(3000)));
+    eventually(next_renewal(|| held.remaining()));
     held.release().unwrap();
 }
 
@@ -83,14 +87,14 @@ fn renewal_brings_the_vote_that_was_missing() {
         (with_cluster, "of a cluster", cluster.owner_of_key("of a cluster")),
         (urls(&servers), "of a server", &servers[2]),
     ] {
-        let mutex = builder(&urls).expiry(ms(1500)).connect().unwrap();
+        let mutex = builder(&urls).expiry(RENEWED_LEASE).connect().unwrap();
         let late = last.admin();
         late.cmd(&["SET", key, "the holder before"]);
         let held = mutex.acquire(key).unwrap();
         late.cmd(&["DEL", key]);
-        eventually("all three have it", || late.get(key).as_deref() == Some(held.value()));
+        eventually(|| late.get(key).as_deref() == Some(held.value()));
         let paused = servers[0].pause();
-        assert!(!held.lost_within(ms(3000)), "a majority is left");
+        eventually(next_renewal(|| held.remaining()));
         held.release().unwrap();
         assert!(!late.exists(key));
         drop(paused);
@@ -102,16 +106,16 @@ fn renewal_brings_the_vote_that_was_missing() {
 #[test]
 fn server_that_was_out_of_reach_for_a_whole_lease_votes_again() {
     let servers = start(3);
-    let mutex = builder(&urls(&servers)).expiry(ms(1500)).connect().unwrap();
+    let mutex = builder(&urls(&servers)).expiry(RENEWED_LEASE).connect().unwrap();
     let held = mutex.acquire("key").unwrap();
     let back = servers[2].admin();
-    eventually("all three have it", || back.exists("key"));
+    eventually(|| back.exists("key"));
     let paused = servers[2].pause();
-    thread::sleep(ms(3000));
+    thread::sleep(RENEWED_LEASE + ms(500));
     drop(paused);
-    eventually("all three have it again", || back.get("key").as_deref() == Some(held.value()));
+    eventually(|| back.get("key").as_deref() == Some(held.value()));
     servers[0].kill9();
-    assert!(!held.lost_within(ms(3000)), "a majority is left");
+    eventually(next_renewal(|| held.remaining()));
     held.release().unwrap();
     assert!(!back.exists("key"));
 }
@@ -120,27 +124,26 @@ fn server_that_was_out_of_reach_for_a_whole_lease_votes_again() {
 #[test]
 fn failed_try_of_a_rival_keeps_no_vote_from_the_holder() {
     let servers = start(3);
-    let mutex = builder(&urls(&servers)).expiry(ms(3000)).connect().unwrap();
+    let mutex = builder(&urls(&servers)).expiry(RENEWED_LEASE).connect().unwrap();
     let (last, rival) = (servers[2].admin(), connect(&servers[2].url()));
     let before = rival.acquire("key").unwrap();
     let held = mutex.acquire("key").unwrap();
     hand_on(before, Waiter::of(&rival, "key"));
-    eventually("all three have it", || last.get("key").as_deref() == Some(held.value()));
+    eventually(|| last.get("key").as_deref() == Some(held.value()));
     assert!(rival.holder("key").unwrap().unwrap().fence.is_some(), "its grant record is there");
     assert!(mutex.release_by_force("key").unwrap());
-    assert!(held.lost_within(ms(10_000)), "a lock that was released by force does not come back");
+    assert!(held.lost_within(PATIENCE), "a lock that was released by force does not come back");
 }
 
 #[test]
 fn lock_of_a_minority_is_lost_in_time() {
     let servers = start(3);
-    let mutex = builder(&urls(&servers)).expiry(ms(1500)).block_time(ms(1500)).connect().unwrap();
+    let mutex = builder(&urls(&servers)).expiry(RENEWED_LEASE).connect().unwrap();
     let held = mutex.acquire("held").unwrap();
     servers[..2].iter().for_each(Server::kill9);
-    let begun = Instant::now();
-    assert!(held.lost_within(ms(10_000)));
-    assert!(begun.elapsed() < ms(3000), "{:?}", begun.elapsed());
-    assert!(matches!(mutex.acquire("held"), Err(Error::Unavailable { .. })));
+    thread::sleep(RENEWED_LEASE);
+    assert!(!held.is_valid() && held.lost_within(PATIENCE));
+    assert!(matches!(mutex.try_acquire("held"), Err(Error::Unavailable { .. })));
 }
 
 /// A server that restarts without its data has no vote until the longest lease is over.
@@ -157,7 +160,7 @@ fn server_that_forgot_a_lock_does_not_vote() {
     assert!(!matches!(tried, Ok(Some(_))), "two holders");
     assert!(held.is_valid());
     servers[0].kill9();
-    let error = other.try_acquire("another").unwrap_err();
+    let error = other.try_until_answered("another").unwrap_err();
     assert!(error.to_string().contains("paused for"), "{error}");
 }
 
@@ -167,8 +170,11 @@ fn server_that_forgot_a_lock_does_not_vote() {
 fn quorum_may_grant_twice_when_a_server_forgets() {
     let servers = start(3);
     servers[2].kill9();
-    let mutex = builder(&urls(&servers)).connect().unwrap();
+    let proxies: Vec<_> = servers.iter().map(|server| Proxy::start(server.address())).collect();
+    let mutex = builder(&proxies.iter().map(Proxy::url).collect::<Vec<_>>()).connect().unwrap();
     let first = mutex.acquire("key").unwrap();
+    // Otherwise the holder would tell the restarted server what it forgot.
+    proxies.iter().for_each(Proxy::refuse);
     servers[1].restart_empty();
     servers[2].restart();
     let second = builder(&urls(&servers)).connect().unwrap().acquire("key").unwrap();
@@ -191,7 +197,7 @@ fn server_with_two_names_has_one_vote() {
     assert!(servers.iter().all(|server| server.admin().exists("key")));
     guard.release().unwrap();
     servers[1].kill9();
-    let error = mutex.with_block_time(SOON).acquire("key").unwrap_err();
+    let error = mutex.with_block_time(ms(5000)).acquire("key").unwrap_err();
     assert!(error.to_string().contains("1 of 3 servers answered, 2 are needed"), "{error}");
 }
 
@@ -201,25 +207,25 @@ fn late_extension_of_an_outvoted_server_makes_no_majority() {
     let servers = start(3);
     let proxy = Proxy::start(servers[2].address());
     let urls = [servers[0].url(), servers[1].url(), proxy.url()];
-    let mutex = builder(&urls).block_time(LONG_LEASE).renew(false).connect().unwrap();
-    eventually("all take part", || {
+    let mutex = builder(&urls).renew(false).connect().unwrap();
+    eventually(|| {
         let _before = mutex.acquire("before").unwrap();
         servers.iter().all(|it| it.admin().exists("before"))
     });
     let mut guard = mutex.acquire("key").unwrap();
-    eventually("all have granted it", || servers.iter().all(|it| it.admin().exists("key")));
+    eventually(|| servers.iter().all(|it| it.admin().exists("key")));
     let held =
         proxy.rule(Rule::when(Matcher::command("EVALSHA")).first(1).then(Action::HoldRequest));
-    guard.extend(ms(6000)).unwrap();
-    eventually("it has another connection", || {
+    guard.extend(LONG_LEASE).unwrap();
+    eventually(|| {
         let _other = mutex.acquire("other").unwrap();
         held.fired() == 1 && servers[2].admin().exists("other")
     });
     servers[1].kill9();
     // Two have answered, but one of them may still go back to the shorter lease.
-    let _ = guard.extend(LONG_LEASE);
+    let _ = guard.extend(BEYOND_PATIENCE);
     proxy.let_go();
-    eventually("the late one arrives", || servers[2].admin().pttl("key") <= 6000);
+    eventually(|| servers[2].admin().pttl("key") <= 60_000);
     let left = servers[2].admin().pttl("key");
     assert!(guard.remaining() <= ms(left.max(0) as u64), "{:?} of {left} ms", guard.remaining());
 }

@@ -1,9 +1,9 @@
 //! Servers and proxies that depart from RESP, or disturb the handshake.
 
-use crate::{Waiter, builder, connect, eventually, hand_on, ms};
+use crate::{Waiter, builder, connect, hand_on, ms};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
-use redismutex_testkit::{Proxy, Server};
+use redismutex_testkit::{PATIENCE, Proxy, Server, eventually};
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -81,18 +81,18 @@ fn reply_that_fits_no_request_grants_no_held_lock() {
         });
         paused.resume();
         assert!(!matches!(held.join().unwrap(), Ok(Some(_))), "two holders after {stray:?}");
-        eventually("the mutex works again", || matches!(mutex.try_acquire("held"), Ok(None)));
+        eventually(|| matches!(mutex.try_acquire("held"), Ok(None)));
         assert!(connections.load(Ordering::Relaxed) > 1, "{stray:?}");
     }
 }
 
-/// Kvrocks does that. The waiter would poll only after a minute.
+/// Kvrocks does that. The waiter would poll only at the end of its block time.
 #[test]
 fn messages_sent_as_arrays_hand_the_lock_on() {
     let server = Server::start();
     let (url, connections) = relay(&server, |text| text.replace(">3\r\n", "*3\r\n"));
     let guard = connect(&server.url()).acquire("key").unwrap();
-    let mutex = builder(&[url]).delay(ms(60_000)).connect().unwrap();
+    let mutex = builder(&[url]).delay(PATIENCE).connect().unwrap();
     let waiter = Waiter::of(&mutex, "key");
     // Closes the callers' connection if the array is taken for a reply.
     let id = || mutex.servers().unwrap()[0].command(&["CLIENT", "ID"]).unwrap();

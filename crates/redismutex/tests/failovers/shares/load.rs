@@ -1,11 +1,10 @@
 //! Workers that contend for semaphores and read-write locks, and a check of every grant.
 
-use super::eventually;
 use crate::crowd::Ends;
 use redismutex::blocking::{RedisMutex, interruptible};
 use redismutex::{Error, Lease, Loss};
 use redismutex_core::protocol::Share;
-use redismutex_testkit::Rng;
+use redismutex_testkit::{Rng, eventually};
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -125,7 +124,7 @@ impl Run {
     pub(super) fn await_grants(&self) {
         let grants = || self.counts.lock().unwrap().grants;
         let before = grants();
-        eventually("locks change hands", || grants() > before + 20);
+        eventually(|| grants() > before + 20);
     }
 
     fn is_over(&self) -> bool {

@@ -10,7 +10,7 @@ use load::{Load, RESIDENTS, key};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Rng, Server};
+use redismutex_testkit::{Cluster, LONG_LEASE, Rng, Server, eventually};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -24,24 +24,16 @@ const LEASE: Duration = ms(6000);
 /// Most holds are short, so that locks change hands. Some are renewed, and outlast a failover.
 const HOLDS: &[Duration] = &[ms(20), ms(20), ms(20), ms(100), ms(100), ms(500), ms(500), ms(5000)];
 
-fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_so() {
-        assert!(Instant::now() < deadline, "not within a minute: {what}");
-        sleep(ms(10));
-    }
-}
-
 /// A load on the slot of `tag`, with leases that last through any failover on a busy machine.
 fn short_load(cluster: &Cluster, tag: &str) -> Load {
     const SHORT_HOLDS: &[Duration] = &[ms(20)];
     let targets = vec![(cluster.url(), tag.to_owned())];
-    Load { targets, lease: Duration::from_secs(60), holds: SHORT_HOLDS }
+    Load { targets, lease: LONG_LEASE, holds: SHORT_HOLDS }
 }
 
 fn await_holders(mutex: &RedisMutex, key: &str, count: u64) {
     let holders = || Some(mutex.inspect(key).ok()?.shares?.count);
-    eventually(&format!("{key} has {count} holders"), || holders() == Some(count));
+    eventually(|| holders() == Some(count));
 }
 
 #[test]
@@ -59,7 +51,7 @@ fn shares_survive_a_slot_move() {
         // The lock key moves first, so that a holder renews it without the sorted set.
         let moving = cluster.begin_move(cluster.slot(&tag), target);
         assert!(moving.move_key(&own));
-        eventually("a holder extends its lease", || guards[0].extend(load.lease).is_ok());
+        eventually(|| guards[0].extend(load.lease).is_ok());
         assert!(!matches!(semaphore.try_acquire(&own), Ok(Some(_))));
         moving.end();
 
@@ -68,7 +60,7 @@ fn shares_survive_a_slot_move() {
         await_holders(&semaphore, &own, 2);
         assert!(!matches!(semaphore.try_acquire(&own), Ok(Some(_))));
         for mut guard in guards {
-            eventually("a holder extends its lease", || guard.extend(load.lease).is_ok());
+            eventually(|| guard.extend(load.lease).is_ok());
         }
     });
     counts.assert_sound();
@@ -98,7 +90,7 @@ fn shares_survive_a_failover_that_forgets_them() {
         assert!(matches!(refused, Err(Error::Unavailable { .. })), "{refused:?}");
         await_holders(&semaphore, &key(&tag, RESIDENTS), 3);
         for mut guard in [known, forgotten] {
-            eventually("a holder extends its lease", || guard.extend(load.lease).is_ok());
+            eventually(|| guard.extend(load.lease).is_ok());
         }
     });
     counts.assert_sound();

@@ -1,0 +1,27 @@
+//! `try_acquire` for tests whose subject is the answer, not its time.
+
+use redismutex::Error;
+use redismutex::blocking::{Guard, RedisMutex};
+use redismutex_testkit::eventually;
+
+pub(crate) trait TryUntilAnswered {
+    /// The server's answer to `try_acquire`, which by itself waits only a second for it.
+    fn try_until_answered(&self, key: impl AsRef<[u8]>) -> Result<Option<Guard>, Error>;
+}
+
+impl TryUntilAnswered for RedisMutex {
+    fn try_until_answered(&self, key: impl AsRef<[u8]>) -> Result<Option<Guard>, Error> {
+        let mut tried = Ok(None);
+        eventually(|| {
+            tried = self.try_acquire(&key);
+            !tried.as_ref().is_err_and(|error| is_timeout(&error.to_string()))
+        });
+        tried
+    }
+}
+
+fn is_timeout(message: &str) -> bool {
+    message.contains("no reply from")
+        || message.ends_with("in time")
+        || message.contains("took too long")
+}
