@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import atexit
 import contextlib
 import os
 import random
@@ -11,6 +13,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import uuid
 from collections.abc import Iterator
@@ -28,9 +31,19 @@ ROOT = HERE.parents[1]
 WINDOWS = sys.platform == "win32"
 
 # The limit, in seconds, of every wait for something that must happen. A test that passes never reaches it.
-PATIENCE = 60
+PATIENCE = 45
 # The expiry for a test whose subject is not the end of a lease: no stall of a busy machine ends it.
+# It outlasts PATIENCE, so a key that vanishes during a wait was released and has not expired.
 LONG_LEASE = 60
+# The expiry for a test that waits for a renewal, which comes after 2 s and may be 4 s late.
+SHORT_LEASE = 6
+# The settings of a mutex whose times are not the subject of the test.
+PATIENT = {"block_time": PATIENCE, "expiry": LONG_LEASE}
+# Defines the same names at the top of a script for a child process.
+LIMITS = f"""
+PATIENCE, LONG_LEASE, SHORT_LEASE = {PATIENCE}, {LONG_LEASE}, {SHORT_LEASE}
+PATIENT = dict(block_time=PATIENCE, expiry=LONG_LEASE)
+"""
 
 unix_only = pytest.mark.skipif(WINDOWS, reason="needs Unix")
 
@@ -49,14 +62,33 @@ def server_binary() -> str:
     pytest.exit("no server: install redis-server or valkey-server, or set REDISMUTEX_SERVER to its path")
 
 
+# A UDP socket on a port's number keeps other test processes from choosing it while nothing listens
+# there: before a server has started, and between its kill and its restart.
+_port_claims: dict[int, socket.socket] = {}
+
+
 def free_port() -> int:
-    """Low enough for a cluster's bus, which is 10000 above it, and where the system gives none away
-    itself."""
+    """Reserves a port. A cluster's bus, 10000 above it, is free too. Both are below the ports that
+    the system gives away itself."""
     while True:
-        port = random.randint(10000, 22000)
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", port)) != 0:
-                return port
+        port = random.SystemRandom().randrange(10000, 20000)
+        claim = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            claim.bind(("127.0.0.1", port))
+            for number in (port, port + 10000):
+                with socket.socket() as probe:
+                    probe.bind(("127.0.0.1", number))
+        except OSError:
+            claim.close()
+        else:
+            _port_claims[port] = claim
+            return port
+
+
+@atexit.register
+def _close_port_claims() -> None:
+    for claim in _port_claims.values():
+        claim.close()
 
 
 class Server:
@@ -76,15 +108,21 @@ class Server:
             self.process = wine.ServerProcess(options, Path(self.dir).name)
         else:
             place = ["--unixsocket", self.path, "--dir", self.dir]
-            self.process = subprocess.Popen([server_binary(), *place, *options], stdout=subprocess.DEVNULL)
-        until = time.monotonic() + 10
-        while True:
-            try:
-                with socket.create_connection(("127.0.0.1", self.port), 1):
-                    return
-            except OSError:
-                assert time.monotonic() < until and self.process.poll() is None, "the server does not start"
-                time.sleep(0.02)
+            # Its warnings go to the captured output of the test.
+            self.process = subprocess.Popen([server_binary(), *place, *options])
+        eventually(self._answers)
+
+    def _answers(self) -> bool:
+        """Asks on the unix socket, where no other server can answer. A server replies only after it
+        has bound all its ports."""
+        assert self.process.poll() is None, "the server has exited"
+        family, address = (socket.AF_INET, ("127.0.0.1", self.port)) if WINDOWS else (socket.AF_UNIX, self.path)
+        with contextlib.suppress(OSError), socket.socket(family) as probe:
+            probe.settimeout(PATIENCE)
+            probe.connect(address)
+            probe.sendall(b"PING\r\n")
+            return bool(probe.recv(100))
+        return False
 
     @property
     def url(self) -> str:
@@ -103,6 +141,8 @@ class Server:
     def end(self) -> None:
         self.kill()
         shutil.rmtree(self.dir, ignore_errors=True)
+        if claim := _port_claims.pop(self.port, None):
+            claim.close()
 
 
 @pytest.fixture
@@ -159,7 +199,7 @@ def quiet_conn(quiet_server: Server) -> redis.StrictRedis:
 
 @pytest.fixture
 def mutex(conn: redis.StrictRedis, transport: str) -> redismutex.RedisMutex:
-    return redismutex.RedisMutex(conn, delay=0.1, transport=transport)
+    return redismutex.RedisMutex(conn, delay=0.1, transport=transport, **PATIENT)
 
 
 @pytest.fixture
@@ -178,6 +218,30 @@ def leftovers(conn: Any, key: str) -> list[Any]:
     return [name for name in names if conn.exists(name)]
 
 
+def queued(conn: Any, key: str) -> int:
+    """How many entries the queue of a lock has."""
+    return int(conn.zcard(f"redismutex:{{{key}}}:queue"))
+
+
+def has_lease(conn: Any, key: str, seconds: float, begin: float) -> bool:
+    """Whether the key's TTL was set to `seconds` at some time since `begin`, by `time.monotonic`."""
+    left = conn.pttl(key) / 1000
+    return bool(seconds - (time.monotonic() - begin) - 0.01 <= left <= seconds)
+
+
+def renewed(guard: Any) -> Callable[[], bool]:
+    """A condition for `eventually`: the lease has grown since this call. Fails if it is lost."""
+    left = guard.remaining()
+
+    def has_grown() -> bool:
+        nonlocal left
+        before, left = left, guard.remaining()
+        assert guard.is_valid(), "the lock was lost"
+        return bool(left > before)
+
+    return has_grown
+
+
 def requests(conn: Any) -> int:
     """How many scripts the server has been asked to run, by anybody: use `quiet_conn`."""
     return int(conn.info("commandstats").get("cmdstat_evalsha", {"calls": 0})["calls"])
@@ -190,7 +254,7 @@ def rests(conn: Any) -> bool:
     return requests(conn) - asked <= 5
 
 
-def eventually(holds: Callable[[], Any], patience: float = 5.0) -> Any:
+def eventually(holds: Callable[[], Any], patience: float = PATIENCE) -> Any:
     """Waits until `holds()` is true and returns what it is; fails after `patience` seconds."""
     until = time.monotonic() + patience
     while not (result := holds()):
@@ -199,7 +263,49 @@ def eventually(holds: Callable[[], Any], patience: float = 5.0) -> Any:
     return result
 
 
-def run_script(script: str, *args: str, timeout: float = 20, **kwargs: Any) -> subprocess.CompletedProcess[str]:
+async def eventually_async(holds: Callable[[], Any]) -> Any:
+    """`eventually` for a task: the event loop runs meanwhile."""
+    until = time.monotonic() + PATIENCE
+    while not (result := holds()):
+        assert time.monotonic() < until, "it did not come about"
+        await asyncio.sleep(0.01)
+    return result
+
+
+class Stopwatch:
+    """Counts the time of a `with` block in short sleeps, so that a stall counts as one of them. For
+    an upper bound where the alternative is a fixed timeout, which no test can raise above PATIENCE."""
+
+    def __enter__(self) -> Stopwatch:
+        self.seconds, self._stop = 0.0, threading.Event()
+        self._thread = threading.Thread(target=self._count)
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stop.set()
+        self._thread.join()
+
+    def _count(self) -> None:
+        while not self._stop.wait(0.01):
+            self.seconds += 0.01
+
+
+def run_program(
+    command: list[Any], timeout: float = 4 * PATIENCE, **kwargs: Any
+) -> subprocess.CompletedProcess[str]:
+    """Runs a program and captures its output, which is shown if the program hangs. The program may
+    wait several times, each time for PATIENCE."""
+    try:
+        return subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False, **kwargs)
+    except subprocess.TimeoutExpired as hang:
+        for output in (hang.stdout, hang.stderr):
+            print(output.decode(errors="replace") if isinstance(output, bytes) else output or "")
+        raise
+
+
+def run_script(
+    script: str, *args: str, timeout: float = PATIENCE, **kwargs: Any
+) -> subprocess.CompletedProcess[str]:
     """Runs Python in a process of its own, with warnings as errors."""
-    command = [sys.executable, "-W", "error", "-c", script, *args]
-    return subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False, **kwargs)
+    return run_program([sys.executable, "-W", "error", "-c", script, *args], timeout, **kwargs)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 import redis
 
-from conftest import Server, eventually
+from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, Server, eventually
 
 WORKER = """
 import os, sys
@@ -46,7 +46,7 @@ class Workers:
         """The one process whose jobs ran, once there were five."""
         ran = f"{self.key}:ran"
         self.conn.delete(ran)
-        eventually(lambda: self.conn.llen(ran) >= 5, 25)
+        eventually(lambda: self.conn.llen(ran) >= 5)
         (one,) = set(self.conn.lrange(ran, 0, -1))
         return int(one)
 
@@ -61,16 +61,16 @@ def workers(server: Server, conn: redis.StrictRedis, key: str) -> Iterator[Worke
 
 
 def test_scheduler_runs_in_one_process_and_moves(workers: Workers) -> None:
-    workers.start(3, expiry=60)
+    workers.start(3, expiry=LONG_LEASE)
     first = workers.who_runs()
     ended = workers.running.pop(first)
     # Its standard input ends, hence the process: the lock is given back long before the lease ends.
-    ended.communicate(timeout=20)
+    ended.communicate(timeout=PATIENCE)
     assert workers.who_runs() in workers.running
 
 
 def test_scheduler_outlives_a_killed_process(workers: Workers) -> None:
-    workers.start(2, expiry=2)
+    workers.start(2, expiry=SHORT_LEASE)
     first = workers.who_runs()
     killed = workers.running.pop(first)
     killed.kill()
@@ -81,7 +81,7 @@ def test_scheduler_outlives_a_killed_process(workers: Workers) -> None:
 def test_scheduler_pauses_when_the_lock_is_lost(workers: Workers) -> None:
     workers.start(1, expiry=1)
     workers.who_runs()
-    workers.conn.set(workers.key, "somebody", px=20000)
+    workers.conn.set(workers.key, "somebody", ex=LONG_LEASE)
     ran = f"{workers.key}:ran"
 
     def paused() -> bool:
@@ -90,6 +90,6 @@ def test_scheduler_pauses_when_the_lock_is_lost(workers: Workers) -> None:
         time.sleep(1)
         return bool(workers.conn.llen(ran) == before)
 
-    eventually(paused, 15)
+    eventually(paused)
     workers.conn.delete(workers.key)
     workers.who_runs()

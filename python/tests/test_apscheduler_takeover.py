@@ -14,7 +14,7 @@ from apscheduler.jobstores.redis import RedisJobStore
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
 
-from conftest import eventually, free_port
+from conftest import LONG_LEASE, PATIENCE, eventually, free_port
 from redismutex import RedisMutex
 from redismutex.apscheduler import start_in_one_process
 
@@ -66,9 +66,9 @@ def store(server, key):
 def settle(scheduler):
     """Returns when the scheduler has run all that is due."""
     done = threading.Event()
-    eventually(lambda: scheduler.state == 1, 20)
+    eventually(lambda: scheduler.state == 1)
     scheduler.add_job(done.set, "date", run_date=in_seconds(0.2))
-    assert done.wait(20)
+    assert done.wait(PATIENCE)
 
 
 @pytest.mark.parametrize("trigger", ["date", "interval", "cron"])
@@ -78,11 +78,13 @@ def test_fire_time_of_the_leader_does_not_run_again(start, leader, transport, tr
         "date": {"run_date": at},
         "interval": {"days": 1, "start_date": at},
         "cron": {"hour": at.hour, "minute": at.minute, "second": at.second},
-    }[trigger] | {"trigger": trigger}
+    }[trigger]
+    # `next_run_time`, because a trigger skips a fire time that has passed when the job is added.
+    job |= {"trigger": trigger, "next_run_time": at}
     first = start("first", job, transport=transport)
     eventually(lambda: leader() == "first")
     second = start("second", job, transport=transport)
-    eventually(lambda: RUNS, 20)
+    eventually(lambda: RUNS)
     first.shutdown()
     settle(second)
     assert RUNS == ["first"]
@@ -91,7 +93,7 @@ def test_fire_time_of_the_leader_does_not_run_again(start, leader, transport, tr
 def test_standby_that_starts_after_the_record_expired_does_not_run_it_again(start, conn, key):
     job = {"trigger": "date", "run_date": in_seconds(0)}
     first = start("first", job, expiry=1.5)
-    eventually(lambda: RUNS and not conn.exists(f"{key}:fired:0", f"{key}:fired:1"), 20)
+    eventually(lambda: RUNS and not conn.exists(f"{key}:fired:0", f"{key}:fired:1"))
     second = start("second", job, expiry=1.5)
     eventually(lambda: not second.get_jobs())
     first.shutdown()
@@ -109,8 +111,8 @@ def test_fire_time_without_a_leader_runs_late(start, conn, key):
 def test_lock_is_kept_until_running_jobs_have_ended(start, leader):
     began, may_end = threading.Event(), threading.Event()
     first = start("first")
-    first.add_job(lambda: began.set() or may_end.wait(20))
-    assert began.wait(20)
+    first.add_job(lambda: began.set() or may_end.wait(PATIENCE))
+    assert began.wait(PATIENCE)
     start("second")
     first.shutdown(wait=False)
     time.sleep(0.7)
@@ -123,7 +125,7 @@ def test_lock_is_kept_until_running_jobs_have_ended(start, leader):
 async def test_asyncio_scheduler_keeps_the_lock_for_a_job_in_a_thread(start, leader):
     began, may_end = threading.Event(), threading.Event()
     first = start("first", scheduler=AsyncIOScheduler(timezone=timezone.utc))
-    first.add_job(lambda: began.set() or may_end.wait(20), misfire_grace_time=None)
+    first.add_job(lambda: began.set() or may_end.wait(PATIENCE), misfire_grace_time=None)
     assert await asyncio.to_thread(began.wait, 20)
     first.shutdown(wait=False)
     await asyncio.sleep(0.7)
@@ -144,7 +146,7 @@ def test_leader_runs_what_a_standby_adds_to_a_shared_store(start, leader, store)
 
 
 def test_standby_that_ends_leaves_due_jobs_in_a_shared_store(start, store, conn, key):
-    conn.set(key, "somebody", px=20000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     start("standby", {"trigger": "date"}, store=store()).shutdown()
     assert conn.zcard(f"{key}:times") == 1
 
@@ -188,7 +190,7 @@ def gunicorn(place, hook, url, key):
 def test_gunicorn_with_gevent(server, conn, key, tmp_path):
     with gunicorn(tmp_path, "post_worker_init(worker)", server.url, key) as process:
         try:
-            eventually(lambda: conn.llen(f"{key}:ran") >= 10, 40)
+            eventually(lambda: conn.llen(f"{key}:ran") >= 10)
             assert len(set(conn.lrange(f"{key}:ran", 0, -1))) == 1
         finally:
             process.terminate()
@@ -198,6 +200,6 @@ def test_gunicorn_with_gevent(server, conn, key, tmp_path):
 def test_gunicorn_with_gevent_in_post_fork_names_the_right_hook(server, key, tmp_path):
     with gunicorn(tmp_path, "post_fork(server, worker)", server.url, key) as process:
         try:
-            eventually(lambda: "post_worker_init" in (tmp_path / "log").read_text(), 20)
+            eventually(lambda: "post_worker_init" in (tmp_path / "log").read_text())
         finally:
             process.terminate()

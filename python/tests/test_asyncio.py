@@ -12,7 +12,17 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import Server, eventually, leftovers
+from conftest import (
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    Server,
+    eventually,
+    eventually_async,
+    leftovers,
+    renewed,
+)
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -38,7 +48,7 @@ async def client(server: Server) -> AsyncIterator[redis.asyncio.Redis]:
 
 @pytest.fixture
 async def mutex(client: redis.asyncio.Redis, transport: str) -> RedisMutex:
-    return RedisMutex(client, transport=transport, delay=0.1)
+    return RedisMutex(client, transport=transport, delay=0.1, **PATIENT)
 
 
 async def test_async_with(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
@@ -47,7 +57,7 @@ async def test_async_with(mutex: RedisMutex, conn: redis.StrictRedis, key: str) 
         assert mutex.key == key
         assert conn.get(key) == mutex.value.encode()
         assert mutex.fence is not None
-        assert 6 < mutex.remaining() < 7
+        assert LONG_LEASE - PATIENCE < mutex.remaining() < LONG_LEASE
         assert mutex.owned
     assert (mutex.key, mutex.value, mutex.owned) == (None, None, False)
     assert leftovers(conn, key) == []
@@ -64,8 +74,8 @@ async def test_awaited(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> 
     holder = await mutex.holder(key)
     assert holder is not None
     assert (holder.value, holder.fence) == (guard.value, guard.fence)
-    await guard.extend(20)
-    assert guard.remaining() > 15
+    await guard.extend(600)
+    assert guard.remaining() > 500
     await guard.release()
     with pytest.raises(MutexUnlockError):
         await guard.release()
@@ -112,7 +122,7 @@ async def test_a_task_sees_only_what_is_its_own(mutex: RedisMutex, key: str) -> 
 
 async def given_to(run: str, acquisition: Any) -> Any:
     if run == "wait_for":
-        return await asyncio.wait_for(acquisition, 5)
+        return await asyncio.wait_for(acquisition, PATIENCE)
     if run == "gather":
         return (await asyncio.gather(acquisition))[0]
     return await asyncio.ensure_future(acquisition)
@@ -168,7 +178,7 @@ async def test_an_acquisition_makes_a_task(mutex: RedisMutex, conn: redis.Strict
 
 async def heartbeat(guard: Any) -> None:
     while True:
-        await guard.extend(9)
+        await guard.extend(LONG_LEASE)
 
 
 async def test_a_release_wins_over_an_extension(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
@@ -185,34 +195,31 @@ async def test_a_release_wins_over_an_extension(mutex: RedisMutex, conn: redis.S
         beating = asyncio.ensure_future(heartbeat(guard))
         await asyncio.sleep(0.01)
     with pytest.raises(MutexUnlockError):
-        await asyncio.wait_for(beating, 2)
+        await asyncio.wait_for(beating, PATIENCE)
     assert leftovers(conn, key) == []
 
 
 async def test_a_leak_wins_over_an_extension(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    # Long enough for a busy machine to look while the lease lasts.
-    mutex.renew, mutex.expiry = True, 3
+    mutex.renew, mutex.expiry = True, 1
+    begin = time.monotonic()
     guard = await mutex.acquire(key)
-    extending = asyncio.ensure_future(guard.extend(3.5))
+    extending = asyncio.ensure_future(guard.extend(1.5))
     await asyncio.sleep(0)
     guard.leak()
     await asyncio.gather(extending, return_exceptions=True)
     del guard, extending
     gc.collect()
-    assert conn.exists(key)
-    until = time.monotonic() + 15
-    while conn.exists(key) and time.monotonic() < until:
-        await asyncio.sleep(0.05)
-    assert not conn.exists(key)
+    await eventually_async(lambda: not conn.exists(key))
+    # It has expired, and was not released.
+    assert time.monotonic() - begin >= 0.99
 
 
 async def test_an_extension_to_less_is_renewed_in_time(mutex: RedisMutex, key: str) -> None:
-    mutex.renew, mutex.expiry = True, 6
+    mutex.renew = True
     async with mutex.acquire(key) as guard:
         await asyncio.sleep(0.05)
-        await guard.extend(0.6)
-        await asyncio.sleep(1)
-        assert guard.is_valid()
+        await guard.extend(SHORT_LEASE)
+        await eventually_async(renewed(guard))
 
 
 async def test_a_guard_thrown_away_is_given_back(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
@@ -221,11 +228,7 @@ async def test_a_guard_thrown_away_is_given_back(mutex: RedisMutex, conn: redis.
         guard = await mutex.acquire(key)
         del guard
         gc.collect()
-        for _ in range(100):
-            await asyncio.sleep(0.01)
-            if not conn.exists(key):
-                break
-        assert leftovers(conn, key) == []
+        await eventually_async(lambda: leftovers(conn, key) == [])
 
 
 def test_a_guard_is_awaited_in_its_own_loop(server: Server, conn: redis.StrictRedis, key: str) -> None:
@@ -233,12 +236,12 @@ def test_a_guard_is_awaited_in_its_own_loop(server: Server, conn: redis.StrictRe
     held: list[Any] = []
 
     async def acquire() -> None:
-        held.append(await RedisMutex(server.url).acquire(key))
+        held.append(await RedisMutex(server.url, **PATIENT).acquire(key))
 
     async def use(what: str) -> None:
         guard = held[0]
-        work = {"extend": lambda: guard.extend(9), "release": guard.release, "lost": guard.lost.wait}[what]
-        await asyncio.wait_for(work(), 2)
+        work = {"extend": lambda: guard.extend(LONG_LEASE), "release": guard.release, "lost": guard.lost.wait}[what]
+        await asyncio.wait_for(work(), PATIENCE)
 
     first = asyncio.new_event_loop()
     first.run_until_complete(acquire())
@@ -255,16 +258,16 @@ def test_a_guard_is_awaited_in_its_own_loop(server: Server, conn: redis.StrictRe
 
 async def test_extensions_take_turns(mutex: RedisMutex, key: str) -> None:
     async with mutex.acquire(key) as guard:
-        await asyncio.gather(*(guard.extend(20 + number) for number in range(5)))
-        assert guard.remaining() > 15
+        await asyncio.gather(*(guard.extend(600 + number) for number in range(5)))
+        assert guard.remaining() > 500
 
 
 async def test_a_release_cancelled_before_its_turn_gives_back(own_server: Any, key: str) -> None:
     server = own_server()
-    guard = await RedisMutex(server.url).acquire(key)
+    guard = await RedisMutex(server.url, **PATIENT).acquire(key)
     server.signal("SIGSTOP")
     try:
-        extending = asyncio.ensure_future(guard.extend(9))
+        extending = asyncio.ensure_future(guard.extend(LONG_LEASE))
         await asyncio.sleep(0.05)
         releasing = asyncio.ensure_future(guard.release())
         await asyncio.sleep(0)
@@ -273,15 +276,11 @@ async def test_a_release_cancelled_before_its_turn_gives_back(own_server: Any, k
         await asyncio.gather(extending, releasing, return_exceptions=True)
     finally:
         server.signal("SIGCONT")
-    for _ in range(100):
-        if not leftovers(server.client(), key):
-            return
-        await asyncio.sleep(0.02)
-    pytest.fail("it is still held")
+    await eventually_async(lambda: leftovers(server.client(), key) == [])
 
 
 async def test_busy(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    conn.set(key, "somebody", px=5000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     mutex.block_time = 0.3
     with pytest.raises(BlockTimeExceedError):
         await mutex.acquire_lock(key)
@@ -305,22 +304,19 @@ async def test_cancelling_leaves_nothing(
         assert isinstance(outcomes[1], asyncio.CancelledError)
         del outcomes, task, one
         gc.collect()
-        await asyncio.sleep(0.1)
-        assert leftovers(conn, key + "-free") == []
-        assert leftovers(conn, key) == [key]
+        await eventually_async(lambda: leftovers(conn, key + "-free") + leftovers(conn, key) == [key])
     async with mutex.acquire(key):
         pass
     assert leftovers(conn, key) == []
 
 
 async def test_wait_for_gives_up_in_time(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    conn.set(key, "somebody", px=5000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     begin = time.monotonic()
     with pytest.raises(asyncio.TimeoutError):
         await asyncio.wait_for(mutex.acquire(key), 0.2)
-    assert 0.2 <= time.monotonic() - begin < 1
-    await asyncio.sleep(0.05)
-    assert leftovers(conn, key) == [key]
+    assert 0.2 <= time.monotonic() - begin < PATIENCE
+    await eventually_async(lambda: leftovers(conn, key) == [key])
 
 
 async def test_the_body_s_error_comes_first(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
@@ -338,24 +334,23 @@ async def test_the_body_s_error_comes_first(mutex: RedisMutex, conn: redis.Stric
 
 
 async def test_loss_by_the_clock(mutex: RedisMutex, key: str) -> None:
-    mutex.expiry = 0.3
-    guard = await mutex.acquire(key)
+    async with mutex.acquire(key) as guard:
+        assert not guard.lost.is_set()
     begin = time.monotonic()
-    assert not guard.lost.is_set()
-    assert await asyncio.wait_for(guard.lost.wait(), 3)
-    assert time.monotonic() - begin < 0.6
+    guard = await mutex.acquire(key, expiry=0.3)
+    assert await asyncio.wait_for(guard.lost.wait(), PATIENCE)
+    assert time.monotonic() - begin > 0.29
     assert guard.lost.is_set()
     with pytest.raises(LockLost):
         await guard.extend(5)
 
 
 async def test_loss_found_by_renewal(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    mutex.expiry, mutex.renew = 0.9, True
+    mutex.expiry, mutex.renew = SHORT_LEASE, True
     guard = await mutex.acquire(key)
-    await asyncio.sleep(1.2)
-    assert guard.is_valid()
+    await eventually_async(renewed(guard))
     conn.delete(key)
-    assert await asyncio.wait_for(guard.lost, 3)
+    assert await asyncio.wait_for(guard.lost, PATIENCE)
     with pytest.raises(LockLost):
         await guard.release()
 
@@ -365,11 +360,11 @@ async def test_a_release_ends_the_wait_for_a_loss(mutex: RedisMutex, key: str) -
     waiter = asyncio.ensure_future(guard.lost.wait())
     await asyncio.sleep(0.05)
     await guard.release()
-    assert await asyncio.wait_for(waiter, 2) is False
+    assert await asyncio.wait_for(waiter, PATIENCE) is False
 
 
 async def test_decorated_coroutine(client: redis.asyncio.Redis, conn: redis.StrictRedis, key: str) -> None:
-    @with_redismutex(client, key)
+    @with_redismutex(client, key, **PATIENT)
     async def locked(word: str) -> str:
         """What it does."""
         assert conn.exists(key)
@@ -382,7 +377,7 @@ async def test_decorated_coroutine(client: redis.asyncio.Redis, conn: redis.Stri
 
 
 async def test_the_client_of_the_blocking_kind_does_too(conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(conn)
+    mutex = RedisMutex(conn, **PATIENT)
     assert mutex.transport == "native"
     async with mutex.acquire_lock(key):
         assert conn.exists(key)

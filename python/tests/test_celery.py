@@ -14,7 +14,7 @@ import celery
 import pytest
 import redis
 
-from conftest import Server, eventually
+from conftest import PATIENCE, PATIENT, Server, eventually
 from redismutex import MutexConfigError, MutexLockError, MutexUnavailableError, RedisMutex
 from redismutex.celery import MutexTask
 
@@ -42,11 +42,13 @@ def retry(name):
     return "done"
 
 @app.task(
-    bind=True, base=MutexTask, mutex_on_busy="skip", mutex_settings={"expiry": 3},
+    bind=True, base=MutexTask, mutex_on_busy="skip", mutex_key=lambda name: f"{name}:lock",
     acks_late=True, reject_on_worker_lost=True,
 )
 def dies_once(self, name):
     if conn.rpush(name, self.request.id) == 1:
+        # Only the lease of the dead worker is short.
+        conn.pexpire(f"{name}:lock", 3000)
         os.kill(os.getpid(), signal.SIGKILL)
     return conn.lrange(name, 0, -1) == [self.request.id.encode()] * 2
 """
@@ -69,7 +71,7 @@ def jobs(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[A
             yield redismutex_test_jobs
         finally:
             worker.terminate()
-            worker.wait(20)
+            worker.wait(PATIENCE)
             print((place / "log").read_text())
             redismutex_test_jobs.conn.close()
             redismutex_test_jobs.app.close()
@@ -77,26 +79,26 @@ def jobs(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[A
 
 def test_busy_task_is_skipped(jobs: Any, conn: redis.StrictRedis, key: str) -> None:
     first = jobs.skip.delay(key, True)
-    eventually(lambda: conn.llen(key), 40)
+    eventually(lambda: conn.llen(key))
     # The same call, written in another way.
-    assert jobs.skip.delay(name=key, waits=True).get(timeout=20) is None
+    assert jobs.skip.delay(name=key, waits=True).get(timeout=PATIENCE) is None
     assert conn.llen(key) == 1
     # Another call, which lets the first one end.
-    assert jobs.skip.delay(key).get(timeout=20) == "done"
-    assert first.get(timeout=20) == "done"
+    assert jobs.skip.delay(key).get(timeout=PATIENCE) == "done"
+    assert first.get(timeout=PATIENCE) == "done"
 
 
 def test_busy_task_is_retried_until_it_has_the_lock(jobs: Any, conn: redis.StrictRedis, key: str) -> None:
-    guard = RedisMutex(conn, expiry=60).acquire(key)
+    guard = RedisMutex(conn, **PATIENT).acquire(key)
     result = jobs.retry.delay(key)
-    eventually(lambda: result.state == "RETRY", 40)
+    eventually(lambda: result.state == "RETRY")
     guard.release()
-    assert result.get(timeout=40) == "done"
+    assert result.get(timeout=PATIENCE) == "done"
 
 
 def test_task_of_a_killed_worker_is_done_by_the_next(jobs: Any, key: str) -> None:
     begun = time.monotonic()
-    assert jobs.dies_once.delay(key).get(timeout=60) is True
+    assert jobs.dies_once.delay(key).get(timeout=PATIENCE) is True
     # Not before the lease of the dead one has ended.
     assert time.monotonic() - begun > 2
 
@@ -109,7 +111,7 @@ def test_task_that_is_called_takes_the_lock_too(server: Server, conn: redis.Stri
         return RedisMutex(conn).try_acquire(key) is None
 
     assert task() is True
-    with RedisMutex(conn).acquire(key), pytest.raises(MutexLockError):
+    with RedisMutex(conn, **PATIENT).acquire(key), pytest.raises(MutexLockError):
         task()
     assert not conn.exists(key)
 

@@ -14,12 +14,14 @@ import pytest
 from celery.exceptions import Ignore
 
 from celery_worker import Worker
-from conftest import eventually
+from conftest import LIMITS, LONG_LEASE, PATIENCE, PATIENT, eventually
 from latency import LatencyProxy
 from redismutex import MutexConfigError, RedisMutex
 from redismutex.celery import MutexTask
 
-TASKS = """
+TASKS = (
+    LIMITS
+    + """
 SKIP = dict(bind=True, base=MutexTask, mutex_on_busy="skip", mutex_key=lambda name, *_: name)
 
 @app.task(**SKIP)
@@ -50,24 +52,27 @@ def replaces_itself(self, name, left):
 def calls_itself(self, name, left):
     return self(name, left - 1) if left else "inner"
 
-@app.task(**SKIP, mutex_settings={"label": "x", "expiry": 5}, acks_late=True, reject_on_worker_lost=True)
+@app.task(**SKIP, mutex_settings={"label": "x"}, acks_late=True, reject_on_worker_lost=True)
 def dies_once(self, name):
     if conn.rpush(f"{name}:runs", 1) == 1:
+        # Only the lease of the dead worker is short.
+        conn.pexpire(name, 3000)
         os.kill(os.getpid(), signal.SIGKILL)
     return "done"
 
 @app.task(
-    **SKIP, mutex_settings={"expiry": 3}, acks_late=True, reject_on_worker_lost=True, soft_time_limit=1
+    **SKIP, acks_late=True, reject_on_worker_lost=True, soft_time_limit=1
 )
 def limited_dies_once(self, name):
     if conn.rpush(f"{name}:runs", 1) == 1:
+        conn.pexpire(name, 3000)
         os.kill(os.getpid(), signal.SIGKILL)
     return "done"
 
 from redismutex import with_redismutex
 
 @app.task(bind=True)
-@with_redismutex(conn, lambda _, name: name, blocking=False, on_busy="skip")
+@with_redismutex(conn, lambda _, name: name, blocking=False, on_busy="skip", expiry=LONG_LEASE)
 def decorated_retries(self, name):
     if not self.request.retries:
         try:
@@ -98,9 +103,10 @@ def decorated_short_lease(name):
 @app.task(**SKIP)
 def waits(self, name):
     conn.rpush(f"{name}:runs", 1)
-    conn.blpop(f"{name}:go", 4)
+    any(conn.blpop(f"{name}:go", 1) for _ in range(PATIENCE))
     return "done"
 """
+)
 
 
 @pytest.fixture(scope="module")
@@ -111,84 +117,84 @@ def worker(server, tmp_path_factory):
 
 
 def test_retry_without_countdown_is_not_skipped(worker, conn, key):
-    assert worker.send("retries", key).get(timeout=40) == "done"
+    assert worker.send("retries", key).get(timeout=PATIENCE) == "done"
     assert conn.llen(f"{key}:runs") == 9
 
 
 def test_task_that_sends_itself_is_not_skipped(worker, conn, key):
     worker.send("sends_itself", key, 2)
-    eventually(lambda: conn.lrange(f"{key}:runs", 0, -1) == [b"2", b"1", b"0"], 20)
+    eventually(lambda: conn.lrange(f"{key}:runs", 0, -1) == [b"2", b"1", b"0"])
 
 
 def test_task_that_replaces_itself_is_no_duplicate(worker, key):
-    assert worker.send("replaces_itself", key, 2).get(timeout=40) == "done"
+    assert worker.send("replaces_itself", key, 2).get(timeout=PATIENCE) == "done"
 
 
 def test_task_that_calls_itself_does_not_wait_for_itself(worker, key):
-    assert worker.send("calls_itself", key, 1).get(timeout=40) is None
+    assert worker.send("calls_itself", key, 1).get(timeout=PATIENCE) is None
 
 
 def test_redelivery_runs_whatever_the_label(worker, key):
-    assert worker.send("dies_once", key).get(timeout=60) == "done"
+    assert worker.send("dies_once", key).get(timeout=PATIENCE) == "done"
 
 
 @pytest.mark.parametrize("task", ["decorated_retries", "decorated_dies_once"])
 def test_decorator_does_not_skip_a_retry_or_a_redelivery(worker, key, task):
-    assert worker.send(task, key).get(timeout=60) == "done"
+    assert worker.send(task, key).get(timeout=PATIENCE) == "done"
 
 
 def test_duplicate_of_a_running_delivery_is_skipped_and_keeps_its_result(worker, conn, key):
     task_id = str(uuid.uuid4())
     result = worker.send("waits", key, task_id=task_id)
-    eventually(lambda: conn.llen(f"{key}:runs"), 40)
+    eventually(lambda: conn.llen(f"{key}:runs"))
     worker.send("waits", key, task_id=task_id)
-    eventually(lambda: conn.exists(f"redismutex:{{{key}}}:queue"), 20)
+    eventually(lambda: conn.exists(f"redismutex:{{{key}}}:queue"))
     conn.rpush(f"{key}:go", 1, 1)
-    assert result.get(timeout=20) == "done"
-    eventually(lambda: f"skipped tasks.waits[{task_id}]: {key!r} was held by a duplicate" in worker.log(), 10)
+    assert result.get(timeout=PATIENCE) == "done"
+    eventually(lambda: f"skipped tasks.waits[{task_id}]: {key!r} was held by a duplicate" in worker.log())
     assert conn.llen(f"{key}:runs") == 1
     # Once it has ended, the id may be used again.
     eventually(lambda: not conn.exists(key))
     worker.send("waits", key, task_id=task_id)
-    eventually(lambda: conn.llen(f"{key}:runs") == 2, 20)
+    eventually(lambda: conn.llen(f"{key}:runs") == 2)
 
 
 @pytest.mark.parametrize("task", ["limited_dies_once", "decorated_limited_dies_once"])
 def test_redelivery_is_requeued_before_its_time_limit(worker, key, task):
-    assert worker.send(task, key).get(timeout=60) == "done"
+    assert worker.send(task, key).get(timeout=PATIENCE) == "done"
 
 
 def test_decorator_skips_a_requeued_retry_after_one_lease_in_all(worker, conn, key):
-    conn.set(key, "another client", ex=60)
+    conn.set(key, "another client", ex=LONG_LEASE)
     result = worker.send("decorated_short_lease", key, retries=1)
-    assert result.get(timeout=30) is None
+    assert result.get(timeout=PATIENCE) is None
     assert f"requeued tasks.decorated_short_lease[{result.id}]" in worker.log()
 
 
 def test_requeued_duplicate_is_still_ignored(worker, conn, key):
     result = worker.send("waits", key)
-    eventually(lambda: conn.llen(f"{key}:runs"), 40)
+    eventually(lambda: conn.llen(f"{key}:runs"))
     worker.send("waits", key, task_id=result.id, time_limit=3)
-    eventually(lambda: f"requeued tasks.waits[{result.id}]" in worker.log(), 10)
+    eventually(lambda: f"requeued tasks.waits[{result.id}]" in worker.log())
     conn.rpush(f"{key}:go", 1, 1)
-    eventually(lambda: f"skipped tasks.waits[{result.id}]: {key!r} was held by a duplicate" in worker.log(), 10)
+    eventually(lambda: f"skipped tasks.waits[{result.id}]: {key!r} was held by a duplicate" in worker.log())
     assert conn.llen(f"{key}:runs") == 1
 
 
 def test_new_work_under_a_used_id_is_no_duplicate(worker, conn, key):
     conn.rpush(f"{key}:go", 1)
     result = worker.send("waits", key)
-    assert result.get(timeout=40) == "done"
-    with RedisMutex(conn, label="web-3", renew=True).acquire(key):
+    assert result.get(timeout=PATIENCE) == "done"
+    with RedisMutex(conn, label="web-3", renew=True, **PATIENT).acquire(key):
         worker.send("waits", key, task_id=result.id)
-        eventually(lambda: f"skipped tasks.waits[{result.id}]" in worker.log(), 20)
+        eventually(lambda: f"skipped tasks.waits[{result.id}]" in worker.log())
     assert f"skipped tasks.waits[{result.id}]: {key!r} is held by 'web-3'" in worker.log()
 
 
 def test_skip_logs_one_line_with_key_and_holder(worker, conn, key):
-    with RedisMutex(conn, label="web-3", renew=True).acquire(key):
+    with RedisMutex(conn, label="web-3", renew=True, **PATIENT).acquire(key):
         result = worker.send("waits", key)
-        assert result.get(timeout=40) is None
+        assert result.get(timeout=PATIENCE) is None
     assert worker.log().count(f"skipped tasks.waits[{result.id}]: {key!r} is held by 'web-3'") == 1
 
 
@@ -201,11 +207,11 @@ def task_with(**options):
     return app.task(body, base=MutexTask, lazy=False, shared=False, **options)
 
 
-@pytest.mark.parametrize("block_time", [20, None])
+@pytest.mark.parametrize("block_time", [PATIENCE, None])
 def test_block_time_in_the_settings_makes_the_task_wait(conn, key, block_time):
     task = task_with(mutex_conn=conn, mutex_key=key, mutex_settings={"block_time": block_time})
-    conn.set(key, "somebody", px=400)
     started = time.monotonic()
+    conn.set(key, "somebody", px=400)
     assert task() == "done"
     assert time.monotonic() - started > 0.1
 
@@ -246,7 +252,9 @@ def test_no_password_in_celery_report(tmp_path):
         "app.conf.mutex_conn = 'redis://:S3cret@127.0.0.1/1'\n"
     )
     command = [sys.executable, "-m", "celery", "-A", "tasks", "report"]
-    report = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
+    report = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, check=True, timeout=PATIENCE
+    ).stdout
     assert "mutex_conn" in report
     assert "S3cret" not in report
 
@@ -254,10 +262,12 @@ def test_no_password_in_celery_report(tmp_path):
 def test_duplicate_waits_for_a_twin_that_takes_the_lock_just_before_it(server, conn, key, monkeypatch):
     app = celery.Celery("twins", broker="memory://", set_as_current=False)
 
-    @app.task(base=MutexTask, mutex_conn=server.url, mutex_key=key, mutex_settings={"expiry": 60}, shared=False)
+    @app.task(
+        base=MutexTask, mutex_conn=server.url, mutex_key=key, mutex_settings={"expiry": LONG_LEASE}, shared=False
+    )
     def work():
         conn.rpush(f"{key}:runs", 1)
-        return conn.blpop(f"{key}:go", 60) and "done"
+        return conn.blpop(f"{key}:go", PATIENCE) and "done"
 
     task = work._get_current_object()
 
@@ -273,9 +283,9 @@ def test_duplicate_waits_for_a_twin_that_takes_the_lock_just_before_it(server, c
     monkeypatch.setattr(RedisMutex, "holder", lambda *args: holder(*args) if next(looks) else None)
     with ThreadPoolExecutor() as pool:
         first = pool.submit(deliver)
-        eventually(lambda: conn.exists(f"{key}:runs"), 30)
+        eventually(lambda: conn.exists(f"{key}:runs"))
         duplicate = pool.submit(deliver)
-        eventually(lambda: duplicate.done() or conn.exists(f"redismutex:{{{key}}}:queue"), 30)
+        eventually(lambda: duplicate.done() or conn.exists(f"redismutex:{{{key}}}:queue"))
         conn.rpush(f"{key}:go", 1)
     assert first.result() == "done"
     with pytest.raises(Ignore):

@@ -9,7 +9,6 @@ import asyncio
 import gc
 import logging
 import os
-import subprocess
 import sys
 import threading
 from contextvars import ContextVar
@@ -32,7 +31,7 @@ from kombu.transport.redis import PrefixedStrictRedis
 from opentelemetry.instrumentation.redis import RedisInstrumentor
 from werkzeug.local import LocalProxy
 
-from conftest import Server, eventually, leftovers
+from conftest import LONG_LEASE, PATIENCE, PATIENT, Server, eventually, leftovers, run_program
 from redismutex import (
     MutexConfigError,
     MutexLockError,
@@ -43,7 +42,7 @@ from redismutex import (
 
 def excludes(client: Any, written: bytes, key: str, conn: redis.StrictRedis) -> RedisMutex:
     """Whether its lock is where its SET writes, and the companions are beside it."""
-    mutex = RedisMutex(client, blocking=False)
+    mutex = RedisMutex(client, blocking=False, expiry=LONG_LEASE)
     with mutex.acquire_lock(key):
         assert conn.get(written) == mutex.value.encode()
         assert not client.set(key, "1.0.0", nx=True)
@@ -64,8 +63,8 @@ def test_text_keys_are_written_by_the_clients_encoding(
 ) -> None:
     client = server.client(encoding="latin-1")
     key = f"ü:{key}"
-    mutex = RedisMutex(client, transport=way, blocking=False)
-    lock = client.lock(key, timeout=5)
+    mutex = RedisMutex(client, transport=way, blocking=False, expiry=LONG_LEASE)
+    lock = client.lock(key, timeout=LONG_LEASE)
     with mutex.acquire_lock(key):
         assert mutex.key == key
         assert not lock.acquire(blocking=False)
@@ -87,7 +86,7 @@ def test_encoding_counts_where_there_is_no_hiredis(server: Server, tmp_path: Pat
         "    print(mutex.transport, client.get('\\xfc') == mutex.value.encode(), client.exists(b'\\xfc'))\n"
     )
     environment = {**os.environ, "PYTHONPATH": str(tmp_path)}
-    ran = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, env=environment)
+    ran = run_program([sys.executable, "-c", script], env=environment)
     assert ran.stdout == "native True 1\n", ran.stderr
 
 
@@ -95,7 +94,7 @@ async def test_asyncio_writes_text_keys_by_the_encoding(server: Server, conn: re
     client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1, encoding="latin-1")
     key = f"é:{key}"
     for way in ("native", "client"):
-        async with aio.RedisMutex(client, transport=way).acquire(key) as guard:
+        async with aio.RedisMutex(client, transport=way, **PATIENT).acquire(key) as guard:
             assert guard.key == key
             assert conn.exists(key.encode("latin-1"))
     await client.aclose()
@@ -162,7 +161,7 @@ def test_prefix_of_a_wrapper_is_followed(server: Server, conn: redis.StrictRedis
 
 def test_prefix_is_followed_through_the_client_too(server: Server, conn: redis.StrictRedis, key: str) -> None:
     client = Prefixed(host="127.0.0.1", port=server.port, db=1)
-    mutex = RedisMutex(client, transport="client")
+    mutex = RedisMutex(client, transport="client", **PATIENT)
     with mutex.acquire_lock(key):
         assert not client.set(key, "1.0.0", nx=True)
         assert conn.exists(f"redismutex:{{app:{key}}}:fence") or conn.exists(f"app:{key}")
@@ -177,7 +176,7 @@ def test_prefix_may_depend_on_the_tenant(server: Server, conn: redis.StrictRedis
             return super().set(f"{tenant.get()}:{name}", *args, **kwargs)
 
     tenant.set("first")
-    mutex = RedisMutex(Tenants(host="127.0.0.1", port=server.port, db=1), blocking=False)
+    mutex = RedisMutex(Tenants(host="127.0.0.1", port=server.port, db=1), blocking=False, expiry=LONG_LEASE)
     with mutex.acquire(key):
         tenant.set("second")
         with mutex.acquire(key):
@@ -196,7 +195,7 @@ def test_prefix_patched_into_the_library_is_followed(
     client = server.client()
     with monkeypatch.context() as patched:
         patched.setattr(redis.StrictRedis, "execute_command", prefixed)
-        with RedisMutex(client).acquire_lock(key):
+        with RedisMutex(client, **PATIENT).acquire_lock(key):
             assert not client.set(key, "1.0.0", nx=True)
         with pytest.raises(MutexConfigError, match="prefix="):
             RedisMutex(client, transport="client").acquire_lock(key)
@@ -251,7 +250,7 @@ async def test_prefix_of_an_asyncio_client_is_followed(server: Server, conn: red
 
     client = Prefixing(host="127.0.0.1", port=server.port, db=1)
     for way in ("auto", "client"):
-        async with aio.RedisMutex(client, transport=way).acquire(key):
+        async with aio.RedisMutex(client, transport=way, **PATIENT).acquire(key):
             assert not await client.set(key, "1.0.0", nx=True)
         assert not conn.exists(f"app:{key}")
     await client.aclose()
@@ -263,7 +262,7 @@ async def test_prefix_of_an_asyncio_client_is_followed(server: Server, conn: red
 def test_select_on_a_single_connection_counts(server: Server, key: str) -> None:
     client = redis.StrictRedis(host="127.0.0.1", port=server.port, single_connection_client=True)
     client.execute_command("SELECT", 3)
-    with RedisMutex(client).acquire_lock(key):
+    with RedisMutex(client, **PATIENT).acquire_lock(key):
         assert client.exists(key)
         assert redis.StrictRedis(host="127.0.0.1", port=server.port, db=3).exists(key)
     client.close()
@@ -272,7 +271,7 @@ def test_select_on_a_single_connection_counts(server: Server, key: str) -> None:
 def test_select_counts_behind_a_prefix(server: Server, key: str) -> None:
     client = Prefixed(host="127.0.0.1", port=server.port, single_connection_client=True)
     client.execute_command("SELECT", 3)
-    with RedisMutex(client).acquire_lock(key):
+    with RedisMutex(client, **PATIENT).acquire_lock(key):
         assert redis.StrictRedis(host="127.0.0.1", port=server.port, db=3).exists(f"app:{key}")
     client.close()
 
@@ -321,15 +320,15 @@ def test_local_proxy_leads_each_context_to_its_server(server: Server, key: str) 
     clients = [*databases, fakeredis.FakeStrictRedis()]
     now: ContextVar[Any] = ContextVar("now")
     now.set(clients[0])
-    mutex = RedisMutex(LocalProxy(now), blocking=False)
+    mutex = RedisMutex(LocalProxy(now), blocking=False, expiry=LONG_LEASE)
 
     def lock(client: Any) -> None:
         now.set(client)
-        barrier.wait(10)
+        barrier.wait(PATIENCE)
         with mutex.acquire(key):
-            barrier.wait(10)
+            barrier.wait(PATIENCE)
             found.append(client.exists(key))
-            barrier.wait(10)
+            barrier.wait(PATIENCE)
 
     found: list[int] = []
     barrier = threading.Barrier(len(clients))
@@ -337,7 +336,7 @@ def test_local_proxy_leads_each_context_to_its_server(server: Server, key: str) 
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(20)
+        thread.join(PATIENCE)
     assert found == [1, 1, 1]
 
 
@@ -346,7 +345,7 @@ async def test_local_proxy_leads_each_task_to_its_server(server: Server, key: st
     clients = [*databases, fakeredis.FakeAsyncRedis()]
     now: ContextVar[Any] = ContextVar("now")
     now.set(clients[0])
-    mutex = aio.RedisMutex(LocalProxy(now), blocking=False)
+    mutex = aio.RedisMutex(LocalProxy(now), blocking=False, expiry=LONG_LEASE)
 
     async def lock(client: Any) -> int:
         now.set(client)
@@ -385,7 +384,7 @@ def test_client_watched_by_sentry_is_native(server: Server) -> None:
         "assert 'sentry' in redis.Redis.execute_command.__name__\n"
         "print(redismutex.RedisMutex(redis.Redis()).transport)\n"
     )
-    assert subprocess.run([sys.executable, "-c", script], capture_output=True, text=True).stdout == "native\n"
+    assert run_program([sys.executable, "-c", script]).stdout == "native\n"
 
 
 def test_log_says_why_the_client_is_used(caplog: pytest.LogCaptureFixture) -> None:

@@ -7,8 +7,7 @@ import subprocess
 import sys
 import threading
 import time
-import uuid
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Callable
 
 import pytest
@@ -17,83 +16,77 @@ import redis.asyncio
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from conftest import Server, eventually, leftovers
+from conftest import LIMITS, LONG_LEASE, PATIENCE, PATIENT, Server, eventually, eventually_async, leftovers, queued
 from redismutex import RedisMutex, aio
+from redismutex._transport.client.aio import TaskWaiter
+from redismutex._transport.client.waiters import ThreadWaiter
 
-THREADS, SECONDS, HELD_SECONDS = 20, 2.0, 0.01
-
-
-@contextmanager
-def as_in_1_0_0(conn: redis.StrictRedis, key: str) -> Any:
-    """SET NX EX every half second; GET, compare, DEL."""
-    value = str(uuid.uuid4())
-    while not conn.set(key, value, nx=True, ex=7):
-        time.sleep(0.5)
-    yield
-    if conn.get(key) == value.encode():
-        conn.delete(key)
+THREADS = 20
 
 
-def taken(acquire: Callable[[], Any], seconds: float = SECONDS) -> list[int]:
-    """How often each of many threads gets the lock."""
-    counts, end = [0] * THREADS, time.monotonic() + seconds
+@pytest.fixture
+def rare_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A waiter that is not woken sleeps for 2 s, so 100 turns by polls alone outlast PATIENCE."""
+    for kind in (ThreadWaiter, TaskWaiter):
+        monkeypatch.setattr(kind, "wait", lambda self, _, wait=kind.wait: wait(self, 2))
+
+
+@pytest.mark.usefixtures("rare_polls")
+def test_threads_do_not_wait_for_the_poll_of_another(conn: redis.StrictRedis, key: str) -> None:
+    mutex = RedisMutex(conn, transport="client", **PATIENT)
+    counts = [0] * THREADS
 
     def work(number: int) -> None:
-        while time.monotonic() < end:
-            with acquire():
-                time.sleep(HELD_SECONDS)
+        while sum(counts) < 5 * THREADS:
+            with mutex.acquire_lock(key):
                 counts[number] += 1
 
-    threads = [threading.Thread(target=work, args=(number,)) for number in range(THREADS)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    return counts
-
-
-def test_threads_do_not_wait_for_the_poll_of_another(conn: redis.StrictRedis, key: str) -> None:
-    """On a quiet machine they get the lock as often as with 1.0.0; on a busy one either may be
-    several times slower for a while. It was 0.07 times as often when the lock was kept for a thread
-    that slept."""
-    mutex = RedisMutex(conn, block_time=20, expiry=20, transport="client")
-    ours, theirs = [], []
-    for _ in range(2):
-        theirs.append(sum(taken(lambda: as_in_1_0_0(conn, key + "1"))))
-        ours += [taken(lambda: mutex.acquire_lock(key))]
-    assert max(map(sum, ours)) > 0.25 * max(theirs), (ours, theirs)
+    with ThreadPoolExecutor(THREADS) as pool:
+        with mutex.acquire(key):
+            calls = pool.map(work, range(THREADS))
+            eventually(lambda: queued(conn, key) == THREADS)
+            begin = time.monotonic()
+        list(calls)
+    assert time.monotonic() - begin < PATIENCE
     # In turn, too: with 1.0.0 some never get it.
-    assert all(0 < max(counts) <= 4 * min(counts) + 4 for counts in ours), ours
+    assert min(counts) > 0 and max(counts) <= 4 * min(counts) + 4, counts
     assert leftovers(conn, key) == []
 
 
+@pytest.mark.usefixtures("rare_polls")
 async def test_tasks_get_the_lock_at_once(server: Server, conn: redis.StrictRedis, key: str) -> None:
     import asyncio
 
     client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1)
-    mutex = aio.RedisMutex(client, block_time=20, expiry=20, transport="client")
+    mutex = aio.RedisMutex(client, transport="client", **PATIENT)
     order: list[int] = []
 
     async def work(number: int) -> None:
         for _ in range(5):
             async with mutex.acquire_lock(key):
                 order.append(number)
-                await asyncio.sleep(0.005)
+                await asyncio.sleep(0.001)
 
+    async with mutex.acquire(key):
+        calls = []
+        for number in range(THREADS):
+            calls.append(asyncio.ensure_future(work(number)))
+            await eventually_async(lambda: queued(conn, key) == len(calls))
     begin = time.monotonic()
-    await asyncio.gather(*(work(number) for number in range(THREADS)))
-    # By polls alone 100 turns take most of a minute.
-    assert time.monotonic() - begin < 10
+    await asyncio.gather(*calls)
+    assert time.monotonic() - begin < PATIENCE
     assert len(order) == 5 * THREADS
     assert leftovers(conn, key) == []
     await client.aclose()
 
 
-CROWD = """
+CROWD = (
+    LIMITS
+    + """
 import sys, threading, time, redis
 from redismutex import RedisMutex
 conn = redis.StrictRedis(host="127.0.0.1", port=int(sys.argv[1]), db=1)
-mutex = RedisMutex(conn, block_time=20, expiry=20, transport=sys.argv[3])
+mutex = RedisMutex(conn, transport=sys.argv[3], **PATIENT)
 def work():
     while True:
         with mutex.acquire_lock(sys.argv[2]):
@@ -103,31 +96,30 @@ for _ in range(5):
     threading.Thread(target=work, daemon=True).start()
 sys.stdin.read()
 """
+)
 
 
-@pytest.mark.timeout(60)
 @pytest.mark.parametrize("crowd", ["native", "client"])
 def test_a_waiter_that_polls_gets_its_turn_beside_a_crowd(
     server: Server, conn: redis.StrictRedis, key: str, crowd: str
 ) -> None:
     """Another process never leaves the lock free for longer than a moment."""
-    mutex = RedisMutex(conn, block_time=20, expiry=20, transport="client")
+    mutex = RedisMutex(conn, transport="client", **PATIENT)
     command = [sys.executable, "-c", CROWD, str(server.port), key, crowd]
     with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
         try:
-            eventually(lambda: int(conn.get(key + ":turns") or 0) > 5, 20)
+            eventually(lambda: int(conn.get(key + ":turns") or 0) > 5)
             for _ in range(2):
                 with mutex.acquire_lock(key):
                     turns = conn.get(key + ":turns")
                     time.sleep(0.05)
                     assert conn.get(key + ":turns") == turns
             # The others go on.
-            eventually(lambda: int(conn.get(key + ":turns")) > int(turns) + 5, 20)
+            eventually(lambda: int(conn.get(key + ":turns")) > int(turns) + 5)
         finally:
             process.kill()
 
 
-@pytest.mark.timeout(60)
 def test_a_queued_waiter_spares_a_server_that_is_gone(own_server: Callable[..., Server], key: str) -> None:
     server = own_server()
     asked = 0
@@ -140,20 +132,20 @@ def test_a_queued_waiter_spares_a_server_that_is_gone(own_server: Callable[..., 
 
     client = Counting(host="127.0.0.1", port=server.port, db=1, retry=Retry(NoBackoff(), 0))
     looking = server.client()
-    looking.set(key, "somebody", px=60000)
+    looking.set(key, "somebody", ex=LONG_LEASE)
     mutex = RedisMutex(client, transport="client")
-    waiter = threading.Thread(target=lambda: mutex.acquire(key, block_time=50).release())
+    waiter = threading.Thread(target=lambda: mutex.acquire(key, block_time=PATIENCE).release())
     waiter.start()
     # By then it stands in the queue.
-    eventually(lambda: looking.zcard(f"redismutex:{{{key}}}:queue"), 15)
+    eventually(lambda: looking.zcard(f"redismutex:{{{key}}}:queue"))
     server.kill()
     time.sleep(0.2)
-    before = asked
+    begin, before = time.monotonic(), asked
     time.sleep(1.5)
-    assert asked - before < 30
+    assert asked - before < 20 * (time.monotonic() - begin)
     # It has lost everything: the lock is free.
     server.start()
-    waiter.join(20)
+    waiter.join(PATIENCE)
     assert not waiter.is_alive()
     for one in (client, looking):
         one.connection_pool.disconnect()

@@ -19,7 +19,7 @@ from django.conf import settings
 from django.http import FileResponse, HttpResponse, StreamingHttpResponse
 from werkzeug.local import LocalProxy
 
-from conftest import Server
+from conftest import PATIENCE, PATIENT, Server
 from redismutex import RedisMutex, with_redismutex
 
 if not settings.configured:
@@ -33,7 +33,7 @@ def test_connection_is_touched_at_the_first_call(server: Server, conn: redis.Str
     app = flask.Flask("test")
     app.extensions["redis"] = conn
 
-    @with_redismutex(LocalProxy(lambda: flask.current_app.extensions["redis"]), key)
+    @with_redismutex(LocalProxy(lambda: flask.current_app.extensions["redis"]), key, **PATIENT)
     def locked() -> int:
         return int(conn.exists(key))
 
@@ -44,7 +44,7 @@ def test_connection_is_touched_at_the_first_call(server: Server, conn: redis.Str
 
 
 def test_connection_may_be_assigned_later(server: Server, conn: redis.StrictRedis, key: str) -> None:
-    decorator = with_redismutex(None, key)
+    decorator = with_redismutex(None, key, **PATIENT)
 
     @decorator
     def locked() -> list[int]:
@@ -60,7 +60,7 @@ def test_connection_may_be_assigned_later(server: Server, conn: redis.StrictRedi
 
 
 async def test_connection_of_a_coroutine_may_be_assigned_later(server: Server, key: str) -> None:
-    decorator = with_redismutex(None, key)
+    decorator = with_redismutex(None, key, **PATIENT)
     client = redis.asyncio.from_url(server.url)
 
     @decorator
@@ -82,7 +82,7 @@ def test_wrong_settings_are_refused_before_the_first_call() -> None:
 def test_first_calls_at_once_share_one_mutex(server: Server, conn: redis.StrictRedis, key: str) -> None:
     inside: list[int] = []
 
-    @with_redismutex(conn, key)
+    @with_redismutex(conn, key, **PATIENT)
     def locked() -> None:
         inside.append(1)
         assert len(inside) == 1
@@ -137,7 +137,7 @@ def test_generator_is_refused_when_decorated(conn: redis.StrictRedis, function: 
 
 
 def test_generator_that_is_consumed_inside_is_accepted(conn: redis.StrictRedis, key: str) -> None:
-    @with_redismutex(conn, key)
+    @with_redismutex(conn, key, **PATIENT)
     @other
     def total() -> int:
         return sum(value for value in generator())
@@ -193,7 +193,7 @@ async def test_task_that_is_returned_is_refused(server: Server, conn: redis.Stri
         with_redismutex(conn, key)(begins)()
     with pytest.raises(TypeError, match="after the lock is released"):
         await with_redismutex(server.url, key)(begins_too)()
-    await asyncio.wait(tasks, timeout=5)
+    await asyncio.wait(tasks, timeout=PATIENCE)
     assert all(task.cancelled() for task in tasks)
 
 
@@ -216,14 +216,14 @@ def opened() -> Any:
     ],
 )
 def test_result_that_is_complete_is_returned(conn: redis.StrictRedis, key: str, made: Any) -> None:
-    result = with_redismutex(conn, key)(made)()
+    result = with_redismutex(conn, key, **PATIENT)(made)()
     if hasattr(result, "close"):
         result.close()
     assert result is not None
 
 
 def test_decorated_mutex_is_shared_with_blocks(server: Server, conn: redis.StrictRedis, key: str) -> None:
-    @with_redismutex(conn, key)
+    @with_redismutex(conn, key, **PATIENT)
     def locked() -> Any:
         return RedisMutex(conn).try_acquire(key)
 

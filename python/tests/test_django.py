@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from conftest import ROOT, Server, eventually
+from conftest import LIMITS, LONG_LEASE, PATIENCE, PATIENT, ROOT, SHORT_LEASE, Server, run_program
 from redismutex import RedisMutex
 from test_pause import pause
 
@@ -49,14 +49,17 @@ from django.core.management import BaseCommand, CommandError
 class Command(BaseCommand):
     def add_arguments(self, parser):
         parser.add_argument("seconds", type=float)
+        parser.add_argument("--read", action="store_true")
         parser.add_argument("--fail", action="store_true")
         parser.add_argument("--ignore-term", action="store_true")
 
-    def handle(self, *_, seconds, fail, ignore_term, **__):
+    def handle(self, *_, seconds, read, fail, ignore_term, **__):
         if ignore_term:
             signal.signal(signal.SIGTERM, signal.SIG_IGN)
         print("works", flush=True)
         time.sleep(seconds)
+        if read:
+            sys.stdin.read()
         if fail:
             raise CommandError("no", returncode=7)
 """
@@ -76,19 +79,19 @@ class Project:
     def begin(self, *words: str) -> subprocess.Popen[str]:
         command = [sys.executable, "manage.py", *words]
         pipe = subprocess.PIPE
-        return subprocess.Popen(command, cwd=self.place, env=self.environment, stdout=pipe, stderr=pipe, text=True)
+        return subprocess.Popen(
+            command, cwd=self.place, env=self.environment, stdin=pipe, stdout=pipe, stderr=pipe, text=True
+        )
 
     def run(self, *words: str) -> tuple[int, str, str]:
         process = self.begin(*words)
-        out, err = process.communicate(timeout=100)
+        out, err = process.communicate(timeout=PATIENCE)
         return process.returncode, out, err
 
     def script(self, text: str) -> str:
         script = f"import manage, django\ndjango.setup()\n{text}"
         command = [sys.executable, "-W", "error", "-c", script]
-        ran = subprocess.run(
-            command, cwd=self.place, env=self.environment, capture_output=True, text=True, timeout=100, check=False
-        )
+        ran = run_program(command, cwd=self.place, env=self.environment)
         assert ran.returncode == 0, ran.stderr
         return ran.stdout
 
@@ -99,14 +102,16 @@ def project(server: Server, tmp_path: Path) -> Project:
 
 
 def test_cache_lock_excludes_that_of_django_redis(project: Project) -> None:
-    script = """
+    script = (
+        LIMITS
+        + """
 from django.core.cache import caches
 from redismutex import MutexLockError, with_redismutex
 from redismutex.django import cache_client, cache_lock
 
 for using in ("default", "other"):
-    theirs = caches["other"].lock("key", timeout=5)
-    with cache_lock("key", using=using) as guard:
+    theirs = caches["other"].lock("key", timeout=LONG_LEASE)
+    with cache_lock("key", using=using, **PATIENT) as guard:
         assert guard.key == "app:1:key", guard.key
         assert not theirs.acquire(blocking=False)
     assert theirs.acquire(blocking=False)
@@ -117,12 +122,13 @@ for using in ("default", "other"):
     cache_lock("key", using=using, version=2, blocking=False).release()
     theirs.release()
 
-@with_redismutex(cache_client(), "key")
+@with_redismutex(cache_client(), "key", **PATIENT)
 def locked():
     return "done"
 
 print(locked())
 """
+    )
     assert project.script(script) == "busy\nbusy\ndone\n"
 
 
@@ -139,7 +145,7 @@ except MutexConfigError as error:
 
 
 def test_command_runs_once_at_a_time(project: Project, conn: redis.StrictRedis, key: str) -> None:
-    first = project.begin("with_redismutex", key, "job", "60")
+    first = project.begin("with_redismutex", key, "job", str(10 * PATIENCE))
     try:
         assert first.stdout is not None
         assert first.stdout.readline() == "works\n"
@@ -153,10 +159,10 @@ def test_command_runs_once_at_a_time(project: Project, conn: redis.StrictRedis, 
         assert waiting.poll() is None
     finally:
         first.kill()
-        first.communicate(timeout=10)
+        first.communicate(timeout=PATIENCE)
     # It could not give it back, and the lease lasts for 30 s.
     assert RedisMutex(conn).release_by_force(f"app:1:{key}")
-    assert waiting.communicate(timeout=100)[0] == "works\n"
+    assert waiting.communicate(timeout=PATIENCE)[0] == "works\n"
     assert waiting.returncode == 0
     assert not conn.exists(f"app:1:{key}")
 
@@ -170,19 +176,22 @@ def test_command_keeps_the_exit_code_of_what_it_runs(project: Project, conn: red
 
 
 def test_command_tells_of_a_lost_lock(project: Project, conn: redis.StrictRedis, key: str) -> None:
-    process = project.begin("with_redismutex", key, "job", "1.5")
-    eventually(lambda: conn.delete(f"app:1:{key}"), 20)
-    _, err = process.communicate(timeout=100)
+    process = project.begin("with_redismutex", key, "job", "0", "--read")
+    assert process.stdout.readline() == "works\n"
+    assert conn.delete(f"app:1:{key}")
+    _, err = process.communicate(timeout=PATIENCE)
     assert process.returncode == 79
     assert "without its lock" in err
 
 
 @pytest.mark.parametrize("more", [[], ["--ignore-term"]])
 def test_command_is_stopped_when_the_lock_is_lost(project, conn, key, more):
-    with project.begin("with_redismutex", "--expiry", "2", key, "job", "25", *more) as process:
+    with project.begin(
+        "with_redismutex", "--expiry", str(SHORT_LEASE), key, "job", str(LONG_LEASE), *more
+    ) as process:
         assert process.stdout.readline() == "works\n"
         conn.delete(f"app:1:{key}")
-        _, err = process.communicate(timeout=20)
+        _, err = process.communicate(timeout=PATIENCE)
     assert process.returncode == 79
     assert "without its lock" in err
     assert "Traceback" not in err
@@ -190,10 +199,10 @@ def test_command_is_stopped_when_the_lock_is_lost(project, conn, key, more):
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_command_releases_the_lock_on_a_signal(project, conn, key, number):
-    with project.begin("with_redismutex", key, "job", "25") as process:
+    with project.begin("with_redismutex", key, "job", str(LONG_LEASE)) as process:
         assert process.stdout.readline() == "works\n"
         process.send_signal(number)
-        assert process.communicate(timeout=20) == ("", "")
+        assert process.communicate(timeout=PATIENCE) == ("", "")
     assert process.returncode == -number
     assert not conn.exists(f"app:1:{key}")
 
@@ -209,7 +218,7 @@ def test_command_waits_out_a_pause(own_server, tmp_path, key):
             # Ends the pause as `redismutex pause --end` does, by moving it into the past.
             conn, era = server.client(decode_responses=True), "redismutex:{0}:era"
             conn.set(era, f"{conn.get(era).split()[0]} 1000000060000000 1000000000000000 60000 1", keepttl=True)
-            assert process.communicate(timeout=100)[0] == "works\n"
+            assert process.communicate(timeout=PATIENCE)[0] == "works\n"
         finally:
             process.kill()
     assert process.returncode == 0
@@ -224,7 +233,9 @@ def test_command_with_the_server_down_says_so_in_one_line(own_server, tmp_path, 
 
 
 def test_decorator_takes_the_lock_of_cache_lock_on_the_shard_of_the_key(project, key):
-    script = f"""
+    script = (
+        LIMITS
+        + f"""
 import asyncio
 from django.core.cache import caches
 from redismutex import MutexConfigError, RedisMutex, with_redismutex
@@ -233,14 +244,14 @@ from redismutex.django import cache_client, cache_lock, with_cache_lock
 async def awaited(name):
     return name
 
-skip = dict(blocking=False, on_busy="skip")
+skip = dict(expiry=LONG_LEASE, blocking=False, on_busy="skip")
 for using, theirs in (("default", "other"), ("other", "other"), ("shards", "shards")):
     decorator = with_cache_lock(lambda name: name, using=using, **skip)
     functions = [decorator(lambda name: name), lambda name: asyncio.run(decorator(awaited)(name))]
     if using == "shards":
         functions.append(with_redismutex(cache_client(using), lambda name: name, **skip)(lambda name: name))
     for name in (f"{key}:{{number}}" for number in range(12)):
-        with cache_lock(name, using=using):
+        with cache_lock(name, using=using, **PATIENT):
             assert not caches[theirs].lock(name).acquire(blocking=False)
             assert all(function(name) is None for function in functions)
         assert all(function(name) == name for function in functions)
@@ -249,6 +260,7 @@ try:
 except MutexConfigError as error:
     print(error)
 """
+    )
     assert "use cache_lock or with_cache_lock" in project.script(script)
 
 
@@ -278,7 +290,7 @@ from redismutex.django import cache_lock
 with cache_lock("report", using="locks"):
     cache.clear()
 """
-    subprocess.run([sys.executable, "-c", script], check=True)
+    subprocess.run([sys.executable, "-c", script], check=True, timeout=PATIENCE)
 
 
 def test_no_password_on_the_error_page(own_server, tmp_path):
@@ -317,7 +329,7 @@ for number, call in enumerate(calls):
 
 
 def test_command_takes_a_permit(project, conn, key):
-    holder = RedisMutex(conn, limit=2, expiry=60).acquire(f"app:1:{key}")
+    holder = RedisMutex(conn, limit=2, **PATIENT).acquire(f"app:1:{key}")
     command = ["with_redismutex", "--nonblock", "--limit", "2"]
     assert project.run(*command, "--permits", "2", key, "check")[0] == 1
     assert project.run(*command, key, "check")[0] == 0

@@ -10,7 +10,7 @@ import pytest
 import redis
 
 import redismutex
-from conftest import ROOT, Server
+from conftest import LONG_LEASE, ROOT, Server
 
 DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").glob("*.md"))]
 
@@ -54,7 +54,7 @@ def test_tasks_of_celery(server: Server, key: str) -> None:
 
     def task(on_busy: str, **options: Any) -> Any:
         @app.task(name=f"{key}.{on_busy}", **options)
-        @redismutex.with_redismutex(conn, key, blocking=False, on_busy=on_busy)
+        @redismutex.with_redismutex(conn, key, blocking=False, on_busy=on_busy, expiry=LONG_LEASE)
         def work(*_: Any) -> str:
             return "done"
 
@@ -63,7 +63,7 @@ def test_tasks_of_celery(server: Server, key: str) -> None:
     skip, fails = task("skip"), task("raise")
     retry = task("retry", bind=True, max_retries=2, default_retry_delay=0)
     assert [skip.delay().get(), fails.delay().get(), retry.delay().get()] == ["done"] * 3
-    conn.set(key, "somebody", px=5000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     assert skip.delay().get() is None
     with pytest.raises(redismutex.MutexLockError):
         fails.delay().get()
@@ -83,5 +83,5 @@ def test_tasks_of_celery(server: Server, key: str) -> None:
     assert again.delay().get() == "done"
     assert len(tries) == 2
     with pytest.raises(TypeError, match="bind=True"):
-        conn.set(key, "somebody", px=5000)
+        conn.set(key, "somebody", ex=LONG_LEASE)
         redismutex.with_redismutex(conn, key, blocking=False, on_busy="retry")(lambda: None)()

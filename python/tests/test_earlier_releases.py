@@ -13,7 +13,7 @@ from pathlib import PurePosixPath
 import pytest
 import redis
 
-from conftest import ROOT, eventually, leftovers
+from conftest import PATIENT, ROOT, eventually, leftovers
 from redismutex import HeldMutex, MutexLockError, MutexUnlockError, RedisMutex, aio, local, with_redismutex
 
 
@@ -96,9 +96,9 @@ def test_function_that_passes_set_on_sees_the_lock(conn, key, monkeypatch):
         return original(self, name, *args, **options)
 
     monkeypatch.setattr(redis.Redis, "set", spy)
-    with RedisMutex(conn).acquire_lock(key) as held:
-        held.extend(20)
-        assert conn.pttl(key) > 7000
+    with RedisMutex(conn, **PATIENT).acquire_lock(key) as held:
+        held.extend(600)
+        assert conn.pttl(key) > 500_000
     assert names == [key]
     assert not conn.exists(key)
 
@@ -112,7 +112,7 @@ def test_functions_in_the_place_of_set_get_and_delete_are_the_store(conn, key, m
     monkeypatch.setattr(redis.Redis, "set", put)
     monkeypatch.setattr(redis.Redis, "get", lambda self, name: store.get(name))
     monkeypatch.setattr(redis.Redis, "delete", lambda self, name: store.pop(name))
-    with RedisMutex(conn).acquire_lock(key) as held:
+    with RedisMutex(conn, **PATIENT).acquire_lock(key) as held:
         assert store == {key: held.value.encode()}
         assert RedisMutex(conn).try_acquire(key) is None
     assert store == {}
@@ -123,8 +123,8 @@ def test_functions_in_the_place_of_set_get_and_delete_are_the_store(conn, key, m
 async def test_object_is_locked_by_its_str(mutex, server, conn, key):
     with mutex.acquire_lock(key):
         assert (mutex.key, conn.get(str(key))) == (key, mutex.value.encode())
-    assert with_redismutex(conn, key, prefix="p:")(lambda: conn.exists(f"p:{key}"))() == 1
-    async with aio.RedisMutex(server.url).acquire(key):
+    assert with_redismutex(conn, key, prefix="p:", **PATIENT)(lambda: conn.exists(f"p:{key}"))() == 1
+    async with aio.RedisMutex(server.url, **PATIENT).acquire(key):
         assert conn.exists(str(key))
 
 
@@ -145,7 +145,7 @@ async def test_acquire_lock_returns_an_instance_of_the_mutex_class(server, conn,
 
     with Mine(conn).acquire_lock(key) as held:
         assert all(isinstance(held, kind) for kind in (Mine, RedisMutex, HeldMutex))
-    async with aio.RedisMutex(server.url).acquire_lock(key) as held:
+    async with aio.RedisMutex(server.url, **PATIENT).acquire_lock(key) as held:
         assert all(isinstance(held, kind) for kind in (aio.RedisMutex, aio.HeldMutex))
 
 

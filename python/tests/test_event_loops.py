@@ -13,7 +13,20 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import Server, eventually, leftovers, rests, unix_only
+from conftest import (
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    Server,
+    eventually,
+    eventually_async,
+    leftovers,
+    queued,
+    renewed,
+    rests,
+    unix_only,
+)
 from redismutex import MutexUnavailableError
 from redismutex import RedisMutex as BlockingMutex
 from redismutex.aio import RedisMutex
@@ -21,7 +34,7 @@ from redismutex.aio import RedisMutex
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_many_loops_one_after_the_other(server: Server, conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(server.url)
+    mutex = RedisMutex(server.url, **PATIENT)
 
     async def work() -> None:
         async with mutex.acquire_lock(key):
@@ -40,7 +53,7 @@ def test_many_loops_at_the_same_time(server: Server, conn: redis.StrictRedis, ke
     async def work(number: int) -> None:
         for _ in range(150):
             mutex.label = str(number)
-            await asyncio.wait_for(mutex.holder(f"{key}:{number}"), 5)
+            await asyncio.wait_for(mutex.holder(f"{key}:{number}"), PATIENCE)
 
     sys.setswitchinterval(1e-6)
     try:
@@ -58,7 +71,7 @@ def test_an_unawaited_acquisition_is_noticed(server: Server, key: str) -> None:
 
 
 async def test_one_connection_for_many_tasks(quiet_server: Server, quiet_conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(quiet_server.url, block_time=20, expiry=20)
+    mutex = RedisMutex(quiet_server.url, **PATIENT)
     guard = await mutex.acquire(key)
     before = len(quiet_conn.client_list())
 
@@ -68,18 +81,18 @@ async def test_one_connection_for_many_tasks(quiet_server: Server, quiet_conn: r
 
     waiting = [asyncio.ensure_future(work()) for _ in range(64)]
     # Each looks at its place once more when it has queued.
-    await asyncio.to_thread(eventually, lambda: quiet_conn.zcard(f"redismutex:{{{key}}}:queue") == 64, 30)
-    await asyncio.to_thread(eventually, lambda: rests(quiet_conn), 15)
+    await asyncio.to_thread(eventually, lambda: quiet_conn.zcard(f"redismutex:{{{key}}}:queue") == 64)
+    await asyncio.to_thread(eventually, lambda: rests(quiet_conn))
     assert len(quiet_conn.client_list()) <= before
     await guard.release()
-    await asyncio.wait_for(asyncio.gather(*waiting), 5)
+    await asyncio.wait_for(asyncio.gather(*waiting), PATIENCE)
     assert leftovers(quiet_conn, key) == []
 
 
 @unix_only
 async def test_after_a_full_socket_the_loop_rests(server: Server, key: str) -> None:
     """Requests that do not go out at once have it watched for writing, and no longer than that."""
-    mutex, long = RedisMutex(server.url), "x" * 10000
+    mutex, long = RedisMutex(server.url, **PATIENT), "x" * 10000
 
     async def work(number: int) -> None:
         await (await mutex.acquire(f"{key}:{number}:{long}")).release()
@@ -100,7 +113,7 @@ async def test_no_server(key: str) -> None:
 async def test_the_server_comes_back(own_server: Any, key: str) -> None:
     server = own_server()
     # A server that was restarted grants nothing until a lease that it may have forgotten has ended.
-    mutex = RedisMutex(server.url, block_time=20, expiry=2, renew=True)
+    mutex = RedisMutex(server.url, block_time=PATIENCE, expiry=SHORT_LEASE, renew=True)
     async with mutex.acquire_lock(key):
         pass
     server.kill()
@@ -108,14 +121,14 @@ async def test_the_server_comes_back(own_server: Any, key: str) -> None:
     await asyncio.sleep(0.3)
     server.start()
     # It may have forgotten grants, and grants nothing until they are over.
-    await (await asyncio.wait_for(waiter, 20)).release()
+    await (await asyncio.wait_for(waiter, PATIENCE)).release()
 
 
 @unix_only
 def test_uvloop_reads_the_connection_too(server: Server, conn: redis.StrictRedis, key: str) -> None:
     import uvloop
 
-    mutex, inside = RedisMutex(server.url, block_time=20, expiry=20), []
+    mutex, inside = RedisMutex(server.url, **PATIENT), []
 
     async def work(number: int) -> None:
         async with mutex.acquire_lock(key):
@@ -139,7 +152,7 @@ async def test_credentials_that_have_to_be_awaited(server: Server, key: str) -> 
             return "default", ""
 
     client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, credential_provider=Awaited())
-    mutex = RedisMutex(client, block_time=3)
+    mutex = RedisMutex(client, **PATIENT)
     assert mutex.transport == "client"
     async with await mutex.acquire(key):
         assert await client.exists(key)
@@ -152,18 +165,20 @@ def test_what_a_closed_loop_held_is_given_back(
     server: Server, conn: redis.StrictRedis, key: str, waits: str
 ) -> None:
     """Nobody has cancelled its tasks."""
-    mutex = RedisMutex(server.url, expiry=30, renew=True)
-    guard = BlockingMutex(conn, expiry=30).acquire(key) if waits == "acquire" else None
+    mutex = RedisMutex(server.url, renew=True, **PATIENT)
+    guard = BlockingMutex(conn, **PATIENT).acquire(key) if waits == "acquire" else None
 
     async def hold() -> None:
         async with mutex.acquire(key) as held:
+            entered.append(key)
             await held.lost.wait()
 
     async def begin() -> None:
         tasks.add(asyncio.ensure_future(hold()))
-        await asyncio.sleep(0.3)
+        await eventually_async(lambda: entered or queued(conn, key))
 
     tasks: set[Any] = set()
+    entered: list[str] = []
     loop = asyncio.new_event_loop()
     loop.run_until_complete(begin())
     assert conn.exists(key)
@@ -188,9 +203,9 @@ async def test_renewal_survives_what_the_client_raises(server: Server, conn: red
 
     fails = False
     client = Odd(host="127.0.0.1", port=server.port, db=1)
-    async with RedisMutex(client, expiry=2, renew=True, transport="client").acquire(key):
+    async with RedisMutex(client, expiry=SHORT_LEASE, renew=True, transport="client").acquire(key) as guard:
         fails = True
-        await asyncio.sleep(3)
+        await eventually_async(renewed(guard))
         assert Odd.failures == 0
         assert conn.exists(key)
     await client.aclose()
@@ -202,14 +217,14 @@ def test_closed_coroutine_leaves_the_queue(server: Server, key: str, transport: 
 
     async def work() -> None:
         async with redis.asyncio.Redis.from_url(server.url) as client:
-            mutex = RedisMutex(client, transport=transport)
+            mutex = RedisMutex(client, transport=transport, **PATIENT)
             queue = f"redismutex:{{{key}}}:queue"
 
             async def wait() -> None:
                 async with mutex.acquire_lock(key):
                     pass
 
-            await client.set(key, "another", px=60_000)
+            await client.set(key, "another", ex=LONG_LEASE)
             waiting = wait()
             is_asleep = False
             while not is_asleep:
@@ -221,4 +236,4 @@ def test_closed_coroutine_leaves_the_queue(server: Server, key: str, transport: 
             while await client.exists(queue):
                 await asyncio.sleep(0.01)
 
-    asyncio.run(asyncio.wait_for(work(), 20))
+    asyncio.run(asyncio.wait_for(work(), PATIENCE))

@@ -10,7 +10,7 @@ import fakeredis
 import pytest
 import redis
 
-from conftest import Server
+from conftest import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, has_lease
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, aio, with_redismutex
 
 
@@ -18,7 +18,7 @@ def test_lease_counts_once_the_replicas_have_it(own_server: Callable[..., Server
     """Here there is none. The server waits for a tenth of the expiry until it says so, and then the
     last attempt ends in time."""
     server = own_server()
-    RedisMutex(server.url, block_time=1).acquire(key).release()
+    RedisMutex(server.url, **PATIENT).acquire(key).release()
     for connection in (server.url, server.client()):
         with pytest.raises(MutexUnavailableError, match="replica"):
             RedisMutex(connection, block_time=1, expiry=2, acknowledged_by=1).acquire(key)
@@ -30,15 +30,15 @@ async def test_lease_counts_in_asyncio_once_the_replicas_have_it(
     own_server: Callable[..., Server], key: str
 ) -> None:
     server = own_server()
-    async with aio.RedisMutex(server.url, block_time=1).acquire(key):
+    async with aio.RedisMutex(server.url, **PATIENT).acquire(key):
         pass
     with pytest.raises(MutexUnavailableError, match="replica"):
         await aio.RedisMutex(server.url, block_time=1, expiry=2, acknowledged_by=1).acquire(key)
 
 
 def test_lease_beyond_the_longest_lease_keeps_its_time(server: Server, conn: redis.StrictRedis, key: str) -> None:
-    with RedisMutex(server.url, expiry=600, longest_lease=1).acquire(key) as guard:
-        time.sleep(1.5)
+    with RedisMutex(server.url, expiry=600, longest_lease=SHORT_LEASE).acquire(key) as guard:
+        time.sleep(SHORT_LEASE)
         assert guard.is_valid()
         assert 500 < guard.remaining() < 599
         assert 500_000 < conn.pttl(key) < 599_000
@@ -52,9 +52,7 @@ def test_failing_confirmation_of_a_long_lease_is_logged(
     server = own_server()
     guard = RedisMutex(server.url, expiry=600, longest_lease=2, renew=True).acquire(key)
     server.kill()
-    give_up = time.monotonic() + 20
-    while guard.is_valid() and time.monotonic() < give_up:
-        time.sleep(0.05)
+    eventually(lambda: not guard.is_valid())
     assert guard.remaining() == 0
     assert "unless a renewal succeeds" in caplog.text
 
@@ -68,23 +66,27 @@ async def test_default_expiry_is_no_longer_than_the_longest_lease(
     assert RedisMutex(url, longest_lease=2).expiry == 2
     assert RedisMutex(server.url, longest_lease=2, expiry=9).expiry == 9
     # Its connection is shared.
-    RedisMutex(url, expiry=3, **settings).acquire(key).release()
+    RedisMutex(url, expiry=LONG_LEASE, **settings).acquire(key).release()
+    begin = time.monotonic()
     with RedisMutex(url, **settings).acquire(key):
-        assert 3000 < conn.pttl(key) <= 5000
+        assert has_lease(conn, key, 5, begin)
     async with aio.RedisMutex(url, **settings).acquire(key):
-        assert 3000 < conn.pttl(key) <= 5000
+        assert has_lease(conn, key, 5, begin)
 
 
 def test_restarted_server_grants_at_once_where_that_is_wanted(own_server: Callable[..., Server], key: str) -> None:
     server = own_server()
-    careful, hasty = RedisMutex(server.url), RedisMutex(server.url, after_restart="grant_at_once")
+    careful, hasty = (
+        RedisMutex(server.url, **PATIENT),
+        RedisMutex(server.url, after_restart="grant_at_once", **PATIENT),
+    )
     for mutex in (careful, hasty):
         mutex.acquire(key).release()
     server.kill()
     server.start()
     with pytest.raises(MutexUnavailableError):
         careful.acquire(key, block_time=1)
-    hasty.acquire(key, block_time=1).release()
+    hasty.acquire(key).release()
 
 
 @pytest.mark.parametrize("in_url", [False, True])
@@ -93,9 +95,9 @@ async def test_after_failover_grant_at_once_skips_only_its_own_pause(
 ) -> None:
     server = own_server()
     url = server.url + ("?after_failover=grant_at_once" if in_url else "")
-    settings = {"block_time": 1} if in_url else {"block_time": 1, "after_failover": "grant_at_once"}
-    careful = RedisMutex(server.url, expiry=60, block_time=1)
-    careful.acquire(key).release()
+    settings = PATIENT if in_url else {**PATIENT, "after_failover": "grant_at_once"}
+    careful = RedisMutex(server.url, expiry=LONG_LEASE, block_time=1)
+    careful.acquire(key, block_time=PATIENCE).release()
     server.kill()
     server.start()
     with pytest.raises(MutexUnavailableError):

@@ -7,6 +7,7 @@ import logging
 import pytest
 import redis
 
+from conftest import PATIENT
 from redismutex import MutexError, RedisMutex
 
 
@@ -28,7 +29,7 @@ def failing(server, error, times):
     "error", [redis.exceptions.InvalidResponse("Protocol Error"), redis.exceptions.ClusterError("TTL exhausted.")]
 )
 def test_fault_of_the_client_does_not_cost_the_scripts(server, key, error):
-    with RedisMutex(failing(server, error, 2)).acquire(key) as guard:
+    with RedisMutex(failing(server, error, 2), **PATIENT).acquire(key) as guard:
         assert guard.fence is not None
 
 
@@ -58,6 +59,6 @@ def test_weaker_guarantees_are_logged_once(own_server, key, caplog):
     client = server.client(username="app", password="secret", single_connection_client=True)
     with caplog.at_level(logging.INFO, "redismutex"):
         for _ in range(3):
-            RedisMutex(client).acquire(key).release()
+            RedisMutex(client, **PATIENT).acquire(key).release()
     assert caplog.text.count("locks go through the client") == 1
     assert caplog.text.count("get no fence") == 1

@@ -18,7 +18,18 @@ from typing import Any, Callable
 import pytest
 import redis
 
-from conftest import Server, leftovers, run_script
+from conftest import (
+    LIMITS,
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    Server,
+    eventually,
+    leftovers,
+    renewed,
+    run_script,
+)
 from redismutex import LockLost, MutexUnlockError, RedisMutex
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
@@ -36,7 +47,7 @@ def in_child(work: Any) -> None:
             code = 0
         finally:
             os._exit(code)
-    until = time.monotonic() + 15
+    until = time.monotonic() + PATIENCE
     while (ended := os.waitpid(child, os.WNOHANG))[0] == 0:
         if time.monotonic() > until:
             os.kill(child, 9)
@@ -47,7 +58,7 @@ def in_child(work: Any) -> None:
 
 
 def test_the_child_acquires_by_itself(server: Server, conn: redis.StrictRedis, key: str, transport: str) -> None:
-    mutex = RedisMutex(conn, transport=transport)
+    mutex = RedisMutex(conn, transport=transport, **PATIENT)
     with mutex.acquire_lock(key):
         pass
 
@@ -64,7 +75,7 @@ def test_the_child_acquires_by_itself(server: Server, conn: redis.StrictRedis, k
 
 
 def test_a_held_lock_is_not_inherited(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    mutex = RedisMutex(conn, transport=transport, renew=True, expiry=0.6, block_time=0.5)
+    mutex = RedisMutex(conn, transport=transport, renew=True, expiry=SHORT_LEASE, block_time=PATIENCE)
     guard = mutex.acquire(key + ":guard")
 
     def child() -> None:
@@ -81,7 +92,8 @@ def test_a_held_lock_is_not_inherited(conn: redis.StrictRedis, key: str, transpo
 
     with mutex.acquire_lock(key):
         in_child(child)
-        time.sleep(0.8)
+        for has_grown in [renewed(guard), renewed(mutex)]:
+            eventually(has_grown)
         assert mutex.owned
         assert conn.get(key) == mutex.value.encode()
         assert conn.get(key + ":guard") == guard.value.encode()
@@ -90,7 +102,7 @@ def test_a_held_lock_is_not_inherited(conn: redis.StrictRedis, key: str, transpo
 
 
 def test_the_child_throws_away_what_it_inherited(conn: redis.StrictRedis, key: str) -> None:
-    holding = [RedisMutex(conn, renew=True).acquire(key)]
+    holding = [RedisMutex(conn, renew=True, **PATIENT).acquire(key)]
 
     def child() -> None:
         holding.clear()
@@ -106,14 +118,14 @@ def test_the_child_does_not_wait_for_an_extension_of_the_parent(
 ) -> None:
     """The thread that was at it is not there to finish."""
     server = own_server()
-    guard = RedisMutex(server.url).acquire(key)
+    guard = RedisMutex(server.url, **PATIENT).acquire(key)
     os.kill(server.process.pid, signal.SIGSTOP)
-    thread = threading.Thread(target=guard.extend, args=(9,))
+    thread = threading.Thread(target=guard.extend, args=(600,))
     thread.start()
     time.sleep(0.2)
 
     def child() -> None:
-        for use in (lambda: guard.extend(9), guard.release):
+        for use in (lambda: guard.extend(LONG_LEASE), guard.release):
             with pytest.raises(LockLost):
                 use()
         guard.leak()
@@ -123,7 +135,7 @@ def test_the_child_does_not_wait_for_an_extension_of_the_parent(
     finally:
         os.kill(server.process.pid, signal.SIGCONT)
         thread.join()
-    assert guard.remaining() > 7
+    assert guard.remaining() > 500
     guard.release()
 
 
@@ -131,7 +143,7 @@ def test_holder_without_a_label_is_named_by_host_and_process(
     conn: redis.StrictRedis, key: str, transport: str
 ) -> None:
     """Each process by its own number."""
-    mutex = RedisMutex(conn, transport=transport)
+    mutex = RedisMutex(conn, transport=transport, **PATIENT)
 
     def check() -> None:
         with mutex.acquire_lock(key):
@@ -144,7 +156,7 @@ def test_holder_without_a_label_is_named_by_host_and_process(
 
 
 def throws_away(url: str, key: str, transport: str) -> None:
-    RedisMutex(redis.from_url(url), transport=transport).acquire(key)
+    RedisMutex(redis.from_url(url), transport=transport, **PATIENT).acquire(key)
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
@@ -161,12 +173,14 @@ def test_what_a_process_throws_away_at_its_end_is_given_back(
         assert leftovers(conn, f"{key}:{number}") == []
 
 
-IMPORTS_LATE = """
+IMPORTS_LATE = (
+    LIMITS
+    + """
 import multiprocessing, sys
 
 def throws_away(url, key):
     from redismutex import RedisMutex
-    RedisMutex(url, expiry=60).acquire(key)
+    RedisMutex(url, **PATIENT).acquire(key)
 
 if __name__ == "__main__":
     url, method, key = sys.argv[1:]
@@ -175,6 +189,7 @@ if __name__ == "__main__":
     child.join()
     sys.exit(child.exitcode)
 """
+)
 
 
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
@@ -183,14 +198,14 @@ def test_a_child_that_imports_the_package_itself_gives_back_too(
 ) -> None:
     script = tmp_path / "late.py"
     script.write_text(IMPORTS_LATE)
-    subprocess.run([sys.executable, str(script), server.url, method, key], check=True, timeout=60)
+    subprocess.run([sys.executable, str(script), server.url, method, key], check=True, timeout=PATIENCE)
     assert leftovers(conn, key) == []
 
 
 def work_of_a_process(job: tuple[int, str]) -> int:
     port, key = job
     conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
-    with RedisMutex(conn, block_time=7).acquire_lock(key):
+    with RedisMutex(conn, **PATIENT).acquire_lock(key):
         assert conn.incr(key + ":inside") == 1
         time.sleep(0.005)
         conn.decr(key + ":inside")
@@ -200,7 +215,7 @@ def work_of_a_process(job: tuple[int, str]) -> int:
 
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 def test_process_pools(server: Server, conn: redis.StrictRedis, key: str, method: str) -> None:
-    with RedisMutex(conn).acquire_lock(key):
+    with RedisMutex(conn, **PATIENT).acquire_lock(key):
         # Warm, so that there is something not to inherit.
         pass
     context = multiprocessing.get_context(method)
@@ -212,7 +227,7 @@ def test_process_pools(server: Server, conn: redis.StrictRedis, key: str, method
 
 def test_forking_while_others_wait(conn: redis.StrictRedis, key: str) -> None:
     """As a prefork server does, from a process that has threads at work."""
-    mutex = RedisMutex(conn, block_time=7)
+    mutex = RedisMutex(conn, **PATIENT)
     stop = threading.Event()
 
     def busy() -> None:
@@ -234,10 +249,12 @@ def test_forking_while_others_wait(conn: redis.StrictRedis, key: str) -> None:
 
 
 def test_asyncio_in_a_child(server: Server, key: str) -> None:
-    script = """
+    script = (
+        LIMITS
+        + """
 import asyncio, os, sys
 from redismutex import aio
-mutex = aio.RedisMutex(sys.argv[1])
+mutex = aio.RedisMutex(sys.argv[1], **PATIENT)
 async def work():
     async with mutex.acquire_lock(sys.argv[2]):
         pass
@@ -248,5 +265,6 @@ if child:
     assert os.waitpid(child, 0)[1] == 0
     print("fine")
 """
+    )
     ended = run_script(script, server.url, key)
     assert (ended.stdout, ended.returncode) == ("fine\n", 0), ended.stderr

@@ -16,16 +16,18 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from celery_worker import Worker
-from conftest import eventually
+from conftest import LIMITS, eventually
 from latency import LatencyProxy
 
 JOBS = int(os.environ.get("REDISMUTEX_TEST_JOBS", "20"))
-pytestmark = pytest.mark.timeout(120 + JOBS)
+pytestmark = pytest.mark.timeout(300 + JOBS)
 
-TASKS = """
+TASKS = (
+    LIMITS
+    + """
 OPTIONS = dict(
     bind=True, base=MutexTask, acks_late=True, reject_on_worker_lost=True, ignore_result=True,
-    mutex_settings={"expiry": 4, "label": "x"},
+    mutex_settings={"expiry": SHORT_LEASE, "label": "x"},
 )
 
 @app.task(**OPTIONS, mutex_on_busy="skip", mutex_key=lambda name, kind: name)
@@ -47,6 +49,7 @@ def contends(self, name, kind):
     conn.decr("inside")
     conn.incr(f"{name}:ended")
 """
+)
 KINDS = [
     "killed",
     "duplicated and killed",
@@ -65,20 +68,20 @@ def test_each_celery_task_runs_to_its_end_once(own_server, tmp_path):
         task = "contends" if kind == "contends" else "job"
         worker.send(task, name, kind, task_id=task_id, ignore_result=True)
         if "killed" in kind or "duplicated" in kind:
-            process = int(eventually(lambda: conn.lindex(f"{name}:began", 0), 60))
+            process = int(eventually(lambda: conn.lindex(f"{name}:began", 0)))
             if "duplicated" in kind:
                 worker.send(task, name, kind, task_id=task_id, ignore_result=True)
-                eventually(lambda: conn.exists(f"redismutex:{{{name}}}:queue"), 60)
+                eventually(lambda: conn.exists(f"redismutex:{{{name}}}:queue"))
             if "killed" in kind:
                 os.kill(process, signal.SIGKILL)
                 if "duplicated" in kind:
                     # Celery may redeliver after the lease has ended. A message that arrives after
                     # the body has ended runs again, so the body waits for the other delivery.
-                    eventually(lambda: conn.llen(f"{name}:began") > 1, 60)
-                    eventually(lambda: conn.exists(f"redismutex:{{{name}}}:queue"), 60)
+                    eventually(lambda: conn.llen(f"{name}:began") > 1)
+                    eventually(lambda: conn.exists(f"redismutex:{{{name}}}:queue"))
             if "duplicated" in kind:
                 conn.rpush(f"{name}:go", 1)
-        eventually(lambda: conn.exists(f"{name}:ended"), 60)
+        eventually(lambda: conn.exists(f"{name}:ended"))
         return kind
 
     def is_idle():
@@ -90,14 +93,16 @@ def test_each_celery_task_runs_to_its_end_once(own_server, tmp_path):
     ):
         with ThreadPoolExecutor(IN_FLIGHT) as drivers:
             kinds = collections.Counter(drivers.map(drive, range(JOBS)))
-        eventually(is_idle, 60)
+        eventually(is_idle)
     ends = collections.Counter(int(count) for count in conn.mget(f"job:{number}:ended" for number in range(JOBS)))
     print(f"Celery: {dict(kinds)}; jobs by number of ends: {dict(ends)}")
     assert ends == {1: JOBS}
     assert not conn.exists("overlaps")
 
 
-SCHEDULER = """
+SCHEDULER = (
+    LIMITS
+    + """
 import os, sys, time
 from datetime import datetime, timezone
 import redis
@@ -115,12 +120,13 @@ def job(number):
 
 stores = {"default": RedisJobStore(2, host="127.0.0.1", port=int(port))} if store == "shared" else {}
 scheduler = BackgroundScheduler(jobstores=stores, job_defaults={"misfire_grace_time": 3600})
-start_in_one_process(scheduler, lock_url, expiry=3)
+start_in_one_process(scheduler, lock_url, expiry=SHORT_LEASE)
 print("started", flush=True)
 for number, due in enumerate(sys.stdin.readline().split() if adds == "True" else []):
     scheduler.add_job(job, "date", [number], run_date=datetime.fromtimestamp(float(due), timezone.utc))
 sys.stdin.read()
 """
+)
 KILLS = 1 + JOBS // 250
 SECONDS_BETWEEN_JOBS = 0.05
 
@@ -149,15 +155,15 @@ def test_each_fire_time_runs_once_unless_its_leader_is_killed(own_server, store)
         at_risk = set()
         for kill in range(1, KILLS + 1):
             ended = JOBS * kill // (KILLS + 2)
-            leader = processes.pop(int(eventually(lambda n=ended: conn.hget("ended", n), 60)))
+            leader = processes.pop(int(eventually(lambda n=ended: conn.hget("ended", n))))
             leader.kill()
             leader.wait()
             # The executor has 10 threads, and starts jobs in order.
             at_risk |= {number for number in range(max(ended - 10, 0), JOBS) if due[number] <= time.time()}
         safe = set(range(JOBS)) - at_risk
-        eventually(lambda: safe <= set(map(int, conn.hkeys("ended"))), 60)
+        eventually(lambda: safe <= set(map(int, conn.hkeys("ended"))))
         (last,) = processes.values()
-        eventually(lambda: f":{last.pid}".encode() in conn.get("redismutex:{apscheduler}:grant"), 60)
+        eventually(lambda: f":{last.pid}".encode() in (conn.get("redismutex:{apscheduler}:grant") or b""))
         # Time to run again what it should not.
         time.sleep(1)
     began = collections.Counter(conn.lrange("began", 0, -1))

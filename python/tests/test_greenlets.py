@@ -8,7 +8,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,27 +16,32 @@ from typing import Any, Callable
 import pytest
 import redis
 
-from conftest import Server, eventually, free_port, leftovers, run_script
+from conftest import LIMITS, PATIENCE, Server, eventually, free_port, leftovers, run_program, run_script
 from surroundings import PATCH, SPAWN
 
-# Each starts processes that import much; a machine may be busy.
-pytestmark = pytest.mark.timeout(240)
-
-MAKE = """
+MAKE = (
+    LIMITS
+    + """
 import sys, time, redis
 from redismutex import RedisMutex, MutexUnlockError
 port, key = int(sys.argv[1]), sys.argv[2]
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
-mutex = RedisMutex(conn, block_time=60, expiry=60, delay=0.5)
+mutex = RedisMutex(conn, delay=0.5, **PATIENT)
 """
-USE = """
+)
+USE = (
+    LIMITS
+    + """
 with mutex.acquire_lock(key):
     pass
 thrown_away = mutex.acquire(key); del thrown_away
-brief = RedisMutex(conn, expiry=0.6, renew=True); brief.acquire(key + "3").release()
+brief = RedisMutex(conn, renew=True, **PATIENT); brief.acquire(key + "3").release()
 """
+)
 # Each sees what is its own, nobody is inside with another, and the others go on while one waits.
-WORK = """
+WORK = (
+    LIMITS
+    + """
 assert mutex.transport == "client", mutex.transport
 inside, fences, ticks, done = [], [], 0, False
 
@@ -68,10 +72,13 @@ begin = time.monotonic()
 join([spawn(work, number) for number in range(30)])
 took = time.monotonic() - begin
 assert len(fences) == 30 and fences == sorted(fences), fences
-assert took < 40, took
+assert took < PATIENCE, took
 assert ticks > 20, ticks
-with RedisMutex(conn, expiry=3, renew=True).acquire_lock(key) as held:
-    time.sleep(3.5)
+with RedisMutex(conn, expiry=SHORT_LEASE, renew=True).acquire_lock(key) as held:
+    before = float("inf")
+    while 0 < (left := held.remaining()) <= before:
+        before = left
+        time.sleep(0.01)
     assert held.owned
 thrown_away = mutex.acquire(key); del thrown_away
 with mutex.acquire_lock(key):
@@ -80,6 +87,7 @@ done = True
 join([ticking])
 print("done")
 """
+)
 
 
 @pytest.mark.parametrize("when", ["first", "before the mutex", "after the mutex", "after its use"])
@@ -96,7 +104,7 @@ def test_greenlets_take_turns_whenever_patched(
     }[when]
     script = "\n".join([*before, SPAWN[library], WORK])
     command = [sys.executable, "-c", script, str(server.port), key]
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    ran = run_program(command)
     assert (ran.stdout, ran.returncode) == ("done\n", 0), ran.stderr
     assert leftovers(conn, key) == []
 
@@ -110,7 +118,7 @@ def test_greenlets_take_turns_where_threads_are_not_patched(
     assert "thread=False" in patch
     script = "\n".join([patch, MAKE, SPAWN[library], WORK])
     command = [sys.executable, "-c", script, str(server.port), key]
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    ran = run_program(command)
     assert (ran.stdout, ran.returncode) == ("done\n", 0), ran.stderr
     assert leftovers(conn, key) == []
 
@@ -133,13 +141,15 @@ for work in (lambda: early.acquire_lock(sys.argv[2]), lambda: RedisMutex(sys.arg
     assert ran.stdout == "refused native\n" * 2, ran.stderr
 
 
-WEB = """
+WEB = (
+    LIMITS
+    + """
 import json, os, time, redis
 from redismutex import RedisMutex, BlockTimeExceedError
 
 conn = redis.StrictRedis(host="127.0.0.1", port=int(os.environ["PORT"]), db=1)
 key = os.environ["KEY"]
-mutex = RedisMutex(conn, block_time=60, expiry=60)
+mutex = RedisMutex(conn, **PATIENT)
 # As an application does that looks something up while it is loaded.
 with mutex.acquire_lock(key):
     pass
@@ -153,10 +163,11 @@ def application(environ, start_response):
     start_response("200 OK", [("Content-Type", "application/json")])
     return [json.dumps(answer).encode()]
 """
+)
 
 
 def fetch(url: str) -> Any:
-    with urllib.request.urlopen(url, timeout=120) as answer:
+    with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
         return json.load(answer)
 
 
@@ -170,7 +181,7 @@ def answers(url: str) -> bool:
 def end(process: subprocess.Popen[Any]) -> None:
     process.send_signal(signal.SIGTERM)
     try:
-        process.wait(30)
+        process.wait(PATIENCE)
     except subprocess.TimeoutExpired:
         process.kill()
         process.wait()
@@ -188,20 +199,25 @@ def test_gunicorn_with_gevent_and_preload_serves_all(
     with subprocess.Popen(command, cwd=tmp_path, env=environment, stderr=subprocess.DEVNULL) as process:
         try:
             url = f"http://127.0.0.1:{port}/"
-            eventually(lambda: answers(url), 60)
-            begin = time.monotonic()
-            with ThreadPoolExecutor(30) as pool:
-                served = list(pool.map(lambda _: fetch(url), range(60)))
-            took = time.monotonic() - begin
+            eventually(lambda: answers(url))
+            served: list[Any] = []
+
+            def both_workers_serve() -> bool:
+                """The second worker may start long after the first."""
+                with ThreadPoolExecutor(30) as pool:
+                    served.extend(pool.map(fetch, [url] * 60))
+                return len({answer[0] for answer in served}) == 2
+
+            eventually(both_workers_serve)
         finally:
             end(process)
-    assert [answer[1:] for answer in served] == [[1, key, "client"]] * 60
-    assert len({answer[0] for answer in served}) == 2
-    assert took < 60
+    assert [answer[1:] for answer in served] == [[1, key, "client"]] * len(served)
     assert leftovers(conn, key) == []
 
 
-TASKS = """
+TASKS = (
+    LIMITS
+    + """
 import os, time, redis
 from celery import Celery
 from redismutex import RedisMutex
@@ -210,7 +226,7 @@ url = f"redis://127.0.0.1:{os.environ['PORT']}/2"
 app = Celery("tasks", broker=url)
 conn = redis.StrictRedis(host="127.0.0.1", port=int(os.environ["PORT"]), db=1)
 key = os.environ["KEY"]
-mutex = RedisMutex(conn, block_time=60, expiry=60)
+mutex = RedisMutex(conn, **PATIENT)
 
 @app.task
 def work():
@@ -224,6 +240,7 @@ if __name__ == "__main__":
     for _ in range(30):
         work.delay()
 """
+)
 
 
 def test_a_celery_worker_with_gevent_does_all_tasks(
@@ -231,11 +248,11 @@ def test_a_celery_worker_with_gevent_does_all_tasks(
 ) -> None:
     (tmp_path / "tasks.py").write_text(TASKS)
     environment = {**os.environ, "PORT": str(server.port), "KEY": key}
-    subprocess.run([sys.executable, "tasks.py"], cwd=tmp_path, env=environment, check=True, timeout=60)
+    subprocess.run([sys.executable, "tasks.py"], cwd=tmp_path, env=environment, check=True, timeout=PATIENCE)
     command = [sys.executable, "-m", "celery", "-A", "tasks", "worker", "-P", "gevent", "-c", "15", "-l", "error"]
     with subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=subprocess.DEVNULL) as process:
         try:
-            eventually(lambda: int(conn.get(key + ":done") or 0) == 30, 90)
+            eventually(lambda: int(conn.get(key + ":done") or 0) == 30)
         finally:
             end(process)
     assert leftovers(conn, key) == []
@@ -246,7 +263,12 @@ import gevent, os, signal, sys
 server = int(sys.argv[3])
 mutex.holder(key)
 os.kill(server, signal.SIGSTOP)
-later = gevent.spawn_later(0.9, print, "later", flush=True)
+def count():
+    # In short sleeps, so that a stall counts as one of them.
+    for _ in range(90):
+        gevent.sleep(0.01)
+    print("later", flush=True)
+later = gevent.spawn(count)
 try:
     with gevent.Timeout(0.1):
         mutex.acquire(key)

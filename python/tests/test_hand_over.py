@@ -10,23 +10,28 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from conftest import LONG_LEASE, PATIENCE, PATIENT
 from redismutex import MutexError, MutexLockError, MutexUnlockError, RedisMutex, aio
 
 
 @pytest.mark.parametrize("call_has_ended", [False, True])
 def test_release_after_a_failure_spares_a_later_holder(conn, key, call_has_ended):
-    mutex, acquired, may_end = RedisMutex(conn, blocking=False), threading.Event(), threading.Event()
-    with RedisMutex(conn).acquire(key), pytest.raises(MutexLockError):
+    mutex, acquired, may_end = (
+        RedisMutex(conn, blocking=False, expiry=LONG_LEASE),
+        threading.Event(),
+        threading.Event(),
+    )
+    with RedisMutex(conn, **PATIENT).acquire(key), pytest.raises(MutexLockError):
         mutex.acquire_lock(key)
 
     def hold():
         mutex.acquire_lock(key)
         acquired.set()
-        may_end.wait(0 if call_has_ended else 5)
+        may_end.wait(0 if call_has_ended else PATIENCE)
 
     with ThreadPoolExecutor(1) as pool:
         call = pool.submit(hold)
-        assert acquired.wait(5)
+        assert acquired.wait(PATIENCE)
         if call_has_ended:
             call.result()
         with pytest.raises(MutexUnlockError):
@@ -36,7 +41,7 @@ def test_release_after_a_failure_spares_a_later_holder(conn, key, call_has_ended
 
 
 def test_release_without_an_acquisition_spares_a_running_holder(conn, key):
-    mutex = RedisMutex(conn)
+    mutex = RedisMutex(conn, **PATIENT)
 
     def hold():
         mutex.acquire_lock(key)
@@ -49,7 +54,7 @@ def test_release_without_an_acquisition_spares_a_running_holder(conn, key):
 
 
 async def test_lock_of_a_finished_pool_call_is_released_elsewhere(conn, key):
-    mutex = RedisMutex(conn)
+    mutex = RedisMutex(conn, **PATIENT)
     await asyncio.to_thread(lambda: mutex.acquire_lock(key))
     with ThreadPoolExecutor(1) as pool:
         pool.submit(mutex.release_lock).result()
@@ -64,7 +69,7 @@ def wrapped(mutex, key):
 
 @pytest.mark.parametrize("block", [RedisMutex.acquire, wrapped])
 def test_block_that_another_thread_leaves_is_waited_for(conn, key, block):
-    mutex = RedisMutex(conn)
+    mutex = RedisMutex(conn, **PATIENT)
     for _ in range(2):
         stack = contextlib.ExitStack()
         stack.enter_context(block(mutex, key))
@@ -78,8 +83,11 @@ def test_block_that_another_thread_leaves_is_waited_for(conn, key, block):
 @pytest.mark.parametrize("options", [{"blocking": False}, {"block_time": 0.01}])
 @pytest.mark.parametrize("kind", [str, str.encode])
 async def test_key_of_an_error_or_guard_is_prefixed_once(server, conn, key, transport, options, kind):
-    mutex, awaited = RedisMutex(conn, prefix="p:", transport=transport), aio.RedisMutex(server.url, prefix="p:")
-    guard = RedisMutex(conn, prefix="p:").acquire(kind(key))
+    mutex, awaited = (
+        RedisMutex(conn, prefix="p:", transport=transport, **PATIENT),
+        aio.RedisMutex(server.url, prefix="p:", **PATIENT),
+    )
+    guard = RedisMutex(conn, prefix="p:", **PATIENT).acquire(kind(key))
     with pytest.raises(MutexError) as blocking_error:
         mutex.acquire(kind(key), **options)
     with pytest.raises(MutexError) as awaited_error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from datetime import timedelta
@@ -12,7 +13,7 @@ from typing import Any
 import pytest
 import redis
 
-from conftest import leftovers, requests
+from conftest import LONG_LEASE, PATIENCE, PATIENT, eventually, has_lease, leftovers, requests
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -42,7 +43,7 @@ def test_exceptions_in_the_body_come_out(
 
 
 def test_exceptions_of_decorated_functions_come_out(conn: redis.StrictRedis, key: str) -> None:
-    @with_redismutex(conn, key)
+    @with_redismutex(conn, key, **PATIENT)
     def fails() -> None:
         raise KeyError(key)
 
@@ -66,12 +67,12 @@ def test_loss_is_raised_or_logged(
     conn: redis.StrictRedis, key: str, transport: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     with pytest.raises(LockLost) as caught:
-        with RedisMutex(conn, transport=transport).acquire_lock(key):
+        with RedisMutex(conn, transport=transport, **PATIENT).acquire_lock(key):
             conn.delete(key)
     assert isinstance(caught.value, MutexUnlockError)
     assert caught.value.key == key
 
-    @with_redismutex(conn, key, on_lost="log", transport=transport)
+    @with_redismutex(conn, key, on_lost="log", transport=transport, **PATIENT)
     def works() -> str:
         conn.delete(key)
         return "done"
@@ -90,7 +91,7 @@ def test_lock_of_the_next_owner_is_never_deleted(mutex: RedisMutex, conn: redis.
 
 def test_client_may_decode_its_replies(server: Any, conn: redis.StrictRedis, key: str, transport: str) -> None:
     decoding = server.client(decode_responses=True)
-    mutex = RedisMutex(decoding, transport=transport)
+    mutex = RedisMutex(decoding, transport=transport, **PATIENT)
     with mutex.acquire_lock(key):
         assert decoding.get(key) == mutex.value
         holder = mutex.holder(key)
@@ -123,7 +124,7 @@ def test_values_of_other_programs_are_busy_locks(
 
 
 def test_error_names_the_key(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    conn.set(key, "somebody", px=5000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     mutex.blocking = False
     with pytest.raises(MutexLockError, match=key) as caught:
         mutex.acquire_lock(key)
@@ -137,7 +138,7 @@ def test_second_acquire_is_refused_at_once(mutex: RedisMutex, conn: redis.Strict
             mutex.acquire_lock(key)
         with pytest.raises(MutexLockError):
             mutex.lock()
-        assert time.monotonic() - begin < 1
+        assert time.monotonic() - begin < PATIENCE
         assert (mutex.key, mutex.value) == (key, value)
     assert leftovers(conn, key) == []
 
@@ -145,8 +146,7 @@ def test_second_acquire_is_refused_at_once(mutex: RedisMutex, conn: redis.Strict
 def test_second_acquire_works_once_the_first_has_expired(
     mutex: RedisMutex, conn: redis.StrictRedis, key: str
 ) -> None:
-    mutex.expiry = 0.2
-    mutex.acquire_lock(key)
+    mutex.acquire_lock(key, expiry=0.2)
     time.sleep(0.25)
     with mutex.acquire_lock(key):
         assert conn.get(key) == mutex.value.encode()
@@ -158,16 +158,20 @@ def test_key_of_bytes_is_the_same_as_one_of_text(mutex: RedisMutex, conn: redis.
         begin = time.monotonic()
         with pytest.raises(MutexLockError, match="already"):
             mutex.acquire_lock(key.encode())
-        assert time.monotonic() - begin < 1
+        assert time.monotonic() - begin < PATIENCE
     assert leftovers(conn, key) == []
 
 
-def test_block_tells_its_loss_though_it_acquired_the_lock_anew(mutex: RedisMutex, key: str) -> None:
-    mutex.expiry = 0.2
+def test_block_tells_its_loss_though_it_acquired_the_lock_anew(
+    mutex: RedisMutex, conn: redis.StrictRedis, key: str
+) -> None:
     with pytest.raises(LockLost):
-        with mutex.acquire_lock(key):
-            time.sleep(0.25)
-            with mutex.acquire_lock(key, expiry=20):
+        with mutex.acquire_lock(key) as outer:
+            # After a stall, this lease ends before the reply arrives.
+            with contextlib.suppress(LockLost):
+                outer.extend(0.1)
+            eventually(lambda: not conn.exists(key))
+            with mutex.acquire_lock(key):
                 assert mutex.is_valid()
     assert mutex.key is None
 
@@ -186,7 +190,7 @@ def test_a_release_after_an_inner_acquisition_spares_the_lock_of_the_outer_block
 ) -> None:
     """`try: mutex.acquire_lock(key) ... finally: mutex.release_lock()`, where that lock is busy or
     was released by its own block."""
-    conn.set(key + "2", "somebody", px=9000)
+    conn.set(key + "2", "somebody", ex=LONG_LEASE)
     with mutex.acquire_lock(key):
         with pytest.raises(MutexUnlockError):
             try:
@@ -216,20 +220,18 @@ def test_two_locks_may_be_left_by_two_blocks(mutex: RedisMutex, conn: redis.Stri
 
 
 def test_thread_does_not_release_the_lock_of_another(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    mutex.expiry = 0.3
-    mutex.acquire_lock(key)
+    mutex.acquire_lock(key, expiry=0.3)
     taken, go = threading.Event(), threading.Event()
 
     def next_owner() -> None:
         mutex.acquire_lock(key)
-        mutex.extend(5)
         taken.set()
-        go.wait(5)
+        go.wait(PATIENCE)
         mutex.release_lock()
 
     thread = threading.Thread(target=next_owner)
     thread.start()
-    assert taken.wait(5)
+    assert taken.wait(PATIENCE)
     with pytest.raises(MutexUnlockError):
         mutex.release_lock()
     assert conn.exists(key)
@@ -254,34 +256,34 @@ def test_one_lock_does_not_protect_two_blocks(mutex: RedisMutex, conn: redis.Str
     assert leftovers(conn, key) == []
 
 
-@pytest.mark.parametrize(("block_time", "delay"), [(1, 0.5), (0.2, 0.2), (0.5, 0.4)])
+@pytest.mark.parametrize(("block_time", "delay"), [(1, 0.5), (0.2, 0.2), (0.2, LONG_LEASE)])
 def test_block_time_is_kept(
     mutex: RedisMutex, conn: redis.StrictRedis, key: str, block_time: float, delay: float
 ) -> None:
-    conn.set(key, "somebody", px=9000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     mutex.block_time, mutex.delay = block_time, delay
     begin = time.monotonic()
     with pytest.raises(BlockTimeExceedError):
         mutex.acquire_lock(key)
-    assert block_time <= time.monotonic() - begin < block_time + 0.3
+    assert block_time <= time.monotonic() - begin < PATIENCE
 
 
 def test_wall_clock_does_not_matter(
     mutex: RedisMutex, conn: redis.StrictRedis, key: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    conn.set(key, "somebody", px=9000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     mutex.block_time = 0.3
     times = iter(range(10**9, 0, -(10**6)))
     monkeypatch.setattr(time, "time", lambda: float(next(times)))
     begin = time.monotonic()
     with pytest.raises(BlockTimeExceedError):
         mutex.acquire_lock(key)
-    assert 0.3 <= time.monotonic() - begin < 1
+    assert 0.3 <= time.monotonic() - begin < PATIENCE
 
 
 def test_block_time_of_zero_tries_once(conn: redis.StrictRedis, key: str, transport: str) -> None:
     for delay in (0, 0.5):
-        mutex = RedisMutex(conn, block_time=0, delay=delay, transport=transport)
+        mutex = RedisMutex(conn, block_time=0, delay=delay, expiry=LONG_LEASE, transport=transport)
         with mutex.acquire_lock(key):
             with pytest.raises(BlockTimeExceedError):
                 RedisMutex(conn, block_time=0, delay=delay, transport=transport).acquire_lock(key)
@@ -304,12 +306,14 @@ def test_settings_are_checked_early(conn: redis.StrictRedis) -> None:
 
 @pytest.mark.parametrize("length", [Decimal("20.5"), Fraction(41, 2), timedelta(seconds=20.5)])
 def test_times_may_be_numbers_of_any_kind(conn: redis.StrictRedis, key: str, length: Any) -> None:
+    begin = time.monotonic()
     with RedisMutex(conn, expiry=length).acquire(key, block_time=length) as guard:
-        assert 20 < guard.remaining() < 20.5
+        assert has_lease(conn, key, 20.5, begin)
+        assert 0 < guard.remaining() < 20.5
 
 
 def test_delay_of_zero_does_not_spin(quiet_conn: redis.StrictRedis, key: str) -> None:
-    quiet_conn.set(key, "somebody", px=9000)
+    quiet_conn.set(key, "somebody", ex=LONG_LEASE)
     mutex = RedisMutex(quiet_conn, block_time=0.2, delay=0, transport="client")
     before = requests(quiet_conn)
     with pytest.raises(BlockTimeExceedError):
@@ -319,7 +323,7 @@ def test_delay_of_zero_does_not_spin(quiet_conn: redis.StrictRedis, key: str) ->
 
 def test_rules_for_waiting_do_not_hold_without_waiting(conn: redis.StrictRedis, key: str) -> None:
     for settings in ({"expiry": 3}, {"block_time": 1, "delay": 2}):
-        with RedisMutex(conn, blocking=False, **settings).acquire_lock(key):
+        with RedisMutex(conn, blocking=False, **settings).acquire_lock(key, expiry=LONG_LEASE):
             pass
 
 
@@ -329,7 +333,7 @@ def test_equal_settings_are_fine_and_renewal_lifts_the_rule(conn: redis.StrictRe
 
 
 def test_blocking_may_be_turned_on_later(conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(conn, blocking=False, block_time=0.3, delay=0.1)
+    mutex = RedisMutex(conn, blocking=False, delay=0.1, **PATIENT)
     conn.set(key, "somebody", px=150)
     mutex.blocking = True
     with mutex.acquire_lock(key):

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import redismutex
-from conftest import run_script
+from conftest import PATIENCE, run_program, run_script
 
 MODULE = [sys.executable, "-m", "redismutex"]
 
@@ -28,12 +28,15 @@ def test_redis_comes_with_the_package() -> None:
 def test_wheel_installs_the_native_program() -> None:
     program = Path(sysconfig.get_path("scripts"), "redismutex")
     assert not program.read_bytes().startswith(b"#!")
-    assert subprocess.check_output([program, "--version"], text=True).split()[-1] == redismutex.__version__
+    assert (
+        subprocess.check_output([program, "--version"], text=True, timeout=PATIENCE).split()[-1]
+        == redismutex.__version__
+    )
 
 
 def test_module_takes_a_lock_with_an_empty_path(server, key: str) -> None:
     command = [*MODULE, "run", "--url", server.url, key, "--", "/bin/sh", "-c", 'echo "$REDISMUTEX_KEY"; exit 3']
-    ran = subprocess.run(command, env={**os.environ, "PATH": ""}, capture_output=True, text=True, check=False)
+    ran = run_program(command, env={**os.environ, "PATH": ""})
     assert (ran.returncode, ran.stdout) == (3, f"{key}\n"), ran.stderr
 
 
@@ -52,7 +55,7 @@ def run_installed(root: Path, programs: list[str]) -> subprocess.CompletedProces
         program.chmod(0o755)
     command = [sys.executable, "-S", "-m", "redismutex", "ls", "a b"]
     environment = {**os.environ, "PATH": str(root / "path"), "PYTHONPATH": str(site)}
-    return subprocess.run(command, cwd=root, env=environment, capture_output=True, text=True, check=False)
+    return run_program(command, cwd=root, env=environment)
 
 
 @pytest.mark.parametrize(

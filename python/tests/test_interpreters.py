@@ -51,6 +51,6 @@ print("ends", flush=True)
 @pytest.mark.skipif(sys.version_info < (3, 10), reason="its way to make interpreters is another")
 @pytest.mark.parametrize("end", ["destroyed", "left"])
 def test_errors_are_those_of_the_interpreter(server: Server, end: str) -> None:
-    ran = run_script(SCRIPT, server.url, end, timeout=100)
+    ran = run_script(SCRIPT, server.url, end)
     assert ran.stdout == "caught\n" * 3 + "ends\n", ran.stderr
     assert ran.returncode == 0, ran.stderr

@@ -20,7 +20,7 @@ import pytest
 import redis
 
 import redismutex
-from conftest import Server, eventually, leftovers
+from conftest import PATIENCE, PATIENT, Server, eventually, leftovers
 from redismutex import RedisMutex
 from redismutex._runtime import scheduler
 from redismutex._runtime.lease_monitor import LeaseMonitor
@@ -49,7 +49,7 @@ def block_of_a_run(mutex: RedisMutex, key: str) -> None:
 
 
 def decorated(mutex: RedisMutex, key: str) -> None:
-    redismutex.with_redismutex(mutex.redis, key, renew=True, transport=mutex.transport)(lambda: None)()  # type: ignore[arg-type]
+    redismutex.with_redismutex(mutex.redis, key, renew=True, transport=mutex.transport, **PATIENT)(lambda: None)()  # type: ignore[arg-type]
 
 
 @pytest.fixture
@@ -98,7 +98,7 @@ def test_interrupted_block_gives_its_lock_back(
     number, is_interrupted = 0, True
     while is_interrupted:
         number += 1
-        mutex = RedisMutex(server.client(), renew=True, expiry=20, transport=transport)
+        mutex = RedisMutex(server.client(), renew=True, transport=transport, **PATIENT)
         mine = f"{key}:{number}"
         is_interrupted = False
         try:
@@ -129,4 +129,4 @@ def test_background_outlasts_an_interrupted_beginning(monkeypatch: pytest.Monkey
         done.clear()
         lease = mock.Mock(expiry=1.0, check=lambda: done.set())
         worker.add(*((0.0, done.set) if begin is Scheduler else (lease,)))
-        assert done.wait(5)
+        assert done.wait(PATIENCE)

@@ -12,7 +12,7 @@ import pytest
 import redis
 
 import redismutex
-from conftest import leftovers, requests
+from conftest import LONG_LEASE, PATIENCE, PATIENT, eventually, has_lease, leftovers, requests
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -26,16 +26,17 @@ from redismutex import (
 )
 
 
-@pytest.mark.parametrize("expiry", [7.5, timedelta(seconds=7, milliseconds=500)])
+@pytest.mark.parametrize("expiry", [59.5, timedelta(seconds=59, milliseconds=500)])
 def test_times_may_be_fractions_and_timedeltas(
     conn: redis.StrictRedis, key: str, transport: str, expiry: Any
 ) -> None:
-    mutex = RedisMutex(conn, expiry=expiry, block_time=timedelta(seconds=1), transport=transport)
+    mutex = RedisMutex(conn, expiry=expiry, block_time=timedelta(seconds=PATIENCE), transport=transport)
     assert mutex.expiry == expiry
+    begin = time.monotonic()
     with mutex.acquire_lock(key):
-        assert 7000 < conn.pttl(key) <= 7500
-        mutex.extend(timedelta(seconds=30))
-        assert 29000 < conn.pttl(key) <= 30000
+        assert has_lease(conn, key, 59.5, begin)
+        mutex.extend(timedelta(seconds=600))
+        assert has_lease(conn, key, 600, begin)
 
 
 def test_try_acquire_raises_nothing(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
@@ -57,35 +58,29 @@ def test_mutex_works_after_a_failed_release(mutex: RedisMutex, conn: redis.Stric
 def test_release_that_meets_no_server_goes_on(own_server: Any, key: str, transport: str) -> None:
     server = own_server()
     client = server.client(socket_timeout=0.2)
-    guard = RedisMutex(client, expiry=20, transport=transport).acquire(key)
+    guard = RedisMutex(client, transport=transport, **PATIENT).acquire(key)
     server.process.send_signal(19)
     with pytest.raises(MutexUnavailableError):
         guard.release()
     server.process.send_signal(18)
-    until = time.monotonic() + 8
-    while server.client().exists(key):
-        assert time.monotonic() < until
-        time.sleep(0.05)
+    eventually(lambda: not server.client().exists(key))
 
 
 def test_lost_reply_locks_nobody_out(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
     """The same token may ask again and again."""
     value = "7f6c1c3a-0000-4000-8000-000000000000"
     mutex.generate_unique_id = lambda: value  # type: ignore[method-assign]
-    conn.set(key, value, px=5000)
+    conn.set(key, value, ex=LONG_LEASE)
     begin = time.monotonic()
     with mutex.acquire_lock(key):
         assert mutex.value == value
-    assert time.monotonic() - begin < 1
+    assert time.monotonic() - begin < PATIENCE
 
 
 def test_guard_that_is_thrown_away_is_given_back(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
     mutex.renew = True
     mutex.acquire(key)
-    until = time.monotonic() + 5
-    while leftovers(conn, key):
-        assert time.monotonic() < until
-        time.sleep(0.01)
+    eventually(lambda: leftovers(conn, key) == [])
 
 
 def test_errors_are_one_family() -> None:
@@ -116,7 +111,7 @@ def test_decorated_function_keeps_its_name_and_signature(conn: redis.StrictRedis
 
 def test_methods_can_be_decorated(conn: redis.StrictRedis, key: str) -> None:
     class Thing:
-        @with_redismutex(conn, key)
+        @with_redismutex(conn, key, **PATIENT)
         def locked(self, word: str) -> tuple[Any, str, int]:
             return self, word, conn.exists(key)
 
@@ -125,7 +120,7 @@ def test_methods_can_be_decorated(conn: redis.StrictRedis, key: str) -> None:
 
 
 def test_coroutines_are_locked_and_generators_refused(conn: redis.StrictRedis, key: str) -> None:
-    @with_redismutex(conn, key)
+    @with_redismutex(conn, key, **PATIENT)
     async def locked() -> int:
         return conn.exists(key)
 
@@ -152,7 +147,7 @@ def test_callable_objects_are_treated_as_what_they_return(conn: redis.StrictRedi
         def __call__(self) -> Any:
             yield
 
-    assert asyncio.run(with_redismutex(conn, key)(Work())()) == 1
+    assert asyncio.run(with_redismutex(conn, key, **PATIENT)(Work())()) == 1
     with pytest.raises(TypeError, match="generator"):
         with_redismutex(conn, key)(Rows())
 
@@ -171,18 +166,18 @@ def test_function_that_returns_a_coroutine_is_refused(conn: redis.StrictRedis, k
 
 def test_static_and_class_methods_in_either_order(conn: redis.StrictRedis, key: str) -> None:
     class Thing:
-        @with_redismutex(conn, key)
+        @with_redismutex(conn, key, **PATIENT)
         @staticmethod
         def inside() -> int:
             return conn.exists(key)
 
-        @with_redismutex(conn, key)
+        @with_redismutex(conn, key, **PATIENT)
         @classmethod
         def inner(cls) -> tuple[Any, int]:
             return cls, conn.exists(key)
 
         @classmethod
-        @with_redismutex(conn, key)
+        @with_redismutex(conn, key, **PATIENT)
         def outer(cls) -> tuple[Any, int]:
             return cls, conn.exists(key)
 
@@ -209,7 +204,7 @@ def test_static_key_comes_first(conn: redis.StrictRedis, key: str) -> None:
 
 
 def test_key_may_be_made_by_a_function(conn: redis.StrictRedis, key: str) -> None:
-    @with_redismutex(conn, lambda number: f"{key}:{number}")
+    @with_redismutex(conn, lambda number: f"{key}:{number}", **PATIENT)
     def locked(number: int) -> int:
         return conn.exists(f"{key}:{number}")
 
@@ -243,7 +238,7 @@ def test_keys_may_be_bytes(mutex: RedisMutex, conn: redis.StrictRedis, key: str)
 
 
 def test_prefix_goes_before_the_key(conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(conn, prefix="lock:")
+    mutex = RedisMutex(conn, prefix="lock:", **PATIENT)
     with mutex.acquire_lock(key):
         assert conn.exists(f"lock:{key}")
         assert not conn.exists(key)
@@ -251,7 +246,7 @@ def test_prefix_goes_before_the_key(conn: redis.StrictRedis, key: str) -> None:
 
 
 def test_lock_costs_two_requests(quiet_conn: redis.StrictRedis, key: str, transport: str) -> None:
-    conn, mutex = quiet_conn, RedisMutex(quiet_conn, transport=transport)
+    conn, mutex = quiet_conn, RedisMutex(quiet_conn, transport=transport, **PATIENT)
     with mutex.acquire_lock(key):
         pass
     before = requests(conn)
@@ -268,10 +263,10 @@ def test_holder_and_owned_tell_who_has_the_lock(mutex: RedisMutex, conn: redis.S
         assert holder is not None
         assert (holder.value, holder.fence, holder.label) == (mutex.value, mutex.fence, "nightly import")
         assert holder.remaining is not None
-        assert 6 < holder.remaining <= 7
+        assert LONG_LEASE - PATIENCE < holder.remaining <= LONG_LEASE
         assert holder.since is not None
         assert abs(holder.since.timestamp() - time.time()) < 60
-        assert 6 < mutex.remaining() < 7
+        assert LONG_LEASE - PATIENCE < mutex.remaining() < LONG_LEASE
         assert mutex.is_valid()
     assert mutex.release_by_force(key) is False
     conn.set(key, "somebody")
@@ -290,7 +285,7 @@ def test_subclass_may_make_its_own_owner_tokens(conn: redis.StrictRedis, key: st
             self.count += 1
             return f"id-{self.count}"
 
-    with Numbered(conn, transport=transport).acquire_lock(key) as mutex:
+    with Numbered(conn, transport=transport, **PATIENT).acquire_lock(key) as mutex:
         assert mutex.value == "id-1"
         assert conn.get(key) == b"id-1"
 

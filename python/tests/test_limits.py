@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from conftest import PATIENT
 from redismutex import MutexConfigError, MutexError, RedisMutex, aio
 
 LONGEST_KEY = 512 * 1024
@@ -26,7 +27,7 @@ def test_oversized_key_is_refused_in_asyncio(server):
 
 
 def test_longest_key_and_label_work(conn, transport):
-    mutex, key = RedisMutex(conn, transport=transport, label="l" * 1024), "k" * LONGEST_KEY
+    mutex, key = RedisMutex(conn, transport=transport, label="l" * 1024, **PATIENT), "k" * LONGEST_KEY
     with mutex.acquire(key):
         assert mutex.holder(key).label == "l" * 1024
 

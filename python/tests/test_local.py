@@ -14,7 +14,7 @@ import pytest
 from freezegun import freeze_time
 
 import redismutex
-from conftest import run_script
+from conftest import PATIENT, run_script
 from redismutex import MutexConfigError, MutexError, MutexUnavailableError, RedisMutex, local
 from redismutex._core import PrivateServer
 
@@ -35,7 +35,7 @@ def test_it_starts_once_and_is_shared(key: str, place: Path) -> None:
     with ThreadPoolExecutor(4) as pool:
         urls = set(pool.map(lambda _: redismutex.local_server(), range(4)))
     assert len(urls) == 1
-    with RedisMutex.local(label="me").acquire_lock(key):
+    with RedisMutex.local(label="me", **PATIENT).acquire_lock(key):
         holder = RedisMutex(urls.pop()).holder(key)
         assert holder is not None
         assert holder.label == "me"
@@ -56,7 +56,7 @@ def test_it_is_the_one_of_the_command_line(monkeypatch: pytest.MonkeyPatch, tmp_
 
 @linux
 def test_no_second_server_where_the_files_of_the_first_are_gone(key: str, place: Path) -> None:
-    RedisMutex.local(expiry=60).acquire(key).leak()
+    RedisMutex.local(**PATIENT).acquire(key).leak()
     shutil.rmtree(place)
     with pytest.raises(MutexUnavailableError, match="force=True"):
         redismutex.local_server()
@@ -69,7 +69,7 @@ def test_no_second_server_where_the_files_of_the_first_are_gone(key: str, place:
 
 @linux
 def test_no_second_server_where_the_first_stands_still(key: str, place: Path) -> None:
-    guard = RedisMutex.local(expiry=60).acquire(key)
+    guard = RedisMutex.local(**PATIENT).acquire(key)
     (server,) = server_pids(place)
     os.kill(server, signal.SIGSTOP)
     try:
@@ -83,7 +83,7 @@ def test_no_second_server_where_the_first_stands_still(key: str, place: Path) ->
 
 
 def test_a_server_in_use_is_stopped_by_force_only(key: str) -> None:
-    with RedisMutex.local().acquire(key):
+    with RedisMutex.local(**PATIENT).acquire(key):
         with pytest.raises(MutexError, match=key):
             redismutex.stop_local_server()
     assert redismutex.stop_local_server()
@@ -163,7 +163,7 @@ def test_it_is_nobody_s_child(key: str, place: Path) -> None:
     ended = run_script(script)
     assert (ended.stderr, ended.returncode) == ("", 0)
     assert ended.stdout.strip() == redismutex.local_server()
-    with RedisMutex(redismutex.local_server()).acquire_lock(key):
+    with RedisMutex(redismutex.local_server(), **PATIENT).acquire_lock(key):
         pass
 
 

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import threading
 import time
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 import redis
 import redis.asyncio
 
-from conftest import Server, eventually
+from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, Server, eventually, eventually_async, queued, renewed
 from redismutex import LockLost, RedisMutex, aio
 
 
@@ -21,14 +19,23 @@ def lines(caplog: pytest.LogCaptureFixture) -> list[tuple[str, str]]:
     return [(record.levelname, record.getMessage()) for record in caplog.records if record.name == "redismutex"]
 
 
+def hold_for_a_second(conn: redis.StrictRedis, key: str) -> None:
+    """The second begins when a waiter has queued."""
+    conn.set(key, "somebody", ex=LONG_LEASE)
+    threading.Thread(target=lambda: eventually(lambda: queued(conn, key)) and conn.pexpire(key, 1100)).start()
+
+
 def test_the_log_tells_of_acquisitions_and_long_waits(
     mutex: RedisMutex, conn: redis.StrictRedis, key: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG, "redismutex")
+    begin = time.monotonic()
     with mutex.acquire_lock(key) as held:
         value = held.value
-        assert any(level == "DEBUG" and f"acquired '{key}' in" in line for level, line in lines(caplog))
-    conn.set(key, "somebody", px=1200)
+        # A stall makes a long wait of it.
+        if time.monotonic() - begin < 1:
+            assert any(level == "DEBUG" and f"acquired '{key}' in" in line for level, line in lines(caplog))
+    hold_for_a_second(conn, key)
     with mutex.acquire_lock(key):
         assert any(level == "INFO" and f"acquired '{key}' after" in line for level, line in lines(caplog))
     assert value not in caplog.text
@@ -54,65 +61,62 @@ def test_the_log_tells_of_renewals_that_fail_before_the_loss(
     caplog.set_level(logging.INFO, "redismutex")
     server = own_server()
     client = server.client(socket_timeout=0.3)
-    mutex = RedisMutex(client, expiry=3, block_time=3, renew=True, transport=transport)  # type: ignore[arg-type]
+    mutex = RedisMutex(client, expiry=SHORT_LEASE, block_time=PATIENCE, renew=True, transport=transport)  # type: ignore[arg-type]
     guard = mutex.acquire(key)
 
     def told(words: str) -> bool:
         return any(words in line for _, line in lines(caplog))
 
-    time.sleep(1.5)
+    eventually(renewed(guard))
     assert not told("fails")
     server.signal("SIGSTOP")
-    eventually(lambda: told(f"renewing '{key}' fails"), 5)
+    eventually(lambda: told(f"renewing '{key}' fails"))
     assert guard.is_valid()
     server.signal("SIGCONT")
-    eventually(lambda: told("works again"), 5)
+    eventually(lambda: told("works again"))
     server.signal("SIGSTOP")
     try:
-        eventually(lambda: told(f"lost '{key}'"), 8)
+        eventually(lambda: told(f"lost '{key}'"))
     finally:
         server.signal("SIGCONT")
 
 
 def test_a_slow_log_handler_costs_no_lock(conn: redis.StrictRedis, key: str, transport: str) -> None:
+    is_stuck, may_go_on = threading.Event(), threading.Event()
+
     class Slow(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
             if threading.current_thread() is not threading.main_thread():
-                time.sleep(4)
+                is_stuck.set()
+                may_go_on.wait(PATIENCE)
 
     handler, logger = Slow(), logging.getLogger("redismutex")
     logger.addHandler(handler)
     try:
-        mutex = RedisMutex(conn, expiry=1.5, renew=True, transport=transport)  # type: ignore[arg-type]
+        mutex = RedisMutex(conn, expiry=SHORT_LEASE, renew=True, transport=transport)  # type: ignore[arg-type]
         taken, kept = mutex.acquire(key), mutex.acquire(key + "2")
         conn.delete(key)
-        time.sleep(4)
-        assert taken.lost.is_set() and kept.is_valid()
-        kept.release()
+        assert taken.lost.wait(PATIENCE) and is_stuck.wait(PATIENCE)
+        eventually(renewed(kept))
     finally:
+        may_go_on.set()
         logger.removeHandler(handler)
+    kept.release()
 
 
 def test_the_log_tells_why_renewals_fail(
     own_server: Callable[..., Server], key: str, transport: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = own_server()
-    mutex = RedisMutex(server.client(), expiry=3, renew=True, transport=transport)  # type: ignore[arg-type]
+    mutex = RedisMutex(server.client(), expiry=SHORT_LEASE, block_time=PATIENCE, renew=True, transport=transport)  # type: ignore[arg-type]
     with pytest.raises(LockLost), mutex.acquire(key) as guard:
         server.client().config_set("min-replicas-to-write", 1)
-        eventually(lambda: "fails" in caplog.text, 5)
+        eventually(lambda: "fails" in caplog.text)
         assert any(f"renewing '{key}' fails" in line and "NOREPLICAS" in line for _, line in lines(caplog))
-        assert guard.lost.wait(5)
+        assert guard.lost.wait(PATIENCE)
 
 
 # --- in an event loop
-
-
-async def in_time(holds: Callable[[], Any], patience: float) -> None:
-    until = time.monotonic() + patience
-    while not holds():
-        assert time.monotonic() < until
-        await asyncio.sleep(0.02)
 
 
 async def test_the_log_tells_all_of_asyncio_too(
@@ -121,24 +125,27 @@ async def test_the_log_tells_all_of_asyncio_too(
     caplog.set_level(logging.DEBUG, "redismutex")
     server = own_server()
     client = redis.asyncio.from_url(server.url)
-    mutex = aio.RedisMutex(client, delay=0.1, expiry=3, renew=True, transport=transport)  # type: ignore[arg-type]
+    mutex = aio.RedisMutex(
+        client, delay=0.1, expiry=SHORT_LEASE, block_time=PATIENCE, renew=True, transport=transport
+    )  # type: ignore[arg-type]
 
     def told(level: str, words: str) -> bool:
         return any(level == one and words in line for one, line in lines(caplog))
 
-    async with mutex.acquire_lock(key) as held:
+    begin = time.monotonic()
+    async with mutex.acquire_lock(key, expiry=LONG_LEASE) as held:
         value = held.value
-        assert told("DEBUG", f"acquired '{key}' in")
-    server.client().set(key, "somebody", px=1200)
+        assert told("DEBUG", f"acquired '{key}' in") or time.monotonic() - begin >= 1
+    hold_for_a_second(server.client(), key)
     async with mutex.acquire_lock(key):
         assert told("INFO", f"acquired '{key}' after")
     guard = await mutex.acquire(key)
     server.client().config_set("min-replicas-to-write", 1)
-    await in_time(lambda: told("WARNING", f"renewing '{key}' fails"), 5)
+    await eventually_async(lambda: told("WARNING", f"renewing '{key}' fails"))
     assert told("WARNING", "NOREPLICAS") and guard.is_valid()
     server.client().config_set("min-replicas-to-write", 0)
-    await in_time(lambda: told("INFO", f"renewing '{key}' works again"), 5)
+    await eventually_async(lambda: told("INFO", f"renewing '{key}' works again"))
     server.client().delete(key)
-    await in_time(lambda: told("WARNING", f"lost '{key}'"), 5)
+    await eventually_async(lambda: told("WARNING", f"lost '{key}'"))
     assert value not in caplog.text
     await client.aclose()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from conftest import leftovers
+from conftest import PATIENT, leftovers
 from redismutex import LockLost, RedisMutex, aio, with_redismutex
 
 
@@ -44,7 +44,7 @@ def test_own_attributes_do_not_warn(conn):
 
 @pytest.mark.parametrize("start", ["", "app:"])
 def test_adopt_takes_the_key_with_or_without_the_prefix(conn, key, transport, start):
-    mutex, key = RedisMutex(conn, prefix="app:", transport=transport), start + key
+    mutex, key = RedisMutex(conn, prefix="app:", transport=transport, **PATIENT), start + key
     for given in (f"app:{key}", f"app:{key}".encode(), key):
         guard = mutex.acquire(key)
         guard.leak()
@@ -56,7 +56,7 @@ def test_adopt_takes_the_key_with_or_without_the_prefix(conn, key, transport, st
 
 
 async def test_asyncio_adopt_takes_the_key_of_the_guard(server, key):
-    mutex = aio.RedisMutex(server.url, prefix="app:")
+    mutex = aio.RedisMutex(server.url, prefix="app:", **PATIENT)
     guard = await mutex.acquire(key)
     guard.leak()
     async with mutex.adopt(guard.key, guard.value) as adopted:
@@ -65,7 +65,7 @@ async def test_asyncio_adopt_takes_the_key_of_the_guard(server, key):
 
 
 def test_key_of_a_guard_is_not_prefixed_twice(conn, key):
-    mutex = RedisMutex(conn, prefix="app:")
+    mutex = RedisMutex(conn, prefix="app:", **PATIENT)
     guard = mutex.acquire(key)
     assert mutex.locked(guard.key) and mutex.locked(key)
     assert not mutex.locked(f"app:{key}")
@@ -74,9 +74,9 @@ def test_key_of_a_guard_is_not_prefixed_twice(conn, key):
 
 
 def test_trio_is_told_what_is_supported(server, key):
-    mutex = aio.RedisMutex(server.url)
+    mutex = aio.RedisMutex(server.url, **PATIENT)
 
-    @with_redismutex(server.url, key)
+    @with_redismutex(server.url, key, **PATIENT)
     async def decorated():
         pytest.fail("it ran without the lock")
 
@@ -84,7 +84,7 @@ def test_trio_is_told_what_is_supported(server, key):
         for call in (mutex.acquire, mutex.acquire_lock, mutex.try_acquire, mutex.holder, lambda _: decorated()):
             with pytest.raises(RuntimeError, match=r"asyncio.*trio"):
                 await call(key)
-        guard = await trio.to_thread.run_sync(RedisMutex(server.url).acquire, key)
+        guard = await trio.to_thread.run_sync(RedisMutex(server.url, **PATIENT).acquire, key)
         await trio.to_thread.run_sync(guard.release)
 
     trio.run(main)

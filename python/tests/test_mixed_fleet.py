@@ -8,16 +8,18 @@ import sys
 import pytest
 import redis
 
-from conftest import Server, leftovers
+from conftest import LIMITS, LONG_LEASE, PATIENCE, PATIENT, Server, leftovers
 
 # What an old process does: SET NX EX until it is granted, then GET, compare and DEL.
-OLD = """
+OLD = (
+    LIMITS
+    + """
 import sys, time, uuid, redis
 port, key, turns = int(sys.argv[1]), sys.argv[2], int(sys.argv[3])
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
 for _ in range(turns):
     value = str(uuid.uuid4())
-    while not conn.set(key, value, nx=True, ex=7):
+    while not conn.set(key, value, nx=True, ex=LONG_LEASE):
         time.sleep(0.01)
     assert conn.incr(key + ":inside") == 1
     time.sleep(0.002)
@@ -26,13 +28,16 @@ for _ in range(turns):
     assert conn.get(key).decode() == value
     conn.delete(key)
 """
+)
 
-NEW = """
+NEW = (
+    LIMITS
+    + """
 import sys, time, redis
 from redismutex import RedisMutex
 port, key, turns = int(sys.argv[1]), sys.argv[2], int(sys.argv[3])
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
-mutex = RedisMutex(conn, block_time=20, expiry=20, delay=0.02, transport=sys.argv[4])
+mutex = RedisMutex(conn, delay=0.02, transport=sys.argv[4], **PATIENT)
 for _ in range(turns):
     with mutex.acquire_lock(key):
         assert conn.incr(key + ":inside") == 1
@@ -40,6 +45,7 @@ for _ in range(turns):
         conn.decr(key + ":inside")
         conn.incr(key + ":turns")
 """
+)
 
 
 def test_old_and_new_exclude_each_other(server: Server, conn: redis.StrictRedis, key: str, transport: str) -> None:
@@ -47,7 +53,7 @@ def test_old_and_new_exclude_each_other(server: Server, conn: redis.StrictRedis,
     words = [str(server.port), key, str(turns)]
     commands = [[OLD, *words], [OLD, *words], [NEW, *words, transport], [NEW, *words, transport]]
     fleet = [subprocess.Popen([sys.executable, "-c", *command]) for command in commands]
-    assert [process.wait(25) for process in fleet] == [0] * 4
+    assert [process.wait(PATIENCE) for process in fleet] == [0] * 4
     assert int(conn.get(key + ":turns")) == turns * len(fleet)
     assert leftovers(conn, key) == []
 
@@ -56,8 +62,8 @@ def test_old_and_new_exclude_each_other(server: Server, conn: redis.StrictRedis,
 def test_a_lock_of_redis_py_excludes_too(conn: redis.StrictRedis, key: str, mode: str) -> None:
     from redismutex import RedisMutex
 
-    mutex = RedisMutex(conn, transport=mode)
-    with conn.lock(key, timeout=5):
+    mutex = RedisMutex(conn, transport=mode, **PATIENT)
+    with conn.lock(key, timeout=LONG_LEASE):
         assert mutex.try_acquire(key) is None
     with mutex.acquire(key):
-        assert conn.lock(key, timeout=5).acquire(blocking=False) is False
+        assert conn.lock(key, timeout=LONG_LEASE).acquire(blocking=False) is False

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any, Callable
@@ -14,7 +13,7 @@ import redis
 import redis.asyncio
 import wrapt
 
-from conftest import Server
+from conftest import LONG_LEASE, PATIENT, Server, run_program
 from redismutex import MutexLockError, MutexUnavailableError, RedisMutex, aio
 
 
@@ -32,7 +31,7 @@ def test_mock_of_set_decides_who_has_the_lock(server: Server, conn: redis.Strict
 
 def test_mocks_do_without_a_server(key: str) -> None:
     with mock.patch.multiple("redis.StrictRedis", set=mock.DEFAULT, get=mock.DEFAULT, delete=mock.DEFAULT) as mocks:
-        with RedisMutex(redis.StrictRedis(port=1)).acquire_lock(key) as mutex:
+        with RedisMutex(redis.StrictRedis(port=1), **PATIENT).acquire_lock(key) as mutex:
             assert mutex.key == key
         assert mocks["set"].call_args.args[0] == key.encode()
         assert mocks["delete"].called
@@ -50,7 +49,7 @@ def test_mocks_do_without_a_server(key: str) -> None:
 def test_client_that_is_a_mock_grants_by_its_set(key: str, make: Callable[[Any], Any]) -> None:
     """As it does for 1.0.0."""
     client = make(redis.StrictRedis)
-    with RedisMutex(client).acquire_lock(key) as mutex:
+    with RedisMutex(client, **PATIENT).acquire_lock(key) as mutex:
         assert mutex.is_valid()
     assert client.set.call_args.args[0] == key.encode()
     assert client.delete.called
@@ -68,7 +67,7 @@ async def test_asyncio_client_that_is_a_mock_grants_by_its_set(key: str) -> None
         mock.AsyncMock(spec=redis.asyncio.Redis),
         mock.create_autospec(redis.asyncio.Redis, instance=True),
     ):
-        async with aio.RedisMutex(client).acquire_lock(key):
+        async with aio.RedisMutex(client, **PATIENT).acquire_lock(key):
             assert client.set.called
         assert client.delete.called
         client.set.return_value = None
@@ -77,7 +76,7 @@ async def test_asyncio_client_that_is_a_mock_grants_by_its_set(key: str) -> None
 
 
 def test_mock_of_a_later_test_is_seen(server: Server, conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(conn, blocking=False)
+    mutex = RedisMutex(conn, blocking=False, expiry=LONG_LEASE)
     mutex.acquire(key).release()
     with mock.patch("redis.StrictRedis.set", return_value=None), pytest.raises(MutexLockError):
         mutex.acquire(key)
@@ -86,7 +85,7 @@ def test_mock_of_a_later_test_is_seen(server: Server, conn: redis.StrictRedis, k
 
 
 def test_wrapper_of_a_later_moment_is_seen(conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(conn)
+    mutex = RedisMutex(conn, **PATIENT)
     mutex.acquire(key).release()
     seen: list[str] = []
 
@@ -102,7 +101,7 @@ def test_wrapper_of_a_later_moment_is_seen(conn: redis.StrictRedis, key: str) ->
 
 async def test_mock_is_seen_by_asyncio(server: Server, key: str) -> None:
     client = redis.asyncio.from_url(server.url)
-    mutex = aio.RedisMutex(client, blocking=False)
+    mutex = aio.RedisMutex(client, blocking=False, expiry=LONG_LEASE)
     async with mutex.acquire(key):
         pass
     with mock.patch("redis.asyncio.Redis.set", return_value=None), pytest.raises(MutexLockError):
@@ -133,7 +132,7 @@ def test_name_service_of_ones_own_is_not_bypassed(
 ) -> None:
     look_up = socket.getaddrinfo
     monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more: look_up("127.0.0.1", *more))
-    with RedisMutex(redis.StrictRedis(host="cache.invalid", port=server.port, db=1)).acquire_lock(key):
+    with RedisMutex(redis.StrictRedis(host="cache.invalid", port=server.port, db=1), **PATIENT).acquire_lock(key):
         assert conn.exists(key)
 
 
@@ -153,6 +152,6 @@ def test_pytest_socket_is_not_bypassed(server: Server, tmp_path: Path) -> None:
         "        pass\n"
     )
     command = [sys.executable, "-m", "pytest", "-q", "--disable-socket", "-p", "no:cacheprovider", str(test)]
-    ran = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path)
+    ran = run_program(command, cwd=tmp_path)
     assert ran.returncode == 0, ran.stdout
     assert "3 passed" in ran.stdout

@@ -6,7 +6,6 @@ import asyncio
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable
 from datetime import datetime, timedelta, timezone
 from typing import Any
@@ -17,46 +16,54 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import Server, eventually, leftovers
+from conftest import LIMITS, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, renewed
 from redismutex import Done, LockLost, MutexConfigError, RedisMutex, Turn, aio, once
 
 # No test should meet the end of its period.
 DAYS = timedelta(days=1000)
 
-HOST = """
+HOST = (
+    LIMITS
+    + """
 import sys, time, redis
 from redismutex import RedisMutex, once
 port, key, transport = int(sys.argv[1]), *sys.argv[2:]
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
-mutex = RedisMutex(conn, transport=transport)
+mutex = RedisMutex(conn, transport=transport, **PATIENT)
 while not conn.exists(key + ":end"):
+    period = time.time() // 2 * 2
     turn = mutex.once(key, 2)
+    if time.time() < period + 2:
+        conn.sadd(key + ":asked", period)
     if turn:
         with turn:
             conn.rpush(key + ":runs", turn.due.timestamp())
     time.sleep(0.05)
 """
+)
 
 
 def test_each_period_has_one_run_among_processes(server: Server, conn: redis.StrictRedis, key: str) -> None:
     command = [sys.executable, "-c", HOST, str(server.port), key]
     hosts = [subprocess.Popen([*command, transport]) for transport in ("native", "client") * 2]
     try:
-        eventually(lambda: conn.llen(key + ":runs") == 5, 60)
+        eventually(lambda: conn.llen(key + ":runs") >= 5)
     finally:
         conn.set(key + ":end", "")
-        assert [host.wait(60) for host in hosts] == [0] * 4
+        assert [host.wait(PATIENCE) for host in hosts] == [0] * 4
     runs = [float(due) for due in conn.lrange(key + ":runs", 0, -1)]
-    assert runs == [runs[0] + 2 * number for number in range(len(runs))]
+    assert runs == sorted(set(runs)) and all(due % 2 == 0 for due in runs)
+    # During a stall, a period may pass in which no host asks.
+    assert set(map(float, conn.smembers(key + ":asked"))) <= set(runs)
 
 
 def test_period_that_had_its_run_tells_whose_it_was(conn: redis.StrictRedis, key: str, transport: Any) -> None:
-    turn = RedisMutex(conn, label="first host", transport=transport).once(key, DAYS)
+    turn = RedisMutex(conn, label="first host", transport=transport, **PATIENT).once(key, DAYS)
     assert isinstance(turn, Turn)
     with turn:
         assert turn.key == key and turn.is_valid() and conn.exists(key)
     assert not conn.exists(key)
-    done = RedisMutex(conn, label="second host", transport=transport).once(key, DAYS)
+    done = RedisMutex(conn, label="second host", transport=transport, **PATIENT).once(key, DAYS)
     assert isinstance(done, Done) and not done
     assert (done.last.label, done.last.exit_code, done.last.tries) == ("first host", 0, 1)
     assert done.last.due == turn.due and done.next == turn.due + DAYS
@@ -65,7 +72,7 @@ def test_period_that_had_its_run_tells_whose_it_was(conn: redis.StrictRedis, key
 
 
 def test_failed_run_is_followed_by_its_retries(conn: redis.StrictRedis, key: str, transport: Any) -> None:
-    mutex = RedisMutex(conn, transport=transport)
+    mutex = RedisMutex(conn, transport=transport, **PATIENT)
     for number in (1, 2):
         with pytest.raises(ZeroDivisionError):
             with mutex.once(key, DAYS, retries=1):
@@ -77,7 +84,7 @@ def test_failed_run_is_followed_by_its_retries(conn: redis.StrictRedis, key: str
 
 
 def test_exit_code_of_a_program_is_noted(conn: redis.StrictRedis, key: str, transport: Any) -> None:
-    mutex = RedisMutex(conn, transport=transport)
+    mutex = RedisMutex(conn, transport=transport, **PATIENT)
     with pytest.raises(SystemExit):
         with mutex.once(key, DAYS):
             sys.exit(7)
@@ -86,26 +93,25 @@ def test_exit_code_of_a_program_is_noted(conn: redis.StrictRedis, key: str, tran
 
 
 def test_signal_that_ended_a_program_is_noted(conn: redis.StrictRedis, key: str, transport: Any) -> None:
-    mutex = RedisMutex(conn, transport=transport)
+    mutex = RedisMutex(conn, transport=transport, **PATIENT)
     with mutex.once(key, DAYS) as turn:
         with pytest.raises(ValueError, match="exit_code"):
             turn.finish(256)
         assert turn.is_valid()
-        turn.finish(subprocess.run(["sh", "-c", "kill -TERM $$"]).returncode)
+        turn.finish(subprocess.run(["sh", "-c", "kill -TERM $$"], timeout=PATIENCE).returncode)
     assert mutex.once(key, DAYS).last.exit_code == 143
 
 
 def test_run_outlives_the_expiry_of_its_lock(conn: redis.StrictRedis, key: str, transport: Any) -> None:
-    turn = RedisMutex(conn, block_time=1, expiry=1.5, transport=transport).once(key, DAYS)
+    turn = RedisMutex(conn, expiry=SHORT_LEASE, transport=transport).once(key, DAYS)
     assert isinstance(turn, Turn)
     with turn:
-        time.sleep(2)
-        assert turn.is_valid()
+        eventually(renewed(turn))
 
 
 def test_run_whose_lock_was_lost_says_so(conn: redis.StrictRedis, key: str, transport: Any) -> None:
     with pytest.raises(LockLost):
-        with RedisMutex(conn, transport=transport).once(key, DAYS):
+        with RedisMutex(conn, transport=transport, **PATIENT).once(key, DAYS):
             conn.delete(key)
 
 
@@ -127,7 +133,7 @@ async def test_decorated_coroutine_runs_once_in_a_period(conn: redis.StrictRedis
         return "done"
 
     assert [await work(), await work()] == ["done", None]
-    mutex = aio.RedisMutex(conn)
+    mutex = aio.RedisMutex(conn, **PATIENT)
     done = await mutex.once(key, DAYS)
     assert isinstance(done, Done) and done.last.exit_code == 0
     turn = await mutex.once(key + "2", DAYS)
@@ -138,17 +144,17 @@ async def test_decorated_coroutine_runs_once_in_a_period(conn: redis.StrictRedis
 
 
 def test_others_wait_for_a_run_that_may_be_retried(conn: redis.StrictRedis, key: str, transport: Any) -> None:
-    turn = RedisMutex(conn, transport=transport).once(key, DAYS, retries=1)
+    turn = RedisMutex(conn, transport=transport, **PATIENT).once(key, DAYS, retries=1)
     assert isinstance(turn, Turn)
     found: list[Any] = []
     waiting = threading.Thread(
-        target=lambda: found.append(RedisMutex(conn, transport=transport).once(key, DAYS, retries=1))
+        target=lambda: found.append(RedisMutex(conn, transport=transport, **PATIENT).once(key, DAYS, retries=1))
     )
     waiting.start()
     eventually(lambda: conn.exists(f"redismutex:{{{key}}}:queue"))
     assert found == []
     turn.finish(1)
-    waiting.join(10)
+    waiting.join(PATIENCE)
     (second,) = found
     assert isinstance(second, Turn)
     second.finish()
@@ -157,12 +163,12 @@ def test_others_wait_for_a_run_that_may_be_retried(conn: redis.StrictRedis, key:
 async def test_calendar_says_when_a_run_is_due(conn: redis.StrictRedis, key: str) -> None:
     """At the first second of a year, which no test should meet."""
     yearly = "0 0 1 1 *"
-    turn = RedisMutex(conn).once(key, cron=yearly)
+    turn = RedisMutex(conn, **PATIENT).once(key, cron=yearly)
     assert isinstance(turn, Turn)
     turn.finish()
     this_year = datetime.now(timezone.utc).replace(month=1, day=1, hour=0, minute=0, second=0, microsecond=0)
     assert turn.due == this_year
-    done = await aio.RedisMutex(conn).once(key, cron=yearly)
+    done = await aio.RedisMutex(conn, **PATIENT).once(key, cron=yearly)
     assert isinstance(done, Done) and done.next == this_year.replace(year=this_year.year + 1)
     assert once(conn, key, cron=yearly)(lambda: "done")() is None
     assert once(conn, key + "2", cron=yearly)(lambda: "done")() == "done"
@@ -205,14 +211,14 @@ async def test_mocks_and_users_without_scripts_are_told_so(own_server: Callable[
 
 async def test_asyncio_client_does_runs_too(server: Server, key: str) -> None:
     client = redis.asyncio.from_url(server.url)
-    mutex = aio.RedisMutex(client, label="us", transport="client")
+    mutex = aio.RedisMutex(client, label="us", transport="client", **PATIENT)
     turn = await mutex.once(key, DAYS, retries=1)
     assert isinstance(turn, aio.Turn)
     waiting = asyncio.ensure_future(mutex.once(key, DAYS, retries=1))
     await asyncio.sleep(0.1)
     assert not waiting.done()
     await turn.finish(3)
-    second = await asyncio.wait_for(waiting, 5)
+    second = await asyncio.wait_for(waiting, PATIENCE)
     assert isinstance(second, aio.Turn)
     async with second:
         assert second.is_valid()
@@ -229,8 +235,8 @@ def test_fakeredis_does_runs_too(key: str) -> None:
 
 def test_waiter_of_a_client_learns_that_the_run_is_done(conn: redis.StrictRedis, key: str, transport: Any) -> None:
     """It waits for the lock of a run without retries no longer than that lasts."""
-    turn = RedisMutex(conn, transport=transport).once(key, DAYS)
+    turn = RedisMutex(conn, transport=transport, **PATIENT).once(key, DAYS)
     assert isinstance(turn, Turn)
-    found = RedisMutex(conn, transport=transport).once(key, DAYS)
+    found = RedisMutex(conn, transport=transport, **PATIENT).once(key, DAYS)
     assert isinstance(found, Done) and found.last.is_running
     turn.finish()

@@ -8,6 +8,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from conftest import PATIENT
 from redismutex import Done, MutexConfigError, RedisMutex, aio, once
 
 YEARLY = "0 9 1 1 *"
@@ -17,13 +18,13 @@ NEW_YORK = "America/New_York"
 @pytest.mark.parametrize("transport", ["native", "client"])
 @pytest.mark.parametrize(("tz", "utc_hour"), [(NEW_YORK, 14), (ZoneInfo(NEW_YORK), 14), (timezone.utc, 9)])
 def test_cron_line_has_a_time_zone(conn, key, transport, tz, utc_hour):
-    with RedisMutex(conn, transport=transport).once(key, cron=YEARLY, tz=tz) as turn:
+    with RedisMutex(conn, transport=transport, **PATIENT).once(key, cron=YEARLY, tz=tz) as turn:
         assert turn.due.hour == utc_hour
 
 
 @pytest.mark.parametrize("transport", ["native", "client"])
 def test_late_run_is_missed_and_logged(conn, key, transport, caplog):
-    mutex = RedisMutex(conn, transport=transport)
+    mutex = RedisMutex(conn, transport=transport, **PATIENT)
     with caplog.at_level(logging.INFO, "redismutex"):
         done = mutex.once(key, cron=YEARLY, max_late=1)
         assert isinstance(done, Done) and done.missed and done.next.year == done.last.due.year + 1
@@ -34,11 +35,11 @@ def test_late_run_is_missed_and_logged(conn, key, transport, caplog):
 
 
 async def test_asyncio_and_the_decorator_take_both_settings(conn, key):
-    done = await aio.RedisMutex(conn).once(key, cron=YEARLY, tz=NEW_YORK, max_late=1)
+    done = await aio.RedisMutex(conn, **PATIENT).once(key, cron=YEARLY, tz=NEW_YORK, max_late=1)
     assert done.missed and done.next.hour == 14
     assert once(conn, key, cron=YEARLY, max_late=1)(lambda: "ran")() is None
     assert once(conn, key, cron=YEARLY, tz=NEW_YORK)(lambda: "ran")() == "ran"
-    assert RedisMutex(conn).once(key, cron=YEARLY, tz=NEW_YORK).last.due.hour == 14
+    assert RedisMutex(conn, **PATIENT).once(key, cron=YEARLY, tz=NEW_YORK).last.due.hour == 14
 
 
 def test_invalid_schedule_fails_where_it_is_written(conn, key):

@@ -17,7 +17,7 @@ import httpx
 import pytest
 import redis
 
-from conftest import Server, eventually, leftovers
+from conftest import LONG_LEASE, PATIENCE, PATIENT, Server, eventually, leftovers
 from redismutex import HeldMutex, LockLost, MutexLockError, MutexUnlockError, RedisMutex, aio
 
 
@@ -71,13 +71,13 @@ def test_a_guard_protects_one_block(mutex: RedisMutex, conn: redis.StrictRedis, 
     with pytest.raises(MutexUnlockError, match="released already"):
         guard.__enter__()
     guard = mutex.acquire(key, expiry=0.1)
-    assert guard.lost.wait(timedelta(seconds=9))
+    assert guard.lost.wait(timedelta(seconds=PATIENCE))
     with pytest.raises(LockLost):
         guard.__enter__()
 
 
 async def test_an_awaited_guard_protects_one_block(server: Server, conn: redis.StrictRedis, key: str) -> None:
-    guard = await aio.RedisMutex(server.url).acquire(key)
+    guard = await aio.RedisMutex(server.url, **PATIENT).acquire(key)
     async with guard:
         with pytest.raises(MutexLockError, match="another block"):
             await guard.__aenter__()
@@ -111,7 +111,7 @@ def test_a_pooled_thread_waits_for_the_lock_of_another_request(mutex: RedisMutex
         time.sleep(0.1)
         assert not second.done()
         first.release_lock()
-        assert second.result(5).key == key
+        assert second.result(PATIENCE).key == key
         second.result().release_lock()
 
 
@@ -188,7 +188,7 @@ def test_a_failed_acquisition_releases_nobody_else_s_lock(
 
 async def test_sync_dependencies_of_fastapi(conn: redis.StrictRedis, key: str, transport: str) -> None:
     """Each is entered in one thread of a pool and left in another."""
-    mutex = RedisMutex(conn, block_time=20, expiry=20, delay=0.05, transport=transport)
+    mutex = RedisMutex(conn, delay=0.05, transport=transport, **PATIENT)
     inside: list[int] = []
 
     def locked() -> Iterator[HeldMutex]:
@@ -206,7 +206,9 @@ async def test_sync_dependencies_of_fastapi(conn: redis.StrictRedis, key: str, t
         assert held.is_valid()
         return str(held.key)
 
-    async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://app", timeout=25) as client:
+    async with httpx.AsyncClient(
+        transport=httpx.ASGITransport(app), base_url="http://app", timeout=PATIENCE
+    ) as client:
         answers = await asyncio.gather(*(client.get("/") for _ in range(30)))
     assert [answer.json() for answer in answers] == [key] * 30
     assert leftovers(conn, key) == []
@@ -218,10 +220,10 @@ def test_what_acquire_lock_returns_reads_like_the_mutex(
     held = mutex.acquire_lock(key)
     assert (held.key, held.value, held.fence) == (mutex.key, mutex.value, mutex.fence)
     assert held.owned and held.is_valid() and not held.lost.is_set()
-    assert 6 < held.remaining() <= 7
-    assert held.extend(20) is held
-    assert held.remaining() > 15
-    assert (held.redis, held.expiry, held.transport) == (conn, 7, mutex.transport)
+    assert LONG_LEASE - PATIENCE < held.remaining() <= LONG_LEASE
+    assert held.extend(600) is held
+    assert held.remaining() > 500
+    assert (held.redis, held.expiry, held.transport) == (conn, LONG_LEASE, mutex.transport)
     held.expiry = 9
     assert mutex.expiry == 9
     assert {"key", "expiry", "holder", "acquire"} <= set(dir(held))
@@ -270,7 +272,7 @@ async def test_async_exit_stacks_release_their_own_lock(
     server: Server, conn: redis.StrictRedis, key: str, transport: str
 ) -> None:
     client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1)
-    mutex = aio.RedisMutex(client, transport=transport)
+    mutex = aio.RedisMutex(client, transport=transport, **PATIENT)
     first, second = AsyncExitStack(), AsyncExitStack()
     one = await first.enter_async_context(mutex.acquire_lock(key))
     two = await second.enter_async_context(mutex.acquire_lock(key + "2"))
@@ -286,8 +288,8 @@ async def test_async_exit_stacks_release_their_own_lock(
 async def test_a_release_after_an_inner_acquisition_spares_the_lock_of_the_outer_async_block(
     server: Server, conn: redis.StrictRedis, key: str
 ) -> None:
-    mutex = aio.RedisMutex(server.url)
-    conn.set(key + "2", "somebody", px=9000)
+    mutex = aio.RedisMutex(server.url, **PATIENT)
+    conn.set(key + "2", "somebody", ex=LONG_LEASE)
     async with mutex.acquire_lock(key):
         with pytest.raises(MutexUnlockError):
             try:
@@ -299,12 +301,12 @@ async def test_a_release_after_an_inner_acquisition_spares_the_lock_of_the_outer
 
 @pytest.fixture
 async def held_by_a_fixture(server: Server, key: str) -> Any:
-    mutex = aio.RedisMutex(server.url)
+    mutex = aio.RedisMutex(server.url, **PATIENT)
     async with mutex.acquire_lock(key) as held:
         yield held
 
 
 async def test_a_fixture_of_pytest_asyncio_holds_a_lock(held_by_a_fixture: Any, key: str) -> None:
     assert held_by_a_fixture.owned
-    await held_by_a_fixture.extend(9)
+    await held_by_a_fixture.extend(LONG_LEASE)
     assert held_by_a_fixture.key == key

@@ -17,7 +17,21 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import Server, eventually, leftovers, requests, run_script
+from conftest import (
+    LIMITS,
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    Server,
+    Stopwatch,
+    eventually,
+    has_lease,
+    leftovers,
+    renewed,
+    requests,
+    run_script,
+)
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -34,22 +48,22 @@ from redismutex import (
 @pytest.mark.parametrize("way", ["acquire", "acquire_lock"])
 def test_options_hold_for_one_call(mutex: RedisMutex, conn: redis.StrictRedis, key: str, way: str) -> None:
     acquire = getattr(mutex, way)
-    with acquire(key, block_time=60, expiry=2):
-        assert 1000 < conn.pttl(key) <= 2000
-    conn.set(key, "somebody", px=9000)
+    with acquire(key, block_time=900, expiry=600):
+        assert 500_000 < conn.pttl(key) <= 600_000
+    conn.set(key, "somebody", ex=LONG_LEASE)
     begin = time.monotonic()
     with pytest.raises(BlockTimeExceedError):
         acquire(key, block_time=0.3)
-    assert 0.3 <= time.monotonic() - begin < 2
+    assert 0.3 <= time.monotonic() - begin < PATIENCE
     with pytest.raises(BlockTimeExceedError):
         acquire(key, block_time=0)
     with pytest.raises(MutexLockError):
         acquire(key, blocking=False)
-    assert (mutex.block_time, mutex.expiry, mutex.blocking) == (5, 7, True)
+    assert (mutex.block_time, mutex.expiry, mutex.blocking) == (PATIENCE, LONG_LEASE, True)
     mutex.blocking = False
     conn.set(key, "somebody", px=300)
     with acquire(key, blocking=True):
-        assert conn.pttl(key) > 6000
+        assert has_lease(conn, key, LONG_LEASE, begin)
     with pytest.raises(ValueError, match="expiry"):
         acquire(key, expiry=0)
     with pytest.raises(ValueError, match="block_time"):
@@ -62,7 +76,7 @@ def test_no_block_time_waits_for_ever(mutex: RedisMutex, conn: redis.StrictRedis
     conn.set(key, "somebody", px=1000)
     mutex.acquire(key, block_time=None).release()
     conn.set(key, "somebody", px=1000)
-    patient = RedisMutex(conn, block_time=None, expiry=2, delay=0.1, transport=mutex.transport)  # type: ignore[arg-type]
+    patient = RedisMutex(conn, block_time=None, expiry=LONG_LEASE, delay=0.1, transport=mutex.transport)  # type: ignore[arg-type]
     assert patient.block_time is None
     with patient.acquire_lock(key):
         pass
@@ -70,7 +84,7 @@ def test_no_block_time_waits_for_ever(mutex: RedisMutex, conn: redis.StrictRedis
 
 def test_what_was_not_set_contradicts_nothing(conn: redis.StrictRedis, key: str) -> None:
     for settings in ({"expiry": 3}, {"block_time": 0.2}, {"block_time": None, "expiry": 1}):
-        with RedisMutex(conn, **settings).acquire_lock(key):  # type: ignore[arg-type]
+        with RedisMutex(conn, **settings).acquire_lock(key, **PATIENT):  # type: ignore[arg-type]
             pass
     for settings in ({"expiry": 3, "block_time": 5}, {"delay": 6}, {"block_time": 8}):
         with pytest.raises(ValueError, match="should be"):
@@ -90,16 +104,15 @@ def test_locked_tells_whether_anybody_holds_it(mutex: RedisMutex, conn: redis.St
 
 
 def test_adopt_goes_on_with_another_s_lock(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    given = mutex.acquire(key, expiry=1)
+    given = mutex.acquire(key)
     given.leak()
-    worker = RedisMutex(conn, expiry=1.5, renew=True, transport=mutex.transport)  # type: ignore[arg-type]
+    worker = RedisMutex(conn, expiry=SHORT_LEASE, renew=True, transport=mutex.transport)  # type: ignore[arg-type]
     with worker.adopt(key, given.value) as guard:
         assert guard.value != given.value
         with pytest.raises(LockLost):
             worker.adopt(key, given.value)
         assert guard.fence is not None and given.fence is not None and guard.fence > given.fence
-        time.sleep(2.2)
-        assert guard.is_valid()
+        eventually(renewed(guard))
         assert mutex.try_acquire(key) is None
     assert leftovers(conn, key) == []
 
@@ -123,11 +136,14 @@ def test_a_worker_process_releases_what_another_acquired(
 ) -> None:
     guard = mutex.acquire(key)
     guard.leak()
-    script = """
+    script = (
+        LIMITS
+        + """
 import sys
 from redismutex import RedisMutex
-RedisMutex(sys.argv[1]).adopt(sys.argv[2], sys.argv[3]).release()
+RedisMutex(sys.argv[1], **PATIENT).adopt(sys.argv[2], sys.argv[3]).release()
 """
+    )
     assert run_script(script, server.url, key, guard.value).returncode == 0
     assert leftovers(conn, key) == []
 
@@ -136,9 +152,9 @@ async def test_options_and_adopt_of_asyncio(
     server: Server, conn: redis.StrictRedis, key: str, transport: str
 ) -> None:
     client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1)
-    mutex = aio.RedisMutex(client, delay=0.1, transport=transport)  # type: ignore[arg-type]
-    async with mutex.acquire_lock(key, block_time=60, expiry=2) as held:
-        assert 1000 < conn.pttl(key) <= 2000
+    mutex = aio.RedisMutex(client, delay=0.1, transport=transport, **PATIENT)  # type: ignore[arg-type]
+    async with mutex.acquire_lock(key, block_time=900, expiry=600) as held:
+        assert 500_000 < conn.pttl(key) <= 600_000
         assert await mutex.locked(key) and await held.locked()
         with pytest.raises(BlockTimeExceedError):
             await mutex.acquire(key, block_time=0.2)
@@ -163,25 +179,27 @@ async def test_options_and_adopt_of_asyncio(
 
 def test_a_frozen_clock_stops_nothing(server: Server, conn: redis.StrictRedis, key: str, transport: str) -> None:
     with freezegun.freeze_time("2026-01-01"):
-        mutex = RedisMutex(conn, expiry=1.5, renew=True, transport=transport)  # type: ignore[arg-type]
+        mutex = RedisMutex(conn, expiry=SHORT_LEASE, renew=True, transport=transport)  # type: ignore[arg-type]
         guard = mutex.acquire(key)
         assert guard.lost.wait(0.1) is False
-        assert guard.lost.wait(2.2) is False
-        assert guard.is_valid()
+        eventually(renewed(guard))
         with pytest.raises(BlockTimeExceedError):
             mutex.acquire(key, block_time=0.3)
         guard.release()
-    script = """
+    script = (
+        LIMITS
+        + """
 import sys, freezegun, redis
 from redismutex import RedisMutex
 with freezegun.freeze_time("2026-01-01"):
     conn = redis.StrictRedis(host="127.0.0.1", port=int(sys.argv[1]), db=1)
-    guard = RedisMutex(conn, transport=sys.argv[3]).acquire(sys.argv[2])
+    guard = RedisMutex(conn, transport=sys.argv[3], **PATIENT).acquire(sys.argv[2])
     del guard
     sys.exit()
 """
+    )
     command = [sys.executable, "-c", script, str(server.port), key, transport]
-    assert subprocess.run(command, timeout=20, check=False).returncode == 0
+    assert subprocess.run(command, timeout=PATIENCE, check=False).returncode == 0
     eventually(lambda: leftovers(conn, key) == [])
 
 
@@ -210,7 +228,7 @@ def test_what_was_released_cannot_be_extended(mutex: RedisMutex, key: str) -> No
 
 async def test_what_was_released_cannot_be_extended_in_asyncio(server: Server, key: str, transport: str) -> None:
     client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1)
-    guard = await aio.RedisMutex(client, transport=transport).acquire(key)  # type: ignore[arg-type]
+    guard = await aio.RedisMutex(client, transport=transport, **PATIENT).acquire(key)  # type: ignore[arg-type]
     await guard.release()
     with pytest.raises(MutexUnlockError, match="released") as caught:
         await guard.extend(5)
@@ -224,9 +242,9 @@ async def test_what_was_released_cannot_be_extended_in_asyncio(server: Server, k
 def test_every_attribute_can_be_looked_at(
     server: Server, conn: redis.StrictRedis, key: str, transport: str
 ) -> None:
-    mutex = RedisMutex(conn, transport=transport)  # type: ignore[arg-type]
+    mutex = RedisMutex(conn, transport=transport, **PATIENT)  # type: ignore[arg-type]
     held = mutex.acquire_lock(key)
-    awaited = aio.RedisMutex(server.url)
+    awaited = aio.RedisMutex(server.url, **PATIENT)
 
     def look(*things: Any) -> None:
         for thing in things:
@@ -253,17 +271,17 @@ def test_every_attribute_can_be_looked_at(
 
 
 def test_a_mutex_can_be_pickled_and_copied(server: Server, conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(server.url, expiry=9, label="me", prefix=f"{key}:")
+    mutex = RedisMutex(server.url, expiry=LONG_LEASE, label="me", prefix=f"{key}:")
     with mutex.acquire_lock("x"):
         for other in (pickle.loads(pickle.dumps(mutex)), copy.copy(mutex), copy.deepcopy(mutex)):
-            assert (other.expiry, other.label, other.prefix, other.key) == (9, "me", f"{key}:", None)
+            assert (other.expiry, other.label, other.prefix, other.key) == (LONG_LEASE, "me", f"{key}:", None)
             with other.acquire_lock("y"):
                 assert mutex.key == f"{key}:x"
     for kind in (RedisMutex, aio.RedisMutex):
         over_client = kind(conn)
         for copied in (copy.copy(over_client), copy.deepcopy(over_client)):
             assert copied.redis is conn
-    assert pickle.loads(pickle.dumps(aio.RedisMutex(server.url))).transport == "native"
+    assert pickle.loads(pickle.dumps(aio.RedisMutex(server.url, **PATIENT))).transport == "native"
 
 
 def test_a_lock_that_is_held_is_not_copied(mutex: RedisMutex, key: str) -> None:
@@ -290,18 +308,18 @@ def test_a_number_is_a_key(mutex: RedisMutex, conn: redis.StrictRedis, number: i
 
 
 def test_a_wait_through_the_client_costs_few_requests(quiet_conn: redis.StrictRedis, key: str) -> None:
-    quiet_conn.set(key, "somebody", px=9000)
+    quiet_conn.set(key, "somebody", ex=LONG_LEASE)
     mutex = RedisMutex(quiet_conn, delay=0.5, transport="client")
     before = requests(quiet_conn)
-    with pytest.raises(BlockTimeExceedError):
+    with Stopwatch() as watch, pytest.raises(BlockTimeExceedError):
         mutex.acquire(key, block_time=3)
     # Two for each second, and some more when it enters the queue.
-    assert 4 < requests(quiet_conn) - before < 50
+    assert 1.5 * watch.seconds < requests(quiet_conn) - before < 50
 
 
 def test_a_block_time_for_one_call_means_to_wait(conn: redis.StrictRedis, key: str) -> None:
-    with RedisMutex(conn).acquire(key):
-        mutex = RedisMutex(conn, blocking=False)
+    with RedisMutex(conn, **PATIENT).acquire(key):
+        mutex = RedisMutex(conn, blocking=False, expiry=LONG_LEASE)
         with pytest.raises(BlockTimeExceedError):
             mutex.acquire(key, block_time=0.2)
         for options in ({}, {"block_time": 0}, {"block_time": 5, "blocking": False}):
@@ -310,7 +328,7 @@ def test_a_block_time_for_one_call_means_to_wait(conn: redis.StrictRedis, key: s
 
 
 def test_another_client_may_be_assigned(conn: redis.StrictRedis, server: Server, key: str) -> None:
-    mutex = RedisMutex(conn)
+    mutex = RedisMutex(conn, **PATIENT)
     mutex.acquire(key).release()
     other = redis.StrictRedis(host="127.0.0.1", port=server.port, db=2)
     mutex.redis = other

@@ -13,7 +13,19 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import eventually, leftovers, requests, run_script
+from conftest import (
+    LIMITS,
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    Stopwatch,
+    eventually,
+    eventually_async,
+    leftovers,
+    queued,
+    requests,
+    run_script,
+)
 from redismutex import RedisMutex, aio
 from surroundings import PATCH
 
@@ -25,13 +37,9 @@ class Subclassed(redis.StrictRedis):
         return super().execute_command(*words, **options)
 
 
-def queued(conn, key):
-    return conn.zcard(f"redismutex:{{{key}}}:queue")
-
-
 def start_waiter(client, key, served, name):
     def wait():
-        with RedisMutex(client, transport="client").acquire(key, block_time=20):
+        with RedisMutex(client, transport="client", **PATIENT).acquire(key, block_time=PATIENCE):
             served.append(name)
 
     thread = threading.Thread(target=wait)
@@ -41,15 +49,17 @@ def start_waiter(client, key, served, name):
 
 @pytest.mark.parametrize("kind", [redis.StrictRedis, Subclassed])
 def test_client_waiters_are_served_in_order(server, conn, key, kind):
-    holder, served, threads = RedisMutex(conn), [], []
-    guard = holder.acquire(key, expiry=30)
+    holder, served, threads = RedisMutex(conn, **PATIENT), [], []
+    guard = holder.acquire(key)
     for number in range(4):
         # Each has a pool of its own, as a process has.
         client = kind(host="127.0.0.1", port=server.port, db=1)
         threads.append(start_waiter(client, key, served, number))
-        eventually(lambda: queued(conn, key) == len(threads), 1.8)
+        with Stopwatch() as watch:
+            eventually(lambda: queued(conn, key) == len(threads))
+        assert watch.seconds < 1.8
     guard.release()
-    with holder.acquire(key, block_time=20):
+    with holder.acquire(key, block_time=PATIENCE):
         served.append("newcomer")
     for thread in threads:
         thread.join()
@@ -58,38 +68,43 @@ def test_client_waiters_are_served_in_order(server, conn, key, kind):
 
 
 async def test_asyncio_client_waiters_are_served_in_order(server, conn, key):
-    guard, served, tasks = RedisMutex(conn).acquire(key, expiry=30), [], []
+    guard, served, tasks = RedisMutex(conn, **PATIENT).acquire(key), [], []
 
     async def wait(number):
         async with redis.asyncio.from_url(server.url) as client:
-            async with aio.RedisMutex(client, transport="client").acquire(key, block_time=20):
+            async with aio.RedisMutex(client, transport="client", **PATIENT).acquire(key, block_time=PATIENCE):
                 served.append(number)
 
     for number in range(4):
         tasks.append(asyncio.ensure_future(wait(number)))
-        await asyncio.to_thread(eventually, lambda: queued(conn, key) == len(tasks), 1.8)
+        with Stopwatch() as watch:
+            await eventually_async(lambda: queued(conn, key) == len(tasks))
+        assert watch.seconds < 1.8
     guard.release()
     await asyncio.gather(*tasks)
     assert served == [0, 1, 2, 3]
 
 
-GEVENT = """
+GEVENT = (
+    LIMITS
+    + """
 import sys, time, gevent, redis
 from redismutex import RedisMutex
 # One connection in the pool: the subscription must not take it.
 pool = redis.BlockingConnectionPool.from_url(sys.argv[1], max_connections=1, decode_responses=True)
-with RedisMutex(redis.StrictRedis(connection_pool=pool), delay=30, block_time=30, expiry=30).acquire(b"\\xff"):
+with RedisMutex(redis.StrictRedis(connection_pool=pool), delay=PATIENCE, **PATIENT).acquire(b"\\xff"):
     pass
 """
+)
 
 
 def test_gevent_waiter_gets_a_pushed_grant(own_server):
     server = own_server()
     conn, ran = server.client(), []
-    guard = RedisMutex(conn).acquire(b"\xff", expiry=60)
+    guard = RedisMutex(conn, **PATIENT).acquire(b"\xff")
     thread = threading.Thread(target=lambda: ran.append(run_script(PATCH["gevent"] + GEVENT, server.url)))
     thread.start()
-    (entry,) = eventually(lambda: conn.zrange(b"redismutex:{\xff}:queue", 0, -1), 15)
+    (entry,) = eventually(lambda: conn.zrange(b"redismutex:{\xff}:queue", 0, -1))
     assert entry.split()[3] in conn.pubsub_channels()
     time.sleep(0.6)
     before = requests(conn)
@@ -103,12 +118,12 @@ def test_gevent_waiter_gets_a_pushed_grant(own_server):
 def test_waiter_outlives_the_connection_of_its_subscription(own_server, key):
     server = own_server()
     conn, served = server.client(), []
-    guard = RedisMutex(conn).acquire(key, expiry=60)
+    guard = RedisMutex(conn, **PATIENT).acquire(key)
     thread = start_waiter(server.client(), key, served, "waiter")
     eventually(lambda: queued(conn, key) and conn.pubsub_channels())
     assert conn.client_kill_filter(_type="pubsub") >= 1
     guard.release()
-    thread.join(10)
+    thread.join(PATIENCE)
     assert served == ["waiter"]
 
 
@@ -117,7 +132,7 @@ def test_refused_subscription_keeps_the_order_and_is_logged_once(own_server, key
     conn, served, threads = server.client(), [], []
     conn.execute_command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-subscribe")
     client = server.client(username="app", password="secret")
-    guard = RedisMutex(conn).acquire(key, expiry=30)
+    guard = RedisMutex(conn, **PATIENT).acquire(key)
     with caplog.at_level(logging.WARNING, "redismutex"):
         for number in range(3):
             threads.append(start_waiter(client, key, served, number))
@@ -131,28 +146,31 @@ def test_refused_subscription_keeps_the_order_and_is_logged_once(own_server, key
 
 def test_free_lock_needs_no_subscription(own_server, key):
     conn = own_server().client()
-    with RedisMutex(conn, transport="client").acquire(key):
+    with RedisMutex(conn, transport="client", **PATIENT).acquire(key):
         assert conn.pubsub_channels() == []
 
 
-FORKING = """
+FORKING = (
+    LIMITS
+    + """
 import os, sys, threading, time, redis
 from redismutex import RedisMutex
 conn, key = redis.from_url(sys.argv[1]), sys.argv[2]
-mutex = RedisMutex(conn, transport="client")
-threading.Thread(target=mutex.acquire, args=(key,), kwargs={"block_time": 20}).start()
+mutex = RedisMutex(conn, transport="client", **PATIENT)
+threading.Thread(target=mutex.acquire, args=(key,), kwargs={"block_time": PATIENCE}).start()
 while not conn.exists("redismutex:{%s}:queue" % key):
     time.sleep(0.01)
 if os.fork() == 0:
     conn.set("child", "started")
-    conn.blpop("end", 20)
+    conn.blpop("end", LONG_LEASE)
 os._exit(0)
 """
+)
 
 
 def test_forked_child_does_not_keep_the_subscription_of_its_dead_parent(quiet_server, quiet_conn, key):
-    quiet_conn.set(key, "somebody", px=30000)
-    subprocess.run([sys.executable, "-c", FORKING, quiet_server.url, key], check=True, timeout=20)
+    quiet_conn.set(key, "somebody", ex=LONG_LEASE)
+    subprocess.run([sys.executable, "-c", FORKING, quiet_server.url, key], check=True, timeout=PATIENCE)
     try:
         eventually(lambda: quiet_conn.exists("child") and not quiet_conn.pubsub_channels())
     finally:

@@ -13,14 +13,14 @@ from typing import Any
 import pytest
 import redis
 
-from conftest import ROOT, Server, eventually
+from conftest import LONG_LEASE, PATIENCE, PATIENT, ROOT, Server, eventually
 from redismutex import MutexPausedError, MutexUnavailableError, RedisMutex, aio, with_redismutex
 
 
 def pause(server: Server) -> RedisMutex:
     """Restarts the server without its data, and returns a mutex that has noticed."""
-    mutex = RedisMutex(server.url, expiry=60, block_time=0.1)
-    mutex.acquire("warm").release()
+    mutex = RedisMutex(server.url, expiry=LONG_LEASE, block_time=0.1)
+    mutex.acquire("warm", block_time=PATIENCE).release()
     server.kill()
     server.start()
 
@@ -29,7 +29,7 @@ def pause(server: Server) -> RedisMutex:
             mutex.acquire("free")
         return isinstance(raised.value, MutexPausedError)
 
-    eventually(is_paused, 10)
+    eventually(is_paused)
     return mutex
 
 
@@ -56,7 +56,7 @@ async def test_error_has_the_time_left_and_the_log_one_warning(own_server: Any, 
 
 async def test_asyncio_warns_while_it_waits(own_server: Any, caplog: Any) -> None:
     server = own_server()
-    mutex = aio.RedisMutex(server.url, expiry=60, block_time=30)
+    mutex = aio.RedisMutex(server.url, **PATIENT)
     await (await mutex.acquire("warm")).release()
     server.kill()
     server.start()
@@ -81,7 +81,7 @@ def test_celery_retries_when_the_pause_ends(own_server: Any) -> None:
     def task() -> None: ...
 
     @app.task(bind=True, max_retries=1)
-    @with_redismutex(server.url, "a", blocking=False, on_busy="retry")
+    @with_redismutex(server.url, "a", blocking=False, on_busy="retry", expiry=LONG_LEASE)
     def decorated(self: Any) -> None: ...
 
     delays = []
@@ -120,7 +120,7 @@ def test_django_recipe_answers_503(own_server: Any) -> None:
     server = own_server()
     pause(server)
     command = [sys.executable, "-c", recipe("django") + DJANGO_SITE, server.url]
-    status, seconds = map(int, subprocess.check_output(command).split())
+    status, seconds = map(int, subprocess.check_output(command, timeout=PATIENCE).split())
     assert status == 503 and 1 < seconds <= 60
 
 
@@ -150,7 +150,7 @@ def test_web_recipe_answers_503(own_server: Any, framework: str, post: Any) -> N
 
     assert request().status_code == 200
     pause(server)
-    eventually(lambda: int(request().headers["Retry-After"]) > 30, 10)
+    eventually(lambda: int(request().headers["Retry-After"]) > 30)
     assert request().status_code == 503
     server.kill()
     response = request()

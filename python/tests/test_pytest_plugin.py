@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 
-TESTS = """
+from conftest import LIMITS, run_program
+
+TESTS = (
+    LIMITS
+    + """
 import redis, redis.asyncio
 from redismutex import RedisMutex, aio
 
@@ -15,7 +18,7 @@ URLS = set()
 def test_it(redismutex_url):
     URLS.add(redismutex_url)
     client = redis.from_url(redismutex_url)
-    mutex = RedisMutex(client)
+    mutex = RedisMutex(client, **PATIENT)
     assert mutex.transport == "native"
     mutex.acquire("key").leak()
     assert client.exists("key")
@@ -24,10 +27,11 @@ def test_it_is_empty(redismutex_url):
     assert RedisMutex(redismutex_url).try_acquire("key")
     assert URLS == {redismutex_url}
 """
+)
 
 
 def test_each_test_has_an_empty_private_server(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(TESTS)
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_it.py"]
-    ran = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, check=False)
+    ran = run_program(command, cwd=tmp_path)
     assert "2 passed" in ran.stdout, ran.stdout + ran.stderr

@@ -4,17 +4,13 @@ says, wherever programs of that time run."""
 from __future__ import annotations
 
 import json
-import subprocess
 import sys
 
 import pytest
 import redis
 
-from conftest import Server, leftovers, unix_only
+from conftest import LIMITS, Server, leftovers, run_program, unix_only
 from surroundings import PATCH, SPAWN
-
-# Each starts a process that imports much; a machine may be busy.
-pytestmark = pytest.mark.timeout(240)
 
 EXAMPLES = [
     """
@@ -71,14 +67,16 @@ def user_settings(request, **kwargs):
 
 # Each function is one sentence of the README; `conn` and `mutex` were made before anything was
 # patched or forked.
-BEHAVIOURS = """
+BEHAVIOURS = (
+    LIMITS
+    + """
 import json, sys, time, types, uuid, redis
 from redismutex import RedisMutex
 from redismutex.errors import BlockTimeExceedError, MutexLockError
 
 port, key, examples = int(sys.argv[1]), sys.argv[2], json.loads(sys.argv[3])
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
-mutex = RedisMutex(conn, block_time=60, expiry=60, delay=0.1)
+mutex = RedisMutex(conn, delay=0.1, **PATIENT)
 
 def raises(kind, work):
     try:
@@ -109,10 +107,10 @@ def others_wait_until_it_is_unlocked(own):
 
 def mutex_that_does_not_block_does_not_wait(own):
     with mutex.acquire_lock(own):
-        raises(MutexLockError, lambda: RedisMutex(conn, blocking=False).acquire_lock(own))
+        raises(MutexLockError, lambda: RedisMutex(conn, blocking=False, expiry=LONG_LEASE).acquire_lock(own))
 
 def longest_wait_is_block_time(own):
-    conn.set(own, "somebody", ex=30)
+    conn.set(own, "somebody", ex=LONG_LEASE)
     begin = time.monotonic()
     raises(BlockTimeExceedError, lambda: RedisMutex(conn, block_time=1, delay=0.5, expiry=2).acquire_lock(own))
     assert time.monotonic() - begin >= 1
@@ -126,14 +124,14 @@ def expiry_is_greater_than_block_time(own):
 
 def lock_that_nobody_releases_ends_with_expiry(own):
     dead = RedisMutex(conn, block_time=1, expiry=1)
-    dead.acquire_lock(own)
+    dead.acquire_lock(own, block_time=PATIENCE)
     dead.reset()
     with mutex.acquire_lock(own):
         assert mutex.key == own
 
 def process_of_1_0_0_is_kept_out(own):
     value = str(uuid.uuid4())
-    while not conn.set(key, value, nx=True, ex=60):
+    while not conn.set(key, value, nx=True, ex=LONG_LEASE):
         time.sleep(0.01)
     alone()
     assert conn.get(key) == value.encode()
@@ -158,6 +156,7 @@ def run_all(number):
     ):
         work(f"{key}:{number}:{work.__name__}")
 """
+)
 USE = "mutex.acquire_lock(key).release_lock()"
 RUN = """
 join([spawn(run_all, number) for number in range(4)])
@@ -184,6 +183,6 @@ def test_readme_holds_in_all_surroundings(
 ) -> None:
     script = "\n".join([*SURROUNDINGS[surroundings], SPAWN[surroundings.split()[0]], RUN])
     command = [sys.executable, "-c", script, str(server.port), key, json.dumps(EXAMPLES)]
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=200, check=False)
+    ran = run_program(command)
     assert (ran.stdout, ran.returncode) == ("done\n", 0), ran.stderr
     assert leftovers(conn, key) == []

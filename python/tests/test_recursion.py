@@ -9,12 +9,12 @@ import threading
 import pytest
 import redis
 
-from conftest import leftovers
+from conftest import LONG_LEASE, PATIENT, leftovers
 from redismutex import BlockTimeExceedError, MutexLockError, RedisMutex, aio, with_redismutex
 
 
 def test_recursive_function_fails_at_once(conn, key, transport):
-    @with_redismutex(conn, key, block_time=2, transport=transport)
+    @with_redismutex(conn, key, transport=transport, **PATIENT)
     def descend():
         descend()
 
@@ -26,7 +26,7 @@ def test_recursive_function_fails_at_once(conn, key, transport):
 
 
 async def test_recursive_coroutine_fails_at_once(server, conn, key):
-    @with_redismutex(server.url, key, block_time=2)
+    @with_redismutex(server.url, key, **PATIENT)
     async def descend():
         await descend()
 
@@ -38,20 +38,24 @@ async def test_recursive_coroutine_fails_at_once(server, conn, key):
 @pytest.mark.parametrize("outer", ["acquire", "acquire_lock"])
 @pytest.mark.parametrize("inner", ["acquire", "acquire_lock"])
 async def test_nested_blocks_fail_at_once(server, conn, key, outer, inner):
-    mutex = RedisMutex(conn, block_time=1)
+    mutex = RedisMutex(conn, **PATIENT)
     with getattr(mutex, outer)(key) as held:
-        for other in (mutex, RedisMutex(server.url, block_time=1), RedisMutex(conn, blocking=False)):
+        for other in (
+            mutex,
+            RedisMutex(server.url, **PATIENT),
+            RedisMutex(conn, blocking=False, expiry=LONG_LEASE),
+        ):
             with pytest.raises(MutexLockError, match="wait for itself"):
                 getattr(other, inner)(key.encode())
         assert conn.get(key) == held.value.encode()
-    async with getattr(aio.RedisMutex(server.url), outer)(key):
+    async with getattr(aio.RedisMutex(server.url, **PATIENT), outer)(key):
         with pytest.raises(MutexLockError, match="wait for itself"):
-            await getattr(aio.RedisMutex(server.url, block_time=1), inner)(key)
+            await getattr(aio.RedisMutex(server.url), inner)(key)
 
 
 def test_same_key_in_another_database_is_another_lock(server, conn, key):
     other = redis.StrictRedis(host="127.0.0.1", port=server.port, db=2)
-    with RedisMutex(conn).acquire(key), RedisMutex(other).acquire(key):
+    with RedisMutex(conn, **PATIENT).acquire(key), RedisMutex(other, **PATIENT).acquire(key):
         assert conn.exists(key) and other.exists(key)
 
 
@@ -63,7 +67,7 @@ def test_guard_outside_of_a_block_is_waited_for(mutex, key):
 
 
 async def test_task_started_in_a_block_waits_for_it(server, key):
-    mutex = aio.RedisMutex(server.url)
+    mutex = aio.RedisMutex(server.url, **PATIENT)
     async with mutex.acquire(key):
         waiter = asyncio.ensure_future(mutex.acquire(key))
         await asyncio.sleep(0.05)
@@ -76,7 +80,7 @@ async def test_run_inside_its_own_lock_fails_at_once(server, mutex, key):
         mutex.once(key, 3600)
     with mutex.once(key, 86400 * 365):
         assert not mutex.once(key, 86400 * 365)
-    awaited = aio.RedisMutex(server.url)
+    awaited = aio.RedisMutex(server.url, **PATIENT)
     async with awaited.acquire(key + "2"):
         with pytest.raises(MutexLockError, match="wait for itself"):
             await awaited.once(key + "2", 3600)

@@ -13,7 +13,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import eventually, leftovers, run_script
+from conftest import LIMITS, PATIENCE, PATIENT, eventually, leftovers, run_script
 from redismutex import (
     LockLost,
     MutexConfigError,
@@ -24,7 +24,7 @@ from redismutex import (
     with_redismutex,
 )
 
-SETTINGS = {"reentrant": True, "expiry": 60, "block_time": 30}
+SETTINGS = {"reentrant": True, **PATIENT}
 
 
 @pytest.fixture
@@ -78,7 +78,7 @@ def test_dropped_guard_no_longer_counts(mutex, conn, key):
     outer, inner = mutex.acquire(key), mutex.acquire(key)
     inner.release()
     del outer
-    eventually(lambda: not conn.exists(key), 30)
+    eventually(lambda: not conn.exists(key))
 
 
 def test_leak_takes_effect_at_the_last_exit(mutex, conn, key):
@@ -114,7 +114,7 @@ def test_run_of_once_is_reentered(mutex, conn, key):
 
 
 def test_both_mutexes_must_be_reentrant(mutex, conn, key, transport):
-    plain = RedisMutex(conn, transport=transport, expiry=60)
+    plain = RedisMutex(conn, transport=transport, **PATIENT)
     for outer, inner in ((mutex, plain), (plain, mutex)):
         with outer.acquire(key), pytest.raises(MutexLockError, match="reentrant=True"):
             inner.acquire(key)
@@ -156,14 +156,16 @@ def test_next_call_in_a_pool_thread_does_not_inherit(mutex, key):
         assert pool.submit(mutex.try_acquire, key).result() is None
 
 
-CHILDREN = """
+CHILDREN = (
+    LIMITS
+    + """
 import os, sys, warnings
 import redis, redismutex
 # Python warns of a fork beside threads, and gevent of a late patch.
 warnings.simplefilter("ignore")
 url, key = sys.argv[1:]
 for transport in ("native", "client"):
-    mutex = redismutex.RedisMutex(redis.Redis.from_url(url), reentrant=True, expiry=60, transport=transport)
+    mutex = redismutex.RedisMutex(redis.Redis.from_url(url), reentrant=True, transport=transport, **PATIENT)
     with mutex.acquire(key), mutex.acquire(key) as inner:
         if os.fork() == 0:
             os._exit(0 if mutex.try_acquire(key) is None and not inner.is_valid() else 1)
@@ -172,14 +174,15 @@ for transport in ("native", "client"):
 
 from gevent import monkey, spawn
 monkey.patch_all(ssl=False)
-mutex = redismutex.RedisMutex(redis.Redis.from_url(url), reentrant=True, expiry=60)
+mutex = redismutex.RedisMutex(redis.Redis.from_url(url), reentrant=True, **PATIENT)
 with mutex.acquire(key), mutex.acquire(key):
     assert spawn(mutex.try_acquire, key).get() is None
 """
+)
 
 
 def test_forked_children_and_greenlets_do_not_inherit(server, key):
-    done = run_script(CHILDREN, server.url, key, timeout=60)
+    done = run_script(CHILDREN, server.url, key)
     assert done.returncode == 0, done.stderr
 
 
@@ -204,7 +207,7 @@ def test_expired_lock_is_not_reentered(mutex, key):
     # On a loaded machine, this lease may end before the reply arrives.
     with contextlib.suppress(LockLost):
         outer.extend(0.1)
-    assert outer.lost.wait(30)
+    assert outer.lost.wait(PATIENCE)
     with pytest.raises(LockLost):
         mutex.acquire(key)
 
@@ -213,8 +216,8 @@ def test_expired_lock_is_not_reentered(mutex, key):
 def test_nested_read_does_not_queue_behind_a_writer(server, mutex, conn, key, outer):
     with ThreadPoolExecutor(1) as pool:
         with mutex.acquire(key, **outer) as held:
-            writer = pool.submit(RedisMutex(server.url, expiry=60, block_time=30).acquire, key)
-            eventually(lambda: conn.exists(f"redismutex:{{{key}}}:queue"), 30)
+            writer = pool.submit(RedisMutex(server.url, **PATIENT).acquire, key)
+            eventually(lambda: conn.exists(f"redismutex:{{{key}}}:queue"))
             with mutex.acquire(key, shared=True, blocking=False) as inner:
                 assert inner.fence == held.fence
         writer.result().release()

@@ -5,6 +5,7 @@ import traceback
 import pytest
 import redis
 
+from conftest import PATIENT
 from redismutex import MutexError, RedisMutex, aio
 
 PASSWORD = "S3cret"
@@ -48,4 +49,4 @@ def test_password_is_in_no_local_variable():
 
 def test_quotes_around_a_url_are_ignored(server, key):
     for url in (f'"{server.url}"', f" '{server.url}'\r\n"):
-        RedisMutex(url).acquire_lock(key).release_lock()
+        RedisMutex(url, **PATIENT).acquire_lock(key).release_lock()

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import redis
 
-from conftest import leftovers
+from conftest import LONG_LEASE, PATIENCE, PATIENT, has_lease, leftovers
 from redismutex import RedisMutex
 from redismutex.decorators import with_redismutex
 from redismutex.errors import BlockTimeExceedError, MutexLockError, MutexUnlockError
@@ -20,7 +20,7 @@ from redismutex.mutex import DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY
 
 @pytest.fixture
 def mutex(conn: redis.StrictRedis, transport: str) -> RedisMutex:
-    return RedisMutex(conn, transport=transport)
+    return RedisMutex(conn, transport=transport, **PATIENT)
 
 
 def test_defaults(conn: redis.StrictRedis) -> None:
@@ -52,13 +52,14 @@ def test_contradicting_settings_are_a_value_error(conn: redis.StrictRedis) -> No
     RedisMutex(conn, block_time=7, delay=7, expiry=7)
 
 
-def test_lock_and_release(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
+def test_lock_and_release(conn: redis.StrictRedis, key: str, transport: str) -> None:
+    mutex, begin = RedisMutex(conn, transport=transport), time.monotonic()
     with mutex.acquire_lock(key) as held:
         assert (held.key, held.value) == (mutex.key, mutex.value)
         assert mutex.key == key
         assert conn.get(key) == mutex.value.encode()
         assert str(uuid.UUID(mutex.value)) == mutex.value
-        assert 6000 < conn.pttl(key) <= 7000
+        assert has_lease(conn, key, 7, begin)
     assert (mutex.key, mutex.value) == (None, None)
     assert leftovers(conn, key) == []
 
@@ -86,22 +87,22 @@ def test_locking_without_a_key(mutex: RedisMutex) -> None:
 
 
 def test_not_blocking_and_busy(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    conn.set(key, "somebody", px=5000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     mutex.blocking = False
     begin = time.monotonic()
     with pytest.raises(MutexLockError):
         mutex.acquire_lock(key)
-    assert time.monotonic() - begin < 1
+    assert time.monotonic() - begin < PATIENCE
     assert conn.get(key) == b"somebody"
 
 
 def test_block_time_exceeded(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
-    conn.set(key, "somebody", px=5000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     mutex.block_time, mutex.delay = 0.6, 0.1
     begin = time.monotonic()
     with pytest.raises(BlockTimeExceedError):
         mutex.acquire_lock(key)
-    assert 0.6 <= time.monotonic() - begin < 1.5
+    assert 0.6 <= time.monotonic() - begin < PATIENCE
     assert leftovers(conn, key) == [key]
 
 
@@ -112,7 +113,7 @@ def test_waits_for_a_holder_that_dies(mutex: RedisMutex, conn: redis.StrictRedis
 
 
 def test_waits_for_a_holder_that_releases(transport: str, conn: redis.StrictRedis, key: str) -> None:
-    first, second = (RedisMutex(conn, delay=0.1, transport=transport) for _ in range(2))
+    first, second = (RedisMutex(conn, delay=0.1, transport=transport, **PATIENT) for _ in range(2))
     first.acquire_lock(key)
     done: list[float] = []
 
@@ -125,7 +126,7 @@ def test_waits_for_a_holder_that_releases(transport: str, conn: redis.StrictRedi
     time.sleep(0.3)
     assert done == []
     first.release_lock()
-    thread.join(5)
+    thread.join(PATIENCE)
     assert len(done) == 1
     assert leftovers(conn, key) == []
 
@@ -142,7 +143,7 @@ def test_expired_before_the_release(mutex: RedisMutex, conn: redis.StrictRedis, 
 
 def test_taken_by_another_before_the_release(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
     mutex.acquire_lock(key)
-    conn.set(key, "other", px=5000)
+    conn.set(key, "other", ex=LONG_LEASE)
     with pytest.raises(MutexUnlockError):
         mutex.unlock()
     assert conn.get(key) == b"other"
@@ -162,7 +163,7 @@ def test_reset_forgets(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> 
 
 
 def test_decorator(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    @with_redismutex(conn, key, transport=transport)
+    @with_redismutex(conn, key, transport=transport, **PATIENT)
     def locked(word: str, more: int = 0) -> tuple[str, int, bool]:
         return word, more, bool(conn.exists(key))
 

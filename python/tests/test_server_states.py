@@ -16,7 +16,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import Server, eventually, leftovers
+from conftest import PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, renewed
 from redismutex import MutexUnavailableError, RedisMutex, aio
 
 Admin = redis.StrictRedis
@@ -45,21 +45,27 @@ def replica(admin: Admin) -> Iterator[None]:
 def busy(admin: Admin) -> Iterator[None]:
     """A script of somebody else that does not end: BUSY."""
     port = admin.connection_pool.connection_kwargs["port"]
-    endless = redis.StrictRedis(host="127.0.0.1", port=port)
+    endless = redis.StrictRedis(host="127.0.0.1", port=port, socket_timeout=None)
 
     def run() -> None:
         with pytest.raises(redis.RedisError):
             endless.eval("while true do end", 0)
 
+    def is_busy() -> bool:
+        try:
+            return not admin.ping()
+        except redis.ResponseError:
+            return True
+
     script = threading.Thread(target=run)
     with config(admin, "lua-time-limit", 1, 5000):
         script.start()
-        time.sleep(0.1)
+        eventually(is_busy)
         try:
             yield
         finally:
             admin.execute_command("SCRIPT", "KILL")
-            script.join(10)
+            script.join(PATIENCE)
 
 
 STATES: dict[str, Callable[[Admin], Any]] = {
@@ -86,11 +92,14 @@ class Awaited:
     def is_valid(self) -> bool:
         return bool(self._inner.is_valid())
 
+    def remaining(self) -> float:
+        return float(self._inner.remaining())
+
     def _run(self, work: Any) -> Any:
         async def run() -> Any:
             return await work
 
-        return asyncio.run_coroutine_threadsafe(run(), self._loop).result(20)
+        return asyncio.run_coroutine_threadsafe(run(), self._loop).result(PATIENCE)
 
 
 Make = Callable[..., Any]
@@ -113,7 +122,7 @@ def make(request: pytest.FixtureRequest, transport: Any) -> Iterator[Make]:
 
     yield make
     for client in clients:
-        asyncio.run_coroutine_threadsafe(client.aclose(), loop).result(5)
+        asyncio.run_coroutine_threadsafe(client.aclose(), loop).result(PATIENCE)
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
     loop.close()
@@ -129,7 +138,7 @@ def test_passing_refusal_costs_no_lock(
 ) -> None:
     server = own_server()
     admin = server.client()
-    mutex, renewing = make(server, expiry=10, block_time=10), make(server, expiry=3, renew=True)
+    mutex, renewing = make(server, **PATIENT), make(server, expiry=SHORT_LEASE, renew=True)
     kept, released, found = renewing.acquire(key), mutex.acquire(f"{key}:released"), list[Any]()
 
     def release() -> None:
@@ -140,25 +149,28 @@ def test_passing_refusal_costs_no_lock(
     threads = [threading.Thread(target=release)]
     threads.append(threading.Thread(target=lambda: found.append(mutex.acquire(f"{key}:free"))))
     with state(admin):
+        # Both sleeps together outlast the time to the first renewal.
+        time.sleep(SHORT_LEASE / 3 - 1)
         for thread in threads:
             thread.start()
         time.sleep(1.2)
         assert found == []
+        has_grown = renewed(kept)
     for thread in threads:
-        thread.join(10)
+        thread.join(PATIENCE)
     found[0].release()
-    eventually(lambda: leftovers(admin, f"{key}:released") == [], 5)
-    # Longer than the lease lasts that was there when the server refused.
-    time.sleep(2)
-    assert kept.is_valid()
+    eventually(lambda: leftovers(admin, f"{key}:released") == [])
+    eventually(has_grown)
     kept.release()
 
 
 def test_silent_server_costs_no_lock_of_another(own_server: Callable[..., Server], key: str, make: Make) -> None:
     silent, well = own_server(), own_server()
-    lost, kept = (make(server, expiry=2, renew=True).acquire(key) for server in (silent, well))
+    lost = make(silent, expiry=2, renew=True).acquire(key)
+    kept = make(well, expiry=SHORT_LEASE, renew=True).acquire(key)
     silent.signal("SIGSTOP")
-    time.sleep(5)
-    assert kept.is_valid() and not lost.is_valid()
+    eventually(lambda: not lost.is_valid())
+    for _ in range(2):
+        eventually(renewed(kept))
     kept.release()
     os.kill(silent.process.pid, signal.SIGKILL)

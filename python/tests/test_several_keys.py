@@ -13,7 +13,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import eventually
+from conftest import PATIENCE, PATIENT, SHORT_LEASE, eventually, eventually_async
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -24,7 +24,7 @@ from redismutex import (
     aio,
 )
 
-SETTINGS = {"expiry": 60, "block_time": 30, "delay": 0.05}
+SETTINGS = {**PATIENT, "delay": 0.05}
 
 
 @pytest.fixture
@@ -51,10 +51,6 @@ def other(server):
 
 def is_awaited(conn, key):
     return conn.exists(f"redismutex:{{{key}}}:queue")
-
-
-async def until(holds):
-    await asyncio.to_thread(eventually, holds, 30)
 
 
 def test_keys_are_sorted_and_each_has_a_fence(mutex, conn, keys):
@@ -93,9 +89,9 @@ def test_prefix_and_settings_of_the_call(mutex, conn, key):
 )
 async def test_bad_keys_are_refused(server, keys, kind, message):
     with pytest.raises(kind, match=message):
-        RedisMutex(server.url).acquire_all(keys)
+        RedisMutex(server.url, **PATIENT).acquire_all(keys)
     with pytest.raises(kind, match=message):
-        await aio.RedisMutex(server.url).acquire_all(keys)
+        await aio.RedisMutex(server.url, **PATIENT).acquire_all(keys)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +102,7 @@ def test_busy_key_leaves_none_held(mutex, conn, keys, options, kind):
     with pytest.raises(kind) as caught:
         mutex.acquire_all(keys, **options)
     assert caught.value.key == keys[1]
-    eventually(lambda: conn.exists(*keys) == 1, 30)
+    eventually(lambda: conn.exists(*keys) == 1)
 
 
 def test_all_keys_share_one_time_limit(conn, key, transport):
@@ -127,21 +123,21 @@ def test_earlier_keys_are_renewed_only_during_the_wait(server, conn, keys, other
     with ThreadPoolExecutor(2) as pool:
         with other.acquire_all(last for _, last in pairs.values()):
             waits = [
-                pool.submit(RedisMutex(conn, transport=name, **SETTINGS).acquire_all, pair, expiry=5)
+                pool.submit(RedisMutex(conn, transport=name, **SETTINGS).acquire_all, pair, expiry=SHORT_LEASE)
                 for name, pair in pairs.items()
             ]
             ends = {}
             for first, last in pairs.values():
-                eventually(lambda last=last: is_awaited(conn, last), 30)
+                eventually(lambda last=last: is_awaited(conn, last))
                 ends[first] = conn.pttl(first) / 1000 + time.monotonic()
             for first, end in ends.items():
-                eventually(lambda first=first, end=end: time.monotonic() + conn.pttl(first) / 1000 > end + 1, 30)
+                eventually(lambda first=first, end=end: time.monotonic() + conn.pttl(first) / 1000 > end + 1)
         guards = [wait.result() for wait in waits]
     for guard in guards:
         # A lease this short may end before the next key is extended.
         with contextlib.suppress(LockLost):
             guard.extend(0.2)
-    eventually(lambda: conn.exists(*ends) == 0, 30)
+    eventually(lambda: conn.exists(*ends) == 0)
 
 
 def test_opposite_orders_do_not_deadlock(mutex, keys):
@@ -160,7 +156,7 @@ def test_opposite_orders_do_not_deadlock(mutex, keys):
 
 def test_keyboard_interrupt_leaves_none_held(mutex, conn, keys, other):
     def interrupt():
-        eventually(lambda: is_awaited(conn, keys[2]), 30)
+        eventually(lambda: is_awaited(conn, keys[2]))
         signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
 
     blocker = other.acquire(keys[2])
@@ -170,7 +166,7 @@ def test_keyboard_interrupt_leaves_none_held(mutex, conn, keys, other):
         with pytest.raises(KeyboardInterrupt) as caught:
             threading.Thread(target=interrupt).start()
             mutex.acquire_all(keys)
-        eventually(lambda: conn.exists(*keys) == 1, 30)
+        eventually(lambda: conn.exists(*keys) == 1)
         assert caught.traceback and blocker.is_valid()
     finally:
         signal.signal(signal.SIGUSR1, before)
@@ -181,7 +177,7 @@ def test_loss_of_one_key_is_the_loss_of_the_guard(mutex, conn, keys):
         conn.set(keys[1], "other")
         with pytest.raises(LockLost):
             guard.extend(60)
-        assert guard.lost.is_set() and guard.lost.wait(30)
+        assert guard.lost.is_set() and guard.lost.wait(PATIENCE)
         assert not guard.is_valid() and guard.remaining() == 0
     assert caught.value.key == keys[1]
     assert conn.mget(keys) == [None, b"other", None]
@@ -194,7 +190,7 @@ def test_guard_that_was_lost_before_its_block_releases_the_rest(mutex, conn, key
         guard.extend(60)
     with pytest.raises(LockLost, match="before the block"), guard:
         pytest.fail("the block ran")
-    eventually(lambda: conn.exists(*keys) == 0, 30)
+    eventually(lambda: conn.exists(*keys) == 0)
 
 
 def test_dropped_guard_releases_and_leaked_guard_does_not(mutex, conn, keys):
@@ -237,7 +233,7 @@ async def test_task_holds_several_keys(awaited, conn, keys):
     conn.set(keys[1], "other")
     with pytest.raises(MutexLockError, match="someone else"):
         await awaited.acquire_all(keys, blocking=False)
-    await until(lambda: conn.exists(*keys) == 1)
+    await eventually_async(lambda: conn.exists(*keys) == 1)
 
 
 async def test_task_learns_of_the_loss_of_one_key(awaited, conn, keys):
@@ -255,9 +251,9 @@ async def test_task_learns_of_the_loss_of_one_key(awaited, conn, keys):
 async def test_cancellation_leaves_none_held(awaited, conn, keys, other):
     with other.acquire(keys[2]):
         waiter = asyncio.ensure_future(awaited.acquire_all(keys))
-        await until(lambda: conn.exists(*keys) == 3)
+        await eventually_async(lambda: conn.exists(*keys) == 3)
         waiter.cancel()
         with pytest.raises(asyncio.CancelledError) as caught:
             await waiter
-        await until(lambda: conn.exists(*keys) == 1)
+        await eventually_async(lambda: conn.exists(*keys) == 1)
         assert caught.traceback

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import pickle
-import time
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
@@ -16,7 +15,7 @@ import redis.asyncio
 from apscheduler.schedulers.background import BackgroundScheduler
 from celery.exceptions import Ignore
 
-from conftest import eventually, leftovers
+from conftest import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually, eventually_async, leftovers, renewed
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -30,12 +29,10 @@ from redismutex import (
 from redismutex.apscheduler import start_in_one_process
 from redismutex.celery import MutexTask
 
-LONG = {"expiry": 60, "block_time": 30}
-
 
 @pytest.fixture
 def make(conn, transport):
-    return lambda **settings: RedisMutex(conn, transport=transport, **{**LONG, **settings})
+    return lambda **settings: RedisMutex(conn, transport=transport, **{**PATIENT, **settings})
 
 
 @pytest.fixture
@@ -59,7 +56,7 @@ async def connect_aio():
 
 @pytest.fixture
 def make_aio(server, connect_aio, transport):
-    return lambda **settings: aio.RedisMutex(connect_aio(server), transport=transport, **{**LONG, **settings})
+    return lambda **settings: aio.RedisMutex(connect_aio(server), transport=transport, **{**PATIENT, **settings})
 
 
 @pytest.fixture
@@ -69,7 +66,7 @@ def pool():
 
 
 def wait_for_queue(conn, key, length):
-    eventually(lambda: conn.zcard(f"redismutex:{{{key}}}:queue") == length, 30)
+    eventually(lambda: conn.zcard(f"redismutex:{{{key}}}:queue") == length)
 
 
 def test_permits_are_counted_and_shown(make, conn, key):
@@ -137,7 +134,7 @@ def test_waiter_of_the_client_transport_is_woken_by_its_message(server, conn, ke
     waiting = pool.submit(mutex.acquire, key)
     wait_for_queue(conn, key, 1)
     holders[0].release()
-    waiting.result(30).release()
+    waiting.result(PATIENCE).release()
 
 
 async def test_shares_in_asyncio(make_aio, key):
@@ -186,7 +183,7 @@ def test_downgraded_guard_that_is_dropped_is_released(make, conn, key):
     guard = make(expiry=600).acquire(key)
     guard.downgrade()
     del guard
-    eventually(lambda: not conn.exists(key), 30)
+    eventually(lambda: not conn.exists(key))
 
 
 async def test_renewal_goes_on_after_a_downgrade(server, connect_aio, conn, key):
@@ -194,19 +191,13 @@ async def test_renewal_goes_on_after_a_downgrade(server, connect_aio, conn, key)
     client = connect_aio(server)
     guards = []
     for transport in ("native", "client"):
-        settings = {"transport": transport, "renew": True, "expiry": 5}
+        settings = {"transport": transport, "renew": True, "expiry": SHORT_LEASE}
         guards.append(RedisMutex(conn, **settings).acquire(f"{key}:{transport}"))
         guards[-1].downgrade()
         guards.append(await aio.RedisMutex(client, **settings).acquire(f"{key}:aio:{transport}"))
         await guards[-1].downgrade()
 
-    async def renewed(guard):
-        first_end = time.monotonic() + guard.remaining()
-        while time.monotonic() + guard.remaining() < first_end + 1:
-            assert guard.is_valid()
-            await asyncio.sleep(0.02)
-
-    await asyncio.gather(*map(renewed, guards))
+    await asyncio.gather(*(eventually_async(renewed(guard)) for guard in guards))
     for guard in guards:
         assert conn.get(guard.key) == guard.value.encode()
         released = guard.release()
@@ -226,7 +217,7 @@ def test_refused_downgrade_keeps_the_lock(make, key):
 
 def test_failed_downgrade_is_a_loss(make, conn, key):
     guard = make().acquire(key)
-    conn.set(key, "another", ex=60)
+    conn.set(key, "another", ex=LONG_LEASE)
     with pytest.raises(LockLost):
         guard.downgrade()
     assert guard.lost.wait(0) and not guard.is_valid()
@@ -245,14 +236,14 @@ async def test_loss_signal_of_a_task_outlasts_the_downgrade(make_aio, conn, key)
     conn.delete(key)
     with pytest.raises(LockLost):
         await held.extend(60)
-    assert await asyncio.wait_for(lost, 30)
+    assert await asyncio.wait_for(lost, PATIENCE)
     held.reset()
 
 
 async def test_cancelled_downgrade_leaves_no_lock(own_server, connect_aio, transport, key):
     server = own_server()
     client = connect_aio(server)
-    mutex = aio.RedisMutex(client, transport=transport, expiry=50)
+    mutex = aio.RedisMutex(client, transport=transport, **PATIENT)
     guard = await mutex.acquire(key)
     server.signal("SIGSTOP")
     await asyncio.to_thread(os.waitpid, server.process.pid, os.WUNTRACED)
@@ -262,7 +253,7 @@ async def test_cancelled_downgrade_leaves_no_lock(own_server, connect_aio, trans
     assert guard.lost.is_set() and not guard.is_valid()
     with pytest.raises(LockLost):
         await guard.release()
-    await (await mutex.acquire(key, block_time=30)).release()
+    await (await mutex.acquire(key, block_time=PATIENCE)).release()
 
 
 def test_adoption_keeps_what_the_token_held(make, key):
@@ -291,7 +282,7 @@ def test_forced_release_frees_all_shares(make, key):
 
 
 def test_decorator_takes_a_share(make, conn, transport, key, caplog):
-    @with_redismutex(conn, key, blocking=False, expiry=60, limit=3, transport=transport, on_busy="skip")
+    @with_redismutex(conn, key, blocking=False, limit=3, transport=transport, on_busy="skip", expiry=LONG_LEASE)
     def permits():
         return make().holder(key).permits
 
@@ -340,7 +331,7 @@ def test_quorum_and_scheduler_refuse_shares(own_server, key):
 def test_own_attributes_make_no_semaphore(server, key):
     class Paged(RedisMutex):
         def __init__(self, url):
-            super().__init__(url, **LONG)
+            super().__init__(url, **PATIENT)
             self.limit, self.shared = 50, {}
 
     mutex = Paged(server.url)
@@ -348,7 +339,7 @@ def test_own_attributes_make_no_semaphore(server, key):
         assert mutex.holder(key).permits is None
     with pytest.warns(UserWarning, match="pass limit= to the constructor"):
         RedisMutex(server.url).limit = 5
-    with pickle.loads(pickle.dumps(RedisMutex(server.url, limit=5, **LONG))).acquire(key):
+    with pickle.loads(pickle.dumps(RedisMutex(server.url, limit=5, **PATIENT))).acquire(key):
         assert mutex.holder(key).limit == 5
 
 
@@ -363,7 +354,7 @@ def test_user_chosen_token_cannot_pose_as_a_share(make, key):
 def test_share_is_refused_where_a_mutex_falls_back(own_server, key, rights):
     server = own_server()
     server.client().execute_command("ACL", "SETUSER", "app", "on", ">secret", "&*", *rights)
-    mutex = RedisMutex(server.client(username="app", password="secret"), transport="client", **LONG)
+    mutex = RedisMutex(server.client(username="app", password="secret"), transport="client", **PATIENT)
     # The second round begins with the fallback that the mutex has found.
     for _ in range(2):
         with pytest.raises(MutexConfigError, match="a semaphore or a read lock needs scripts"):
@@ -375,14 +366,14 @@ def test_share_is_refused_where_a_mutex_falls_back(own_server, key, rights):
 def test_refusal_advises_scripts_and_no_plain_commands(own_server, key, transport):
     server = own_server()
     server.client().execute_command("ACL", "SETUSER", "app", "on", ">secret", "&*", "~*", "+@all", "-@scripting")
-    mutex = RedisMutex(server.client(username="app", password="secret"), transport=transport, **LONG)
+    mutex = RedisMutex(server.client(username="app", password="secret"), transport=transport, **PATIENT)
     for call in (lambda: mutex.acquire(key, limit=2), lambda: mutex.get_or_compute(key, bytes)):
         with pytest.raises(MutexConfigError, match=r"allow this user \+@scripting on the lock's key"):
             call()
 
 
 def test_mocked_client_is_told_what_needs_scripts(key):
-    mutex = RedisMutex(mock.MagicMock(spec=redis.StrictRedis))
+    mutex = RedisMutex(mock.MagicMock(spec=redis.StrictRedis), **PATIENT)
     with pytest.raises(MutexConfigError, match="a semaphore or a read lock needs scripts"):
         mutex.acquire(key, shared=True)
     with pytest.raises(MutexConfigError, match="`once` needs scripts"):
@@ -395,11 +386,11 @@ def test_client_transport_keeps_its_shares_while_their_slot_moves(own_server, ke
     source.execute_command("CLUSTER", "ADDSLOTS", *range(16384))
     source.execute_command("CLUSTER", "MEET", "127.0.0.1", servers[1].port)
     for node in nodes:
-        eventually(lambda node=node: "cluster_state:ok" in node.execute_command("CLUSTER", "INFO"), 30)
+        eventually(lambda node=node: "cluster_state:ok" in node.execute_command("CLUSTER", "INFO"))
     source_id, target_id = (node.execute_command("CLUSTER", "MYID") for node in nodes)
-    eventually(lambda: target_id in source.execute_command("CLUSTER", "NODES"), 30)
+    eventually(lambda: target_id in source.execute_command("CLUSTER", "NODES"))
     client = redis.RedisCluster("127.0.0.1", servers[0].port)
-    mutex = RedisMutex(client, transport="client", limit=2, **LONG)
+    mutex = RedisMutex(client, transport="client", limit=2, **PATIENT)
     guards = [mutex.acquire(key), mutex.acquire(key)]
 
     slot = source.execute_command("CLUSTER", "KEYSLOT", key)
@@ -422,12 +413,12 @@ def test_client_transport_keeps_its_shares_while_their_slot_moves(own_server, ke
 
 def test_celery_runs_tasks_side_by_side_but_not_a_duplicate(server, conn, key, pool):
     app = celery.Celery("shares", broker="memory://", set_as_current=False)
-    settings = {"limit": 3, "expiry": 60}
+    settings = {"limit": 3, "expiry": LONG_LEASE}
 
     @app.task(base=MutexTask, mutex_conn=server.url, mutex_key=key, mutex_settings=settings, shared=False)
     def work():
         conn.rpush(f"{key}:runs", 1)
-        return conn.blpop(f"{key}:go", 60) and "done"
+        return conn.blpop(f"{key}:go", PATIENCE) and "done"
 
     task = work._get_current_object()
 
@@ -440,9 +431,9 @@ def test_celery_runs_tasks_side_by_side_but_not_a_duplicate(server, conn, key, p
             task.pop_request()
 
     running = [pool.submit(deliver, task_id) for task_id in "ab"]
-    eventually(lambda: conn.llen(f"{key}:runs") == 2, 30)
+    eventually(lambda: conn.llen(f"{key}:runs") == 2)
     duplicate = pool.submit(deliver, "a")
-    eventually(lambda: conn.keys("redismutex:{redismutex-running*:queue"), 30)
+    eventually(lambda: conn.keys("redismutex:{redismutex-running*:queue"))
     conn.rpush(f"{key}:go", 1, 1)
     assert [one.result() for one in running] == ["done", "done"]
     with pytest.raises(Ignore):

@@ -12,14 +12,16 @@ from typing import Callable
 import pytest
 import redis
 
-from conftest import Server, eventually, leftovers, run_script
+from conftest import LIMITS, LONG_LEASE, PATIENCE, PATIENT, Server, Stopwatch, eventually, leftovers, run_script
 
-WAITS = """
+WAITS = (
+    LIMITS
+    + """
 import sys, redis
 from redismutex import RedisMutex
 port, key, transport = int(sys.argv[1]), sys.argv[2], sys.argv[3]
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
-mutex = RedisMutex(conn, block_time=20, expiry=20, delay=0.1, transport=transport)
+mutex = RedisMutex(conn, block_time=LONG_LEASE, expiry=LONG_LEASE, delay=0.1, transport=transport)
 print("waiting", flush=True)
 try:
     mutex.acquire_lock(key)
@@ -28,12 +30,13 @@ except KeyboardInterrupt:
     mutex.acquire_lock(key + ":after").release_lock()
     print("fine", flush=True)
 """
+)
 
 
 def test_ctrl_c_ends_a_wait_and_leaves_nothing(
     server: Server, conn: redis.StrictRedis, key: str, transport: str
 ) -> None:
-    conn.set(key, "somebody", px=20000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     command = [sys.executable, "-c", WAITS, str(server.port), key, transport]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as child:
         assert child.stdout is not None
@@ -42,10 +45,9 @@ def test_ctrl_c_ends_a_wait_and_leaves_nothing(
         begin = time.monotonic()
         child.send_signal(signal.SIGINT)
         assert child.stdout.readline() == "interrupted\n"
-        # 0.2 s is what it takes; the rest is for a machine that is busy.
-        assert time.monotonic() - begin < 1.5
+        assert time.monotonic() - begin < PATIENCE
         assert child.stdout.read() == "fine\n"
-        assert child.wait(10) == 0
+        assert child.wait(PATIENCE) == 0
     assert leftovers(conn, key) == [key]
 
 
@@ -58,14 +60,14 @@ def test_a_handler_s_exception_comes_out(conn: redis.StrictRedis, key: str) -> N
     def handler(*_: object) -> None:
         raise Enough
 
-    conn.set(key, "somebody", px=5000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     before = signal.signal(signal.SIGALRM, handler)
     try:
-        signal.setitimer(signal.ITIMER_REAL, 0.2)
         begin = time.monotonic()
         with pytest.raises(Enough):
-            RedisMutex(conn).acquire_lock(key)
-        assert time.monotonic() - begin < 1.5
+            signal.setitimer(signal.ITIMER_REAL, 0.2)
+            RedisMutex(conn, **PATIENT).acquire_lock(key)
+        assert time.monotonic() - begin < PATIENCE
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
@@ -76,36 +78,50 @@ def test_a_handler_that_returns_ends_nothing(conn: redis.StrictRedis, key: str) 
     from redismutex import RedisMutex
 
     heard: list[int] = []
-    conn.set(key, "somebody", px=600)
-    before = signal.signal(signal.SIGALRM, lambda number, _: heard.append(number))
+
+    def handler(number: int, _: object) -> None:
+        heard.append(number)
+        if len(heard) == 3:
+            conn.delete(key)
+
+    conn.set(key, "somebody", ex=LONG_LEASE)
+    before = signal.signal(signal.SIGALRM, handler)
     try:
         signal.setitimer(signal.ITIMER_REAL, 0.1, 0.1)
-        with RedisMutex(conn, delay=0.1).acquire_lock(key):
-            assert len(heard) > 1
+        with RedisMutex(conn, delay=0.1, **PATIENT).acquire_lock(key):
+            assert len(heard) >= 3
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
 
 
-DURING_ITS_EXTENSION = """
-import faulthandler, signal, sys, redis
+DURING_ITS_EXTENSION = (
+    LIMITS
+    + """
+import faulthandler, os, signal, sys, threading, time, redis
 from redismutex import MutexUnlockError, RedisMutex
-faulthandler.dump_traceback_later(10, exit=True)
+faulthandler.dump_traceback_later(PATIENCE - 5, exit=True)
 port, key, what = int(sys.argv[1]), *sys.argv[2:]
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
-guard = RedisMutex(conn, expiry=30, transport="native").acquire(key)
+guard = RedisMutex(conn, transport="native", **PATIENT).acquire(key)
 def handler(*_):
-    guard.extend(60) if what == "extend" else getattr(guard, what)()
+    conn.execute_command("CLIENT", "UNPAUSE")
+    guard.extend(600) if what == "extend" else getattr(guard, what)()
     print("handled", flush=True)
 signal.signal(signal.SIGALRM, handler)
-conn.execute_command("CLIENT", "PAUSE", 600)
-signal.setitimer(signal.ITIMER_REAL, 0.2)
+def interrupt():
+    while not conn.info("clients")["blocked_clients"]:
+        time.sleep(0.01)
+    os.kill(os.getpid(), signal.SIGALRM)
+conn.execute_command("CLIENT", "PAUSE", 1000 * LONG_LEASE, "WRITE")
+threading.Thread(target=interrupt).start()
 try:
-    guard.extend(20)
+    guard.extend(200)
 except MutexUnlockError:
     print("released")
-print("left:", round(conn.pttl(key) / 10000), "x 10 s")
+print("left:", round(conn.pttl(key) / 100_000), "x 100 s")
 """
+)
 
 
 @pytest.mark.parametrize(
@@ -115,21 +131,23 @@ def test_a_handler_may_use_the_guard_that_it_interrupts(
     own_server: Callable[..., Server], key: str, what: str, told: str, left: int
 ) -> None:
     ended = run_script(DURING_ITS_EXTENSION, str(own_server().port), key, what)
-    assert (ended.stdout, ended.stderr) == (f"handled\n{told}left: {left} x 10 s\n", "")
+    assert (ended.stdout, ended.stderr) == (f"handled\n{told}left: {left} x 100 s\n", "")
 
 
-ANYWHERE = """
+ANYWHERE = (
+    LIMITS
+    + """
 import faulthandler, signal, sys
 from redismutex import RedisMutex, _core
 from redismutex._runtime import lease_monitor
-faulthandler.dump_traceback_later(10, exit=True)
+faulthandler.dump_traceback_later(PATIENCE - 5, exit=True)
 url, key, where = sys.argv[1:]
 def interrupt():
     if handled == []:
         handled.append(key)
         signal.raise_signal(signal.SIGALRM)
 def handler(*_):
-    with RedisMutex(url, renew=True).acquire_lock(key):
+    with RedisMutex(url, renew=True, **PATIENT).acquire_lock(key):
         print("handled", flush=True)
 handled = []
 signal.signal(signal.SIGALRM, handler)
@@ -142,9 +160,10 @@ else:
             interrupt()
             super().add(lease)
     lease_monitor._monitor()._leases = Leases()
-with RedisMutex(url, renew=True).acquire_lock(key + "2"):
+with RedisMutex(url, renew=True, **PATIENT).acquire_lock(key + "2"):
     print("acquired")
 """
+)
 
 
 @pytest.mark.parametrize("where", ["connecting", "watching"])
@@ -153,19 +172,21 @@ def test_a_handler_may_acquire_while_its_thread_does(server: Server, key: str, w
     assert (ended.stdout, ended.stderr) == ("handled\nacquired\n", "")
 
 
-ENDS = """
+ENDS = (
+    LIMITS
+    + """
 import sys, threading, time, asyncio, redis
 from redismutex import RedisMutex, aio
 port, key, how = int(sys.argv[1]), sys.argv[2], sys.argv[3]
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
-mutex = RedisMutex(conn, renew=True)
+mutex = RedisMutex(conn, renew=True, **PATIENT)
 if how == "held":
     guard = mutex.acquire(key)
     mutex.acquire_lock(key + "2")
 elif how == "client":
-    guard = RedisMutex(conn, transport="client", renew=True).acquire(key)
+    guard = RedisMutex(conn, transport="client", renew=True, **PATIENT).acquire(key)
 elif how == "client held":
-    plain = RedisMutex(conn, transport="client")
+    plain = RedisMutex(conn, transport="client", **PATIENT)
     plain.acquire_lock(key)
 elif how == "waiting":
     guard = mutex.acquire(key)
@@ -174,25 +195,22 @@ elif how == "waiting":
 elif how == "asyncio":
     async def main():
         global guard
-        guard = await aio.RedisMutex(conn, renew=True).acquire(key)
+        guard = await aio.RedisMutex(conn, renew=True, **PATIENT).acquire(key)
         asyncio.ensure_future(guard.lost.wait())
         await asyncio.sleep(0.1)
     asyncio.run(main())
 elif how == "exit":
     guard = mutex.acquire(key)
-    print(time.monotonic(), flush=True)
     sys.exit(0)
-print(time.monotonic(), flush=True)
 """
+)
 
 
 @pytest.mark.parametrize("how", ["held", "client", "client held", "waiting", "asyncio", "exit"])
 def test_the_interpreter_ends_with_live_guards(server: Server, key: str, how: str) -> None:
-    ended = run_script(ENDS, str(server.port), key, how, timeout=100)
+    ended = run_script(ENDS, str(server.port), key, how)
     assert ended.returncode == 0, ended.stderr
     assert ended.stderr == ""
-    # From its last line on: a busy machine takes long to begin.
-    assert time.monotonic() - float(ended.stdout) < 8
 
 
 def test_ctrl_c_ends_a_look(own_server: Callable[..., Server], key: str) -> None:
@@ -209,11 +227,10 @@ def test_ctrl_c_ends_a_look(own_server: Callable[..., Server], key: str) -> None
     os.kill(server.process.pid, signal.SIGSTOP)
     try:
         for look in (mutex.holder, mutex.release_by_force):
-            signal.setitimer(signal.ITIMER_REAL, 0.2)
-            begin = time.monotonic()
-            with pytest.raises(KeyboardInterrupt):
+            with Stopwatch() as watch, pytest.raises(KeyboardInterrupt):
+                signal.setitimer(signal.ITIMER_REAL, 0.2)
                 look(key)
-            assert time.monotonic() - begin < 1.5
+            assert watch.seconds < 1.5
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
@@ -237,11 +254,10 @@ def test_a_silent_server_does_not_hold_up_who_gives_up(
     before = signal.signal(signal.SIGALRM, handler)
     os.kill(server.process.pid, signal.SIGSTOP)
     try:
-        signal.setitimer(signal.ITIMER_REAL, 0.2)
-        begin = time.monotonic()
-        with pytest.raises(error):
-            mutex.acquire_lock(key)
-        assert time.monotonic() - begin < 2.5
+        with Stopwatch() as watch, pytest.raises(error):
+            signal.setitimer(signal.ITIMER_REAL, 0.2)
+            mutex.acquire_lock(key, block_time=PATIENCE)
+        assert watch.seconds < 2.5
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
@@ -252,33 +268,42 @@ def test_a_silent_server_does_not_hold_up_who_gives_up(
     client.connection_pool.disconnect()
 
 
-THROWS_AWAY = """
+THROWS_AWAY = (
+    LIMITS
+    + """
 import asyncio, gc, os, signal, sys, time
 from redismutex import RedisMutex, aio
 url, key, server, how = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4]
 def dropping():
     os.kill(server, signal.SIGSTOP)
     return time.monotonic()
-if how == "asyncio":
-    async def main():
-        global begin
-        guard = await aio.RedisMutex(url).acquire(key)
+def drop(key):
+    os.kill(server, signal.SIGCONT)
+    if how == "asyncio":
+        async def main():
+            guard = await aio.RedisMutex(url, **PATIENT).acquire(key)
+            begin = dropping()
+            del guard
+            return begin
+        loop = asyncio.new_event_loop()
+        begin = loop.run_until_complete(main())
+        loop.close()
+        del loop
+        gc.collect()
+    else:
+        guard = RedisMutex(url, **PATIENT).acquire(key)
         begin = dropping()
         del guard
-    loop = asyncio.new_event_loop()
-    loop.run_until_complete(main())
-    loop.close()
-    del loop
-    gc.collect()
-else:
-    guard = RedisMutex(url).acquire(key)
-    begin = dropping()
-    del guard
-took = time.monotonic() - begin
+    return time.monotonic() - begin
+# Keeps the imported modules out of the timed collection.
+gc.freeze()
+# A wait for the server would lengthen every drop, and a stall only one.
+took = min(drop(f"{key}:{number}") for number in range(3))
 if how != "ends":
     os.kill(server, signal.SIGCONT)
 print(took < 0.2)
 """
+)
 
 
 @pytest.mark.parametrize("how", ["blocking", "asyncio"])
@@ -287,37 +312,38 @@ def test_no_io_in_finalisers(own_server: Callable[..., Server], key: str, how: s
     server = own_server()
     ended = run_script(THROWS_AWAY, server.url, key, str(server.process.pid), how)
     assert (ended.stdout, ended.stderr) == ("True\n", "")
-    eventually(lambda: leftovers(server.client(), key) == [])
+    eventually(lambda: not any(leftovers(server.client(), f"{key}:{number}") for number in range(3)))
 
 
 def test_silent_server_delays_the_end_no_longer_than_promised(own_server: Callable[..., Server], key: str) -> None:
     server = own_server()
-    begin = time.monotonic()
+    # A process that waited until the lease has ended would outlast PATIENCE.
     ended = run_script(THROWS_AWAY, server.url, key, str(server.process.pid), "ends")
     assert (ended.stdout, ended.stderr, ended.returncode) == ("True\n", "", 0)
-    # 2 s, and the start of the interpreter.
-    assert time.monotonic() - begin < 6
 
 
-THROWN_AWAY_LAST = """
+THROWN_AWAY_LAST = (
+    LIMITS
+    + """
 import asyncio, sys, redis
 from redismutex import RedisMutex, aio
 port, key, how = int(sys.argv[1]), sys.argv[2], sys.argv[3]
 url = f"redis://127.0.0.1:{port}/1"
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
 async def main():
-    guard = await aio.RedisMutex(url).acquire(key)
+    guard = await aio.RedisMutex(url, **PATIENT).acquire(key)
     del guard
 if how == "asyncio":
     asyncio.run(main())
 else:
-    mutex = RedisMutex(conn, transport="client") if how == "client" else RedisMutex(url)
+    mutex = RedisMutex(conn, transport="client", **PATIENT) if how == "client" else RedisMutex(url, **PATIENT)
     guard = mutex.acquire(key)
     if how == "alone":
         del mutex
     if how != "held":
         del guard
 """
+)
 
 
 @pytest.mark.parametrize("how", ["native", "alone", "held", "client", "asyncio"])

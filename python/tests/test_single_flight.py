@@ -12,21 +12,26 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis.asyncio
 
-from conftest import eventually, leftovers, requests
+from conftest import (
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    eventually,
+    eventually_async,
+    leftovers,
+    queued,
+    requests,
+)
 from redismutex import LockLost, MutexConfigError, MutexLockError, RedisMutex, aio, single_flight
 
-PATIENCE = 30
 # A waiter that gets no message sleeps for the whole lease, which is longer than a test waits.
-LONG = {"expiry": 60, "block_time": 60}
+LONG = {"expiry": LONG_LEASE, "block_time": LONG_LEASE}
 BINARY = bytes(range(256))
 
 
 def never():
     pytest.fail("this caller must not compute")
-
-
-def waiting(conn, key):
-    return conn.zcard(f"redismutex:{{{key}}}:queue")
 
 
 @pytest.mark.parametrize(("transport", "ttl"), [("native", 0), ("client", 0), ("client", 600)])
@@ -36,12 +41,12 @@ def test_waiters_get_the_result_while_a_plain_waiter_gets_the_lock(server, conn,
 
     def compute():
         calls.append(pool.submit(connect().acquire, key))
-        eventually(lambda: waiting(conn, key) == 1, PATIENCE)
+        eventually(lambda: queued(conn, key) == 1)
         # Only one waiter is native, because the native waiters of a process share a queue entry.
         clients = [conn, server.client(decode_responses=True)]
         others = [RedisMutex(server.url, **LONG), *(RedisMutex(one, transport="client", **LONG) for one in clients)]
         calls.extend(pool.submit(other.get_or_compute, key, never) for other in others)
-        eventually(lambda: waiting(conn, key) == 4, PATIENCE)
+        eventually(lambda: queued(conn, key) == 4)
         return BINARY
 
     calls = []
@@ -96,8 +101,8 @@ def test_lock_is_renewed_while_the_caller_computes(conn, key):
             left.append(conn.pttl(name))
             return left[-1] > left[-2]
 
-        mutex = RedisMutex(conn, transport=transport, expiry=5, renew=False)
-        return mutex.get_or_compute(name, lambda: eventually(has_grown, PATIENCE) and b"slow")
+        mutex = RedisMutex(conn, transport=transport, expiry=SHORT_LEASE, renew=False)
+        return mutex.get_or_compute(name, lambda: eventually(has_grown) and b"slow")
 
     with ThreadPoolExecutor(2) as pool:
         assert list(pool.map(compute_with, ["native", "client"])) == [b"slow"] * 2
@@ -144,23 +149,20 @@ def test_cancelled_tasks_disturb_nobody(server, conn, key, transport):
         computed.append(1)
         return BINARY
 
-    async def until(holds):
-        await asyncio.to_thread(eventually, holds, PATIENCE)
-
     async def main():
         client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1, decode_responses=True)
         mutex = aio.RedisMutex(client, transport=transport, **LONG)
         stuck = []
-        for holds in (lambda: conn.exists(key), lambda: waiting(conn, key)):
+        for holds in (lambda: conn.exists(key), lambda: queued(conn, key)):
             stuck.append(asyncio.ensure_future(mutex.get_or_compute(key, asyncio.Event().wait)))
-            await until(holds)
+            await eventually_async(holds)
         calls = asyncio.gather(*(mutex.get_or_compute(key, compute, ttl=600) for _ in range(10)))
         for task in reversed(stuck):
-            await until(lambda: waiting(conn, key))
+            await eventually_async(lambda: queued(conn, key))
             task.cancel()
             await asyncio.wait([task])
         assert await asyncio.wait_for(calls, PATIENCE) == [BINARY] * 10
-        await until(lambda: not leftovers(conn, key))
+        await eventually_async(lambda: not leftovers(conn, key))
         await client.connection_pool.disconnect()
 
     asyncio.run(main())
@@ -170,12 +172,12 @@ def test_cancelled_tasks_disturb_nobody(server, conn, key, transport):
 def test_decorator_stores_json_for_each_key(server, conn, key, transport):
     calls = []
 
-    @single_flight(conn, lambda user: f"{key}:{user}", ttl=600, transport=transport)
+    @single_flight(conn, lambda user: f"{key}:{user}", ttl=600, transport=transport, **PATIENT)
     def profile(user):
         calls.append(user)
         return {"id": user, "tags": ("é", None)}
 
-    @single_flight(server.url, lambda user: f"{key}:{user}")
+    @single_flight(server.url, lambda user: f"{key}:{user}", **PATIENT)
     async def same_profile(user):
         return "computed by the coroutine"
 
@@ -189,7 +191,7 @@ def test_decorator_stores_json_for_each_key(server, conn, key, transport):
 def test_decorator_takes_another_serializer(conn, key):
     with pytest.raises(TypeError, match="JSON serializable"):
         single_flight(conn, key)(lambda: {1, 2})()
-    assert single_flight(conn, key, serializer=marshal)(lambda: {1, 2})() == {1, 2}
+    assert single_flight(conn, key, serializer=marshal, **PATIENT)(lambda: {1, 2})() == {1, 2}
     with pytest.raises(TypeError, match="dumps and loads"):
         single_flight(conn, key, serializer="json")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 
+from conftest import LONG_LEASE, PATIENT
 from redismutex import RedisMutex, once, with_redismutex
 
 
@@ -16,8 +17,8 @@ async def async_work():
 
 
 async def test_skip_logs_key_and_holder(server, key, caplog):
-    skipping = with_redismutex(server.url, key, blocking=False, on_busy="skip")
-    with RedisMutex(server.url, label="web-3").acquire(key):
+    skipping = with_redismutex(server.url, key, blocking=False, on_busy="skip", expiry=LONG_LEASE)
+    with RedisMutex(server.url, label="web-3", **PATIENT).acquire(key):
         assert skipping(work)() is None
         assert await skipping(async_work)() is None
     assert caplog.messages == [f"skipped {name}: {key!r} is held by 'web-3'" for name in ("work", "async_work")]

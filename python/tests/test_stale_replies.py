@@ -10,10 +10,10 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import eventually
+from conftest import LONG_LEASE, eventually
 from redismutex import MutexError, RedisMutex, aio
 
-SETTINGS = {"transport": "client", "expiry": 60, "blocking": False}
+SETTINGS = {"transport": "client", "expiry": LONG_LEASE, "blocking": False}
 
 
 class Subclassed(redis.StrictRedis):
@@ -85,7 +85,7 @@ def test_stale_ok_is_no_grant_without_scripts(own_server, key, kind):
     mutex.acquire(key).release()
     with interrupted():
         client.set(key, "other")
-    eventually(lambda: redis.StrictRedis(host="127.0.0.1", port=server.port).exists(key), 30)
+    eventually(lambda: redis.StrictRedis(host="127.0.0.1", port=server.port).exists(key))
     with pytest.raises(MutexError):
         mutex.acquire(key)
 
@@ -105,7 +105,7 @@ def test_interrupted_request_leaves_no_reply_in_the_pool_of_a_cluster_node(own_s
     server = own_server("--cluster-enabled", "yes")
     node = redis.StrictRedis("127.0.0.1", server.port, decode_responses=True)
     node.execute_command("CLUSTER", "ADDSLOTS", *range(16384))
-    eventually(lambda: "cluster_state:ok" in node.execute_command("CLUSTER", "INFO"), 30)
+    eventually(lambda: "cluster_state:ok" in node.execute_command("CLUSTER", "INFO"))
     client = redis.RedisCluster("127.0.0.1", server.port)
     mutex = RedisMutex(client, **SETTINGS)
     assert mutex.holder(key) is None

@@ -14,7 +14,7 @@ import pytest
 import redis
 
 import redismutex
-from conftest import ROOT, Server, run_script
+from conftest import PATIENT, ROOT, Server, run_script
 from redismutex import MutexConfigError, RedisMutex, aio
 from redismutex.decorators import with_redismutex
 
@@ -45,7 +45,7 @@ def test_arguments_have_the_names_that_they_had_in_1_0_0(conn: redis.StrictRedis
 
 
 def test_every_setting_may_be_assigned_later(server: Server, conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(server.url)
+    mutex = RedisMutex(server.url, **PATIENT)
     mutex.prefix, mutex.on_lost, mutex.label = f"{key}:", "log", "me"
     with mutex.acquire_lock("x"):
         assert mutex.key == f"{key}:x"
@@ -71,7 +71,6 @@ def test_the_licences_come_with_the_wheel() -> None:
         assert any(file.endswith(f"licenses/{name}") for file in files), files
 
 
-@pytest.mark.timeout(300)
 def test_type_checker_finds_misspelt_settings_and_values(tmp_path: Path) -> None:
     script = tmp_path / "script.py"
     script.write_text(
@@ -106,7 +105,6 @@ def test_type_checker_finds_misspelt_settings_and_values(tmp_path: Path) -> None
     assert wrong == ["3", "4", "5", "7", "8", "13", "14", "18"], checked.stdout + checked.stderr
 
 
-@pytest.mark.timeout(300)
 def test_every_public_name_has_a_type(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pyright", "--ignoreexternal", "--verifytypes", "redismutex"]
     checked = subprocess.run(command, capture_output=True, text=True, check=False, cwd=tmp_path)
@@ -163,7 +161,7 @@ def test_mutex_that_was_refused_can_be_shown(connection: Any) -> None:
 
 
 def test_no_owner_token_in_what_is_printed(server: Server, key: str) -> None:
-    mutex = RedisMutex(server.url)
+    mutex = RedisMutex(server.url, **PATIENT)
     with mutex.acquire(key) as guard:
         holder = mutex.holder(key)
         assert holder is not None

@@ -14,7 +14,7 @@ from celery import Celery
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
-from conftest import Server, eventually
+from conftest import PATIENT, Server, eventually
 from redismutex import BlockTimeExceedError, LockLost, RedisMutex, aio, telemetry
 from redismutex.celery import MutexTask
 
@@ -54,7 +54,7 @@ def read(points: Read) -> Read:
 
 
 def test_holds_and_waits_are_measured(conn: redis.StrictRedis, key: str, transport: str, read: Read) -> None:
-    mutex = RedisMutex(conn, label="import", transport=transport)  # type: ignore[arg-type]
+    mutex = RedisMutex(conn, label="import", transport=transport, **PATIENT)  # type: ignore[arg-type]
     guard = mutex.acquire(key)
     waiter = threading.Thread(target=lambda: mutex.acquire(key).release())
     waiter.start()
@@ -67,7 +67,7 @@ def test_holds_and_waits_are_measured(conn: redis.StrictRedis, key: str, transpo
 
 
 def test_every_end_of_a_hold_is_measured_once(conn: redis.StrictRedis, key: str, read: Read) -> None:
-    mutex = RedisMutex(conn, label="import")
+    mutex = RedisMutex(conn, label="import", **PATIENT)
     mutex.acquire(f"{key}:thrown away")
     mutex.acquire(f"{key}:leaked").leak()
     with pytest.raises(LockLost), mutex.acquire_lock(f"{key}:lost"):
@@ -77,7 +77,7 @@ def test_every_end_of_a_hold_is_measured_once(conn: redis.StrictRedis, key: str,
 
 
 def test_several_keys_are_one_wait_and_a_reentered_lock_is_one_hold(conn, key, read):
-    mutex = RedisMutex(conn, label="import", reentrant=True, expiry=60)
+    mutex = RedisMutex(conn, label="import", reentrant=True, **PATIENT)
     with mutex.acquire_all([key, f"{key}:2"]):
         assert read("redismutex.wait") == 1
         with mutex.acquire(key):
@@ -86,16 +86,16 @@ def test_several_keys_are_one_wait_and_a_reentered_lock_is_one_hold(conn, key, r
 
 
 def test_runs_of_once_are_measured(conn: redis.StrictRedis, key: str, read: Read) -> None:
-    mutex = RedisMutex(conn, label="import")
-    with mutex.once(key, 3600):
+    mutex = RedisMutex(conn, label="import", **PATIENT)
+    with mutex.once(key, 10**8):
         assert read("redismutex.held") == 1
-    assert not mutex.once(key, 3600)
+    assert not mutex.once(key, 10**8)
     assert (read("redismutex.held"), read("redismutex.hold")) == (0, 1)
 
 
 def test_locks_of_tasks_are_measured(server: Server, key: str, read: Read) -> None:
     async def run() -> None:
-        mutex = aio.RedisMutex(f"redis://localhost:{server.port}", label="import")
+        mutex = aio.RedisMutex(f"redis://localhost:{server.port}", label="import", **PATIENT)
         async with mutex.acquire(key):
             assert (read("redismutex.held"), read("redismutex.waiting")) == (1, 0)
             waiter = asyncio.ensure_future(mutex.try_acquire(key))
@@ -110,14 +110,14 @@ def test_locks_of_tasks_are_measured(server: Server, key: str, read: Read) -> No
 
 def test_waits_that_end_without_the_lock_are_counted(server: Server, key: str, read: Read) -> None:
     url = f"redis://localhost:{server.port}"
-    mutex = RedisMutex(url, label="import")
+    mutex = RedisMutex(url, label="import", **PATIENT)
 
     async def wait() -> None:
         with pytest.raises(BlockTimeExceedError):
             await aio.RedisMutex(url, label="import").acquire(key, block_time=0.05)
 
     with mutex.acquire(key), ThreadPoolExecutor() as pool:
-        other = RedisMutex(url, label="import")
+        other = RedisMutex(url, label="import", **PATIENT)
         assert isinstance(pool.submit(other.acquire, key, block_time=0.05).exception(), BlockTimeExceedError)
         assert pool.submit(other.try_acquire, key).result() is None
         pool.submit(asyncio.run, wait()).result()
@@ -125,7 +125,7 @@ def test_waits_that_end_without_the_lock_are_counted(server: Server, key: str, r
 
 
 def test_buckets_begin_at_100_microseconds(conn: redis.StrictRedis, key: str, points: Read) -> None:
-    RedisMutex(conn).acquire(key).release()
+    RedisMutex(conn, **PATIENT).acquire(key).release()
     for name in ("redismutex.wait", "redismutex.hold"):
         (point,) = points(name)
         assert point.explicit_bounds[0] == 0.0001
@@ -133,7 +133,7 @@ def test_buckets_begin_at_100_microseconds(conn: redis.StrictRedis, key: str, po
 
 
 def test_series_are_bounded(conn: redis.StrictRedis, key: str, points: Read) -> None:
-    mutex = RedisMutex(conn)
+    mutex = RedisMutex(conn, **PATIENT)
     for number in range(300):
         mutex.label = f"order {number}"
         mutex.acquire(key).release()

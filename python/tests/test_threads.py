@@ -6,17 +6,28 @@ import threading
 import time
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
-from typing import Callable
+from typing import Any, Callable
 
 import pytest
 import redis
 
-from conftest import Server, eventually, leftovers, rests
+from conftest import (
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    Server,
+    eventually,
+    leftovers,
+    queued,
+    renewed,
+    rests,
+)
 from redismutex import Guard, LockLost, MutexUnavailableError, MutexUnlockError, RedisMutex
 
 
 def test_one_object_in_many_threads(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    mutex = RedisMutex(conn, block_time=7, delay=0.02, transport=transport)
+    mutex = RedisMutex(conn, delay=0.02, transport=transport, **PATIENT)
     inside, most, fences = 0, 0, []
 
     def work(_: int) -> None:
@@ -39,7 +50,7 @@ def test_one_object_in_many_threads(conn: redis.StrictRedis, key: str, transport
 
 
 def test_a_thread_sees_only_what_is_its_own(conn: redis.StrictRedis, key: str) -> None:
-    mutex = RedisMutex(conn)
+    mutex = RedisMutex(conn, **PATIENT)
     seen: list[object] = []
 
     def other() -> None:
@@ -56,7 +67,7 @@ def test_a_thread_sees_only_what_is_its_own(conn: redis.StrictRedis, key: str) -
 
 
 def test_a_guard_goes_from_thread_to_thread(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    guard = RedisMutex(conn, transport=transport).acquire(key)
+    guard = RedisMutex(conn, transport=transport, **PATIENT).acquire(key)
     outcomes: list[object] = []
 
     def give_back(guard: Guard) -> None:
@@ -77,7 +88,7 @@ def test_a_guard_goes_from_thread_to_thread(conn: redis.StrictRedis, key: str, t
 def test_64_waiting_threads_use_one_connection_and_do_not_poll(
     quiet_server: Server, quiet_conn: redis.StrictRedis, key: str
 ) -> None:
-    mutex = RedisMutex(quiet_server.url, block_time=20, expiry=20)
+    mutex = RedisMutex(quiet_server.url, **PATIENT)
     guard = mutex.acquire(key)
     before = len(quiet_conn.client_list())
 
@@ -88,18 +99,18 @@ def test_64_waiting_threads_use_one_connection_and_do_not_poll(
     threads = [threading.Thread(target=work) for _ in range(64)]
     for thread in threads:
         thread.start()
-    eventually(lambda: quiet_conn.zcard(f"redismutex:{{{key}}}:queue") == 64, 30)
+    eventually(lambda: quiet_conn.zcard(f"redismutex:{{{key}}}:queue") == 64)
     # Each looks at its place once more when it has queued.
-    eventually(lambda: rests(quiet_conn), 15)
+    eventually(lambda: rests(quiet_conn))
     assert len(quiet_conn.client_list()) <= before
     guard.release()
     for thread in threads:
-        thread.join(10)
+        thread.join(PATIENCE)
     assert leftovers(quiet_conn, key) == []
 
 
 def test_mutexes_of_one_client_share_a_connection(quiet_conn: redis.StrictRedis, key: str) -> None:
-    mutexes = [RedisMutex(quiet_conn) for _ in range(5)]
+    mutexes = [RedisMutex(quiet_conn, **PATIENT) for _ in range(5)]
     with mutexes[0].acquire_lock(key):
         before = len(quiet_conn.client_list())
         for number, mutex in enumerate(mutexes[1:]):
@@ -109,63 +120,63 @@ def test_mutexes_of_one_client_share_a_connection(quiet_conn: redis.StrictRedis,
 
 
 def test_others_run_while_one_waits(conn: redis.StrictRedis, key: str) -> None:
-    conn.set(key, "somebody", px=700)
-    mutex, turns = RedisMutex(conn), 0
-    thread = threading.Thread(target=lambda: mutex.acquire(key).release())
-    thread.start()
-    while thread.is_alive():
-        turns += 1
-        time.sleep(0.001)
-    assert turns > 50
+    conn.set(key, "somebody", ex=LONG_LEASE)
+    with ThreadPoolExecutor(1) as pool:
+        waiter = pool.submit(RedisMutex(conn, **PATIENT).acquire, key)
+        eventually(lambda: queued(conn, key))
+        # If the waiter kept the GIL from one poll to the next, these would outlast its block_time.
+        for _ in range(4 * PATIENCE):
+            time.sleep(0.001)
+        conn.delete(key)
+        waiter.result().release()
 
 
 def test_loss_by_the_clock(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    mutex = RedisMutex(conn, block_time=0.3, delay=0.1, expiry=0.3, transport=transport)
-    guard = mutex.acquire(key)
-    assert not guard.lost.is_set()
-    assert guard.lost.wait(0.05) is False
+    mutex = RedisMutex(conn, delay=0.1, transport=transport, **PATIENT)
+    with mutex.acquire(key) as guard:
+        assert not guard.lost.is_set()
+        assert guard.lost.wait(0.05) is False
     begin = time.monotonic()
-    assert guard.lost.wait(3) is True
-    assert time.monotonic() - begin < 0.6
+    guard = mutex.acquire(key, expiry=0.3)
+    assert guard.lost.wait(PATIENCE) is True
+    assert time.monotonic() - begin > 0.29
     assert not guard.is_valid()
     assert guard.remaining() == 0
     with pytest.raises(LockLost):
         guard.extend(1)
     # We give up a little earlier than the server, which had it for us up to now.
-    time.sleep(0.05)
+    eventually(lambda: not conn.exists(key))
     with pytest.raises(LockLost):
         guard.release()
 
 
 def test_a_release_ends_the_wait_for_a_loss(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    guard = RedisMutex(conn, transport=transport).acquire(key)
+    guard = RedisMutex(conn, transport=transport, **PATIENT).acquire(key)
     waited: list[bool] = []
     thread = threading.Thread(target=lambda: waited.append(guard.lost.wait()))
     thread.start()
     time.sleep(0.1)
     guard.release()
-    thread.join(2)
+    thread.join(PATIENCE)
     assert waited == [False]
 
 
 def test_renewal(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    mutex = RedisMutex(conn, block_time=1, expiry=0.6, renew=True, transport=transport)
+    mutex = RedisMutex(conn, block_time=PATIENCE, expiry=SHORT_LEASE, renew=True, transport=transport)
     guard = mutex.acquire(key)
-    time.sleep(1.5)
-    assert guard.is_valid()
+    eventually(renewed(guard))
     assert conn.get(key) == guard.value.encode()
-    conn.set(key, "thief", px=5000)
-    assert guard.lost.wait(2)
+    conn.set(key, "thief", ex=LONG_LEASE)
+    assert guard.lost.wait(PATIENCE)
     with pytest.raises(LockLost):
         guard.release()
     assert conn.get(key) == b"thief"
 
 
 def test_an_extension_to_less_is_renewed_in_time(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    guard = RedisMutex(conn, expiry=6, renew=True, transport=transport).acquire(key)
-    guard.extend(0.6)
-    time.sleep(1)
-    assert guard.is_valid()
+    guard = RedisMutex(conn, renew=True, transport=transport, **PATIENT).acquire(key)
+    guard.extend(SHORT_LEASE)
+    eventually(renewed(guard))
     guard.release()
 
 
@@ -175,13 +186,12 @@ def test_no_renewal_waits_for_a_server_that_is_out_of_reach(
     """Where it has to be given something back, by a client that does not give up soon."""
     server = own_server()
     client = server.client()
-    thrown_away = RedisMutex(client, transport="client").acquire(key)
-    guard = RedisMutex(conn, expiry=0.6, block_time=0.6, renew=True, transport="client").acquire(key)
+    thrown_away = RedisMutex(client, transport="client", **PATIENT).acquire(key)
+    guard = RedisMutex(conn, expiry=SHORT_LEASE, block_time=PATIENCE, renew=True, transport="client").acquire(key)
     server.signal("SIGSTOP")
     try:
         del thrown_away
-        time.sleep(1.5)
-        assert guard.is_valid()
+        eventually(renewed(guard))
     finally:
         server.signal("SIGCONT")
     guard.release()
@@ -207,41 +217,44 @@ def test_nothing_is_kept_of_a_released_lock(conn: redis.StrictRedis, key: str) -
 
 
 def test_no_renewal_unless_asked_for(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    mutex = RedisMutex(conn, block_time=0.3, delay=0.1, expiry=0.3, transport=transport)
-    guard = mutex.acquire(key)
+    mutex = RedisMutex(conn, delay=0.1, transport=transport, **PATIENT)
+    guard = mutex.acquire(key, expiry=0.3)
     eventually(lambda: not conn.exists(key))
     assert not guard.is_valid()
 
 
-def test_max_hold_ends_renewal(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    mutex = RedisMutex(conn, expiry=1.5, renew=True, max_hold=2.5, transport=transport)
-    guard = mutex.acquire(key)
-    time.sleep(1.7)
-    assert guard.is_valid()
-    assert guard.lost.wait(3)
-    eventually(lambda: not conn.exists(key))
+def test_max_hold_ends_renewal(conn: redis.StrictRedis, key: str) -> None:
+    """Both transports share one wait."""
+    settings: Any = {"expiry": SHORT_LEASE, "max_hold": SHORT_LEASE, "renew": True}
+    guards = [RedisMutex(conn, transport=way, **settings).acquire(key + way) for way in ("native", "client")]
+    for has_grown in list(map(renewed, guards)):
+        eventually(has_grown)
+    assert all(guard.lost.wait(PATIENCE) for guard in guards)
+    eventually(lambda: not conn.exists(*(guard.key for guard in guards)))
 
 
 def test_a_guard_thrown_away_is_given_back(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    mutex = RedisMutex(conn, transport=transport, renew=True)
+    mutex = RedisMutex(conn, transport=transport, renew=True, **PATIENT)
     guard = mutex.acquire(key)
     del guard
     eventually(lambda: leftovers(conn, key) == [])
 
 
 def test_a_leaked_guard_is_not(conn: redis.StrictRedis, key: str, transport: str) -> None:
-    mutex = RedisMutex(conn, transport=transport, expiry=0.4, block_time=0.4, delay=0.1, renew=True)
+    mutex = RedisMutex(conn, transport=transport, expiry=0.6, block_time=PATIENCE, renew=True)
+    begin = time.monotonic()
     guard = mutex.acquire(key)
     guard.leak()
     del guard
-    assert conn.exists(key)
     eventually(lambda: not conn.exists(key))
+    # It has expired, and was not released.
+    assert time.monotonic() - begin >= 0.59
 
 
 def test_a_release_ends_an_extension_of_another_thread(own_server: Callable[..., Server], key: str) -> None:
     """Else it would last as long as the lease, and nobody would hear Ctrl-C."""
     server = own_server()
-    guard = RedisMutex(server.url, expiry=60).acquire(key)
+    guard = RedisMutex(server.url, **PATIENT).acquire(key)
     refused: list[BaseException] = []
 
     def extend() -> None:
@@ -259,5 +272,5 @@ def test_a_release_ends_an_extension_of_another_thread(own_server: Callable[...,
         guard.release()
     thread.join()
     # It waits two seconds for an answer.
-    assert time.monotonic() - begun < 10
+    assert time.monotonic() - begun < PATIENCE
     assert len(refused) == 1

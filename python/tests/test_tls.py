@@ -14,7 +14,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import Server, eventually, free_port, server_binary, unix_only
+from conftest import PATIENCE, PATIENT, Server, eventually, free_port, server_binary, unix_only
 from redismutex import MutexError, MutexUnavailableError, RedisMutex, aio
 
 # Before a server, for not all of them are built with TLS. It asks for certificates.
@@ -91,7 +91,7 @@ class Encrypted:
             self._openssl("x509", "-req", "-in", f"{name}.csr", *sign, "-out", f"{name}.pem")
 
     def _openssl(self, *words: str) -> None:
-        subprocess.run(["openssl", *words], check=True, capture_output=True, cwd=self.place)
+        subprocess.run(["openssl", *words], check=True, capture_output=True, cwd=self.place, timeout=PATIENCE)
 
 
 @pytest.fixture
@@ -108,7 +108,7 @@ def test_encrypted_client_is_native(encrypted: Encrypted, conn: redis.StrictRedi
         encrypted.client(**encrypted.files("ssl_ca_certs"), ssl_cert_reqs="none", ssl_check_hostname=False),
         redis.from_url(url, **encrypted.files()),
     ):
-        mutex = RedisMutex(client)
+        mutex = RedisMutex(client, **PATIENT)
         assert mutex.transport == "native"
         with mutex.acquire_lock(key):
             assert conn.exists(key)
@@ -132,7 +132,7 @@ def test_authority_that_is_not_trusted_is_refused(encrypted: Encrypted, key: str
         return "authority" in str(raised.value)
 
     # On a busy machine, loading the system's authorities may take longer than one attempt.
-    eventually(names_the_authority, 60)
+    eventually(names_the_authority)
 
 
 def test_name_in_the_certificate_is_checked_if_the_client_does(encrypted: Encrypted, key: str) -> None:
@@ -145,11 +145,11 @@ def test_name_in_the_certificate_is_checked_if_the_client_does(encrypted: Encryp
             with pytest.raises(MutexUnavailableError, match="name"):
                 mutex.acquire_lock(key)
         else:
-            mutex.acquire_lock(key).release_lock()
+            mutex.acquire_lock(key, **PATIENT).release_lock()
 
 
 def test_renewed_certificates_are_read_at_the_next_connection(encrypted: Encrypted, key: str) -> None:
-    mutex = RedisMutex(encrypted.client(**encrypted.files()))
+    mutex = RedisMutex(encrypted.client(**encrypted.files()), **PATIENT)
     assert mutex.transport == "native"
     mutex.acquire_lock(key).release_lock()
     encrypted.end()
@@ -184,7 +184,7 @@ async def test_certificates_that_only_the_client_accepts(
     settings = {**settings, **encrypted.files()}
     client = encrypted.client("localhost", **settings)
     assert client.ping()
-    mutex = RedisMutex(client, block_time=1)
+    mutex = RedisMutex(client, **PATIENT)
     for _ in range(2):
         with mutex.acquire_lock(key):
             assert conn.exists(key)
@@ -193,9 +193,9 @@ async def test_certificates_that_only_the_client_accepts(
         with pytest.raises(MutexError, match=r"subjectAltName|P-256"):
             RedisMutex(client, block_time=0, transport="native").acquire_lock(key)
     async with redis.asyncio.Redis(host="localhost", port=encrypted.port, db=1, ssl=True, **settings) as awaited:
-        async with aio.RedisMutex(awaited, block_time=1).acquire_all([key]):
+        async with aio.RedisMutex(awaited, **PATIENT).acquire_all([key]):
             assert conn.exists(key)
-        async with aio.RedisMutex(awaited, block_time=1).acquire_lock(key):
+        async with aio.RedisMutex(awaited, **PATIENT).acquire_lock(key):
             assert conn.exists(key)
 
 
@@ -204,7 +204,7 @@ def test_self_signed_certificate_as_the_authority(encrypted: Encrypted, key: str
     encrypted.end()
     encrypted.start(*command.split())
     files = {**encrypted.files(), "ssl_ca_certs": str(encrypted.place / "server.pem")}
-    mutex = RedisMutex(encrypted.client(**files), block_time=1)
+    mutex = RedisMutex(encrypted.client(**files), **PATIENT)
     mutex.acquire_lock(key).release_lock()
     assert mutex.transport == "native"
 

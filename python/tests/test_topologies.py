@@ -13,23 +13,23 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import Server, eventually, leftovers, server_binary
+from conftest import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, server_binary
 from redismutex import LockLost, MutexConfigError, RedisMutex, aio
 from test_transports import works
 
 
 async def works_in_asyncio(mutex: aio.RedisMutex, conn: Any, key: str) -> None:
     """Exclusion, waiting, extension and loss through this mutex."""
-    mutex.delay, mutex.block_time = 0.05, 5
+    mutex.delay, mutex.block_time, mutex.expiry = 0.05, PATIENCE, LONG_LEASE
     async with mutex.acquire_lock(key):
         assert conn.exists(key)
         assert await mutex.try_acquire(key) is None
         waiter = asyncio.ensure_future(mutex.acquire(key))
         await asyncio.sleep(0.15)
-        await mutex.extend(20)
-        assert conn.pttl(key) > 15000
+        await mutex.extend(600)
+        assert conn.pttl(key) > 500_000
         assert not waiter.done()
-    guard = await asyncio.wait_for(waiter, 5)
+    guard = await asyncio.wait_for(waiter, PATIENCE)
     holder = await mutex.holder(key)
     assert holder is not None and holder.value == guard.value
     conn.delete(key)
@@ -155,9 +155,9 @@ def sentinel_failover(
             return False
 
     def fail_over() -> None:
-        eventually(lambda: follows(replica), patience=30)
-        eventually(begins, 20)
-        eventually(lambda: promoted(replica), 15)
+        eventually(lambda: follows(replica))
+        eventually(begins)
+        eventually(lambda: promoted(replica))
 
     return f"redis+sentinel://127.0.0.1:{port}/it/0", fail_over
 
@@ -173,9 +173,9 @@ def cluster_failover(
         node = cluster.execute_command("CLUSTER", "MYID")
         eventually(lambda: node in replica.execute_command("CLUSTER", "NODES", NEVER_DECODE=True))
         replica.execute_command("CLUSTER", "REPLICATE", node)
-        eventually(lambda: follows(replica), 15)
+        eventually(lambda: follows(replica))
         replica.execute_command("CLUSTER", "FAILOVER", "TAKEOVER")
-        eventually(lambda: promoted(replica), 15)
+        eventually(lambda: promoted(replica))
 
     return f"redis+cluster://127.0.0.1:{port_of(cluster)}", fail_over
 
@@ -183,12 +183,12 @@ def cluster_failover(
 @pytest.mark.parametrize("kind", ["sentinel_failover", "cluster_failover"])
 async def test_lock_of_a_task_outlives_a_failover(kind: str, request: pytest.FixtureRequest, key: str) -> None:
     url, fail_over = request.getfixturevalue(kind)
-    mutex = aio.RedisMutex(url, renew=True, expiry=2, longest_lease=2, block_time=20)
+    mutex = aio.RedisMutex(url, renew=True, expiry=SHORT_LEASE, longest_lease=SHORT_LEASE, block_time=None)
     async with mutex.acquire(key) as guard:
         waiter = asyncio.ensure_future(mutex.acquire(key))
         await asyncio.to_thread(fail_over)
         # The lease would have ended by then.
-        assert not await wait_for(guard.lost, 2.5)
+        assert not await wait_for(guard.lost, SHORT_LEASE)
         assert guard.is_valid() and not waiter.done()
     async with await waiter as second:
         assert second.fence is not None and guard.fence is not None and second.fence > guard.fence
@@ -212,13 +212,13 @@ def voters(own_server: Callable[..., Server]) -> list[Server]:
 def test_several_servers_vote(voters: list[Server], key: str) -> None:
     urls, clients = [server.url for server in voters], [server.client() for server in voters]
     for places in (urls, clients, (urls[0], clients[1], clients[2])):
-        mutex = RedisMutex(places, block_time=1, delay=0.1)
+        mutex = RedisMutex(places, delay=0.1, **PATIENT)
         with mutex.acquire_lock(key):
             assert sum(client.exists(key) for client in clients) >= 2
             assert RedisMutex(urls).try_acquire(key) is None
         eventually(lambda: not any(client.exists(key) for client in clients))
     voters[0].kill()
-    with RedisMutex(urls).acquire_lock(key):
+    with RedisMutex(urls, **PATIENT).acquire_lock(key):
         assert clients[1].exists(key) and clients[2].exists(key)
     with pytest.raises(MutexConfigError, match="several"):
         RedisMutex(clients, transport="client")
@@ -230,12 +230,12 @@ async def test_several_servers_vote_in_asyncio(voters: list[Server], key: str) -
     urls, clients = [server.url for server in voters], [server.client() for server in voters]
     awaited = [redis.asyncio.from_url(url) for url in urls]
     for places in (urls, awaited, (urls[0], clients[1], awaited[2])):
-        async with aio.RedisMutex(places, block_time=1, delay=0.1).acquire_lock(key):
+        async with aio.RedisMutex(places, delay=0.1, **PATIENT).acquire_lock(key):
             assert sum(client.exists(key) for client in clients) >= 2
             assert await aio.RedisMutex(urls).try_acquire(key) is None
         eventually(lambda: not any(client.exists(key) for client in clients))
     voters[0].kill()
-    async with aio.RedisMutex(urls).acquire_lock(key):
+    async with aio.RedisMutex(urls, **PATIENT).acquire_lock(key):
         assert clients[1].exists(key) and clients[2].exists(key)
     for client in awaited:
         await client.aclose()

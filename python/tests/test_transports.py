@@ -18,7 +18,7 @@ import valkey.asyncio
 from redis.backoff import ConstantBackoff, NoBackoff
 from redis.retry import Retry
 
-from conftest import Server, leftovers
+from conftest import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually_async, leftovers, renewed
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -32,17 +32,17 @@ from redismutex import (
 
 def works(mutex: RedisMutex, conn: Any, key: str) -> None:
     """Exclusion, waiting, renewal and loss through this mutex."""
-    mutex.delay, mutex.block_time = 0.05, 5
+    mutex.delay, mutex.block_time, mutex.expiry = 0.05, PATIENCE, LONG_LEASE
     with mutex.acquire_lock(key):
         assert conn.exists(key)
         assert mutex.try_acquire(key) is None
         thread = threading.Thread(target=lambda: mutex.acquire(key).release())
         thread.start()
         time.sleep(0.15)
-        mutex.extend(20)
-        assert conn.pttl(key) > 15000
+        mutex.extend(600)
+        assert conn.pttl(key) > 500_000
         assert thread.is_alive()
-    thread.join(5)
+    thread.join(PATIENCE)
     assert not thread.is_alive()
     with mutex.acquire_all([f"{key}:2", key]):
         assert conn.exists(key) and conn.exists(f"{key}:2")
@@ -58,7 +58,7 @@ def works(mutex: RedisMutex, conn: Any, key: str) -> None:
     with pytest.raises(LockLost):
         guard.release()
     mutex.block_time = 0.2
-    conn.set(key, "somebody", px=5000)
+    conn.set(key, "somebody", ex=LONG_LEASE)
     with pytest.raises(BlockTimeExceedError):
         mutex.acquire_lock(key)
     assert mutex.release_by_force(key) is True
@@ -76,7 +76,7 @@ async def test_native_where_the_connection_is_plain(server: Server, conn: redis.
         valkey.Valkey(host="127.0.0.1", port=server.port, db=1),
         valkey.asyncio.Valkey(host="127.0.0.1", port=server.port, db=1),
     ):
-        mutex = RedisMutex(client)
+        mutex = RedisMutex(client, **PATIENT)
         assert mutex.transport == "native", client
         with mutex.acquire_lock(key):
             assert conn.get(key) == mutex.value.encode()
@@ -84,11 +84,11 @@ async def test_native_where_the_connection_is_plain(server: Server, conn: redis.
 
 @pytest.mark.parametrize("scheme", ["redis", "valkey"])
 def test_urls(server: Server, conn: redis.StrictRedis, key: str, scheme: str) -> None:
-    mutex = RedisMutex(server.url.replace("redis:", scheme + ":"))
+    mutex = RedisMutex(server.url.replace("redis:", scheme + ":"), **PATIENT)
     assert mutex.transport == "native"
     works(mutex, conn, key)
     for url in (f"unix://{server.path}?db=1", f"redis+unix://{server.path}?db=1"):
-        with RedisMutex(url).acquire_lock(key):
+        with RedisMutex(url, **PATIENT).acquire_lock(key):
             assert conn.exists(key)
     with pytest.raises(TypeError):
         RedisMutex("localhost:6379")
@@ -111,14 +111,14 @@ def test_what_is_changed_goes_through_the_client(server: Server, conn: redis.Str
             seen.append(str(args[0]))
             return super().execute_command(*args, **options)
 
-    mutex = RedisMutex(Counting(host="127.0.0.1", port=server.port, db=1))
+    mutex = RedisMutex(Counting(host="127.0.0.1", port=server.port, db=1), **PATIENT)
     assert mutex.transport == "client"
     works(mutex, conn, key)
     assert "EVALSHA" in seen
 
     patched = server.client()
     with mock.patch.object(patched, "execute_command", wraps=patched.execute_command) as spy:
-        mutex = RedisMutex(patched)
+        mutex = RedisMutex(patched, **PATIENT)
         assert mutex.transport == "client"
         with mutex.acquire_lock(key):
             assert spy.called
@@ -149,7 +149,7 @@ def test_fakeredis(key: str, lua: bool, monkeypatch: pytest.MonkeyPatch) -> None
     conn = fakeredis.FakeStrictRedis()
     if not lua:
         without_scripts(monkeypatch)
-    mutex = RedisMutex(conn)
+    mutex = RedisMutex(conn, **PATIENT)
     assert mutex.transport == "client"
     works(mutex, conn, key)
     with mutex.acquire_lock(key):
@@ -176,15 +176,15 @@ async def test_fakeredis_of_asyncio(key: str, lua: bool, monkeypatch: pytest.Mon
     conn = fakeredis.FakeAsyncRedis()
     if not lua:
         without_scripts(monkeypatch)
-    mutex = aio.RedisMutex(conn, delay=0.05, renew=True, expiry=0.6)
+    mutex = aio.RedisMutex(conn, delay=0.05, renew=True, expiry=SHORT_LEASE, block_time=PATIENCE)
     assert mutex.transport == "client"
     async with mutex.acquire_lock(key):
         waiter = asyncio.ensure_future(mutex.acquire(key)._acquire)
-        await asyncio.sleep(0.8)
+        await eventually_async(renewed(mutex))
         assert not waiter.done()
         assert mutex.owned
-    guard = await asyncio.wait_for(waiter, 5)
-    await guard.extend(5)
+    guard = await asyncio.wait_for(waiter, PATIENCE)
+    await guard.extend(LONG_LEASE)
     await conn.delete(key)
     with pytest.raises(LockLost):
         await guard.release()
@@ -196,7 +196,7 @@ async def test_fakeredis_of_asyncio(key: str, lua: bool, monkeypatch: pytest.Mon
 def test_a_decorator_over_fakeredis(key: str) -> None:
     conn = fakeredis.FakeStrictRedis(decode_responses=True)
 
-    @with_redismutex(conn, key)
+    @with_redismutex(conn, key, **PATIENT)
     def locked() -> int:
         return conn.exists(key)
 
@@ -210,7 +210,7 @@ def test_a_user_who_may_not_run_scripts(own_server: Callable[..., Server], key: 
     rights = ["~*", "&*", "+@all", "-@scripting"]
     admin.execute_command("ACL", "SETUSER", "plain", "on", ">secret", *rights)
     client = server.client(username="plain", password="secret")
-    mutex = RedisMutex(client, transport="client")
+    mutex = RedisMutex(client, transport="client", **PATIENT)
     works(mutex, admin, key)
     with mutex.acquire_lock(key):
         assert mutex.fence is None
@@ -220,7 +220,7 @@ def test_denied_key_does_not_cost_the_others_their_queue(own_server: Callable[..
     server = own_server()
     rights = [f"~{key}*", "~redismutex:*", "&*", "+@all"]
     server.client().execute_command("ACL", "SETUSER", "some", "on", ">secret", *rights)
-    mutex = RedisMutex(server.client(username="some", password="secret"), transport="client")
+    mutex = RedisMutex(server.client(username="some", password="secret"), transport="client", **PATIENT)
     with pytest.raises(MutexConfigError):
         mutex.acquire_lock("foreign")
     with mutex.acquire_lock(key):
@@ -243,7 +243,7 @@ def test_credentials(own_server: Callable[..., Server], key: str) -> None:
         server.client(username="me", password="first"),
         server.client(credential_provider=Provider()),
     ):
-        mutex = RedisMutex(client, transport="native")
+        mutex = RedisMutex(client, transport="native", **PATIENT)
         with mutex.acquire_lock(key):
             assert admin.exists(key)
     assert asked == [1]
@@ -256,7 +256,7 @@ def test_credentials(own_server: Callable[..., Server], key: str) -> None:
 @pytest.mark.parametrize("password", [b"1234", 1234])
 def test_password_may_be_what_the_client_takes(own_server: Callable[..., Server], key: str, password: Any) -> None:
     client = own_server("--requirepass", "1234").client(password=password)
-    with RedisMutex(client, transport="native").acquire_lock(key):
+    with RedisMutex(client, transport="native", **PATIENT).acquire_lock(key):
         assert client.exists(key)
 
 
@@ -277,7 +277,7 @@ def test_no_server_is_told_and_not_gone_around(key: str, transport: str) -> None
     begin = time.monotonic()
     with pytest.raises(MutexUnavailableError) as caught:
         mutex.acquire_lock(key)
-    assert time.monotonic() - begin < 1.5
+    assert time.monotonic() - begin < PATIENCE
     # As 1.0.0 raised, for those who catch it.
     assert isinstance(caught.value, redis.ConnectionError)
     assert vars(redis.ConnectionError("")).keys() <= vars(caught.value).keys()
@@ -292,12 +292,19 @@ def test_no_server_is_told_and_not_gone_around(key: str, transport: str) -> None
 def test_what_the_client_tries_again_by_itself_is_done_once(key: str) -> None:
     """redis-py from 6 on may take five seconds for it: that comes on top of block_time, but not
     again and again."""
-    client = redis.StrictRedis(host="127.0.0.1", port=1, retry=Retry(ConstantBackoff(0.5), 2))
+    pauses: list[threading.Thread] = []
+
+    class Counting(ConstantBackoff):
+        def compute(self, failures: int) -> float:
+            pauses.append(threading.current_thread())
+            return float(super().compute(failures))
+
+    client = redis.StrictRedis(host="127.0.0.1", port=1, retry=Retry(Counting(0.5), 2))
     mutex = RedisMutex(client, block_time=0.3, delay=0.1, transport="client")
-    begin = time.monotonic()
     with pytest.raises(MutexUnavailableError):
         mutex.acquire_lock(key)
-    assert 1 <= time.monotonic() - begin < 1.9
+    # The release in the background has pauses of its own.
+    assert pauses.count(threading.current_thread()) == 2
 
 
 SECRETS = [

@@ -7,11 +7,11 @@ import threading
 import pytest
 
 import latency
-from conftest import eventually, run_script, unix_only
+from conftest import LIMITS, PATIENT, eventually, run_script, unix_only
 from redismutex import LockLost, MutexConfigError, RedisMutex, aio
 from redismutex.decorators import with_redismutex
 
-SETTINGS = {"expiry": 60, "wait_for_release": False}
+SETTINGS = {**PATIENT, "wait_for_release": False}
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ def replies():
 @pytest.fixture
 def proxy(server, replies, monkeypatch):
     # The server must know the scripts of shares, or their release would have to be sent again.
-    RedisMutex(server.url, shared=True).acquire("wait_for_release").release()
+    RedisMutex(server.url, shared=True, **PATIENT).acquire("wait_for_release").release()
 
     def send(chunks, target):
         with contextlib.suppress(OSError):
@@ -108,10 +108,12 @@ def test_the_next_acquire_waits_for_a_release_that_is_sent_again(quiet_conn, key
         assert try_acquire() is not None
 
 
-EXIT = """
+EXIT = (
+    LIMITS
+    + """
 import ctypes, os, sys, time, warnings, redis, redismutex
 url, key, forks = sys.argv[1:]
-mutex = redismutex.RedisMutex(url, expiry=60, wait_for_release=False)
+mutex = redismutex.RedisMutex(url, wait_for_release=False, **PATIENT)
 # Leak the mutex, because dropping it would also wait for the release.
 ctypes.pythonapi.Py_IncRef(ctypes.py_object(mutex))
 # The first release wakes the watchdog, which then sleeps through the second one.
@@ -125,6 +127,7 @@ if forks == "True":
         sys.exit()
     assert os.wait()[1] == 0
 """
+)
 
 
 @pytest.mark.parametrize("forks", [False, pytest.param(True, marks=unix_only)])

@@ -11,7 +11,7 @@ import pytest
 import redis.asyncio
 
 import redismutex
-from conftest import eventually, leftovers, run_script
+from conftest import PATIENT, eventually, leftovers, run_script
 from redismutex import MutexConfigError, RedisMutex, aio
 
 pytestmark = pytest.mark.skipif(sys.platform != "win32", reason="for Windows: `cargo xtask windows`")
@@ -101,7 +101,7 @@ def test_tasks_take_turns_on_both_event_loops(server, conn, key, transport, kind
 
     async def main():
         async with redis.asyncio.from_url(server.url) as client:
-            mutex = aio.RedisMutex(client, block_time=60, expiry=60, transport=transport)
+            mutex = aio.RedisMutex(client, transport=transport, **PATIENT)
             await asyncio.gather(*(work(mutex, number) for number in range(20)))
 
     with asyncio.Runner(loop_factory=getattr(asyncio, kind)) as runner:
@@ -113,12 +113,12 @@ def test_tasks_take_turns_on_both_event_loops(server, conn, key, transport, kind
 @pytest.mark.parametrize("wait", ["mutex.acquire_lock(key)", "asyncio.run(wait())"])
 def test_ctrl_c_ends_a_wait(server, conn, key, transport, wait):
     conn.set(key, "somebody", ex=600)
-    ran = run_script(MUTEX + CTRL_C % wait, server.url, key, transport, timeout=60)
+    ran = run_script(MUTEX + CTRL_C % wait, server.url, key, transport)
     assert (ran.stdout, ran.returncode) == ("interrupted\n", 0), ran.stderr
 
 
 def test_dropped_guard_is_released_before_the_exit(server, conn, key, transport):
-    ran = run_script(MUTEX + "print(mutex.acquire(key).key)", server.url, key, transport, timeout=60)
+    ran = run_script(MUTEX + "print(mutex.acquire(key).key)", server.url, key, transport)
     assert (ran.stdout, ran.stderr, ran.returncode) == (f"{key}\n", "", 0)
     assert leftovers(conn, key) == []
 
@@ -132,7 +132,7 @@ def test_renewal_beyond_the_longest_timeout_does_not_stop_the_scheduler(conn, ke
 
 
 def test_management_command_is_stopped_when_its_lock_is_lost(server, key):
-    ran = run_script(COMMAND, server.url, key, timeout=60)
+    ran = run_script(COMMAND, server.url, key)
     assert ran.returncode == 79, ran.stderr
     assert "was lost" in ran.stderr
     assert "did not stop it" not in ran.stderr

@@ -10,7 +10,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import Server
+from conftest import PATIENT, Server
 from redismutex import MutexConfigError, MutexUnavailableError, RedisMutex, _core, aio
 from redismutex._transport.client.blocking import drive
 from redismutex._transport.client.commands import Dialect
@@ -18,7 +18,7 @@ from redismutex._types import NativeSettings, ShareOptions
 
 TOKEN = "ours"
 SETTINGS: NativeSettings = {
-    "block_time": 0.0, "delay": 0.5, "expiry": 7.0, "renew": False, "max_hold": None, "label": "",
+    "block_time": 0.0, "delay": 0.5, "expiry": 200.0, "renew": False, "max_hold": None, "label": "",
     "share": ShareOptions(), "wait_for_release": True,
 }  # fmt: skip
 
@@ -37,14 +37,14 @@ def grant(conn: redis.StrictRedis, key: str) -> _core.Grant:
 OPERATIONS: dict[str, Callable[[redis.StrictRedis, str], Any]] = {
     "acquire": lambda conn, key: acquisition(key),
     "renew": lambda conn, key: grant(conn, key).renew(),
-    "extend": lambda conn, key: grant(conn, key).extend(30.0),
+    "extend": lambda conn, key: grant(conn, key).extend(400.0),
     "release": lambda conn, key: grant(conn, key).release(),
 }
 RECORDS = {
     "free": None,
-    "ours, for less": (TOKEN, 3000),
-    "ours, for more": (TOKEN, 60000),
-    "another's": ("theirs", 3000),
+    "ours, for less": (TOKEN, 100_000),
+    "ours, for more": (TOKEN, 600_000),
+    "another's": ("theirs", 100_000),
     "another's forever": ("theirs", None),
 }
 
@@ -67,7 +67,7 @@ def outcome(conn: redis.StrictRedis, key: str, name: str, record: Any, has_scrip
         said = type(getattr(step, "value", step)).__name__
     except Exception as error:
         said = type(error).__name__
-    return said, conn.get(key), round(conn.pttl(key) / 1000)
+    return said, conn.get(key), round(conn.pttl(key) / 100_000)
 
 
 @pytest.mark.parametrize("record", RECORDS)
@@ -82,15 +82,15 @@ def test_renewal_that_meets_an_extension_cuts_nothing(conn: redis.StrictRedis, k
 
     class Extending(redis.StrictRedis):
         def pipeline(self, *args: Any, **kwargs: Any) -> Any:
-            conn.pexpire(key, 60000)
+            conn.pexpire(key, 600_000)
             return super().pipeline(*args, **kwargs)
 
     renewal = grant(conn, key).renew()
-    conn.pexpire(key, 2000)
+    conn.pexpire(key, 100_000)
     dialect = Dialect(Extending(connection_pool=conn.connection_pool))
     dialect._known = _core.Dialect(False)
     renewal.answered(drive(dialect.ask(renewal.step())))
-    assert conn.pttl(key) > 50000
+    assert conn.pttl(key) > 500_000
 
 
 class Refusing(redis.StrictRedis):
@@ -111,14 +111,14 @@ class Refusing(redis.StrictRedis):
 def test_lock_works_whatever_words_refuse_scripts(conn: redis.StrictRedis, key: str, error: str) -> None:
     client = Refusing(connection_pool=conn.connection_pool)
     client.error = error
-    with RedisMutex(client).acquire_lock(key) as mutex:
+    with RedisMutex(client, **PATIENT).acquire_lock(key) as mutex:
         assert conn.exists(key) and mutex.fence is None
 
 
 def test_scripts_are_sent_in_full_where_evalsha_is_refused(own_server: Callable[..., Server], key: str) -> None:
     server = own_server()
     server.client().execute_command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-evalsha")
-    with RedisMutex(server.client(username="app", password="secret"), transport="client").acquire_lock(
+    with RedisMutex(server.client(username="app", password="secret"), transport="client", **PATIENT).acquire_lock(
         key
     ) as mutex:
         assert mutex.fence is not None
@@ -138,7 +138,7 @@ def test_user_of_the_lock_s_key_alone_gets_a_fence(own_server: Callable[..., Ser
     server = own_server()
     server.client().execute_command("ACL", "SETUSER", "narrow", "on", ">secret", f"~{key}", "+@all")
     client = server.client(username="narrow", password="secret")
-    with RedisMutex(client, transport="client").acquire_lock(key) as mutex:
+    with RedisMutex(client, transport="client", **PATIENT).acquire_lock(key) as mutex:
         assert mutex.fence is not None
 
 
@@ -163,8 +163,8 @@ async def test_waiter_outlasts_a_server_that_refuses_its_first_request(
     server = own_server()
     admin = server.client()
     mutexes = [
-        (RedisMutex(admin, transport="client"), False),
-        (aio.RedisMutex(redis.asyncio.from_url(server.url), transport="client"), True),
+        (RedisMutex(admin, transport="client", **PATIENT), False),
+        (aio.RedisMutex(redis.asyncio.from_url(server.url), transport="client", **PATIENT), True),
     ]
     for mutex, is_async in mutexes:
         admin.config_set("min-replicas-to-write", 1)
