@@ -13,6 +13,9 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+/// A wait for a key notices the loss of an earlier key only after this time.
+const WATCH_AFTER: Duration = Duration::from_millis(100);
+
 /// The keys in the order in which every client acquires them: by their bytes, without duplicates.
 pub(crate) fn sorted(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Vec<u8>> {
     let keys: BTreeSet<_> = keys.into_iter().map(|key| key.as_ref().to_vec()).collect();
@@ -74,12 +77,21 @@ async fn acquire_into(
         if let Some(value) = &chosen {
             next = next.with_value(value.clone());
         }
-        let acquired = match lease_of(guards) {
-            Some(held) => {
-                let waiting = keeping_alive(guards, mutex, next.acquire(key));
-                until_lost(held.lost(), waiting).await.ok_or_else(|| held.error())?
-            }
-            None => next.acquire(key).await,
+        let mut acquiring = pin!(next.acquire(key));
+        // Watching the held keys costs time for each of them, so it begins only with a real wait.
+        let prompt = match mutex.settings.renew && !guards.is_empty() {
+            true => until_lost(env.sleep_until(env.now() + WATCH_AFTER), acquiring.as_mut()).await,
+            false => None,
+        };
+        let acquired = match prompt {
+            Some(acquired) => acquired,
+            None => match lease_of(guards) {
+                Some(held) => {
+                    let waiting = keeping_alive(guards, mutex, acquiring);
+                    until_lost(held.lost(), waiting).await.ok_or_else(|| held.error())?
+                }
+                None => acquiring.await,
+            },
         };
         guards.push(acquired.map_err(|mut error| {
             if let Error::BlockTimeExceeded { waited, .. } = &mut error {
