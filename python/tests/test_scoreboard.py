@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from conftest import ROOT
+from conftest import PATIENCE, ROOT
 
 PLACE = ROOT / "python/bench/scoreboard"
 sys.path.append(str(PLACE))
@@ -17,7 +17,10 @@ import cases  # noqa: E402
 
 
 @pytest.mark.parametrize("case", cases.CASES, ids=lambda case: case.__name__)
-def test_redismutex_does_well(case: Any) -> None:
+def test_redismutex_does_well(case: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The published comparison is strict about time. Here only the outcome counts.
+    monkeypatch.setattr(cases, "SLACK", PATIENCE)
+    monkeypatch.setattr(cases, "ARRIVAL_GAP", 2)
     testbed = cases.Testbed([sys.executable, str(PLACE / "holder.py"), "redismutex"], dict(os.environ))
     try:
         does_well, seen = case(testbed)

@@ -52,6 +52,26 @@ fn too_many_keys_are_refused_before_the_first_lock() {
 }
 
 #[test]
+fn many_keys_cost_linear_time() {
+    let tool = Tool::start();
+    // `times` prints the CPU time of the shell's children, which other load hardly changes.
+    let cpu_seconds = |count: usize| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r#""$@" && times"#, "sh", env!("CARGO_BIN_EXE_redismutex"), "run"]);
+        shell.env("REDISMUTEX_URL", tool.server.url());
+        let output = shell.args((1..count).map(|key| format!("--also={key}")));
+        let output = output.args(["--expiry", "60s", "0", "true"]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let printed = out(&output);
+        let user = printed.lines().last().unwrap().split('s').next().unwrap();
+        let (minutes, seconds) = user.split_once('m').unwrap();
+        minutes.parse::<f64>().unwrap() * 60.0 + seconds.parse::<f64>().unwrap()
+    };
+    let (few, many) = (cpu_seconds(750), cpu_seconds(6000));
+    assert!(many < 24.0 * few.max(0.05), "eight times the keys: {few} s, then {many} s");
+}
+
+#[test]
 fn zone_that_the_system_lacks_has_the_built_in_rules() {
     let (tool, zones) = (Tool::start(), tempfile::tempdir().unwrap());
     // The smallest TZif file: no transitions, and one type, which is UTC.

@@ -4,7 +4,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The limit of every wait for something that must happen. A test that passes never reaches it.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// It is shorter than [`LONG_LEASE`], so that an expiry cannot pass for a release.
+pub const PATIENCE: Duration = Duration::from_secs(45);
 
 /// The expiry for a test whose subject is not the end of a lease: no stall of a busy machine ends
 /// it. It is the default `longest_lease`, so it is granted in one piece.

@@ -24,6 +24,8 @@ from conftest import Server
 KEY = "scoreboard"
 #: Seconds of slack for a process to wake up on a busy machine.
 SLACK = 2.0
+#: Seconds between two waiters, in which the first must have asked for the lock.
+ARRIVAL_GAP = 0.15
 
 
 class MissingFeature(Exception):
@@ -269,7 +271,7 @@ def order(testbed: Testbed) -> Outcome:
     waiters = [testbed.holder(20, None) for _ in range(6)]
     for waiter in waiters:
         waiter.go()
-        time.sleep(0.15)
+        time.sleep(ARRIVAL_GAP)
     while not testbed.said.empty():
         testbed.said.get()
     first.go()

@@ -3,6 +3,7 @@
 #![allow(dead_code, unused_macros, unused_imports, reason = "no test program uses all of it")]
 
 use redismutex::{Error, Fence, blocking};
+pub(crate) use redismutex_testkit::RENEWED_LEASE;
 use redismutex_testkit::proxy::Matcher;
 use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::sync::Arc;
@@ -13,10 +14,6 @@ use tokio::runtime::Runtime;
 pub(crate) const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
-
-/// The expiry where renewal is the subject: it is renewed after two seconds, and outlasts a stall
-/// of four.
-pub(crate) const RENEWED_LEASE: Duration = ms(6000);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
@@ -286,12 +283,7 @@ impl Bench {
 /// Waits until the `remaining` time of a lease grows. Panics if the lease ends first.
 #[track_caller]
 pub(crate) fn await_renewal(remaining: impl Fn() -> Duration) {
-    let mut before = remaining();
-    eventually(|| {
-        let now = remaining();
-        now.is_zero() || now > std::mem::replace(&mut before, now)
-    });
-    assert!(!remaining().is_zero(), "the lease has ended without a renewal");
+    eventually(redismutex_testkit::next_renewal(remaining));
 }
 
 /// Whether it comes true in time.
