@@ -40,8 +40,10 @@ pub struct Tally {
     pub planned: u64,
     /// The failovers whose pause a proof has ended.
     pub proved: u64,
-    /// Requests of processes that run the scripts of the release dbbe4cf.
+    /// Requests of processes that run the scripts of an earlier release.
     pub old_scripts: u64,
+    /// The part of `old_scripts` that is of the release 1fc203ca.
+    pub scripts_of_1fc203ca: u64,
     /// Locks acquired with `after_failover=grant_at_once`.
     pub unpaused_acquisitions: u64,
     /// Locks acquired with an expiry above `longest_lease`.
@@ -76,6 +78,7 @@ impl Tally {
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
+        sum!(scripts_of_1fc203ca);
         sum!(planned, proved, old_scripts, unpaused_acquisitions, long_acquisitions, status_reads);
         sum!(shares, joined, downgrades);
         self.longest_free = self.longest_free.max(other.longest_free);
@@ -120,7 +123,7 @@ impl fmt::Display for Tally {
         writeln!(
             f,
             "{planned} failovers were planned, {proved} were proved lossless; {old_scripts} requests \
-             with the scripts of dbbe4cf, {long_acquisitions} acquisitions above longest_lease, \
+             with earlier scripts, {long_acquisitions} acquisitions above longest_lease, \
              {unpaused_acquisitions} with grant_at_once"
         )?;
         write!(

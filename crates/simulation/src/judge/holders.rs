@@ -227,7 +227,7 @@ impl Judge {
 
         // The `release.lua` of dbbe4cf does not check the server's role, so a former primary that
         // has loaded its successor's older data answers "not ours".
-        let must_keep = self.keeps_locks_of(world, process) && !world.plan.has_old_scripts(process);
+        let must_keep = self.keeps_locks_of(world, process) && !world.plan.runs_dbbe4cf(process);
         match outcome {
             ReleaseOutcome::Lost(_) if in_lease && must_keep => {
                 let text = format!("{token} could not be released within its lease");

@@ -3,7 +3,7 @@
 
 use crate::mutant::MutationSite;
 use crate::mutants::mutants;
-use crate::world::old_scripts;
+use crate::plan::Release;
 use std::path::Path;
 use std::{fs, io};
 
@@ -32,7 +32,9 @@ pub fn write_copy(to: &Path) -> io::Result<()> {
     for name in ["redismutex-core", "testkit", "simulation"] {
         copy(&root.join("crates").join(name), &to.join("crates").join(name))?;
     }
-    copy(&root.join(old_scripts::FOLDER), &to.join(old_scripts::FOLDER))?;
+    for folder in Release::ALL.map(Release::folder) {
+        copy(&root.join(folder), &to.join(folder))?;
+    }
     let core = to.join("crates/redismutex-core/src");
     for (number, mutant) in mutants().enumerate() {
         let MutationSite::Source(file, from, into) = mutant.place else { continue };

@@ -5,11 +5,31 @@ use crate::time::ms;
 use redismutex_testkit::Rng;
 use std::time::Duration;
 
+/// An earlier release, whose scripts are recorded in `compat/`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Release {
+    /// Has no shares, proves no failover, and takes no lease above `longest_lease`.
+    Vdbbe4cf,
+    V1fc203ca,
+}
+
+impl Release {
+    pub(crate) const ALL: [Self; 2] = [Self::Vdbbe4cf, Self::V1fc203ca];
+
+    /// The folder of the scripts, from the root of the workspace.
+    pub(crate) fn folder(self) -> &'static str {
+        match self {
+            Self::Vdbbe4cf => "compat/dbbe4cf/lua",
+            Self::V1fc203ca => "compat/1fc203ca/lua",
+        }
+    }
+}
+
 /// The kinds of processes in a run whose servers may forget grants. By default all are alike.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fleet {
-    /// Whether every second process runs the scripts of the release dbbe4cf.
-    pub(crate) has_old_scripts: bool,
+    /// The release whose scripts every second process runs.
+    pub(crate) old_release: Option<Release>,
     /// Whether every third process has `after_failover=grant_at_once`.
     pub(crate) has_grant_at_once: bool,
     /// Whether leases may be three times as long as `longest_lease`.
@@ -20,7 +40,11 @@ impl Fleet {
     /// The divisors are primes that no other choice uses, so that all combinations occur.
     pub(super) fn of(seed: u64) -> Self {
         Self {
-            has_old_scripts: seed % 11 % 3 == 1,
+            old_release: match seed % 11 % 3 {
+                1 => Some(Release::Vdbbe4cf),
+                2 => Some(Release::V1fc203ca),
+                _ => None,
+            },
             has_grant_at_once: seed % 13 % 4 == 2,
             has_long_leases: seed % 17 % 2 == 1,
         }
@@ -31,14 +55,18 @@ impl Plan {
     /// This plan with today's scripts in every process.
     #[must_use]
     pub fn without_old_scripts(mut self) -> Self {
-        self.fleet.has_old_scripts = false;
+        self.fleet.old_release = None;
         self
     }
 
-    /// Whether a process runs the scripts of the release dbbe4cf. It then proves no failover.
-    pub(crate) fn has_old_scripts(&self, process: usize) -> bool {
+    /// The release whose scripts a process runs; `None` for today's.
+    pub(crate) fn release_of(&self, process: usize) -> Option<Release> {
         let is_its_turn = (process as u64 + self.seed / 4).is_multiple_of(2);
-        self.fleet.has_old_scripts && is_its_turn && !self.grants_at_once(process)
+        self.fleet.old_release.filter(|_| is_its_turn && !self.grants_at_once(process))
+    }
+
+    pub(crate) fn runs_dbbe4cf(&self, process: usize) -> bool {
+        self.release_of(process) == Some(Release::Vdbbe4cf)
     }
 
     /// This plan with semaphores and read locks beside the mutexes.
@@ -49,7 +77,7 @@ impl Plan {
 
     /// Whether a process takes shares. A quorum refuses them, and the release dbbe4cf has none.
     pub(crate) fn takes_shares(&self, process: usize) -> bool {
-        self.has_shares && self.fault_mix != FaultMix::Quorum && !self.has_old_scripts(process)
+        self.has_shares && self.fault_mix != FaultMix::Quorum && !self.runs_dbbe4cf(process)
     }
 
     /// Whether a process ignores the failover pause. Such processes lock only the key with the
@@ -83,8 +111,8 @@ impl Plan {
         // `FaultMix::Calm` promises that no lease expires, so its leases must be long.
         let is_calm = self.fault_mix == FaultMix::Calm;
         let shortest = if is_calm { ms(2_000) } else { self.shortest_interval() };
-        // The old release refuses a lease that is longer than `longest_lease`.
-        let limit = self.longest_lease().filter(|_| self.has_old_scripts(process));
+        // The release dbbe4cf refuses a lease that is longer than `longest_lease`.
+        let limit = self.longest_lease().filter(|_| self.runs_dbbe4cf(process));
         rng.between(shortest, limit.unwrap_or(self.longest_expiry))
     }
 

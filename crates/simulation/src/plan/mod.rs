@@ -6,7 +6,7 @@ mod fleet;
 pub use crate::fault_mix::FaultMix;
 use crate::mutant::{InjectedBug, Mutant, MutationSite};
 pub use conditions::Condition;
-pub(crate) use fleet::Fleet;
+pub(crate) use fleet::{Fleet, Release};
 
 use crate::time::{Nanos, SECOND, WORST_PPM, ms};
 use redismutex_testkit::Rng;

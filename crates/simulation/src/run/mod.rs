@@ -155,7 +155,7 @@ impl Run {
         let name: Arc<str> = format!("{:016x}", env.process).into();
         let servers = Arc::new(Servers::new(env.clone(), inbox, name, routes));
         self.tasks.spawn(env.process, Watchdog::new(servers.clone()));
-        if !plan.has_old_scripts(env.process) {
+        if !plan.runs_dbbe4cf(env.process) {
             self.tasks.spawn_idle(env.process, prove_failovers(servers.clone()));
         }
         Worker { env, servers }

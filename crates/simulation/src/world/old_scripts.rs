@@ -1,29 +1,27 @@
-//! The scripts of the release dbbe4cf, which some processes of a mixed fleet still run.
+//! The scripts of earlier releases, which some processes of a mixed fleet still run.
 
+use crate::plan::Release;
 use redismutex_core::protocol::{Gate, Script};
 use redismutex_testkit::{LoadedScript, Reply, SimulatedServer};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::LazyLock;
 
-/// The folder of the scripts, from the root of the workspace.
-pub(crate) const FOLDER: &str = "compat/dbbe4cf/lua";
+/// The values of `$FENCE_RETENTION_MS` and `$QUEUE_ENTRY` in the recorded scripts.
+const FENCE_RETENTION_MS: &str = "600000";
+const QUEUE_ENTRY: &str = "^(%d+) (%d+) (%d+) (%S+) (%d+) ";
 
-/// The text of each file, by its name.
-static FILES: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(FOLDER);
-    let files = std::fs::read_dir(folder).expect("the folder exists").flatten();
-    let text = |path| std::fs::read_to_string(path).expect("the file is readable");
-    files.map(|file| (file.file_name().to_string_lossy().into(), text(file.path()))).collect()
-});
-
-/// The old scripts that one server has compiled, by file name and failover check.
+/// The old scripts that one server has compiled, by release, file name and failover check.
 #[derive(Default)]
-pub(crate) struct OldScripts(BTreeMap<(&'static str, bool), LoadedScript>);
+pub(crate) struct OldScripts(BTreeMap<(Release, &'static str, bool), LoadedScript>);
 
 impl OldScripts {
-    /// The old version of `script`, which takes the same keys and arguments.
-    pub(crate) fn of(&mut self, machine: &mut SimulatedServer, script: Script) -> LoadedScript {
+    /// The version of `script` in `release`, which takes the same keys and arguments.
+    pub(crate) fn of(
+        &mut self,
+        machine: &mut SimulatedServer,
+        release: Release,
+        script: Script,
+    ) -> LoadedScript {
         let (name, gate) = match script {
             Script::Acquire(gate) => ("acquire.lua", gate),
             Script::Adopt(gate) => ("adopt.lua", gate),
@@ -34,16 +32,23 @@ impl OldScripts {
             Script::LockOnly => ("lock_only.lua", Gate::Off),
             Script::OnceBegin => ("once_begin.lua", Gate::Off),
             Script::OnceEnd => ("once_end.lua", Gate::Off),
-            _ => panic!("dbbe4cf has no {script:?}"),
+            Script::AcquireShare(gate) => ("share/acquire.lua", gate),
+            Script::AdoptShare(gate) => ("share/adopt.lua", gate),
+            Script::ReleaseShare(gate) => ("share/release.lua", gate),
+            Script::RenewShare(gate) => ("share/renew.lua", gate),
+            Script::ShareOnly => ("share/share_only.lua", Gate::Off),
+            Script::AcquireFlight(gate) => ("flight/acquire.lua", gate),
+            Script::StoreResult => ("flight/store.lua", Gate::Off),
         };
-        self.load(machine, name, gate != Gate::Off)
+        self.load(machine, release, name, gate != Gate::Off)
     }
 
-    /// Runs the old `settle.lua` or `restore.lua` in place of the command `argv`. Returns `None` if
-    /// the command runs no script.
+    /// Runs the `settle.lua`, `prove.lua` or `restore.lua` of `release` in place of the command
+    /// `argv`. Returns `None` if the command runs no script.
     pub(crate) fn eval(
         &mut self,
         machine: &mut SimulatedServer,
+        release: Release,
         argv: &[Vec<u8>],
     ) -> Option<Reply> {
         let [command, source, count, rest @ ..] = argv else { return None };
@@ -51,14 +56,20 @@ impl OldScripts {
             return None;
         }
         let (keys, args) = rest.split_at(std::str::from_utf8(count).ok()?.parse().ok()?);
-        if !source.starts_with(b"-- settle.lua") {
-            let restore = self.load(machine, "restore.lua", false);
-            return Some(machine.run(restore, keys, args));
+        let name = match keys.last() {
+            _ if source.starts_with(b"-- settle.lua") => "settle.lua",
+            _ if source.starts_with(b"-- prove.lua") => "prove.lua",
+            // A restore is sent by its digest, so only its keys tell the kind of lock.
+            Some(key) if key.ends_with(b":labels") => "share/restore.lua",
+            _ => "restore.lua",
+        };
+        let script = self.load(machine, release, name, false);
+        if (release, name) != (Release::Vdbbe4cf, "settle.lua") {
+            return Some(machine.run(script, keys, args));
         }
-        let settle = self.load(machine, "settle.lua", false);
-        let mut reply = machine.run(settle, keys, &settle_args(args));
+        let mut reply = machine.run(script, keys, &settle_args(args));
         if let Reply::Array(parts) = &mut reply {
-            // The old script knows no lineage record.
+            // The script of dbbe4cf knows no lineage record.
             parts.push(Reply::Bulk(Vec::new()));
         }
         Some(reply)
@@ -67,14 +78,16 @@ impl OldScripts {
     fn load(
         &mut self,
         machine: &mut SimulatedServer,
+        release: Release,
         name: &'static str,
         has_gate: bool,
     ) -> LoadedScript {
-        *self.0.entry((name, has_gate)).or_insert_with(|| machine.load(&assemble(name, has_gate)))
+        let compile = || machine.load(&assemble(release, name, has_gate));
+        *self.0.entry((release, name, has_gate)).or_insert_with(compile)
     }
 }
 
-/// Translates today's arguments of `settle.lua` into the old ones.
+/// Translates today's arguments of `settle.lua` into those of dbbe4cf.
 fn settle_args(args: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let scope = match &*args[4] {
         b"server" => Vec::new(),
@@ -85,11 +98,18 @@ fn settle_args(args: &[Vec<u8>]) -> Vec<Vec<u8>> {
     [&args[..3], &scope].concat()
 }
 
-fn assemble(name: &str, has_gate: bool) -> String {
+fn assemble(release: Release, name: &str, has_gate: bool) -> String {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(release.folder());
+    let read = |path| std::fs::read_to_string(path);
+    // An `--#include` line names the parts of shares without their folder.
+    let text = read(folder.join(name)).or_else(|_| read(folder.join("share").join(name)));
+    let text = text.unwrap_or_else(|error| panic!("{release:?} has no {name}: {error}"));
     let expand = |line: &str| match line.trim().strip_prefix("--#include ") {
         Some("gate.lua") if !has_gate => String::new(),
-        Some(part) => assemble(part, has_gate),
-        None => line.to_owned(),
+        Some(part) => assemble(release, part, has_gate),
+        None => line
+            .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
+            .replace("$FENCE_RETENTION_MS", FENCE_RETENTION_MS),
     };
-    FILES[name].split_inclusive('\n').map(expand).collect()
+    text.split_inclusive('\n').map(expand).collect()
 }

@@ -1,6 +1,6 @@
 //! The server's handling of incoming messages: handshakes, requests and Pub/Sub.
 
-use crate::plan::{Condition, FaultMix};
+use crate::plan::{Condition, FaultMix, Release};
 use crate::time::SECOND;
 use crate::world::message::{Call, Downstream, ServerInfo, Upstream, has_replication_id};
 use crate::world::peers::SurvivingData;
@@ -122,13 +122,14 @@ impl World {
         let grants = number == self.primary && self.plan.peers == 0;
         let before = if grants { observer.before(self, call) } else { None };
         let process = self.wires[wire].process;
-        let reply = match call {
+        let reply = match self.plan.release_of(process) {
             _ if call.is_plain_info() => self.info_with_replicas(number, call),
-            _ if self.plan.has_old_scripts(process) => {
+            Some(release) => {
                 self.tally.old_scripts += 1;
-                self.servers[number].run_old(call)
+                self.tally.scripts_of_1fc203ca += u64::from(release == Release::V1fc203ca);
+                self.servers[number].run_old(release, call)
             }
-            _ => self.servers[number].run(call),
+            None => self.servers[number].run(call),
         };
         if call.is_proof() && reply.int() == Some(1) {
             self.tally.proved += 1;

@@ -1,7 +1,7 @@
 //! One server: the testkit's simulated keyspace with a clock, a script cache and fault state.
 
 use crate::mutant::Mutant;
-use crate::plan::Plan;
+use crate::plan::{Plan, Release};
 use crate::time::{Clock, Nanos, SECOND};
 use crate::world::message::Call;
 use crate::world::old_scripts::OldScripts;
@@ -319,15 +319,15 @@ impl Server {
         self.machine.replication().is_primary
     }
 
-    /// As `run`, with the scripts of the release dbbe4cf. The server never forgets those.
-    pub(crate) fn run_old(&mut self, call: &Call) -> Reply {
+    /// As `run`, with the scripts of an earlier release. The server never forgets those.
+    pub(crate) fn run_old(&mut self, release: Release, call: &Call) -> Reply {
         let reply = match call {
             _ if matches!(self.refuses, Some((Refusal::All(_), _))) => None,
             Call::Script { script, request, .. } => {
-                let loaded = self.old_scripts.of(&mut self.machine, *script);
+                let loaded = self.old_scripts.of(&mut self.machine, release, *script);
                 Some(self.run_script(loaded, *script, request))
             }
-            Call::Command(argv) => self.old_scripts.eval(&mut self.machine, argv),
+            Call::Command(argv) => self.old_scripts.eval(&mut self.machine, release, argv),
             Call::CompareAndDelete { .. } => None,
         };
         reply.unwrap_or_else(|| self.run(call))
