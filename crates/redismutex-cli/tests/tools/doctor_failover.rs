@@ -58,6 +58,7 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     assert_eq!(call(&url, &["pause", "--set-length", "5"]).code, 0);
     let came = doctor_without_a_trace(&url, sentinels.servers());
     assert!(row(&came, "planned").starts_with("ok"), "{came:?}");
+    assert!(row(&came, "partition").contains("two of three hosts"), "{came:?}");
     assert!(row(&came, "unplanned").contains("1m 00s"), "{came:?}");
     assert!(row(&came, "unplanned").contains("--set-length"), "{came:?}");
     let recommended = row(&came, "url").split_whitespace().nth(2).unwrap();

@@ -201,9 +201,6 @@ async fn acquire_in_one_round<E: Env>(
     let mut acquisition = Acquisition::new(requester, settings, started, channel);
     let reply_validity = servers.reply_validity();
     acquisition.limit_reply_validity(reply_validity);
-    if servers.needs_acknowledgement() {
-        acquisition.distrust_pushed_grants();
-    }
     if let [Route::Cluster(_)] = servers.voters() {
         acquisition.check_for_failovers();
     }
@@ -271,7 +268,12 @@ async fn acquire_in_one_round<E: Env>(
                 call.faults.record(acquisition.last_fault());
             }
             Step::Wait(until) => match mail(env, mailbox.as_ref(), until).await {
-                Some(Mail::Message(message)) => acquisition.pushed(env.now(), &message),
+                Some(Mail::Message(message)) => {
+                    if !servers.trusts_pushes(keys, message.connection) {
+                        acquisition.distrust_pushed_grants();
+                    }
+                    acquisition.pushed(env.now(), &message);
+                }
                 Some(Mail::Disconnected) => acquisition.disconnected(env.now()),
                 None => {}
             },

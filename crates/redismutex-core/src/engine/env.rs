@@ -5,11 +5,15 @@ use super::lease::Lease;
 use super::reply::Reply;
 use super::waiting::inbox::Inbox;
 use crate::protocol::plain::RawCommand;
+use crate::protocol::settling::confirmation::SentinelReading;
 use crate::protocol::{Fault, Request, Script};
 use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Shorter than the time limit of an acquire that does not wait, so that its error names the cause.
+pub const SENTINEL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One of the two connections to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +124,16 @@ pub trait Connection: 'static {
     /// The server's state according to the handshake.
     fn facts(&self) -> ServerFacts {
         ServerFacts::default()
+    }
+    /// The last reading of each Sentinel. `None` if no Sentinels watch the server, or if they
+    /// refuse the commands.
+    fn sentinel_readings(&self) -> Option<Vec<SentinelReading>> {
+        None
+    }
+    /// Asks all Sentinels for new readings. The reply has no content. It arrives when a reading
+    /// confirms the server, or after [`SENTINEL_QUERY_TIMEOUT`].
+    fn ask_sentinels(&self) -> Reply {
+        Reply::known(Err(Fault::not_sent("there are no Sentinels")), self.last_reply())
     }
     /// Executes `request` with `script`.
     fn call(&self, script: Script, request: &Request, mode: CallMode) -> Reply;

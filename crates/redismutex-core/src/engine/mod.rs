@@ -27,7 +27,9 @@ mod waiting;
 pub use acquire::flight::{Flight, join_flight};
 pub use acquire::{AcquireError, acquire, acquire_if_free, adopt};
 pub use downgrade::{DowngradeFailure, downgrade};
-pub use env::{CallMode, ConnectOptions, Connection, Env, Lane, ServerFacts};
+pub use env::{
+    CallMode, ConnectOptions, Connection, Env, Lane, SENTINEL_QUERY_TIMEOUT, ServerFacts,
+};
 pub use event::{Event, EventKind};
 pub use failover::operator::{PauseStatus, Primary, ReplicaSurvey};
 pub use failover::prover::prove_failovers;
@@ -40,7 +42,7 @@ pub use release::{ExtendOutcome, extend, leak, release};
 pub use reply::{Reply, ReplySlot};
 pub use servers::Servers;
 pub use servers::dispatch::Dispatch;
-pub use sync::lock;
+pub use sync::{Wakers, lock};
 pub use timeout::within;
 pub use transport::exchange::Exchange;
 pub use transport::node::Node;

@@ -17,10 +17,11 @@ pub(crate) fn wake(waker: Waker) {
 
 /// A set of wakers that acts as one, so that several tasks can wait for the same future.
 #[derive(Default)]
-pub(crate) struct Wakers(Mutex<Vec<Waker>>);
+pub struct Wakers(Mutex<Vec<Waker>>);
 
 impl Wakers {
-    pub(crate) fn add(&self, waker: &Waker) {
+    /// Adds `waker`, until the next wake-up.
+    pub fn add(&self, waker: &Waker) {
         let mut wakers = lock(&self.0);
         if !wakers.iter().any(|known| known.will_wake(waker)) {
             wakers.push(waker.clone());

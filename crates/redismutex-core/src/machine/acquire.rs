@@ -80,7 +80,7 @@ pub struct Acquisition {
     requests: u32,
     end: Option<Result<GrantedLease, Failure>>,
     random: Jitter,
-    /// Whether a Pub/Sub grant only triggers a request, because replicas must acknowledge grants.
+    /// Whether a Pub/Sub grant only triggers a request, because replicas must be checked first.
     distrusts_pushed_grants: bool,
     /// The longest sleep of the first waiter, however long the holder's lease is.
     check_interval: Duration,

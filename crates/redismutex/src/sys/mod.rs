@@ -14,3 +14,4 @@ pub(crate) mod socket;
 pub(crate) mod thread_waker;
 pub(crate) mod threads;
 pub(crate) mod timer;
+pub(crate) mod wake_pipe;

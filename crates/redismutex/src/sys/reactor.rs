@@ -4,13 +4,14 @@
 
 use super::clock;
 use super::sleep::poll_with_deadline;
-use super::socket::{self, LocalStream};
+use super::socket;
+use super::wake_pipe::WakePipe;
 use redismutex_core::Instant;
 use redismutex_core::engine::lock;
 use rustix::event::{PollFd, PollFlags};
-use rustix::fd::{AsFd, BorrowedFd};
+use rustix::fd::BorrowedFd;
 use std::collections::HashMap;
-use std::io::{self, Read, Write};
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,8 +57,7 @@ impl WorkQueue {
 struct ReactorInner {
     queue: Mutex<WorkQueue>,
     is_asleep: AtomicBool,
-    /// Writing a byte to the first socket wakes the thread, which polls the second.
-    wake_pipe: (LocalStream, LocalStream),
+    wake_pipe: WakePipe,
 }
 
 /// A handle on the thread that polls sockets and runs background tasks.
@@ -66,9 +66,7 @@ pub(crate) struct Reactor(Arc<ReactorInner>);
 
 impl Reactor {
     pub(crate) fn new() -> io::Result<Self> {
-        let wake_pipe = socket::pair()?;
-        wake_pipe.0.set_nonblocking(true)?;
-        wake_pipe.1.set_nonblocking(true)?;
+        let wake_pipe = WakePipe::new()?;
         let (queue, is_asleep) = (Mutex::default(), AtomicBool::new(false));
         Ok(Self(Arc::new(ReactorInner { queue, is_asleep, wake_pipe })))
     }
@@ -123,8 +121,7 @@ impl TaskHandle {
 impl ReactorInner {
     fn wake_thread(&self) {
         if self.is_asleep.swap(false, Ordering::AcqRel) {
-            // If the socket is full, a wake-up is already pending.
-            let _ = (&self.wake_pipe.0).write(b"!");
+            self.wake_pipe.wake();
         }
     }
 }
@@ -213,8 +210,7 @@ impl EventLoop {
         let mut kept = interests.iter().map(Option::is_some);
         self.sources.retain(|_| kept.next().unwrap_or(false));
         let interests = interests.into_iter().flatten();
-        let mut sockets =
-            vec![PollFd::from_borrowed_fd(self.shared.wake_pipe.1.as_fd(), PollFlags::IN)];
+        let mut sockets = vec![self.shared.wake_pipe.poll_fd()];
         sockets.extend(
             self.sources
                 .iter()
@@ -233,7 +229,7 @@ impl EventLoop {
         self.shared.is_asleep.store(false, Ordering::Release);
         let events: Vec<_> = sockets.iter().map(PollFd::revents).collect();
         if !events[0].is_empty() {
-            let _ = (&self.shared.wake_pipe.1).read(&mut [0; 64]);
+            self.shared.wake_pipe.drain();
         }
         let ready = self.sources.iter().zip(&events[1..]).filter(|(_, events)| !events.is_empty());
         for (source, events) in ready {

@@ -8,6 +8,7 @@ mod acknowledged;
 #[path = "../support/answered.rs"]
 mod answered;
 mod cluster;
+mod confirmation;
 mod false_proofs;
 mod grant_at_once;
 mod long_leases;

@@ -40,6 +40,14 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         (primary.address(), findings)
     };
     let mut findings = merged(primaries.iter().enumerate().map(examine).collect());
+    if super::url::has_sentinel(&urls) && !skips_pause && settings.acknowledged_by.unwrap_or(0) == 0
+    {
+        findings.push(Finding::ok(
+            "partition",
+            "a primary that is cut off stops granting and renewing locks. So does one that is left \
+             when two of three hosts are down; after_failover=grant_at_once opts out",
+        ));
+    }
     findings.push(super::url::recommended(&urls, !skips_pause && has_spare_replicas(&servers)));
     Ok(findings)
 }
@@ -147,7 +155,7 @@ fn planned(survey: &ReplicaSurvey, backlog_ttl: Option<u64>, length: Duration) -
     if problems.is_empty() {
         let text = "FAILOVER, CLUSTER FAILOVER and Valkey's coordinated failover cost no pause: the \
                     replicas answer this user, and the clocks agree. A plain SENTINEL FAILOVER \
-                    counts as unplanned";
+                    counts as unplanned, and Sentinels do not follow FAILOVER";
         return vec![Finding::ok(PLANNED, text)];
     }
     problems.into_iter().map(|text| Finding::warning(PLANNED, text)).collect()

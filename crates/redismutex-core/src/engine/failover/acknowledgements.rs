@@ -3,25 +3,32 @@
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
 use crate::engine::{Connection, Lane};
-use crate::protocol::Fault;
 use crate::protocol::settling::WaitReply;
+use crate::protocol::{Fault, Value};
 use crate::{ConnectionId, Instant};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+/// When WAIT has found too few replicas for this long, the address may lead to a new primary.
+const FIRST_RECONNECT_AFTER: Duration = Duration::from_secs(2);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The WAIT commands that were sent to one server.
 #[derive(Default)]
 pub(crate) struct WaitCommands {
     asked: AtomicU64,
     last: Mutex<[Option<Arc<ReplicaCheck>>; 2]>,
+    /// While WAIT finds too few replicas: when to reconnect.
+    reconnect_at: Mutex<Option<Instant>>,
 }
 
 /// One WAIT with its INFO, shared by the requests that it covers.
 pub(crate) struct ReplicaCheck {
     number: u64,
     connection: ConnectionId,
+    pub(super) sent: Instant,
     replies: Vec<Arc<SharedReply>>,
 }
 
@@ -52,17 +59,27 @@ impl WaitCommands {
         let number = self.asked.fetch_add(1, Ordering::SeqCst);
         let replies = connection.send(&WaitReply::ask(replicas, timeout)).into_iter();
         let replies = replies.map(|reply| SharedReply::new(reply, now)).collect();
-        let check = ReplicaCheck { number, connection: connection.id(), replies };
+        let check = ReplicaCheck { number, connection: connection.id(), sent: now, replies };
         last.insert(Arc::new(check)).clone()
+    }
+
+    /// Records whether WAIT found enough replicas. Returns whether it is time to reconnect.
+    pub(crate) fn should_reconnect(&self, has_enough: bool, now: Instant) -> bool {
+        let mut reconnect_at = lock(&self.reconnect_at);
+        let at = reconnect_at.unwrap_or(now + FIRST_RECONNECT_AFTER);
+        *reconnect_at =
+            (!has_enough).then(|| if at <= now { now + RECONNECT_INTERVAL } else { at });
+        !has_enough && at <= now
     }
 }
 
 impl ReplicaCheck {
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Result<WaitReply, Fault>> {
-        let [wait, info] = &*self.replies else {
-            return Poll::Ready(Err(Fault::not_sent("the replicas were not asked")));
+        let (wait, info) = match &*self.replies {
+            [wait, info] => (ready!(wait.poll(cx)).0.clone(), info),
+            [info] => (Ok(Value::Int(0)), info),
+            _ => return Poll::Ready(Err(Fault::not_sent("the replicas were not asked"))),
         };
-        let (wait, info) = (ready!(wait.poll(cx)), ready!(info.poll(cx)));
-        Poll::Ready(WaitReply::parse(wait.0.clone(), info.0.clone()))
+        Poll::Ready(WaitReply::parse(wait, ready!(info.poll(cx)).0.clone()))
     }
 }

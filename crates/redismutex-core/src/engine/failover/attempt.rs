@@ -33,8 +33,8 @@ pub(crate) trait RequestAttempt {
     fn refresh_slot_map(&mut self, connection: &Self::Connection) -> Option<Arc<SharedReply>>;
     /// Wakes the task that proves failovers lossless.
     fn wake_prover(&self);
-    /// Closes the connections to a server that has become a replica.
-    fn leave_replica(&self);
+    /// Closes the server's connections, so that the next ones go to the current primary.
+    fn leave(&self, why: &str);
     /// Warns that a command was `refused`. `cost` says what does not work without it.
     fn degraded(&self, cost: &str, refused: Fault);
 
@@ -45,6 +45,10 @@ pub(crate) trait RequestAttempt {
 
     fn home_slot(&self) -> Option<u16> {
         self.ranked_slots().next()
+    }
+
+    fn leave_replica(&self) {
+        self.leave("its server is a replica now");
     }
 
     /// Closes the server's connections if `fault` shows a demotion. Returns `fault`.

@@ -9,7 +9,9 @@ use crate::engine::failover::restore_permit::RestorePermit;
 use crate::engine::failover::{moving, replicas};
 use crate::lease::length_for;
 use crate::machine::Response;
-use crate::protocol::settling::{self, Grant, Vote, WaitReply, unacknowledged, unconfirmed};
+use crate::protocol::settling::{
+    self, Grant, Vote, WaitReply, confirmation, unacknowledged, unconfirmed,
+};
 use crate::protocol::{Effect, Fault, FaultKind, Value, Verdict, era_of};
 use crate::{ConnectionId, Instant};
 use std::future::Future;
@@ -38,7 +40,7 @@ pub(crate) struct FailoverChecks {
     needs_history: bool,
     /// Whether the server seems to have forgotten the lock. A request sends only one restore.
     is_missing: bool,
-    /// `None` unless replicas have to acknowledge writes.
+    /// `None` unless replicas have to acknowledge writes, or to confirm the primary.
     write_point: Option<WritePoint>,
 }
 
@@ -149,9 +151,10 @@ impl FailoverChecks {
 
     /// Call this after the request, or a failover check that precedes it, has been written.
     pub(crate) fn on_written(&mut self, attempt: &impl RequestAttempt, connection: ConnectionId) {
-        self.write_point = attempt.eras().filter(|eras| eras.replicas > 0).map(|eras| WritePoint {
+        let eras = attempt.eras().filter(|eras| eras.checks_replicas());
+        self.write_point = eras.map(|eras| WritePoint {
             first_wait: eras.acknowledgements.next(),
-            era: history::era(attempt, connection),
+            era: (eras.replicas > 0).then(|| history::era(attempt, connection)).flatten(),
         });
     }
 
@@ -234,7 +237,7 @@ impl FailoverChecks {
         }
     }
 
-    /// Finishes with `response`, or first waits for replicas to acknowledge the write.
+    /// Finishes with `response`, or first asks the replicas if the reply does not count yet.
     pub(crate) fn acknowledge(
         &self,
         attempt: &impl RequestAttempt,
@@ -245,6 +248,7 @@ impl FailoverChecks {
         if let (Some(eras), Some(written)) = (attempt.eras(), &self.write_point)
             && response.reply.is_ok()
             && replicas::needs_acknowledgement(attempt.request().effect(), verdict)
+            && !eras.trusts(attempt.lane(), connection, attempt.now())
         {
             let check = replicas::wait(attempt, connection, eras, written.first_wait);
             return NextStep::Wait(CheckPhase::Acknowledging(check, response));
@@ -273,7 +277,28 @@ impl FailoverChecks {
                 self.on_confirmed(attempt, connection, *slot, ready!(check.poll(cx)))
             }
             CheckPhase::Acknowledging(check, response) => {
-                self.on_acknowledged(attempt, ready!(check.poll(cx)), response.clone())
+                let (outcome, response) = (ready!(check.poll(cx)), response.clone());
+                let Some(confirmation) = attempt.eras().and_then(|it| it.confirmation.as_ref())
+                else {
+                    return Poll::Ready(self.on_acknowledged(attempt, outcome, response));
+                };
+                let (lane, now) = (attempt.lane(), attempt.now());
+                if let Ok(reply) = outcome {
+                    confirmation.on_replicas(lane, connection, check.sent, &reply.lags);
+                }
+                if confirmation.holds(lane, connection, now) {
+                    return Poll::Ready(NextStep::Finish(response));
+                }
+                let query = confirmation.ask_sentinels(lane, connection, now);
+                NextStep::Wait(CheckPhase::AskingSentinels(query, response))
+            }
+            CheckPhase::AskingSentinels(query, response) => {
+                ready!(query.poll(cx));
+                let (lane, now) = (attempt.lane(), attempt.now());
+                if !attempt.eras().is_some_and(|eras| eras.trusts(lane, connection, now)) {
+                    response.reply = Err(confirmation::fault(&attempt.address()));
+                }
+                NextStep::Finish(response.clone())
             }
             CheckPhase::Verifying(settle_reply, home, reply) => {
                 let settle_reply = ready!(settle_reply.poll(cx)).0.clone();
@@ -302,7 +327,7 @@ impl FailoverChecks {
         self.history_requests += 1;
         let may_ask = self.history_requests <= MAX_HISTORY_REQUESTS;
         let fault = match outcome {
-            Ok(it) if it.replicas >= needed.into() && may_ask => {
+            Ok(it) if replicas::has_enough(attempt, &it) && may_ask => {
                 // `settle.lua` checks that the confirmed replication id is still the current one.
                 let settling = history::settle(attempt, connection, slot, Some(&it.history));
                 return settling.map_or(NextStep::Write, NextStep::Wait);
@@ -341,7 +366,7 @@ impl FailoverChecks {
                 }
                 Fault::unknown("the replication id of the server keeps changing")
             }
-            Ok(it) if it.replicas < needed.into() => unacknowledged(it.replicas, needed),
+            Ok(it) if !replicas::has_enough(attempt, &it) => unacknowledged(it.replicas, needed),
             Ok(_) => return NextStep::Finish(response),
             Err(fault) => replicas::wait_failed(fault),
         };

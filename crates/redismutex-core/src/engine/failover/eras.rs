@@ -2,6 +2,7 @@
 
 use crate::deployment::DEFAULT_LONGEST_LEASE;
 use crate::engine::failover::acknowledgements::WaitCommands;
+use crate::engine::failover::confirmation::Confirmation;
 use crate::engine::failover::proof_state::ProofState;
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
@@ -39,6 +40,8 @@ pub(crate) struct EraTracker {
     /// How many replicas must have a lease before it counts.
     pub(crate) replicas: u32,
     pub(crate) acknowledgements: WaitCommands,
+    /// `None` unless Sentinels may replace the server, and nothing else guards against that.
+    pub(crate) confirmation: Option<Confirmation>,
     /// Whether the mutex has `after_failover=grant_at_once`.
     pub(crate) skips_pause: bool,
     pub(crate) proof: ProofState,
@@ -143,12 +146,15 @@ impl Era {
 
 impl EraTracker {
     pub(crate) fn new(deployment: Deployment, kind: ServerKind, histories: ReplicationIds) -> Self {
+        let skips_pause = deployment.after_failover == Some(AfterFailover::GrantAtOnce);
+        let confirms = kind == ServerKind::Replicated && deployment.replicas() == 0 && !skips_pause;
         Self {
             longest: deployment.longest(),
             restart_pause: deployment.restart_pause(),
             replicas: deployment.replicas(),
             acknowledgements: WaitCommands::default(),
-            skips_pause: deployment.after_failover == Some(AfterFailover::GrantAtOnce),
+            confirmation: confirms.then(Confirmation::default),
+            skips_pause,
             proof: ProofState::default(),
             kind,
             histories,
@@ -166,6 +172,17 @@ impl EraTracker {
     /// Whether a replica may have replaced the server's previous primary.
     pub(crate) fn fails_over(&self) -> bool {
         matches!(self.kind, ServerKind::Replicated | ServerKind::Cluster)
+    }
+
+    /// Whether replicas have to acknowledge leases, or may have to confirm the primary.
+    pub(crate) fn checks_replicas(&self) -> bool {
+        self.replicas > 0 || self.confirmation.is_some()
+    }
+
+    /// Whether a lease on `connection` counts at `now` without a further check of the replicas.
+    pub(crate) fn trusts(&self, lane: Lane, connection: &impl Connection, now: Instant) -> bool {
+        let is_confirmed = |it: &Confirmation| it.holds(lane, connection, now);
+        self.replicas == 0 && self.confirmation.as_ref().is_none_or(is_confirmed)
     }
 
     /// Whether other slots may inherit `era`, the state of a cluster node.

@@ -8,6 +8,7 @@
 mod acknowledgements;
 pub(super) mod attempt;
 pub(super) mod checks;
+mod confirmation;
 pub(super) mod eras;
 pub(super) mod history;
 pub(super) mod moving;

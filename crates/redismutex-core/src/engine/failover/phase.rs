@@ -14,8 +14,11 @@ pub(crate) enum CheckPhase {
     Settling(Arc<SharedReply>, u16),
     /// WAIT checks that replicas follow the new replication id, so that the pause can begin.
     Confirming(Arc<ReplicaCheck>, u16),
-    /// WAIT counts the replicas that have received the write. The response is held back until then.
+    /// WAIT counts the replicas that have received the write, or INFO those that confirm the
+    /// primary. The response is held back until then.
     Acknowledging(Arc<ReplicaCheck>, Response),
+    /// The replicas did not confirm the primary, so a Sentinel has to. The response is held back.
+    AskingSentinels(Arc<SharedReply>, Response),
     /// `settle.lua` checks for a failover pause. The reply from a moving slot is held back.
     Verifying(Arc<SharedReply>, Option<u16>, SharedResult),
     /// The acquire met a pause, and waits for the proof that would end it.

@@ -48,11 +48,6 @@ pub(super) async fn prove<E: Env>(node: Arc<Node<E>>, failover: ProvableFailover
     let mut attempts = pin!(prover.run());
     let is_finished = within(env, env.now() + HOLD_ACQUIRES_FOR, &mut attempts).await.is_some();
     state.release_acquires(&failover);
-    // A blocked thread that reads the connection notices its wake-up only when a reply arrives.
-    if let Some(callers) = node.current(Lane::Callers) {
-        drop(callers.send(&[vec![b"TIME".to_vec()]]));
-        callers.write_now();
-    }
     if !is_finished {
         within(env, until, attempts).await;
     }

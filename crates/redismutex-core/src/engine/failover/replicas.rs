@@ -1,10 +1,11 @@
-//! When a request has to wait for replicas (`acknowledged_by`), and for how long.
+//! When a request has to wait for replicas, and for how long.
 
 use crate::engine::Connection;
 use crate::engine::failover::acknowledgements::ReplicaCheck;
 use crate::engine::failover::attempt::RequestAttempt;
 use crate::engine::failover::eras::EraTracker;
 use crate::engine::failover::phase::CheckPhase;
+use crate::protocol::settling::WaitReply;
 use crate::protocol::{Effect, Fault, FaultKind, Verdict};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +52,17 @@ pub(super) fn confirm(
     report.is_unconfirmed().then(|| {
         CheckPhase::Confirming(wait(attempt, connection, eras, eras.acknowledgements.next()), slot)
     })
+}
+
+/// Whether `reply` counts enough replicas. If that stays false, the connections are closed now and
+/// then: the server may have been replaced behind its address, and WAIT keeps any server safe.
+pub(super) fn has_enough(attempt: &impl RequestAttempt, reply: &WaitReply) -> bool {
+    let Some(eras) = attempt.eras() else { return true };
+    let has_enough = reply.replicas >= eras.replicas.into();
+    if !eras.is_by_slot() && eras.acknowledgements.should_reconnect(has_enough, attempt.now()) {
+        attempt.leave("too few replicas follow its server");
+    }
+    has_enough
 }
 
 pub(super) fn wait_failed(fault: Fault) -> Fault {

@@ -113,9 +113,13 @@ impl<E: Env> Servers<E> {
         self.voters.iter().filter_map(Route::longest_lease).min().unwrap_or(LONGEST)
     }
 
-    /// Whether replicas have to acknowledge a grant before it counts.
-    pub(crate) fn needs_acknowledgement(&self) -> bool {
-        self.voters.iter().any(Route::needs_acknowledgement)
+    /// Whether a grant that is pushed over `connection` counts without a check of the replicas.
+    pub(crate) fn trusts_pushes(&self, keys: &LockKeys, connection: ConnectionId) -> bool {
+        let (node, now) = (self.node(keys), self.env.now());
+        node.eras().is_none_or(|eras| match node.open_connection(connection) {
+            Some(connection) => eras.trusts(Lane::Callers, &*connection, now),
+            None => !eras.checks_replicas(),
+        })
     }
 
     /// Subscribes this process to the channel on which its waiters get the lock. A quorum has no

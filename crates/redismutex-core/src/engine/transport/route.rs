@@ -189,14 +189,6 @@ impl<E: Env> Route<E> {
         }
     }
 
-    /// Whether replicas have to acknowledge a grant before it counts.
-    pub(crate) fn needs_acknowledgement(&self) -> bool {
-        match self {
-            Self::Server(node) => node.eras().is_some_and(|eras| eras.replicas > 0),
-            Self::Cluster(cluster) => cluster.deployment.replicas() > 0,
-        }
-    }
-
     /// Whether a redirected request should reload the slot map. Returns true once in each interval.
     pub(crate) fn should_reload(&self, now: Instant) -> bool {
         let Self::Cluster(cluster) = self else { return false };

@@ -118,8 +118,8 @@ impl<E: Env> RequestAttempt for RoutedRequest<E> {
         self.load_slot_map(connection)
     }
 
-    fn leave_replica(&self) {
-        self.node.leave("its server is a replica now");
+    fn leave(&self, why: &str) {
+        self.node.leave(why);
     }
 
     fn degraded(&self, cost: &str, refused: Fault) {

@@ -1,6 +1,7 @@
 //! Requests to a server that may have forgotten grants, after a failover or a restart without the
 //! latest data.
 
+pub mod confirmation;
 mod lineage;
 mod message;
 pub(crate) mod operator;
@@ -141,15 +142,19 @@ pub struct WaitReply {
     pub replicas: u64,
     /// The server's replication id; empty if the server is a replica.
     pub history: String,
+    /// The time since the last acknowledgement of each replica that is online.
+    pub lags: Vec<Duration>,
 }
 
 impl WaitReply {
     /// WAIT for `replicas` within `timeout`, then INFO replication. INFO shows whether the server
-    /// is still the same primary: WAIT also succeeds for writes that a failover has undone.
-    pub fn ask(replicas: u32, timeout: Duration) -> [RawCommand; 2] {
+    /// is still the same primary: WAIT also succeeds for writes that a failover has undone. For no
+    /// replicas, WAIT is left out.
+    pub fn ask(replicas: u32, timeout: Duration) -> Vec<RawCommand> {
         let (count, timeout) =
             (replicas.to_string(), millis(timeout.max(Duration::from_millis(1))));
-        [words(&[b"WAIT", count.as_bytes(), &timeout]), words(&[b"INFO", b"replication"])]
+        let wait = (replicas > 0).then(|| words(&[b"WAIT", count.as_bytes(), &timeout]));
+        wait.into_iter().chain([words(&[b"INFO", b"replication"])]).collect()
     }
 
     /// Reads the replies to [`ask`](Self::ask).
@@ -161,12 +166,15 @@ impl WaitReply {
         let info = info?;
         let info = String::from_utf8_lossy(info.bytes().ok_or_else(nonsense)?);
         let field = |name| info_field(&info, name);
+        let lags = confirmation::replica_lags(&info);
         Ok(match field("master_replid:").filter(|_| field("role:") == Some("master")) {
-            Some(history) => {
-                Self { replicas: wait?.count().ok_or_else(nonsense)?, history: history.into() }
-            }
+            Some(history) => Self {
+                replicas: wait?.count().ok_or_else(nonsense)?,
+                history: history.into(),
+                lags,
+            },
             // A replica refuses WAIT with an error that has no code of its own.
-            None => Self { replicas: 0, history: String::new() },
+            None => Self { replicas: 0, history: String::new(), lags: Vec::new() },
         })
     }
 }

@@ -5,6 +5,7 @@ use super::codec::{self, PushMessage};
 use super::outgoing::ExpectedReply;
 use crate::net::resp::{Buffer, Value as Resp};
 use crate::sys::thread_waker::ThreadWaker;
+use crate::sys::wake_pipe::WakePipe;
 use crate::sys::{clock, socket};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Connection as _, lock};
@@ -90,6 +91,18 @@ impl Connection {
             if self.flush_now() {
                 self.wait_to_write(left);
                 let _ = self.read(false);
+                continue;
+            }
+            // Without a request in flight, no reply would end a blocking read after a wake-up.
+            if !self.has_unread()
+                && let Some(pipe) =
+                    self.wake_pipe.get_or_init(|| WakePipe::new().ok().map(Arc::new))
+            {
+                // TLS may hold decrypted input that `poll` does not see.
+                let has_read = self.stream.is_encrypted() && self.read(false).is_ok();
+                if !has_read && me.wait_for_input(self.socket(), pipe, left.min(MAX_READ_TIMEOUT)) {
+                    let _ = self.read(false);
+                }
                 continue;
             }
             self.limit_read(left);

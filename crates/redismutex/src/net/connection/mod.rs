@@ -15,8 +15,10 @@ use self::stream::Stream;
 use crate::sys::clock;
 use crate::sys::reactor::EventSource;
 use crate::sys::socket::CLOSED_BY_PEER;
+use crate::sys::wake_pipe::WakePipe;
 use redismutex_core::engine::{self, CallMode, Connection as _, Inbox, Reply, lock};
 use redismutex_core::protocol::plain::RawCommand;
+use redismutex_core::protocol::settling::confirmation::SentinelReading;
 use redismutex_core::protocol::{Fault, Request, Script};
 use redismutex_core::{ConnectionId, Instant};
 use rustix::event::PollFlags;
@@ -43,6 +45,12 @@ const FLUSH_THRESHOLD_BYTES: usize = 4 * 1024;
 /// Called with each message that is not about a lock.
 type NoticeCallback = Box<dyn Fn(&str) + Send + Sync>;
 
+/// The Sentinels of a connection's server, as [`engine::Connection`] presents them.
+pub(super) trait PrimaryWatchers: Send + Sync {
+    fn readings(&self) -> Option<Vec<SentinelReading>>;
+    fn ask(&self) -> Reply;
+}
+
 /// A pipelined connection that many callers share. Replies are matched to requests by their order.
 pub(crate) struct Connection {
     id: ConnectionId,
@@ -51,6 +59,8 @@ pub(crate) struct Connection {
     expected: Mutex<VecDeque<ExpectedReply>>,
     incoming: Mutex<ReadState>,
     turn: ReadTurn,
+    /// Wakes the blocked caller that has the turn. Opened at first use; `None` if that failed.
+    wake_pipe: OnceLock<Option<Arc<WakePipe>>>,
     /// An [`ActiveReader`].
     read_by: AtomicU8,
     /// Whether the handshake has succeeded. Only then does `close` notify `inbox`.
@@ -68,6 +78,8 @@ pub(crate) struct Connection {
     pub(super) settles: AtomicBool,
     pub(super) facts: OnceLock<engine::ServerFacts>,
     pub(super) on_notice: OnceLock<NoticeCallback>,
+    /// The Sentinels that named this server as their primary.
+    pub(super) sentinels: OnceLock<Box<dyn PrimaryWatchers>>,
     /// The tokio runtimes that read this connection.
     #[cfg(feature = "tokio")]
     pub(crate) runtimes: Mutex<Vec<tokio::runtime::Id>>,
@@ -86,6 +98,7 @@ impl Connection {
             expected: Mutex::default(),
             incoming: Mutex::default(),
             turn: ReadTurn::default(),
+            wake_pipe: OnceLock::new(),
             read_by: AtomicU8::new(ActiveReader::Reactor as u8),
             is_open: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
@@ -97,6 +110,7 @@ impl Connection {
             settles: AtomicBool::new(false),
             facts: OnceLock::new(),
             on_notice: OnceLock::new(),
+            sentinels: OnceLock::new(),
             #[cfg(feature = "tokio")]
             runtimes: Mutex::default(),
             #[cfg(feature = "tokio")]
@@ -274,6 +288,15 @@ impl engine::Connection for Connection {
 
     fn facts(&self) -> engine::ServerFacts {
         self.facts.get().copied().unwrap_or_default()
+    }
+
+    fn sentinel_readings(&self) -> Option<Vec<SentinelReading>> {
+        self.sentinels.get()?.readings()
+    }
+
+    fn ask_sentinels(&self) -> Reply {
+        let none = || Reply::known(Err(closed()), clock::now());
+        self.sentinels.get().map_or_else(none, |sentinels| sentinels.ask())
     }
 
     fn call(&self, script: Script, request: &Request, mode: CallMode) -> Reply {

@@ -8,6 +8,7 @@ use super::connector::handshake::{self, HandshakeLevel};
 use super::connector::identity::{ClusterMembers, ExpectedServer};
 use super::connector::{Connector, unreachable};
 use super::sentinel::SentinelClient;
+use super::sentinel::confirmation::WatchedPrimary;
 use redismutex_core::engine::{ConnectOptions, Connection as _};
 use redismutex_core::protocol::{Fault, FaultKind};
 use socket2::SockAddr;
@@ -62,8 +63,14 @@ async fn open(connector: &Connector, target: &DialTarget, options: &ConnectOptio
     }
     let login = connector.login(&address).await?;
     let peer = Destination { address: &address, login: &login, identity };
-    let opened =
-        async { open_any(connector, &connector.resolve(&address).await?, &peer, options).await };
+    let opened = async {
+        let connection =
+            open_any(connector, &connector.resolve(&address).await?, &peer, options).await?;
+        if let DialTarget::Sentinel(sentinels) = target {
+            WatchedPrimary::attach(sentinels, connector, &address, &connection);
+        }
+        Ok::<_, Fault>(connection)
+    };
     opened.await.map_err(|fault| match peer.identity.origin(&address) {
         Some(origin) if fault.kind == FaultKind::NotSent => {
             Fault { message: format!("{fault} ({origin})"), ..fault }

@@ -1,5 +1,6 @@
 //! Asks Sentinels for the primary of a service, and listens for failovers.
 
+pub(super) mod confirmation;
 mod view;
 
 use self::view::{Primary, SentinelPeer, SentinelReport, ServiceView};
@@ -11,13 +12,13 @@ use crate::net::connector::{CloseOnDrop, Connector};
 use crate::net::oneshot::Oneshot;
 use crate::sys::clock;
 use crate::sys::sleep::Sleep;
-use redismutex_core::engine::{Connection as _, Lane, lock};
+use redismutex_core::engine::{Connection as _, Lane, Wakers, lock};
 use redismutex_core::protocol::{Fault, FaultKind, Value};
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock};
-use std::task::Poll;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::task::{Poll, Wake as _};
 use std::time::Duration;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,6 +46,10 @@ pub(crate) struct SentinelClient {
     /// The connection settings for the primary.
     pub(crate) access: AccessConfig,
     on_switch: OnceLock<SwitchCallback>,
+    /// A value in one of these makes a `listen` task ask its Sentinel again.
+    listeners: Mutex<Vec<Weak<Oneshot<()>>>>,
+    /// The tasks that wait for a new reading.
+    askers: Arc<Wakers>,
 }
 
 impl SentinelClient {
@@ -55,7 +60,14 @@ impl SentinelClient {
         access: AccessConfig,
     ) -> Self {
         let view = Mutex::new(ServiceView::new(seeds));
-        Self { view, service, login, access, on_switch: OnceLock::new() }
+        let (on_switch, listeners, askers) = Default::default();
+        Self { view, service, login, access, on_switch, listeners, askers }
+    }
+
+    fn poke_listeners(&self) {
+        for listener in lock(&self.listeners).iter().filter_map(Weak::upgrade) {
+            listener.put(());
+        }
     }
 
     /// The address and the identity of the primary, for an attempt to connect in `lane`.
@@ -118,6 +130,7 @@ impl SentinelClient {
         if must_reconnect && let Some(on_switch) = self.on_switch.get() {
             on_switch(finder);
         }
+        self.askers.clone().wake();
         value
     }
 
@@ -146,6 +159,7 @@ impl SentinelClient {
         sentinel: &Connection,
         host: &HostPort,
     ) -> Result<Option<SentinelReport>, Fault> {
+        let asked = clock::now();
         // Send all in one write, so that no failover comes in between. Ask for the epoch (`MASTER`)
         // first: an epoch newer than the address would make a former primary look current.
         let (id, [state, address, peers]) = sentinel.together(|| {
@@ -159,8 +173,10 @@ impl SentinelClient {
         let state = optional(state).await?.unwrap_or(Value::Nil);
         let epoch = field(&state, "config-epoch").and_then(|epoch| epoch.count());
         // During a failover, SENTINEL MASTER still describes the former primary.
-        let run_id = peer_in(&state).filter(|it| it.host == address).and_then(|it| it.id);
+        let described = peer_in(&state).filter(|it| it.host == address);
         let peers = optional(peers).await?.unwrap_or(Value::Nil);
+        let reading = confirmation::reading(asked, &state, &peers, described.is_none());
+        let run_id = described.and_then(|it| it.id);
         Ok(Some(SentinelReport {
             from: SentinelPeer { host: host.clone(), id: optional_text(id).await? },
             primary: Primary {
@@ -169,6 +185,7 @@ impl SentinelClient {
                 run_ids: run_id.into_iter().collect(),
             },
             peers: peers.list().unwrap_or_default().iter().filter_map(peer_in).collect(),
+            reading,
         }))
     }
 
@@ -232,6 +249,8 @@ impl SentinelClient {
         let Ok((sentinel, _open)) = self.open(&connector, &host).await else { return };
         let (switches, service) = (Oneshot::new(), self.service.clone());
         let sender = switches.clone();
+        lock(&self.listeners).retain(|listener| listener.strong_count() > 0);
+        lock(&self.listeners).push(Arc::downgrade(&switches));
         sentinel.on_notice(move |notice| {
             // `<service> <old host> <old port> <new host> <new port>`
             if notice.split(' ').next() == Some(&service) {

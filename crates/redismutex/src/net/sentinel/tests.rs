@@ -14,7 +14,7 @@ fn peer(port: u16) -> SentinelPeer {
 fn answer(from: u16, epoch: u64, primary: u16) -> SentinelReport {
     let peers = (1..=3).filter(|port| *port != from).map(peer).collect();
     let primary = Primary { epoch, host: host(primary), run_ids: Vec::new() };
-    SentinelReport { from: peer(from), primary, peers }
+    SentinelReport { from: peer(from), primary, peers, reading: None }
 }
 
 /// The port of the primary; `None` if the Sentinels disagree.

@@ -3,6 +3,7 @@
 use crate::net::config::HostPort;
 use redismutex_core::Instant;
 use redismutex_core::protocol::Fault;
+use redismutex_core::protocol::settling::confirmation::SentinelReading;
 use std::time::Duration;
 
 /// A primary that a Sentinel announced this recently is used without asking again.
@@ -41,6 +42,8 @@ pub(super) struct SentinelReport {
     pub(super) from: SentinelPeer,
     pub(super) primary: Primary,
     pub(super) peers: Vec<SentinelPeer>,
+    /// `None` if the Sentinel refuses `SENTINEL MASTER` or `SENTINEL SENTINELS`.
+    pub(super) reading: Option<SentinelReading>,
 }
 
 struct CurrentPrimary {
@@ -56,6 +59,8 @@ pub(super) struct ServiceView {
     seeds: Vec<HostPort>,
     /// The Sentinels that answered last, and the peers that they listed.
     peers: Vec<SentinelPeer>,
+    /// The last answer of each trusted Sentinel.
+    reports: Vec<SentinelReport>,
     current: Option<CurrentPrimary>,
     /// Since when Sentinels have named different primaries for one epoch, if they disagree.
     disputed_since: Option<Instant>,
@@ -65,8 +70,8 @@ pub(super) struct ServiceView {
 
 impl ServiceView {
     pub(super) fn new(seeds: Vec<HostPort>) -> Self {
-        let peers = Vec::new();
-        Self { seeds, peers, current: None, disputed_since: None, must_reconnect: false }
+        let (peers, reports) = Default::default();
+        Self { seeds, peers, reports, current: None, disputed_since: None, must_reconnect: false }
     }
 
     pub(super) fn hosts(&self) -> Vec<HostPort> {
@@ -103,6 +108,22 @@ impl ServiceView {
         is_fresh.then(|| current.primary.clone())
     }
 
+    /// The last reading of each Sentinel, as evidence about `primary`. `None` if all refuse.
+    pub(super) fn readings_of(&self, primary: &Primary) -> Option<Vec<SentinelReading>> {
+        let of = |report: &SentinelReport| {
+            let mut reading = report.reading.clone()?;
+            reading.primary_age.take_if(|_| !report.primary.is_same_server(primary));
+            Some(reading)
+        };
+        Some(self.reports.iter().filter_map(of).collect::<Vec<_>>()).filter(|it| !it.is_empty())
+    }
+
+    fn keep(&mut self, answer: &SentinelReport) {
+        let hosts = self.hosts();
+        self.reports.retain(|it| it.from.host != answer.from.host && hosts.contains(&it.from.host));
+        self.reports.push(answer.clone());
+    }
+
     fn is_from_seed(&self, answer: &SentinelReport) -> bool {
         self.seeds.contains(&answer.from.host)
     }
@@ -121,8 +142,11 @@ impl ServiceView {
 
     /// Applies the report that `SentinelClient::listen` fetched from one Sentinel.
     pub(super) fn notice(&mut self, answer: SentinelReport, now: Instant) {
+        if !self.trusts(&answer) {
+            return;
+        }
+        self.keep(&answer);
         match &self.current {
-            _ if !self.trusts(&answer) => {}
             Some(known) if answer.primary.epoch < known.primary.epoch => {}
             Some(known) if answer.primary.epoch == known.primary.epoch => {
                 if self.is_from_seed(&answer) && !answer.primary.is_same_server(&known.primary) {
@@ -140,6 +164,7 @@ impl ServiceView {
         now: Instant,
     ) -> Option<Result<Primary, Fault>> {
         self.update_peers(&mut answers, now);
+        answers.iter().for_each(|answer| self.keep(answer));
         let is_majority = answers.len() > self.hosts().len() / 2;
         // The newest epoch wins. Within an epoch, the hosts of the URL take precedence.
         let rank = |answer: &SentinelReport| (answer.primary.epoch, self.is_from_seed(answer));

@@ -1,0 +1,90 @@
+//! Until when the primary of a Sentinel service is confirmed, for each of its connections.
+
+use crate::engine::shared_reply::SharedReply;
+use crate::engine::sync::lock;
+use crate::engine::{Connection, Lane};
+use crate::protocol::settling::confirmation::{SentinelReading, replicas_confirm_until};
+use crate::{ConnectionId, Instant};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The evidence that a server is still the primary. It is renewed only when a reply needs it.
+#[derive(Default)]
+pub(crate) struct Confirmation(Mutex<ConfirmationState>);
+
+#[derive(Default)]
+struct ConfirmationState {
+    lanes: [LaneConfirmation; 2],
+    /// The most replicas that INFO has shown since a Sentinel's reading, and when that was sent. A
+    /// Sentinel out of reach may know replicas that it had not found then.
+    most_replicas: (usize, Instant),
+}
+
+#[derive(Default)]
+struct LaneConfirmation {
+    connection: Option<ConnectionId>,
+    until: Instant,
+    /// The last query to the Sentinels.
+    query: Option<Arc<SharedReply>>,
+}
+
+impl ConfirmationState {
+    fn on(&mut self, lane: Lane, connection: &impl Connection) -> &mut LaneConfirmation {
+        let (on, connection) = (&mut self.lanes[lane as usize], Some(connection.id()));
+        if on.connection != connection {
+            *on = LaneConfirmation { connection, ..LaneConfirmation::default() };
+        }
+        on
+    }
+}
+
+impl Confirmation {
+    /// Whether a reply on `connection` counts at `now`. Sends nothing.
+    pub(crate) fn holds(&self, lane: Lane, connection: &impl Connection, now: Instant) -> bool {
+        if now < lock(&self.0).on(lane, connection).until {
+            return true;
+        }
+        let Some(readings) = connection.sentinel_readings() else { return true };
+        let until = readings.iter().filter_map(SentinelReading::confirms_until).max();
+        now < self.extend(lane, connection, until)
+    }
+
+    /// Takes the `lags` of the replicas from the reply to an INFO that was written at `sent`.
+    pub(crate) fn on_replicas(
+        &self,
+        lane: Lane,
+        connection: &impl Connection,
+        sent: Instant,
+        lags: &[Duration],
+    ) {
+        let readings = connection.sentinel_readings().unwrap_or_default();
+        let Some(latest) = readings.iter().map(|it| it.sent).max() else { return };
+        let mut state = lock(&self.0);
+        let (seen, since) = state.most_replicas;
+        let seen = if since == latest { seen.max(lags.len()) } else { lags.len() };
+        state.most_replicas = (seen, latest);
+        drop(state);
+        let listed = readings.iter().map(|it| it.replicas).fold(seen, Ord::max);
+        self.extend(lane, connection, replicas_confirm_until(sent, lags, listed));
+    }
+
+    /// Asks the Sentinels, or shares the query that is in flight.
+    pub(crate) fn ask_sentinels(
+        &self,
+        lane: Lane,
+        connection: &impl Connection,
+        now: Instant,
+    ) -> Arc<SharedReply> {
+        let mut state = lock(&self.0);
+        let query = &mut state.on(lane, connection).query;
+        query.take_if(|query| query.is_there());
+        query.get_or_insert_with(|| SharedReply::new(connection.ask_sentinels(), now)).clone()
+    }
+
+    fn extend(&self, lane: Lane, connection: &impl Connection, until: Option<Instant>) -> Instant {
+        let mut state = lock(&self.0);
+        let on = state.on(lane, connection);
+        on.until = on.until.max(until.unwrap_or_default());
+        on.until
+    }
+}

@@ -1,0 +1,125 @@
+//! Whether a primary that Sentinels watch is still the primary.
+//!
+//! A primary that is cut off keeps granting locks, and its clients may hear of no failover. So they
+//! rely on it only while its replicas or a Sentinel show that none can have happened.
+
+use crate::Instant;
+use crate::protocol::{Fault, FaultKind};
+use std::time::Duration;
+
+/// A replica acknowledges once a second, so one with a greater `lag` may be cut off.
+const MAX_REPLICA_LAG: Duration = Duration::from_secs(1);
+/// How long after the last acknowledgement of each replica the primary counts as confirmed.
+const REPLICAS_CONFIRM_FOR: Duration = Duration::from_secs(2);
+/// A Sentinel's answer counts no longer, because `SENTINEL FAILOVER` does not wait for a timeout.
+const SENTINEL_CONFIRMS_FOR: Duration = Duration::from_secs(3);
+
+/// One Sentinel's replies to `SENTINEL MASTER` and `SENTINEL SENTINELS`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SentinelReading {
+    /// When the commands were written.
+    pub sent: Instant,
+    /// `num-slaves`, which includes dead replicas.
+    pub replicas: usize,
+    /// `down-after-milliseconds`.
+    pub down_after: Duration,
+    /// The primary's `last-ok-ping-reply`. `None` if the Sentinel names another primary, or flags
+    /// this one as down or failing over.
+    pub primary_age: Option<Duration>,
+    /// The `last-ok-ping-reply` of each other Sentinel.
+    pub peer_ages: Vec<Duration>,
+}
+
+impl SentinelReading {
+    /// Until when this Sentinel confirms the primary. It must hear the primary and half of the
+    /// Sentinels, because the others cannot elect a leader alone.
+    pub fn confirms_until(&self) -> Option<Instant> {
+        let mut ages = [&[Duration::ZERO], &*self.peer_ages].concat();
+        ages.sort();
+        let age = ages[ages.len().div_ceil(2) - 1].max(self.primary_age?);
+        // A healthy server's age reaches a second, so a shorter `down_after` counts as 3 s.
+        let left = self.down_after.max(SENTINEL_CONFIRMS_FOR).checked_sub(age)?;
+        Some(self.sent + left.min(SENTINEL_CONFIRMS_FOR))
+    }
+}
+
+/// Until when replicas with these `lags`, in a reply to an INFO written at `sent`, confirm their
+/// primary. All `listed` replicas must follow it, because any of them may be promoted.
+pub(crate) fn replicas_confirm_until(
+    sent: Instant,
+    lags: &[Duration],
+    listed: usize,
+) -> Option<Instant> {
+    let lag = lags.iter().max().copied().unwrap_or_default();
+    (lags.len() >= listed && lag <= MAX_REPLICA_LAG).then(|| sent + (REPLICAS_CONFIRM_FOR - lag))
+}
+
+/// The `lag` of each replica that INFO lists as online.
+pub(super) fn replica_lags(info: &str) -> Vec<Duration> {
+    let online = info.lines().filter(|it| it.starts_with("slave") && it.contains(",state=online"));
+    let lag = |line: &str| line.split_once(",lag=")?.1.split(',').next()?.trim().parse().ok();
+    online.filter_map(lag).map(Duration::from_secs).collect()
+}
+
+/// The fault for a lease from a primary that is not confirmed.
+pub(crate) fn fault(address: &str) -> Fault {
+    let message = format!(
+        "{address} may be cut off and replaced: a replica does not follow it, and no Sentinel in \
+         reach hears both it and half of the Sentinels. Locks stop in a partition, or while two of \
+         three hosts are down: bring one back, or set after_failover=grant_at_once for locks that \
+         only save work"
+    );
+    Fault::with_code(FaultKind::Unknown, "UNCONFIRMED", message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SENT: Instant = Instant(0);
+
+    fn seconds(all: &[u64]) -> Vec<Duration> {
+        all.iter().copied().map(Duration::from_secs).collect()
+    }
+
+    fn lasts(until: Option<Instant>) -> u64 {
+        until.map_or(0, |until| SENT.until(until).as_secs())
+    }
+
+    #[test]
+    fn all_listed_replicas_must_follow_closely() {
+        let confirmed = |lags, listed| lasts(replicas_confirm_until(SENT, &seconds(lags), listed));
+        assert_eq!(confirmed(&[0, 0], 2), 2);
+        assert_eq!(confirmed(&[0, 1], 2), 1);
+        assert_eq!(confirmed(&[0, 2], 2), 0);
+        assert_eq!(confirmed(&[0], 2), 0);
+        assert_eq!(confirmed(&[], 0), 2);
+    }
+
+    #[test]
+    fn sentinel_must_hear_the_primary_and_half_of_the_sentinels() {
+        let confirmed = |down_after, primary: Option<u64>, peers| {
+            let (down_after, peer_ages) = (Duration::from_secs(down_after), seconds(peers));
+            let primary_age = primary.map(Duration::from_secs);
+            let reading =
+                SentinelReading { sent: SENT, replicas: 2, down_after, primary_age, peer_ages };
+            lasts(reading.confirms_until())
+        };
+        assert_eq!(confirmed(30, Some(0), &[0, 99]), 3, "one Sentinel of three is dead");
+        assert_eq!(confirmed(30, Some(0), &[28, 99]), 2, "it was cut off 28 s ago");
+        assert_eq!(confirmed(30, Some(0), &[31, 99]), 0);
+        assert_eq!(confirmed(30, Some(29), &[0, 0]), 1);
+        assert_eq!(confirmed(30, None, &[0, 0]), 0);
+        assert_eq!(confirmed(1, Some(1), &[0, 0]), 2, "a short down-after");
+        assert_eq!(confirmed(3, Some(0), &[99, 0, 99, 0]), 3, "two of five have moved");
+        assert_eq!(confirmed(3, Some(0), &[99, 0, 99, 99]), 0);
+        assert_eq!(confirmed(3, Some(0), &[]), 3, "a single Sentinel");
+    }
+
+    #[test]
+    fn replica_that_still_syncs_does_not_count() {
+        let info = "connected_slaves:2\r\nslave0:ip=a,port=1,state=wait_bgsave,offset=0,lag=0\r\n\
+                    slave1:ip=b,port=1,state=online,offset=9,lag=1,type=replica\r\n";
+        assert_eq!(replica_lags(info), seconds(&[1]));
+    }
+}

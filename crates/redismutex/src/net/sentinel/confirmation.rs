@@ -1,0 +1,100 @@
+//! The Sentinels' evidence that a connection's server is still the primary.
+
+use super::SentinelClient;
+use super::view::Primary;
+use crate::net::config::{Address, Endpoint};
+use crate::net::connection::{Connection, PrimaryWatchers};
+use crate::net::connector::Connector;
+use crate::net::connector::handshake::{field, text};
+use crate::sys::clock;
+use redismutex_core::Instant;
+use redismutex_core::engine::{Connection as _, Reply, SENTINEL_QUERY_TIMEOUT, lock};
+use redismutex_core::protocol::Value;
+use redismutex_core::protocol::settling::confirmation::SentinelReading;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Poll, Wake as _};
+use std::time::Duration;
+
+const NO_READINGS: &str = "the Sentinels refuse SENTINEL MASTER or SENTINEL SENTINELS: a primary \
+                           that is cut off from them may grant a lock twice";
+
+/// Reads the replies to `SENTINEL MASTER` (`state`) and `SENTINEL SENTINELS` (`peers`).
+/// `describes_former`: `state` is still about the primary before a failover.
+pub(super) fn reading(
+    sent: Instant,
+    state: &Value,
+    peers: &Value,
+    describes_former: bool,
+) -> Option<SentinelReading> {
+    let millis = |entry, name| field(entry, name)?.count().map(Duration::from_millis);
+    let age = |entry| millis(entry, "last-ok-ping-reply");
+    let flags = text(field(state, "flags")?)?;
+    let is_failing = flags.contains("_down") || flags.contains("failover_in_progress");
+    Some(SentinelReading {
+        sent,
+        replicas: field(state, "num-slaves")?.count()?.try_into().ok()?,
+        down_after: millis(state, "down-after-milliseconds")?,
+        primary_age: match describes_former {
+            true => Some(Duration::ZERO),
+            false => age(state).filter(|_| !is_failing),
+        },
+        peer_ages: peers.list()?.iter().map(|peer| age(peer).unwrap_or(Duration::MAX)).collect(),
+    })
+}
+
+/// The Sentinels of one connection to a primary.
+#[derive(Clone)]
+pub(crate) struct WatchedPrimary {
+    sentinels: Arc<SentinelClient>,
+    connector: Connector,
+    primary: Primary,
+}
+
+impl WatchedPrimary {
+    /// Lets `connection`, which leads to `address`, ask `sentinels` about its server.
+    pub(crate) fn attach(
+        sentinels: &Arc<SentinelClient>,
+        connector: &Connector,
+        address: &Address,
+        connection: &Connection,
+    ) {
+        let Endpoint::Tcp(host) = address.endpoint.clone() else { return };
+        let run_ids = connection.server().map(str::to_owned).into_iter().collect();
+        let (sentinels, connector) = (sentinels.clone(), connector.clone());
+        let this = Self { sentinels, connector, primary: Primary { epoch: 0, host, run_ids } };
+        let _ = connection.sentinels.set(Box::new(this));
+    }
+
+    fn is_confirmed(&self) -> bool {
+        let confirms = |it: &SentinelReading| it.confirms_until() > Some(clock::now());
+        self.readings().is_none_or(|readings| readings.iter().any(confirms))
+    }
+}
+
+impl PrimaryWatchers for WatchedPrimary {
+    fn readings(&self) -> Option<Vec<SentinelReading>> {
+        let readings = lock(&self.sentinels.view).readings_of(&self.primary);
+        if readings.is_none() {
+            let address = self.sentinels.address_of(&self.primary.host);
+            self.connector.warnings.once(NO_READINGS, &address);
+        }
+        readings
+    }
+
+    fn ask(&self) -> Reply {
+        let (this, (slot, reply)) = (self.clone(), Reply::new());
+        self.connector.reactor.spawn(async move {
+            this.sentinels.poke_listeners();
+            let confirmed = poll_fn(|cx| {
+                this.sentinels.askers.add(cx.waker());
+                if this.is_confirmed() { Poll::Ready(()) } else { Poll::Pending }
+            });
+            this.connector.within(SENTINEL_QUERY_TIMEOUT, confirmed).await;
+            // Empty the list, which grows while no Sentinel answers.
+            this.sentinels.askers.clone().wake();
+            slot.fill(Ok(Value::Nil), clock::now());
+        });
+        reply
+    }
+}
