@@ -40,6 +40,10 @@ pub enum InjectedBug {
     /// A replica of the new primary returns to the old primary, which was never demoted.
     /// It acknowledges the grants of the old primary, so both primaries can grant the same lock.
     ReplicaReturns,
+    /// The Sentinels list one replica of two, so that one is enough to confirm the primary.
+    OneReplicaIsListed,
+    /// A Sentinel lists no others, so that it confirms the primary without hearing any.
+    SentinelHasNoPeers,
     /// The user's own client reports every renewal as successful.
     ExternalRenewalNeverFails,
     /// No `external::Cleanup` is run.

@@ -36,6 +36,10 @@ pub struct Tally {
     pub failovers: u64,
     /// The failovers at which a majority had to acknowledge each lease.
     pub(crate) acknowledged: u64,
+    /// Partitions of a Sentinel service with the default settings.
+    pub splits: u64,
+    /// Queries in which no Sentinel confirmed the server.
+    pub unconfirmed: u64,
     /// The failovers that waited for the replica to catch up.
     pub planned: u64,
     /// The failovers whose pause a proof has ended.
@@ -75,6 +79,7 @@ impl Tally {
         macro_rules! sum {
             ($($field:ident),*) => { $(self.$field += other.$field;)* };
         }
+        sum!(splits, unconfirmed);
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
@@ -106,6 +111,10 @@ impl fmt::Display for Tally {
                 f,
                 "{shares} shares ({joined} beside another holder, {downgrades} by downgrade)"
             )?;
+        }
+        if self.splits > 0 {
+            let Self { splits, unconfirmed, .. } = self;
+            writeln!(f, "{splits} partitions, {unconfirmed} queries that no Sentinel confirmed")?;
         }
         if self.external_acquisitions > 0 {
             let (acquisitions, renewals) = (self.external_acquisitions, self.external_renewals);

@@ -48,6 +48,14 @@ fn simulated_failovers_keep_locks_exclusive_and_alive() {
 }
 
 #[test]
+fn simulated_partitions_keep_locks_exclusive_with_default_settings() {
+    let has_splits = |seed: &u64| Plan::of(*seed).under(FaultMix::Failovers).has_splits();
+    let all = sound(FaultMix::Failovers, (16..).filter(has_splits).take(8));
+    assert!(all.splits > 10 && all.unconfirmed > 10 && all.acquisitions > 200, "{all:?}");
+    assert!(all.scripts_of_1fc203ca > 10, "{all:?}");
+}
+
+#[test]
 fn every_condition_of_failovers_is_necessary() {
     for condition in Condition::ALL.into_iter().chain(Condition::OF_PROOF) {
         // Another promise may be the first to go.

@@ -86,6 +86,14 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
 }
 
 #[test]
+fn primary_that_is_confirmed_too_easily_grants_twice() {
+    for name in ["one replica confirms the primary", "isolated Sentinel confirms the primary"] {
+        let wrong = wrong_steps(mutant(name));
+        assert!(wrong.iter().any(|(_, promise)| promise == "P15"), "`{name}`: {wrong:?}");
+    }
+}
+
+#[test]
 fn every_mutant_of_shares_takes_a_wrong_step() {
     for mutant in mutants().filter(|it| it.needs_shares) {
         assert!(!wrong_share_steps(mutant).is_empty(), "`{}` shows in no step", mutant.name);

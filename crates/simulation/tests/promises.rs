@@ -1,6 +1,7 @@
 //! What the gate runs of the simulation. Many seeds: `cargo xtask simulate`.
 
-use redismutex_simulation::{Outcome, Plan, Tally, run, traced};
+use redismutex_simulation::{Outcome, Plan, Tally, hold_over_slow_link, run, traced};
+use std::time::Duration;
 
 /// Panics with all that there is to know where a promise is broken.
 fn sound(plan: &Plan) -> Tally {
@@ -31,4 +32,19 @@ fn same_seed_is_the_same_run() {
         assert!(first.trace == second.trace, "seed {seed}");
         assert_eq!(first.tally.events, run(&Plan::of(seed)).tally.events, "seed {seed}, untraced");
     }
+}
+
+#[test]
+fn lease_three_round_trips_long_is_kept() {
+    let [one_way, expiry, time] = [430, 3000, 7000].map(Duration::from_millis);
+    let hold = hold_over_slow_link(one_way, expiry, time).unwrap();
+    assert!(hold.is_kept && hold.is_released, "{hold:?}");
+}
+
+/// The lease is over before a second connection is open and has brought a renewal there and back.
+#[test]
+fn short_lease_is_kept_over_a_long_way() {
+    let [one_way, expiry, time] = [350, 3000, 3500].map(Duration::from_millis);
+    let hold = hold_over_slow_link(one_way, expiry, time).unwrap();
+    assert!(hold.is_kept && hold.is_released && hold.connections <= 3, "{hold:?}");
 }

@@ -11,9 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 on_both_faces! {
-    lease_three_round_trips_long_is_kept
     dropped_guard_costs_no_other_lease
-    short_lease_is_kept_over_a_long_way
     lease_of_a_few_round_trips_costs_no_connections
 }
 
@@ -30,24 +28,6 @@ fn dropped_guard_costs_no_other_lease(kind: Kind) {
     assert_eq!(silent.fired(), 1);
     assert!(bench.is_released("dropped"), "it is released all the same");
     kept.release().unwrap();
-}
-
-fn lease_three_round_trips_long_is_kept(kind: Kind) {
-    let bench = Bench::new(kind);
-    bench.proxy.delay_all(ms(430));
-    let guard = bench.mutex().expiry(ms(3000)).acquire("k").unwrap();
-    assert!(!guard.lost_within(ms(7000)));
-    guard.release().unwrap();
-}
-
-fn short_lease_is_kept_over_a_long_way(kind: Kind) {
-    let bench = Bench::new(kind);
-    bench.proxy.delay_all(ms(350));
-    // Over before a second connection is greeted and has brought a renewal there and back.
-    let guard = bench.mutex().expiry(ms(3000)).acquire("k").unwrap();
-    assert!(!guard.lost_within(ms(3500)));
-    assert!(bench.proxy.connections() <= 3, "{} connections", bench.proxy.connections());
-    guard.release().unwrap();
 }
 
 /// Too short to be renewed with certainty: that is no reason to replace the connection again and

@@ -5,6 +5,7 @@ use crate::world::client::{ClientEnd, ConnectionPhase};
 use crate::world::message::{Call, ServerInfo, Upstream};
 use redismutex_core::engine::{CallMode, Connection, Reply};
 use redismutex_core::protocol::plain::RawCommand;
+use redismutex_core::protocol::settling::confirmation::SentinelReading;
 use redismutex_core::protocol::{Request, Script};
 use redismutex_core::{ConnectionId, Instant};
 
@@ -13,6 +14,8 @@ pub(crate) struct SimConnection {
     pub(crate) sim: Sim,
     pub(crate) wire: usize,
     pub(crate) server: ServerInfo,
+    /// Whether Sentinels named the server.
+    pub(crate) is_watched: bool,
 }
 
 impl SimConnection {
@@ -42,6 +45,18 @@ impl Connection for SimConnection {
 
     fn settles(&self) -> bool {
         self.server.settles
+    }
+
+    fn sentinel_readings(&self) -> Option<Vec<SentinelReading>> {
+        self.is_watched.then(|| self.sim.with(|world| world.sentinel_readings(self.wire)))
+    }
+
+    fn ask_sentinels(&self) -> Reply {
+        let (slot, reply) = Reply::new();
+        if !self.sim.with(|world| world.ask_sentinels(self.wire, slot)) {
+            self.sim.judge(|judge, world| judge.on_unconfirmed(world, self.wire));
+        }
+        reply
     }
 
     fn call(&self, script: Script, request: &Request, mode: CallMode) -> Reply {

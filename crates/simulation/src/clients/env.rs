@@ -202,7 +202,10 @@ impl Future for Dial {
             client.handshake.take()
         });
         match handshake {
-            Some(Ok(server)) => Poll::Ready(Ok(Arc::new(SimConnection { sim, wire, server }))),
+            Some(Ok(server)) => {
+                let is_watched = self.env.endpoint == Endpoint::Sentinels;
+                Poll::Ready(Ok(Arc::new(SimConnection { sim, wire, server, is_watched })))
+            }
             Some(Err(fault)) => Poll::Ready(Err(fault)),
             None => Pin::new(&mut self.limit).poll(cx).map(|()| {
                 sim.with(|world| world.close(wire, "the handshake timed out"));

@@ -1,6 +1,7 @@
 //! The judge checks the promises, using true time and read-only access to the `World`. It shares
 //! only the parsers of queue entries and messages with the code under test.
 
+mod confirmations;
 mod cost;
 mod grants;
 mod guard;
@@ -10,6 +11,7 @@ mod pauses;
 mod shares;
 mod waits;
 
+pub(crate) use confirmations::ONE_DEAD_HOST;
 pub(crate) use guard::Guard;
 pub(crate) use pauses::NO_NEEDLESS_PAUSE;
 

@@ -85,7 +85,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "acknowledgement is asked for and not read",
         Failovers,
         "engine/failover/checks.rs",
-        "it.replicas < needed.into()",
+        "!replicas::has_enough(attempt, &it)",
         "false",
     ),
     source(

@@ -4,6 +4,7 @@
 //! last kind, `cargo xtask mutants` builds a copy of the core that contains all of them, and
 //! enables one at a time.
 
+mod confirmation;
 pub(crate) mod copy;
 mod engine;
 pub(crate) mod matrix;
@@ -25,7 +26,14 @@ const WORLD: &[Mutant] = &[
 
 /// All mutants. The position in this sequence is a mutant's index.
 pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
-    [scripts::MUTANTS, settling::MUTANTS, WORLD, engine::MUTANTS, shares::MUTANTS]
-        .into_iter()
-        .flatten()
+    [
+        scripts::MUTANTS,
+        settling::MUTANTS,
+        WORLD,
+        engine::MUTANTS,
+        shares::MUTANTS,
+        confirmation::MUTANTS,
+    ]
+    .into_iter()
+    .flatten()
 }

@@ -27,6 +27,8 @@ pub struct Plan {
     pub(crate) length: Nanos,
     /// The typical one-way latency.
     pub(crate) latency: Duration,
+    /// Whether every message takes exactly `latency`.
+    pub(crate) has_fixed_latency: bool,
     pub(crate) longest_expiry: Duration,
     /// The longest pause of a worker between two locks.
     pub(crate) longest_rest: Duration,
@@ -87,6 +89,7 @@ impl Plan {
             foreign_clients: rng.below(4).saturating_sub(2),
             length: 10 * SECOND + rng.below(50) as u64 * SECOND,
             latency: rng.between(ms(1) / 10, ms(30)),
+            has_fixed_latency: false,
             longest_expiry: rng.between(ms(200), ms(10_000)),
             longest_rest: rng.between(ms(20), ms(5_000)),
             fault_interval: rng.between(ms(500), ms(10_000)),
@@ -313,6 +316,18 @@ impl Plan {
     /// Whether clients may keep using a former primary for a while.
     pub(crate) fn has_partitions(&self) -> bool {
         self.lacks(Condition::FormerPrimaryIsLeft) || self.acknowledged_by > 0
+    }
+
+    /// Whether a Sentinel service with the default settings is partitioned now and then.
+    pub fn has_splits(&self) -> bool {
+        let has_sentinels = self.fault_mix == FaultMix::Failovers && !self.is_behind_address;
+        let has_defaults = self.acknowledged_by == 0 && self.without.is_none();
+        has_sentinels && has_defaults && !self.is_lean && self.seed % 29 % 2 == 1
+    }
+
+    /// The Sentinels' `down-after-milliseconds`. Below 3 s, P15 is not promised in a partition.
+    pub(crate) fn down_after(&self) -> Duration {
+        ms(if self.seed % 31 % 3 == 2 { 5_000 } else { 3_000 })
     }
 
     pub(crate) fn lacks(&self, condition: Condition) -> bool {

@@ -232,6 +232,9 @@ impl Run {
                 self.sim.with(|world| world.end_wait(wire, since));
             }
             Event::Announcement { process } => self.sim.with(|world| world.announce_to(process)),
+            Event::SentinelsAnswer(query) => self.sim.with(|world| world.answer_query(query)),
+            Event::Elect => self.sim.with(World::elect),
+            Event::Heal => self.sim.with(World::heal),
             Event::PollTask { task } => self.tasks.poll(task),
             Event::Fault => {
                 if let Some(dead) = self.sim.with(World::fault) {

@@ -185,7 +185,10 @@ impl World {
     }
 
     pub(crate) fn announce_to(&mut self, process: usize) {
-        if !self.defer_if_paused(process, || Event::Announcement { process }) {
+        if let Some(split) = self.split.as_ref().filter(|it| it.misleads(process)) {
+            let told = split.until + self.random_time(1, 3_000);
+            self.schedule(told, Event::Announcement { process });
+        } else if !self.defer_if_paused(process, || Event::Announcement { process }) {
             let primary = self.primary;
             self.processes[process].known.learn(primary, None);
         }
@@ -216,7 +219,9 @@ impl World {
 
     /// The primary that the Sentinels report to a connecting process.
     pub(crate) fn resolve_by_sentinels(&mut self, process: usize, lane: Lane) -> usize {
-        let primary = self.primary;
+        self.read_sentinels(process);
+        let named = self.primary_named_to(process);
+        let primary = named.unwrap_or(self.processes[process].known.primary);
         self.processes[process].known.learn(primary, Some(lane));
         primary
     }

@@ -86,6 +86,7 @@ impl World {
             {
                 self.break_condition();
             }
+            9.. if self.may_split() => self.split_randomly(process),
             0 => self.cut_one(process),
             1 => self.stall_one(process),
             2 => self.pause(process),

@@ -32,6 +32,10 @@ pub(crate) enum Call {
 }
 
 impl Call {
+    pub(crate) fn is_info(&self) -> bool {
+        matches!(self, Self::Command(argv) if argv[0] == b"INFO")
+    }
+
     /// Whether this is a plain INFO, which only the proof of a failover sends.
     pub(crate) fn is_plain_info(&self) -> bool {
         matches!(self, Self::Command(argv) if *argv == [b"INFO"])

@@ -11,9 +11,11 @@ pub(crate) mod peers;
 pub(crate) mod planned;
 pub(crate) mod process;
 pub(crate) mod replicas;
+pub(crate) mod sentinels;
 pub(crate) mod serve;
 pub(crate) mod server;
 pub(crate) mod slots;
+pub(crate) mod splits;
 pub(crate) mod trace;
 
 use crate::plan::{FaultMix, Plan};
@@ -23,7 +25,9 @@ use crate::world::event_queue::EventQueue;
 use crate::world::message::{Call, Downstream, Upstream};
 use crate::world::network::TcpConnection;
 use crate::world::process::Process;
+use crate::world::sentinels::SentinelQuery;
 use crate::world::server::Server;
+use crate::world::splits::Split;
 use crate::world::trace::Trace;
 use redismutex_core::Instant;
 use redismutex_core::engine::Lease;
@@ -56,6 +60,12 @@ pub(crate) enum Event {
     RestartReplica { server: usize },
     /// A process receives the Sentinels' announcement of a new primary.
     Announcement { process: usize },
+    /// The Sentinels' replies reach a process.
+    SentinelsAnswer(SentinelQuery),
+    /// The Sentinels replace a primary that a `Split` has isolated.
+    Elect,
+    /// A `Split` ends.
+    Heal,
     /// A former primary becomes a replica.
     Rejoin { server: usize },
     /// A replica that was partitioned with the former primary follows the new primary.
@@ -103,6 +113,7 @@ pub(crate) struct World {
     pub(crate) primary: usize,
     /// Whether a failover has begun and the former primary is not yet demoted.
     pub(crate) is_failing_over: bool,
+    pub(crate) split: Option<Split>,
     /// The time of the last promotion or restart.
     pub(crate) promoted_at: Nanos,
     /// The replication ids from which a server has been promoted.
@@ -147,6 +158,7 @@ impl World {
             servers,
             primary: 0,
             is_failing_over: false,
+            split: None,
             promoted_at: 0,
             inherited_histories: HashSet::new(),
             moved_slots: BTreeMap::new(),

@@ -51,7 +51,8 @@ pub(crate) struct TcpConnection {
 
 impl World {
     pub(crate) fn latency(&mut self) -> Nanos {
-        nanos(self.rng.around(self.plan.latency))
+        let typical = self.plan.latency;
+        nanos(if self.plan.has_fixed_latency { typical } else { self.rng.around(typical) })
     }
 
     pub(crate) fn new_wire(&mut self, process: usize, server: usize, client: ClientEnd) -> usize {
@@ -72,6 +73,7 @@ impl World {
             self.stall(wire, true, true, until);
         }
         self.stall(wire, true, true, self.processes[process].offline_until);
+        self.stall_across_split(wire);
         wire
     }
 

@@ -4,7 +4,8 @@ use crate::time::{Clock, Nanos};
 use crate::world::{Event, World};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Inbox, Lane};
-use std::collections::BTreeSet;
+use redismutex_core::protocol::settling::confirmation::SentinelReading;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -40,6 +41,8 @@ pub(crate) struct SentinelView {
     pub(crate) waker: Option<Waker>,
     /// Whether a `follow` task handles changes of primary.
     pub(crate) has_follower: bool,
+    /// For each Sentinel, the primary that it last named, and its reading then.
+    pub(crate) readings: BTreeMap<usize, (usize, SentinelReading)>,
 }
 
 impl SentinelView {

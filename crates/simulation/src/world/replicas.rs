@@ -43,6 +43,8 @@ impl World {
             // The primary is dead, so skip the sync. The next primary will send a full sync.
             return;
         }
+        let down_until =
+            down_until.max(self.split_between(primary, server).map_or(0, |it| it.until));
         if down_until > self.now {
             let lag = self.latency();
             return self.schedule(down_until + lag, Event::Replicate { server });
@@ -76,10 +78,11 @@ impl World {
         machine.copy_data(source);
     }
 
-    /// Runs a plain INFO, which is the only command whose list of replicas a client reads.
+    /// Runs an INFO outside a script, where a client reads the list of replicas.
     pub(crate) fn info_with_replicas(&mut self, server: usize, call: &Call) -> Reply {
         let replicas = self.servers.iter().filter(|it| it.follows == Some(server));
-        let replicas = replicas.map(|it| host_and_port(it.number)).collect();
+        let listed = |it: usize| (host_and_port(it), self.reported_lag(server, it));
+        let replicas = replicas.map(|it| listed(it.number)).collect();
         let server = &mut self.servers[server];
         server.machine.change_replication(|it| it.replicas = replicas);
         let reply = server.run(call);

@@ -123,7 +123,7 @@ impl World {
         let before = if grants { observer.before(self, call) } else { None };
         let process = self.wires[wire].process;
         let reply = match self.plan.release_of(process) {
-            _ if call.is_plain_info() => self.info_with_replicas(number, call),
+            _ if call.is_info() => self.info_with_replicas(number, call),
             Some(release) => {
                 self.tally.old_scripts += 1;
                 self.tally.scripts_of_1fc203ca += u64::from(release == Release::V1fc203ca);

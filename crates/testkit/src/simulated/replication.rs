@@ -15,8 +15,8 @@ pub struct Replication {
     pub history: String,
     /// The previous replication id, `master_replid2`: 40 zeros if there is none.
     pub history_before: String,
-    /// The host and port of each connected replica.
-    pub replicas: Vec<(&'static str, usize)>,
+    /// The host and port of each connected replica, and its `lag` in seconds.
+    pub replicas: Vec<((&'static str, usize), u64)>,
     /// Whether the server has a replication backlog, which its first replica creates.
     pub has_backlog: bool,
     /// `master_repl_offset`. It counts writes here, and bytes in Redis.
@@ -85,8 +85,8 @@ impl Replication {
         let mut info = String::with_capacity(512);
         let count = replicas.len();
         let _ = write!(info, "# Replication\r\nrole:{role}\r\nconnected_slaves:{count}\r\n");
-        for (number, (host, port)) in replicas.iter().enumerate() {
-            let _ = write!(info, "slave{number}:ip={host},port={port},state=online\r\n");
+        for (number, ((host, port), lag)) in replicas.iter().enumerate() {
+            let _ = write!(info, "slave{number}:ip={host},port={port},state=online,lag={lag}\r\n");
         }
         let _ = write!(
             info,

@@ -2,6 +2,8 @@
 
 mod old_primary;
 mod proofs;
+pub(crate) mod slow_link;
+mod splits;
 
 pub(crate) use proofs::play_without;
 
@@ -67,7 +69,7 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
     let broken =
         |(description, it): (_, Outcome)| Some((description, promise(&it.verdict?).to_owned()));
     let others = old_primary::play_all(&behind_address).into_iter().chain(proofs::play_all(mutant));
-    wrong.into_iter().chain(others).filter_map(broken).collect()
+    wrong.into_iter().chain(others).chain(splits::play_all(mutant)).filter_map(broken).collect()
 }
 
 impl Worker {

@@ -51,7 +51,7 @@ fn ignores_uptime_in_a_service(fixture: &mut ScriptFixture) -> bool {
 /// The server has a replica, so INFO no longer shows whether the server was recently promoted.
 fn ignores_uptime_with_replicas(fixture: &mut ScriptFixture) -> bool {
     fixture.now += 10 * nanos(LONGEST);
-    let replicas = vec![("replica", 1)];
+    let replicas = vec![(("replica", 1), 0)];
     let masked = Replication { replicas, has_backlog: true, ..Replication::default() };
     fixture.server.machine.set_replication(masked);
     fixture.settles("the old primary's");

@@ -1,0 +1,26 @@
+//! Mistakes in the confirmation of a primary. The first two make the engine misjudge its evidence
+//! without a change of its source, so they need no build of their own.
+
+use crate::mutant::{InjectedBug, Mutant, source, world};
+use crate::plan::FaultMix::Failovers;
+
+const RULES: &str = "protocol/settling/confirmation.rs";
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    world("one replica confirms the primary", Failovers, InjectedBug::OneReplicaIsListed),
+    world("isolated Sentinel confirms the primary", Failovers, InjectedBug::SentinelHasNoPeers),
+    source(
+        "freshest replica confirms the primary",
+        Failovers,
+        RULES,
+        "lags.iter().max()",
+        "lags.iter().min()",
+    ),
+    source(
+        "Sentinel must hear all others",
+        Failovers,
+        RULES,
+        "ages.len().div_ceil(2)",
+        "ages.len()",
+    ),
+];

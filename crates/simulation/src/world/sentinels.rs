@@ -1,0 +1,125 @@
+//! What three Sentinels tell a process. Each shares a host with the server of its index.
+
+use crate::mutant::InjectedBug;
+use crate::time::{Nanos, SECOND, nanos};
+use crate::world::{Event, World};
+use redismutex_core::engine::{ReplySlot, SENTINEL_QUERY_TIMEOUT};
+use redismutex_core::protocol::Value;
+use redismutex_core::protocol::settling::confirmation::SentinelReading;
+use std::time::Duration;
+
+const SENTINELS: usize = 3;
+
+/// A process's query to its Sentinels, which is under way.
+pub(crate) struct SentinelQuery {
+    process: usize,
+    slot: ReplySlot,
+    /// When the query ends: at the first confirmation, or else at its timeout.
+    ends: Nanos,
+}
+
+/// The last time up to `now` at which `sender` did what it does once a second: ping or acknowledge.
+pub(super) fn last_beat(sender: usize, now: Nanos) -> Nanos {
+    let phase = sender as Nanos * SECOND * 3 / 10;
+    now.saturating_sub((now + phase) % SECOND)
+}
+
+impl World {
+    /// The primary that the Sentinels in reach of `process` name; `None` if it hears none.
+    pub(crate) fn primary_named_to(&self, process: usize) -> Option<usize> {
+        let named = self.sentinels_of(process).map(|sentinel| self.primary_of(sentinel));
+        named.max_by_key(|server| *server == self.primary)
+    }
+
+    /// Stores a new reading of each Sentinel in reach of `process`.
+    pub(crate) fn read_sentinels(&mut self, process: usize) {
+        let read = |it| (it, (self.primary_of(it), self.reading(it, process)));
+        let readings: Vec<_> = self.sentinels_of(process).map(read).collect();
+        self.processes[process].known.readings.extend(readings);
+    }
+
+    /// The stored readings of a connection's process, as evidence about the connection's server.
+    pub(crate) fn sentinel_readings(&self, wire: usize) -> Vec<SentinelReading> {
+        let wire = &self.wires[wire];
+        let about_server = |(named, reading): &(usize, SentinelReading)| SentinelReading {
+            primary_age: reading.primary_age.filter(|_| *named == wire.server),
+            ..reading.clone()
+        };
+        self.processes[wire.process].known.readings.values().map(about_server).collect()
+    }
+
+    /// Starts a query that fills `slot`. Returns whether it confirms the server of `wire`.
+    pub(crate) fn ask_sentinels(&mut self, wire: usize, slot: ReplySlot) -> bool {
+        let process = self.wires[wire].process;
+        self.read_sentinels(process);
+        let answered = self.now + self.latency() + self.latency();
+        let then = Some(self.processes[process].clock.read(answered));
+        let confirms = self.sentinel_readings(wire).iter().any(|it| it.confirms_until() > then);
+        self.note(|_| format!("p{process} asks the Sentinels about {}: {confirms}", wire + 1));
+        self.tally.unconfirmed += u64::from(!confirms);
+        let ends = if confirms { answered } else { self.now + nanos(SENTINEL_QUERY_TIMEOUT) };
+        self.schedule(answered, Event::SentinelsAnswer(SentinelQuery { process, slot, ends }));
+        confirms
+    }
+
+    /// Tells a process which primary its Sentinels name, and ends its query when that is due.
+    pub(crate) fn answer_query(&mut self, query: SentinelQuery) {
+        let process = query.process;
+        if !self.processes[process].is_alive {
+            return;
+        }
+        let paused_until = self.processes[process].paused_until;
+        if self.now < paused_until {
+            return self.defer(paused_until, Event::SentinelsAnswer(query));
+        }
+        if let Some(primary) = self.primary_named_to(process) {
+            self.processes[process].known.learn(primary, None);
+        }
+        match self.now < query.ends {
+            true => self.defer(query.ends, Event::SentinelsAnswer(query)),
+            false => query.slot.fill(Ok(Value::Nil), self.clock(process)),
+        }
+    }
+
+    fn is_host_alive(&self, host: usize) -> bool {
+        self.servers[host].down_until <= self.now
+    }
+
+    fn sentinels_of(&self, process: usize) -> impl Iterator<Item = usize> {
+        let hears = move |it| self.split.as_ref().is_none_or(|split| split.hears(process, it));
+        (0..SENTINELS).filter(move |it| self.is_host_alive(*it) && hears(*it))
+    }
+
+    fn primary_of(&self, sentinel: usize) -> usize {
+        let split = self.split.as_ref().filter(|split| split.sentinel == Some(sentinel));
+        split.map_or(self.primary, |split| split.primary)
+    }
+
+    fn reading(&self, sentinel: usize, process: usize) -> SentinelReading {
+        let (primary, split) = (self.primary_of(sentinel), self.split.as_ref());
+        let age = |until: Nanos| Duration::from_nanos(self.now - last_beat(sentinel, until));
+        let age_of = |is_isolated: bool| match split {
+            Some(split) if (split.sentinel == Some(sentinel)) != is_isolated => age(split.since),
+            _ => age(self.now),
+        };
+        let peer_age = |peer| match self.is_host_alive(peer) {
+            true => age_of(split.is_some_and(|it| it.sentinel == Some(peer))),
+            false => Duration::MAX,
+        };
+        let down_after = self.plan.down_after();
+        let primary_age = age_of(split.is_some_and(|it| it.servers.contains(&primary)));
+        let mut reading = SentinelReading {
+            sent: self.clock(process),
+            replicas: self.plan.replicas,
+            down_after,
+            primary_age: Some(primary_age).filter(|age| self.is_up(primary) && *age < down_after),
+            peer_ages: (0..SENTINELS).filter(|it| *it != sentinel).map(peer_age).collect(),
+        };
+        match self.plan.injected_bug() {
+            Some(InjectedBug::OneReplicaIsListed) => reading.replicas = 1,
+            Some(InjectedBug::SentinelHasNoPeers) => reading.peer_ages.clear(),
+            _ => {}
+        }
+        reading
+    }
+}

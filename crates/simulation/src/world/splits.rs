@@ -1,0 +1,133 @@
+//! Partitions of a Sentinel service whose clients have the default settings.
+
+use crate::time::{Nanos, SECOND, nanos};
+use crate::world::sentinels::last_beat;
+use crate::world::{Event, World};
+
+/// A partition between some hosts and all others. A dead host is one that is isolated alone.
+pub(crate) struct Split {
+    pub(crate) since: Nanos,
+    pub(crate) until: Nanos,
+    /// The primary when the partition began.
+    pub(crate) primary: usize,
+    /// The isolated servers.
+    pub(crate) servers: Vec<usize>,
+    /// The isolated Sentinel.
+    pub(crate) sentinel: Option<usize>,
+    /// The processes whose index has this parity are isolated.
+    pub(crate) side: Option<usize>,
+    /// This process reaches every server, and no Sentinel.
+    pub(crate) deaf: Option<usize>,
+}
+
+impl Split {
+    fn isolates(&self, process: usize) -> bool {
+        self.side == Some(process % 2)
+    }
+
+    fn reaches(&self, process: usize, server: usize) -> bool {
+        self.deaf == Some(process) || self.isolates(process) == self.servers.contains(&server)
+    }
+
+    pub(crate) fn hears(&self, process: usize, sentinel: usize) -> bool {
+        self.deaf != Some(process) && self.isolates(process) == (self.sentinel == Some(sentinel))
+    }
+
+    /// Whether the process hears none of the Sentinels that can replace the primary.
+    pub(crate) fn misleads(&self, process: usize) -> bool {
+        self.deaf == Some(process) || self.isolates(process)
+    }
+}
+
+impl World {
+    /// A partition of `length` that isolates `servers` and the Sentinel of the first one.
+    pub(crate) fn split_of(&self, servers: &[usize], length: Nanos) -> Split {
+        Split {
+            since: self.now,
+            until: self.now + length,
+            primary: self.primary,
+            servers: servers.to_vec(),
+            sentinel: servers.first().copied(),
+            side: None,
+            deaf: None,
+        }
+    }
+
+    /// Whether the run has partitions, and the service has recovered from the last fault.
+    pub(crate) fn may_split(&self) -> bool {
+        let is_whole = self.servers.iter().all(|it| {
+            it.number == self.primary || it.follows == Some(self.primary) && !it.has_diverged
+        });
+        self.plan.has_splits() && is_whole && !self.is_failing_over && self.is_up(self.primary)
+    }
+
+    /// Starts a partition of a random kind, in which `process` may be isolated or deaf.
+    pub(crate) fn split_randomly(&mut self, process: usize) {
+        let primary = self.primary;
+        let replica = (primary + 1 + self.rng.below(2)) % self.servers.len();
+        let length = nanos(self.plan.down_after()) + self.rng.number() % (10 * SECOND) - SECOND;
+        let (side, deaf) = (Some(process % 2), self.rng.chance(0.3).then_some(process));
+        let split = match self.rng.below(5) {
+            0 => self.split_of(&[replica], length),
+            1 | 2 => Split { side, deaf, ..self.split_of(&[primary], length) },
+            _ => Split { side, deaf, ..self.split_of(&[primary, replica], length) },
+        };
+        self.begin_split(split);
+    }
+
+    /// Holds back all that crosses the partition. If it isolates the primary for long enough, the
+    /// other Sentinels promote a replica.
+    pub(crate) fn begin_split(&mut self, split: Split) {
+        let Split { until, servers, side, deaf, .. } = &split;
+        self.note(|_| format!("** {servers:?} split off until {until}: {side:?}, deaf {deaf:?}"));
+        self.tally.splits += 1;
+        self.is_failing_over = true;
+        servers.iter().for_each(|server| self.servers[*server].cut_off_until = *until);
+        let elected = self.now + nanos(self.plan.down_after()) + self.random_time(100, 1_500);
+        if servers.contains(&self.primary) && elected < *until {
+            self.schedule(elected, Event::Elect);
+        }
+        self.schedule(*until, Event::Heal);
+        self.split = Some(split);
+        (0..self.wires.len()).for_each(|wire| self.stall_across_split(wire));
+    }
+
+    pub(crate) fn stall_across_split(&mut self, wire: usize) {
+        let (process, server) = (self.wires[wire].process, self.wires[wire].server);
+        if let Some(split) = self.split.as_ref().filter(|it| !it.reaches(process, server)) {
+            self.stall(wire, true, true, split.until);
+        }
+    }
+
+    /// The partition, if it lies between two servers.
+    pub(crate) fn split_between(&self, one: usize, other: usize) -> Option<&Split> {
+        self.split.as_ref().filter(|it| it.servers.contains(&one) != it.servers.contains(&other))
+    }
+
+    /// The `lag` of a replica in INFO: the difference of two times in whole seconds.
+    pub(crate) fn reported_lag(&self, primary: usize, replica: usize) -> u64 {
+        let heard_until = self.split_between(primary, replica).map_or(self.now, |it| it.since);
+        self.now / SECOND - last_beat(replica, heard_until) / SECOND
+    }
+
+    /// Promotes a replica on the other side of the partition.
+    pub(crate) fn elect(&mut self) {
+        let is_beyond = |it: &usize| self.split_between(self.primary, *it).is_some();
+        let candidates: Vec<_> = (0..self.servers.len()).filter(is_beyond).collect();
+        let new = *self.rng.pick(&candidates);
+        self.promote(new);
+    }
+
+    /// Ends the partition. A replaced primary keeps serving until the Sentinels demote it.
+    pub(crate) fn heal(&mut self) {
+        let Some(Split { primary, .. }) = self.split.take() else { return };
+        self.note(|_| "** the partition ends".to_owned());
+        self.disruptions += 1;
+        if primary == self.primary {
+            self.is_failing_over = false;
+        } else {
+            let demoted = self.now + self.random_time(1, 3_000);
+            self.schedule(demoted, Event::Rejoin { server: primary });
+        }
+    }
+}
