@@ -255,3 +255,23 @@ fn a_current_client_ends_the_pause_that_a_released_one_began_by_a_proof() {
         assert!(released.acquire(None).is_some());
     }
 }
+
+#[test]
+fn a_released_client_keeps_the_byte_count_that_outlasts_the_backlog() {
+    let service = Service::start(Release::V1fc203ca);
+    service.old.admin().config_set("repl-backlog-size", "16kb");
+    service.current_client().acquire(KEY).unwrap().release().unwrap();
+    let released = service.fail_over();
+    assert!(released.settle(&service.first_id).1 > 0);
+    for _ in 0..20 {
+        released.connection.cmd(&["SET", "data", &"x".repeat(100_000)]);
+    }
+    service.old.wait_until_caught_up(&service.new);
+    service.current_client().acquire(KEY).unwrap().release().unwrap();
+
+    // The parser of 1fc203ca takes the first item of the third field for the former id.
+    let lineage = released.connection.get("redismutex:{0}:lineage").unwrap();
+    let fields: Vec<_> = lineage.splitn(10, ' ').collect();
+    assert_eq!(fields[2].split(',').next(), Some(&*service.first_id), "{lineage}");
+    assert_eq!((fields[3], fields[9]), ("failover", "released"), "{lineage}");
+}

@@ -223,6 +223,7 @@ pub(super) fn cause_name(cause: Option<PauseCause>) -> &'static str {
         Some(PauseCause::Failover) => "failover",
         Some(PauseCause::Restart) => "restart",
         Some(PauseCause::Flush) => "flush",
+        Some(PauseCause::Eviction) => "eviction",
         Some(PauseCause::FirstAcknowledgement) => "acknowledged_by",
         None => "unknown",
     }

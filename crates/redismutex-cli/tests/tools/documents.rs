@@ -2,9 +2,9 @@
 //!
 //! Examples in Rust are doc tests, examples in Python are tests of the Python package.
 
-use crate::common::Came;
 use crate::common::limits::patience;
-use redismutex_testkit::{Flavor, Server};
+use crate::common::{Came, call};
+use redismutex_testkit::{Cluster, Flavor, Server};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use yaml_rust2::{Yaml, YamlLoader};
 
 /// What the documents call besides `redismutex`. Here these programs succeed and do nothing.
 const OTHER_PROGRAMS: &[&str] =
-    &["cargo", "kubectl", "pip", "psql", "python", "redis-server", "report", "sudo"];
+    &["cargo", "kubectl", "pip", "psql", "python", "redis-cli", "redis-server", "report", "sudo"];
 
 /// One fenced block.
 struct Block {
@@ -237,4 +237,30 @@ fn commands_of_the_documents_succeed() {
     }
     assert!(count > 25, "only {count} blocks with commands were found");
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+#[test]
+fn pre_stop_hook_lets_a_primary_stop_without_a_pause() {
+    let blocks = blocks(&root().join("docs/containers.md"));
+    let hook =
+        blocks.iter().find(|block| block.text.contains("preStop:")).and_then(script).unwrap();
+    let (reader, cluster) = (Reader::new(), Cluster::builder().replicas(1).start());
+    let stop = |pod: &Server| {
+        // In a pod, redis-cli reaches the pod's own server unless it is given another one.
+        let (path, port) = (std::env::var("PATH").unwrap(), pod.port());
+        let client = format!("PATH='{path}' exec redis-cli -p {port} \"$@\"");
+        reader.add_program("bin/redis-cli", &client);
+        let came = reader.run(&format!("export REDISMUTEX_URL={}\n{hook}", cluster.url()));
+        assert_eq!(came.code, 0, "{came:?}");
+    };
+    let primary = &cluster.servers()[0];
+    let (key, replica) = (cluster.key_at(primary), cluster.shard(primary)[1]);
+    stop(replica);
+    assert!(primary.is_primary());
+
+    stop(primary);
+    primary.kill9();
+    let url = format!("redis+cluster://{}", replica.address());
+    let came = call(&url, &["run", "--wait", patience(), &key, "--", "true"]);
+    assert!(came.code == 0 && replica.is_primary(), "{came:?}");
 }

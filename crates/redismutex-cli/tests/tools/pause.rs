@@ -1,6 +1,6 @@
 //! `pause` shows, proves, ends and sets the failover pause, on real servers.
 
-use crate::common::{Came, call, until};
+use crate::common::{Came, PATIENCE, call, until};
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::era_of;
 use redismutex_testkit::cluster::Failover;
@@ -102,6 +102,28 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
     primary.admin().cmd(&["FLUSHALL"]);
     let came = call(&format!("{url}?acknowledged_by=1"), &["pause"]);
     assert!(came.out.contains("cause   flush") && came.out.contains("next acquire"), "{came:?}");
+}
+
+#[test]
+fn pause_after_an_eviction_names_it() {
+    let sentinels = Sentinels::builder().replicas(0).start();
+    let (url, admin) = (sentinels.url(), sentinels.primary().admin());
+    let mutex = RedisMutex::builder(&url).block_time(PATIENCE).connect().unwrap();
+    mutex.acquire("key").unwrap().release().unwrap();
+    admin.config_set("maxmemory-policy", "volatile-lru");
+    admin.config_set("maxmemory", "1");
+    until("the era record is evicted", || !admin.exists(ERA));
+    admin.config_set("maxmemory", "100mb");
+
+    let mut error = String::new();
+    until("the pause is reported", || {
+        error = mutex.try_acquire("key").unwrap_err().to_string();
+        error.contains("paused for")
+    });
+    assert!(error.contains("eviction") && !error.contains("FLUSHALL"), "{error}");
+    assert_eq!(statuses(&url)[0]["cause"], "eviction");
+    let came = call(&url, &["doctor"]);
+    assert!(came.out.contains("has evicted its era record"), "{came:?}");
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! Planned maintenance under load, with the default settings.
 
-use crate::crowd::{Load, Way, contend};
+use crate::crowd::{Ends, Load, Way, contend};
 use crate::stage::Stage;
+use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, Flavor, Sentinels, Server};
+use redismutex_testkit::{Cluster, Flavor, PATIENCE, Sentinels, Server, eventually};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -67,6 +69,56 @@ fn planned_maintenance() {
         }
     });
     assert!(is_sound, "an acquire of redismutex failed, or two clients held one lock");
+}
+
+#[test]
+#[ignore = "takes two minutes: cargo xtask failovers --planned"]
+fn planned_maintenance_with_the_recommended_url() {
+    const FAILOVERS: usize = 30;
+    let stage = Stage::of_cluster(Cluster::builder().replicas(2).start());
+    let (cluster, shards) = (stage.as_cluster(), stage.shards());
+    let url = format!("{}?longest_lease=15&acknowledged_by=1", cluster.url());
+    let clients = [(); 2].map(|()| RedisMutex::connect(&url).unwrap());
+    for shard in shards {
+        // The first use of `acknowledged_by` begins a pause.
+        drop(clients[0].clone().with_block_time(PATIENCE).acquire(&shard.tag).unwrap());
+    }
+    let (is_over, has_paused) = (&AtomicBool::new(false), &AtomicBool::new(false));
+    let grants: [AtomicU64; 18] = Default::default();
+    let pauses = std::thread::scope(|scope| {
+        let _over = Ends(is_over);
+        for (worker, count) in grants.iter().enumerate() {
+            let (mutex, shard) = (&clients[worker % 2], &shards[worker % shards.len()]);
+            let keys: [_; 8] = std::array::from_fn(|_| shard.new_key());
+            scope.spawn(move || {
+                for key in keys.iter().cycle().take_while(|_| !is_over.load(Relaxed)) {
+                    match mutex.acquire(key).map(|guard| drop(guard.release())) {
+                        Ok(()) => drop(count.fetch_add(1, Relaxed)),
+                        Err(error) if error.retry_after().is_some() => {
+                            has_paused.store(true, Relaxed)
+                        }
+                        Err(error) => println!("{error}"),
+                    }
+                    sleep(LOAD.probe_interval);
+                }
+            });
+        }
+        let pauses = shards.iter().cycle().take(FAILOVERS).filter(|shard| {
+            let old = cluster.owner_of_key(&shard.tag);
+            let new = cluster.failover(old, Failover::Planned);
+            cluster.wait_until_linked(&cluster.shard(new), &shard.tag);
+            // Each worker goes through all its keys.
+            let before = grants.each_ref().map(|count| count.load(Relaxed));
+            eventually(|| {
+                grants.iter().zip(before).all(|(now, then)| now.load(Relaxed) > then + 8)
+            });
+            has_paused.swap(false, Relaxed)
+        });
+        pauses.count()
+    });
+    let grants: u64 = grants.iter().map(|count| count.load(Relaxed)).sum();
+    println!("{pauses} pauses in {FAILOVERS} failovers, with {grants} grants");
+    assert_eq!(pauses, 0);
 }
 
 /// Prints a row for each way to lock. Returns whether redismutex had no failure and no overlap.

@@ -4,6 +4,7 @@ use crate::TryUntilAnswered;
 use redismutex_testkit::cluster::Failover;
 use redismutex_testkit::{Cluster, RENEWED_LEASE, Sentinels, Server, eventually};
 use std::thread;
+use std::time::Duration;
 
 use crate::service::{Service, age_records, assert_paused, pause_start, takes_a_free_lock};
 
@@ -26,6 +27,49 @@ fn cluster_failover_and_back_pauses_no_free_lock() {
     }
     takes_a_free_lock(&crate::connect(cluster.url()), &idle);
     guard.release().unwrap();
+}
+
+#[test]
+fn cluster_failover_is_proved_after_other_writes_have_overrun_the_backlog() {
+    let cluster = Cluster::builder().replicas(1).arg("repl-backlog-size", "1mb").start();
+    let mut primary = &cluster.servers()[0];
+    let [key, data] = std::array::from_fn(|_| cluster.key_at(primary));
+    takes_a_free_lock(&crate::connect(cluster.url()), &key);
+    // The second former primary has been a replica, so its count does not begin at zero.
+    for _ in 0..2 {
+        let former = primary;
+        primary = cluster.failover(former, Failover::Planned);
+        cluster.wait_until_linked(&cluster.shard(primary), &key);
+        for _ in 0..20 {
+            assert!(!primary.admin().cmd(&["SET", &data, &"x".repeat(100_000)]).is_error());
+        }
+        former.wait_until_caught_up(primary);
+        let offset = |field| former.admin().info("replication", field).unwrap().parse::<u64>();
+        let start = offset("repl_backlog_first_byte_offset").unwrap();
+        assert!(start > offset("second_repl_offset").unwrap());
+        takes_a_free_lock(&crate::connect(cluster.url()), &key);
+    }
+}
+
+#[test]
+fn proof_frees_slots_that_were_used_before_a_replica_confirmed_the_new_primary() {
+    let cluster = Cluster::builder().replicas(1).start();
+    let former = &cluster.servers()[0];
+    let keys: [_; 12] = std::array::from_fn(|_| cluster.key_at(former));
+    let unacknowledged = crate::connect(cluster.url());
+    keys.iter().step_by(2).for_each(|key| takes_a_free_lock(&unacknowledged, key));
+    age_records(former);
+    former.wait_until_linked(cluster.failover(former, Failover::Planned));
+    let mutex = &crate::builder(cluster.url()).acknowledged_by(1).connect().unwrap();
+    let stopped = former.pause();
+    thread::scope(|scope| {
+        // An acquire that begins while another one is in WAIT goes straight to its own slot.
+        for key in &keys {
+            scope.spawn(move || takes_a_free_lock(mutex, key));
+            thread::sleep(Duration::from_millis(30));
+        }
+        stopped.resume();
+    });
 }
 
 #[test]

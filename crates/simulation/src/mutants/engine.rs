@@ -113,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "primary that was demoted first gives a proof (H8)",
         Failovers,
         "protocol/settling/proof.rs",
-        "backlog_start < end",
+        r#"former.offset("repl_backlog_first_byte_offset:")? < end"#,
         "true",
     ),
     source(
@@ -127,7 +127,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "full resync counts as a proof",
         Failovers,
         "protocol/settling/proof.rs",
-        "self.has_both_ids(replica) && ends_alike && kept_backlog",
+        "self.has_both_ids(replica) && ends_alike && kept_data",
         "true",
     ),
     source(

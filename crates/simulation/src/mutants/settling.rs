@@ -178,6 +178,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "lineage.run and before == NO_HISTORY",
     ),
     script(
+        "proof has no byte count of the former primary",
+        Failovers,
+        "string.match(ancestors, '#' .. string.sub(before, -16) .. '=%d+;')",
+        "nil",
+    ),
+    script(
         "proof does not end the pause",
         Failovers,
         "since, state = carried_over(lineage.former_since, lineage.former_state, longest)",

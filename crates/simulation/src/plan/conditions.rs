@@ -34,7 +34,7 @@ pub enum Condition {
     /// of the shortest lease. The proof detects only a lead of more than 50 ms.
     ClocksAgree,
     /// A replica is promoted before its primary is told to follow it. The proof detects the other
-    /// order, unless a write reaches the replica while the primary loads its data.
+    /// order, unless it has no byte count and a write reaches the replica meanwhile.
     PromotedFirst,
     /// Only one server is promoted from one replication id. The proof detects a second one only if
     /// a client that knew the first comes in time.

@@ -67,7 +67,10 @@ impl World {
         if self.plan.lacks(Condition::PromotedFirst) {
             // One more write was on its way to `new`, which passes it on.
             for server in [self.primary, new] {
-                self.servers[server].machine.change_replication(|it| it.offset += 1);
+                self.servers[server].machine.change_replication(|it| {
+                    it.offset += 1;
+                    it.received = it.received.map(|received| received + 1);
+                });
             }
         }
         self.hand_over(new);

@@ -70,12 +70,16 @@ pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
         (b"INFO", [section]) if section.eq_ignore_ascii_case(b"server") => {
             Ok(Reply::Bulk(server_info(keys).into_bytes()))
         }
-        // The simulated server keeps no statistics.
+        (b"INFO", [section]) if section.eq_ignore_ascii_case(b"stats") => {
+            Ok(Reply::Bulk(keys.replication.stats().into_bytes()))
+        }
+        // The simulated server keeps no statistics of commands.
         (b"INFO", [section]) if section.eq_ignore_ascii_case(b"commandstats") => {
             Ok(Reply::Bulk(Vec::new()))
         }
         (b"INFO", []) => {
-            Ok(Reply::Bulk((server_info(keys) + "\r\n" + &keys.replication.info()).into_bytes()))
+            let sections = [server_info(keys), keys.replication.stats(), keys.replication.info()];
+            Ok(Reply::Bulk(sections.join("\r\n").into_bytes()))
         }
         _ => panic!("the simulated server does not know `{}`", shown(words)),
     };

@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 
 /// The `master_replid2` of a server without a previous replication id.
 const NO_HISTORY: &str = "0000000000000000000000000000000000000000";
+/// What a full resync adds to `Replication::received`.
+const SNAPSHOT_SIZE: u64 = 178;
 
 /// The role and the replication state that a simulated server reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +27,8 @@ pub struct Replication {
     pub second_offset: Option<u64>,
     /// `repl_backlog_first_byte_offset`. The simulated backlog never overflows.
     pub backlog_start: u64,
+    /// `total_net_repl_input_bytes`, in the unit of `offset`. `None` for Redis 6, which lacks it.
+    pub received: Option<u64>,
 }
 
 impl Default for Replication {
@@ -38,6 +42,7 @@ impl Default for Replication {
             offset: 0,
             second_offset: None,
             backlog_start: 1,
+            received: Some(0),
         }
     }
 }
@@ -67,6 +72,8 @@ impl Replication {
         if is_partial && self.history != source.history {
             self.shift_history(source.history.clone());
         }
+        let size = if is_partial { source.offset - self.offset } else { SNAPSHOT_SIZE };
+        self.received = self.received.map(|received| received + size);
         (self.offset, self.has_backlog) = (source.offset, true);
         if !is_partial {
             self.reset_backlog(source.history.clone(), true);
@@ -78,6 +85,12 @@ impl Replication {
         self.second_offset = Some(self.offset + 1);
     }
 
+    /// The field that clients look for in `INFO stats`.
+    pub(super) fn stats(&self) -> String {
+        let line = |received| format!("total_net_repl_input_bytes:{received}\r\n");
+        self.received.map(line).unwrap_or_default()
+    }
+
     /// The fields that clients look for, as `INFO replication` writes them.
     pub(super) fn info(&self) -> String {
         let role = if self.is_primary { "master" } else { "slave" };
@@ -85,6 +98,9 @@ impl Replication {
         let mut info = String::with_capacity(512);
         let count = replicas.len();
         let _ = write!(info, "# Replication\r\nrole:{role}\r\nconnected_slaves:{count}\r\n");
+        if !self.is_primary {
+            let _ = write!(info, "slave_read_repl_offset:{offset}\r\n");
+        }
         for (number, ((host, port), lag)) in replicas.iter().enumerate() {
             let _ = write!(info, "slave{number}:ip={host},port={port},state=online,lag={lag}\r\n");
         }

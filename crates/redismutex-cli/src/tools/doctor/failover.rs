@@ -9,8 +9,8 @@ use crate::server::{deployment, summaries};
 use crate::text::span;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::{PauseStatus, Primary, ReplicaSurvey};
-use redismutex_core::protocol::settling::info_field;
 use redismutex_core::protocol::settling::proof::MAX_CLOCK_LEAD;
+use redismutex_core::protocol::settling::{PauseCause, info_field};
 use redismutex_core::{AfterFailover, AfterRestart};
 use std::time::Duration;
 
@@ -86,6 +86,11 @@ fn costs(
         );
     }
     let mut findings = vec![Finding::ok(UNPLANNED, text)];
+    if status.cause == Some(PauseCause::Eviction) {
+        let text = "the server pauses because it has evicted its era record, and perhaps locks and \
+                    records of `once` too: CONFIG SET maxmemory-policy noeviction";
+        findings.push(Finding::warning(PAUSE, text));
+    }
     if primary.fails_over() {
         let backlog_ttl = server.and_then(|server| configured(server, "repl-backlog-ttl"));
         findings.extend(match primary.survey_replicas() {

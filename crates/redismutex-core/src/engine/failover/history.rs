@@ -60,6 +60,12 @@ pub(super) fn settle(
     slot: u16,
     confirmed: Option<&str>,
 ) -> Option<CheckPhase> {
+    // A slot's pause follows its server's, so the confirmation goes to a server that waits for one.
+    let waits = |home: &u16| {
+        let era = attempt.eras().and_then(|eras| eras.on(attempt.lane(), connection.id(), *home));
+        era.and_then(|era| era.report).is_some_and(|report| report.is_unconfirmed())
+    };
+    let slot = confirmed.and_then(|_| attempt.home_slot()).filter(waits).unwrap_or(slot);
     Some(CheckPhase::Settling(send_settle(attempt, connection, slot, confirmed)?, slot))
 }
 

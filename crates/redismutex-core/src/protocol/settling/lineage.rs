@@ -15,6 +15,8 @@ pub enum PauseCause {
     Restart,
     /// The server lost its data while it was running, as by FLUSHALL.
     Flush,
+    /// The server has evicted its era record, and so perhaps locks too.
+    Eviction,
     /// The first client with `acknowledged_by` has connected.
     FirstAcknowledgement,
 }
@@ -24,7 +26,7 @@ pub enum PauseCause {
 pub struct Lineage {
     /// The replication id that the record describes.
     pub history: String,
-    /// The server's earlier replication ids, newest first, separated by commas.
+    /// The server's earlier replication ids, newest first, separated by commas, then byte counts.
     pub ancestors: String,
     /// Why the last pause began; `None` if a client of an older version began it.
     pub cause: Option<PauseCause>,
@@ -37,6 +39,12 @@ pub struct Lineage {
 }
 
 impl Lineage {
+    /// `total_net_repl_input_bytes` of the primary with the replication id `history`, if recorded.
+    pub(super) fn received_by(&self, history: &str) -> Option<u64> {
+        let (_, count) = self.ancestors.split_once(&format!("#{}=", history.get(24..)?))?;
+        count.split(',').next()?.strip_suffix(';')?.parse().ok()
+    }
+
     /// Reads a lineage record.
     pub fn parse(record: &[u8]) -> Option<Self> {
         let record = String::from_utf8_lossy(record);
@@ -50,6 +58,7 @@ impl Lineage {
             "failover" => Some(PauseCause::Failover),
             "restart" => Some(PauseCause::Restart),
             "flush" => Some(PauseCause::Flush),
+            "eviction" => Some(PauseCause::Eviction),
             "replicas" => Some(PauseCause::FirstAcknowledgement),
             _ => None,
         };
@@ -62,5 +71,21 @@ impl Lineage {
             lifted: lifted.into(),
             setter: longest.map(|longest| (printable(setter, MAX_SETTER_BYTES), longest)),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn count_that_an_older_client_has_cut_short_or_left_behind_is_not_used() {
+        let [former, older] = ["a", "b"].map(|digit| digit.repeat(40));
+        let list = format!("{former},{older},#{}=7;,#{}=1234;", &older[24..], &former[24..]);
+        let count = |list: &str| {
+            Lineage { ancestors: list.into(), ..Lineage::default() }.received_by(&former)
+        };
+        assert_eq!(count(&list), Some(1234));
+        assert!((0..list.len()).all(|length| count(&list[..length]).is_none()));
     }
 }

@@ -31,6 +31,9 @@ impl PauseOrigin {
             Self::Server(PauseCause::Failover) => "a failover",
             Self::Server(PauseCause::Restart) => "a restart",
             Self::Server(PauseCause::Flush) => "a loss of data, as by FLUSHALL",
+            Self::Server(PauseCause::Eviction) => {
+                "an eviction of keys, which maxmemory-policy noeviction prevents"
+            }
             Self::Server(PauseCause::FirstAcknowledgement) => "the first use of acknowledged_by",
             Self::SlotMove => "a slot move from a paused server",
             Self::Unknown => "a failover or a restart",

@@ -26,6 +26,8 @@ pub struct ProvableFailover {
     /// The replication id and the `run_id` of the previous primary.
     former_history: String,
     former_run: String,
+    /// The bytes that the previous primary had read as a replica before it was demoted.
+    former_received: Option<u64>,
 }
 
 /// The replies of one server to [`status_commands`].
@@ -105,13 +107,14 @@ impl ProvableFailover {
     /// and waits for a proof.
     pub fn of(slot: u16, report: &EraReport) -> Option<Self> {
         let former_run = report.lineage.former_run.clone()?;
-        let former_history = report.lineage.ancestors.split(',').next()?.into();
+        let former_history = report.lineage.ancestors.split(',').next()?;
         let is_running = report.state == EraState::Paused && !report.left.is_zero();
         is_running.then(|| Self {
             slot,
             history: report.history.clone(),
-            former_history,
+            former_history: former_history.into(),
             former_run,
+            former_received: report.lineage.received_by(former_history),
         })
     }
 
@@ -143,10 +146,9 @@ impl ProvableFailover {
         let end = replica.offset("second_repl_offset:");
         let ends_alike = end.is_some() && end == primary.offset("second_repl_offset:");
         // If the previous primary was demoted first, it has loaded the successor's older data, and
-        // the offsets agree too. That full resync has restarted its backlog.
-        let backlog_start = replica.offset("repl_backlog_first_byte_offset:");
-        let kept_backlog = backlog_start.is_some() && backlog_start < end;
-        if !(self.is_current(primary) && self.has_both_ids(replica) && ends_alike && kept_backlog) {
+        // the offsets agree too.
+        let kept_data = self.has_kept_its_data(replica) == Some(true);
+        if !(self.is_current(primary) && self.has_both_ids(replica) && ends_alike && kept_data) {
             return Evidence::MayHaveLost;
         }
         // A slow reply looks like a clock that is ahead, so this is no final refusal.
@@ -154,6 +156,21 @@ impl ProvableFailover {
             return Evidence::Undecided;
         }
         Evidence::Lossless
+    }
+
+    /// Whether the previous primary has had no full resync. `None` if its INFO lacks a field.
+    fn has_kept_its_data(&self, former: &ServerStatus) -> Option<bool> {
+        let end = former.offset("second_repl_offset:")?;
+        let Some(before) = self.former_received else {
+            // A full resync restarts the backlog. It is a ring, so enough writes look the same.
+            return Some(former.offset("repl_backlog_first_byte_offset:")? < end);
+        };
+        // The count includes snapshots, and the offset only the new primary's stream of commands.
+        let received = former.offset("total_net_repl_input_bytes:")?.checked_sub(before)?;
+        Some(
+            received.checked_add(end)?
+                == former.offset("slave_read_repl_offset:")?.checked_add(1)?,
+        )
     }
 
     /// The command that ends the pause, once a replica has given [`Evidence::Lossless`].

@@ -3,7 +3,10 @@
 -- A lineage record is "<history> <run> <ancestors> <cause> <former run> <former since> <former
 -- state> <lifted> <longest> <setter>", with "-" for an empty field:
 --   history, run  the server's replication id and run_id
---   ancestors     its earlier replication ids, newest first, separated by commas
+--   ancestors     its earlier replication ids, newest first, separated by commas. Byte counts
+--                 follow as further items, "#<last 16 digits of an id>=<bytes>;": how much
+--                 the primary with that id had read as a replica. Older clients copy this list and
+--                 may cut it short, so each count names its id and has an end mark
 --   cause         why its last failover pause began
 --   former ...    while a proof may still end the pause: the run_id of the previous primary, and
 --                 the start and state of that primary's pause

@@ -88,6 +88,7 @@ local is_slot = server_state ~= nil
 --#include lineage.lua
 --#include inherit.lua
 if known == history then
+  follow_confirmed_server()
   lift_inherited_pause()
   local is_open = state == UNCONFIRMED or (state == PRISTINE and left() > 0)
   -- The slot takes the server's pause only if that began after the slot arrived, at `since`.
@@ -106,7 +107,9 @@ elseif is_slot and not known then
   -- The slot was long unused.
   inherit(server_since, server_state)
 elseif is_slot and (known == before or is_ancestor(known)) then
-  -- The slot's record is from before a failover of this server.
+  -- The slot's record is from before a failover of this server. The server's pause covers a wait
+  -- for replicas that the slot had only inherited.
+  if state == UNCONFIRMED and own_pause() then since, state = own_pause() end
   inherit(later_pause(since, state))
 elseif is_slot and state ~= UNCONFIRMED and (state == PRISTINE or now_us - since > 2000 * longest) then
   -- Either the slot came with all its locks from a server whose pause was over (twice the pause is

@@ -26,11 +26,14 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> Vec<(&'static str, Ou
     let cluster = || quiet_plan(FaultMix::Slots, mutant);
     let two_heirs = Plan { without: Some(Condition::OneHeir), ..sentinel() };
     let two_lengths = Plan { without: Some(Condition::LongestLease), ..cluster() };
+    let late_write = Plan { without: Some(Condition::PromotedFirst), ..sentinel() };
     let long = Plan { fleet: Fleet { has_long_leases: true, ..Fleet::default() }, ..sentinel() };
     vec![
         ("a planned failover costs a pause", play(sentinel(), loses_nothing)),
         ("a planned failover of a shard costs a pause", play(cluster(), loses_nothing)),
         ("a primary that was demoted first gives a proof", play(sentinel(), is_demoted_first)),
+        ("a late write hides a full resync", play(late_write, is_demoted_first)),
+        ("Redis 6 gives a proof after a full resync", play(sentinel(), is_demoted_first_uncounted)),
         ("a second heir gets a proof", play(two_heirs, |it| has_two_heirs(it, true))),
         ("a proof ends the pause of a moved slot", play(cluster(), moves_a_paused_slot)),
         ("a clock that is far ahead gets a proof", play(sentinel(), is_far_ahead)),
@@ -46,7 +49,7 @@ pub(crate) fn play_without(condition: Condition) -> Option<Outcome> {
     let plan = Plan { without: Some(condition), ..quiet_plan(FaultMix::Failovers, None) };
     Some(match condition {
         Condition::ClocksAgree => play(plan, is_slightly_ahead),
-        Condition::PromotedFirst => play(plan, is_demoted_first),
+        Condition::PromotedFirst => play(plan, is_demoted_first_uncounted),
         Condition::OneHeir => play(plan, |it| has_two_heirs(it, false)),
         Condition::LastingBacklog => play(plan, |it| returns(it, World::free_backlog)),
         _ => return None,
@@ -144,6 +147,16 @@ async fn is_demoted_first(actors: [Worker; 3]) {
     let held = holder.holds_offline().await;
     holder.with(|world| world.demote_first(NEW));
     competes(actors, held).await;
+}
+
+/// As `is_demoted_first`, with servers that report no byte counts.
+async fn is_demoted_first_uncounted(actors: [Worker; 3]) {
+    actors[0].with(|world| {
+        for server in &world.servers {
+            server.machine.change_replication(|it| it.received = None);
+        }
+    });
+    is_demoted_first(actors).await;
 }
 
 /// One replica is promoted, grants the lock and dies. The other one is promoted from the first
