@@ -95,7 +95,7 @@ fn planned_maintenance_with_the_recommended_url() {
                     match mutex.acquire(key).map(|guard| drop(guard.release())) {
                         Ok(()) => drop(count.fetch_add(1, Relaxed)),
                         Err(error) if error.retry_after().is_some() => {
-                            has_paused.store(true, Relaxed)
+                            has_paused.store(true, Relaxed);
                         }
                         Err(error) => println!("{error}"),
                     }
