@@ -8,6 +8,8 @@ mod api_1fc203ca;
 #[path = "../dbbe4cf/rust_api.rs"]
 #[allow(dead_code, deprecated, reason = "compiling it is the test")]
 mod api_dbbe4cf;
+#[path = "released/block_time.rs"]
+mod block_time;
 #[path = "released/client.rs"]
 mod client;
 #[path = "released/flight.rs"]

@@ -7,6 +7,9 @@ pub enum FaultMix {
     Calm,
     /// Processes crash one after another. The first live waiter must retry when the lease expires.
     Deadly,
+    /// Hosts vanish with many waiters, and the server keeps their connections open. No waiter gets
+    /// the lock long after its block time.
+    Vanishing,
     /// Requests are delayed for seconds and arrive after the client has closed their connection.
     /// The client must still release any lock that such a request acquires.
     Late,
@@ -40,6 +43,7 @@ impl FaultMix {
         let all = [
             Self::Calm,
             Self::Deadly,
+            Self::Vanishing,
             Self::Late,
             Self::Rough,
             Self::SetBack,

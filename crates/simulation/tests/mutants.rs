@@ -108,6 +108,7 @@ fn mutants_of_scripts_and_world_are_found_out() {
         "release hands the lock to nobody",
         "acquire overtakes the queue",
         "lock is handed to the dead",
+        "lock is handed to a vanished host after its block time",
         "own lock counts as somebody else's",
         "hand-off lasts for less than was asked",
         "release without waiters deletes nothing",

@@ -1,6 +1,6 @@
 //! What the gate runs of the simulation. Many seeds: `cargo xtask simulate`.
 
-use redismutex_simulation::{Outcome, Plan, Tally, hold_over_slow_link, run, traced};
+use redismutex_simulation::{FaultMix, Outcome, Plan, Tally, hold_over_slow_link, run, traced};
 use std::time::Duration;
 
 /// Panics with all that there is to know where a promise is broken.
@@ -23,6 +23,13 @@ fn simulated_processes_keep_every_promise() {
     seeds.for_each(|seed| all.add(&sound(&Plan::of(seed))));
     assert!(all.acquisitions > 500 && all.by_message > 200 && all.crashes > 10, "{all:?}");
     assert!(all.joined > 10 && all.downgrades > 0, "{all:?}");
+}
+
+#[test]
+fn simulated_hosts_that_vanish_get_no_lock_after_their_block_time() {
+    let mut all = Tally::default();
+    (0..6).for_each(|seed| all.add(&sound(&Plan::of(seed).under(FaultMix::Vanishing))));
+    assert!(all.crashes > 10 && all.overdue > 10 && all.scripts_of_1fc203ca > 10, "{all:?}");
 }
 
 #[test]

@@ -3,6 +3,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+#[path = "scripts/overdue.rs"]
+mod overdue;
+
 use redismutex_core::protocol::{
     AcquireReply, Batch, Command, Gate, LockKeys, Push, Request, Script, Share, Value, waiter_entry,
 };

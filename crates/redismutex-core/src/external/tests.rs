@@ -96,6 +96,8 @@ fn waiter_that_subscribes_late_keeps_the_place_of_its_first_request() {
     assert_eq!(asked(Subscription::NoQueue), (None, 0));
     let (entry, ticket) = asked(Subscription::Stands("redismutex:1f".into()));
     assert!(entry.is_some() && ticket == 1_700_000_000_000_000);
+    let id = crate::protocol::Waiter::parse(entry.as_ref().unwrap()).unwrap().id;
+    assert_eq!(id, Settings::default().block_time.as_secs() * 10u64.pow(14), "its block time");
     assert_eq!(asked(Subscription::Impossible).0, entry, "a waiter has one entry");
 }
 

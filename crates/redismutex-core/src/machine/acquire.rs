@@ -9,8 +9,8 @@ pub use event::{Failure, GrantedLease, Message, Requester, Step, Subscription, W
 use super::{Jitter, Response};
 use crate::lease::{self, ClockReading};
 use crate::protocol::{
-    AcquireReply, BusyReply, Command, Fault, FaultKind, QueuePosition, Request, Share, flight,
-    settling, waiter_entry,
+    AcquireReply, BusyReply, Command, Fault, FaultKind, QueuePosition, Request, Share, entry_id,
+    flight, settling, waiter_entry,
 };
 use crate::{ConnectionId, Fence, Instant, LONGEST, Settings};
 use std::sync::Arc;
@@ -64,6 +64,7 @@ pub struct Acquisition {
     /// The longest time for which a holder relies on a grant, however long its lease is.
     reply_validity: Duration,
     delay: Duration,
+    block_time: Duration,
     timeout_at: Instant,
     queued: WaitMode,
     needs_subscription: bool,
@@ -101,6 +102,7 @@ impl Acquisition {
             expiry: settings.expiry,
             reply_validity: LONGEST,
             delay: settings.delay(),
+            block_time: settings.block_time,
             timeout_at: now + settings.block_time,
             queued: WaitMode::NotQueued,
             needs_subscription: false,
@@ -402,7 +404,9 @@ impl Acquisition {
 
     fn entry(&self, reached: Result<&str, Duration>) -> Arc<[u8]> {
         let Requester { token, label, id, .. } = &self.requester;
-        waiter_entry(self.expiry, reached, id.0, token, label).into()
+        // A polling waiter needs no limit: it counts as dead once it misses its window.
+        let id = if reached.is_ok() { entry_id(id.0, self.block_time) } else { id.0 };
+        waiter_entry(self.expiry, reached, id, token, label).into()
     }
 }
 

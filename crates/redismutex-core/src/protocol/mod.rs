@@ -28,6 +28,7 @@ pub use lua::Gate;
 pub use request::{Command, Request};
 pub use script::Script;
 pub use value::Value;
+pub(crate) use waiter::entry_id;
 pub use waiter::{GrantRecord, Push, Waiter, waiter_entry};
 
 #[cfg(test)]

@@ -15,12 +15,24 @@ pub struct Waiter {
     pub expiry: Duration,
     /// Where the grant is to be published; `None` for a waiter that polls.
     pub channel: Option<String>,
-    /// Distinguishes the waiters of one process.
+    /// Distinguishes the waiters of one process, and carries the block time.
     pub id: u64,
     /// The waiter's owner token.
     pub token: String,
     /// The waiter's label.
     pub label: String,
+}
+
+/// The id in a queue entry is `seconds × ID_SECOND + counter`. The scripts of earlier releases
+/// pass it on unread; `overdue.lua` skips a waiter whose seconds have passed.
+const ID_SECOND: u64 = 10u64.pow(14);
+/// A longer block time does not fit into an id, and counts as no limit.
+const LONGEST_ID_SECONDS: u64 = 99_999;
+
+/// The id in the queue entry of a subscribed waiter. `counter` distinguishes it in its process.
+pub(crate) fn entry_id(counter: u64, block_time: Duration) -> u64 {
+    let seconds = block_time.as_secs().saturating_add(u64::from(block_time.subsec_nanos() > 0));
+    if seconds > LONGEST_ID_SECONDS { counter } else { seconds * ID_SECOND + counter }
 }
 
 /// Formats a queue entry: `<expiry ms> <fence retention ms> <length of token> <channel> <id>
@@ -101,6 +113,11 @@ impl Push {
         words(&[b"EVAL", HINT_ALL.as_bytes(), b"0", channels.as_bytes(), &message])
     }
 
+    /// The addressed waiter's counter: its id without the block time.
+    pub(crate) fn counter(&self) -> u64 {
+        self.id % ID_SECOND
+    }
+
     /// Whether this is a hint instead of a grant: the waiter is near the head of the queue, and the
     /// holder's lease lasts for another `expiry`.
     pub fn is_hint(&self) -> bool {
@@ -153,6 +170,16 @@ impl GrantRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn entry_id_carries_the_block_time_rounded_up_if_it_fits() {
+        let id = |ms| entry_id(7, Duration::from_millis(ms));
+        assert_eq!([id(1), id(1000)], [100_000_000_000_007; 2]);
+        assert_eq!([id(1001), id(99_999_000)], [200_000_000_000_007, 9_999_900_000_000_000_007]);
+        assert_eq!([id(99_999_001), entry_id(7, Duration::MAX)], [7; 2]);
+        let push = Push::parse(format!("{} 0 0 0 0 key", id(99_999_000)).as_bytes()).unwrap();
+        assert_eq!(push.counter(), 7);
+    }
 
     #[test]
     fn push_names_its_waiter_and_its_lock() {

@@ -18,3 +18,4 @@ mod storms;
 #[path = "../support/mod.rs"]
 mod support;
 mod survivors;
+mod vanished;

@@ -2,6 +2,7 @@
 //!
 //! P8: every fence is greater than all earlier fences. P11: no live waiter is skipped.
 
+use super::overdue::{is_overdue, skips_overdue};
 use super::shares::{Holder, holders_of};
 use super::{Judge, holder_of, is_holder, waiters};
 use crate::plan::{Condition, FaultMix};
@@ -88,6 +89,7 @@ impl RequestObserver for Judge {
                 self.check_takeover_time(world, key, first.map(|(waiter, _)| &*waiter.token));
             }
             if let Some(request) = request {
+                self.check_block_times(world, &queue, &new.token);
                 self.check_order(world, key, &queue, &holders, &new.token, &request.command);
                 self.granted_late(world, key, &new.token);
             }
@@ -189,7 +191,10 @@ fn add_returning_share(world: &World, call: &Call, queue: &mut Members) {
         && let Command::Acquire { entry: Some(entry), ticket: ticket @ 1.., .. } = &request.command
         && queue.iter().all(|(_, other)| **other != **entry)
     {
-        let score = (*ticket).min(world.server().script_us(world.now)) as f64;
+        let now_us = world.server().script_us(world.now);
+        let is_overdue = skips_overdue(world)
+            && Waiter::parse(entry).is_some_and(|it| is_overdue(world, &it, *ticket as f64));
+        let score = if is_overdue { now_us } else { now_us.min(*ticket) } as f64;
         let rank = queue.partition_point(|(other, _)| *other < score);
         Rc::make_mut(queue).insert(rank, (score, (**entry).into()));
     }

@@ -7,6 +7,7 @@ mod grants;
 mod guard;
 mod holders;
 mod leftovers;
+mod overdue;
 mod pauses;
 mod shares;
 mod waits;
@@ -60,6 +61,8 @@ pub(crate) struct Judge {
     /// For each acquisition that was granted the lock after it had ended, the time of the last such
     /// grant.
     landed: HashMap<Arc<str>, Nanos>,
+    /// In `FaultMix::Vanishing`, when the block time of each acquisition ends.
+    block_time_ends: HashMap<Arc<str>, Nanos>,
     /// Tokens that are exempt from the checks for leftovers.
     late: HashSet<Arc<str>>,
     /// Tokens whose release the server has executed.
@@ -158,9 +161,11 @@ fn waiters(world: &World, queue: &Members, seen: &Members) -> impl Iterator<Item
         Some(channel) => world.server().machine.listeners(channel.as_bytes()) > 0,
         None => seen.iter().any(|(until, other)| **other == *entry && *until > now_ms as f64),
     };
-    let read = move |(_, entry): &(f64, Rc<[u8]>)| {
+    let read = move |(ticket, entry): &(f64, Rc<[u8]>)| {
         let waiter = Waiter::parse(entry)?;
-        let is_alive = is_alive(entry, &waiter);
+        let is_skipped =
+            overdue::skips_overdue(world) && overdue::is_overdue(world, &waiter, *ticket);
+        let is_alive = is_alive(entry, &waiter) && !is_skipped;
         Some((waiter, is_alive))
     };
     queue.iter().filter_map(read)

@@ -89,6 +89,7 @@ impl Judge {
         if !settings.block_time.is_zero() {
             self.record_interval(world, key, settings.delay());
         }
+        self.note_block_time(world, token, settings.block_time);
         let wait = TrackedWait {
             process,
             key,

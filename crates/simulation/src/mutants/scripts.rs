@@ -1,7 +1,7 @@
 //! Mistakes in the scripts.
 
 use crate::mutant::{Mutant, script};
-use crate::plan::FaultMix::{Calm, Deadly, Failovers, Rough, SetBack};
+use crate::plan::FaultMix::{Calm, Deadly, Failovers, Rough, SetBack, Vanishing};
 
 pub(super) const MUTANTS: &[Mutant] = &[
     script("release compares no token", Rough, "is_ours = holder == ARGV[1]", "is_ours = holder"),
@@ -21,10 +21,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "grant is published before it is known whether anybody listens (S1)",
         Rough,
-        "  if not is_deserted then\n",
-        "  if is_deserted then\n    pcall(PUBLISH, channel, id .. ' ' .. now_us .. ' ' .. now_us .. ' ' .. lease .. ' ' .. length .. ' ' .. string.sub(named, 1, length) .. lock)\n  else\n",
+        "if not is_deserted then\n",
+        "if is_deserted then\n    pcall(PUBLISH, channel, id .. ' ' .. now_us .. ' ' .. now_us .. ' ' .. lease .. ' ' .. length .. ' ' .. string.sub(named, 1, length) .. lock)\n  else\n",
     ),
     script("lock is handed to the dead", Rough, "if not is_deserted then", "if true then"),
+    script(
+        "lock is handed to a vanished host after its block time",
+        Vanishing,
+        "is_overdue = id and",
+        "is_overdue = false and",
+    ),
     script(
         "shorter lease is told to nobody (L2)",
         Deadly,

@@ -2,6 +2,7 @@
 
 mod conditions;
 mod fleet;
+mod vanishing;
 
 pub use crate::fault_mix::FaultMix;
 use crate::mutant::{InjectedBug, Mutant, MutationSite};
@@ -76,6 +77,7 @@ impl Plan {
             4 => FaultMix::Failovers,
             5 => FaultMix::Quorum,
             6 => FaultMix::Slots,
+            8 if seed % 29 < 10 => FaultMix::Vanishing,
             8 => FaultMix::Deadly,
             9 => FaultMix::Late,
             _ => FaultMix::Rough,
@@ -141,6 +143,7 @@ impl Plan {
         match fault_mix {
             FaultMix::Calm => plan.calm(),
             FaultMix::Deadly => plan.deadly(),
+            FaultMix::Vanishing => plan.vanishing(),
             FaultMix::Late => Self { fault_mix, pollers: 0.0, ..plan.calm() },
             FaultMix::Rough => Self { fault_mix, ..plan },
             FaultMix::SetBack | FaultMix::Forgetful => Self { fault_mix, replicas: 0, ..plan },

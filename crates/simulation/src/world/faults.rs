@@ -44,6 +44,9 @@ impl World {
         if fault_mix == FaultMix::Deadly {
             return Some(self.crash(process));
         }
+        if fault_mix == FaultMix::Vanishing {
+            return Some(self.vanish(process));
+        }
         if fault_mix == FaultMix::Late {
             self.delay_requests(process);
             return None;

@@ -17,6 +17,7 @@ pub(crate) mod server;
 pub(crate) mod slots;
 pub(crate) mod splits;
 pub(crate) mod trace;
+pub(crate) mod vanishing;
 
 use crate::plan::{FaultMix, Plan};
 use crate::tally::Tally;
@@ -127,6 +128,8 @@ pub(crate) struct World {
     pub(crate) keys: Vec<Arc<LockKeys>>,
     /// Counts the faults and promotions after which processes may reconnect at once.
     pub(crate) disruptions: u64,
+    /// The process whose request the server runs, or ran last.
+    pub(crate) caller: usize,
     pub(crate) trace: RefCell<Trace>,
     pub(crate) tally: Tally,
     pub(crate) timers: HashMap<u64, TimerAction>,
@@ -169,6 +172,7 @@ impl World {
             wires: Vec::new(),
             keys: (0..plan.all_keys()).map(named).collect(),
             disruptions: 0,
+            caller: 0,
             trace: trace.into(),
             tally: Tally::default(),
             timers: HashMap::new(),

@@ -120,6 +120,7 @@ impl World {
         let server = self.server_of(wire);
         let (number, is_primary) = (server.number, server.is_primary());
         let grants = number == self.primary && self.plan.peers == 0;
+        self.caller = self.wires[wire].process;
         let before = if grants { observer.before(self, call) } else { None };
         let process = self.wires[wire].process;
         let reply = match self.plan.release_of(process) {

@@ -85,7 +85,8 @@ impl Mailboxes {
             self.all().iter().filter(is_waiting).for_each(|it| it.put(message.clone()));
             return None;
         }
-        let Some(mailbox) = lock(&self.boxes).get(&WaiterId(message.push.id)).cloned() else {
+        let Some(mailbox) = lock(&self.boxes).get(&WaiterId(message.push.counter())).cloned()
+        else {
             return Some(message);
         };
         mailbox.put(message);

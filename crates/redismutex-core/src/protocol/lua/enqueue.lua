@@ -6,8 +6,8 @@ local added = 0
 if me then
   -- The TTL of the queue is longer than any live waiter sleeps between two attempts.
   local QUEUE_KEPT_MS = '120000'
-  -- A waiter that queues again after a failover keeps its position: `ticket` is its old score.
-  added = pcall('ZADD', queue, 'NX', has_queued and ticket < now_us and ticket or now_us, me)
+  --#include score.lua
+  added = pcall('ZADD', queue, 'NX', score, me)
   if type(added) == 'table' then return added end
   if window ~= '0' then
     local now_ms = time[1] * 1000 + math.floor(time[2] / 1000)

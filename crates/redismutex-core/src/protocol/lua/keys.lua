@@ -6,7 +6,8 @@
 -- KEYS[4] grant   string: the last grant, "<fence> <length of token> <token><label>"
 --
 -- A queue entry is "<expiry ms> <fence retention ms> <length of token> <channel> <id>
--- <token><label>". A polling waiter has "-<window ms>" as its channel.
+-- <token><label>". A polling waiter has "-<window ms>" as its channel. The digits of <id> before
+-- its last 14 are the waiter's block time in seconds; without them it has no limit.
 --
 -- A message is "<id> <time us> <fence> <expiry ms> <length of token> <token><lock>". A time and a
 -- fence of 0 make it a hint instead of a grant: the waiter is near the head of the queue, and the

@@ -1,6 +1,7 @@
 -- hand_to.lua: grants the lock to `waiter`, the entry that the including script has just removed
--- from the queue. Sets the local `handed` to the waiter's token, or to nil if the waiter is dead.
--- The lock is set and the grant is published only after all checks have passed.
+-- from the queue, where its score was `ticket`. Sets the local `handed` to the waiter's token, or
+-- to nil if the waiter is dead. The lock is set and the grant is published only after all checks
+-- have passed.
 
 local lease, kept, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
 local window, handed = channel and string.match(channel, '^-(%d+)'), nil
@@ -19,7 +20,11 @@ if window then
   end
 elseif channel then
   --#include listener.lua
-  if not is_deserted then
+  --#include overdue.lua
+  if is_overdue then
+    -- If the waiter is alive after all, this hint makes it ask again.
+    pcall(PUBLISH, channel, id .. ' 0 0 0 ' .. length .. ' ' .. string.sub(named, 1, length) .. lock)
+  elseif not is_deserted then
     handed = string.sub(named, 1, length)
     call('SET', lock, handed, 'PX', lease)
     local record = now_us .. ' ' .. length .. ' ' .. named

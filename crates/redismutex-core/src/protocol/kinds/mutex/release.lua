@@ -29,15 +29,13 @@ end
 if is_ours and not settles then
   -- After this long in the queue, a waiter has read the holder's TTL and sleeps until it ends.
   local SLOW_US = 250000
-  -- For a single waiter ZRANGE is faster than ZPOPMIN, which formats the unneeded score. If `queue`
-  -- holds another type, `head` is an error, which counts as an empty queue.
-  local head = waiting == 1 and call('ZRANGE', queue, '0', '0') or pcall('ZPOPMIN', queue)
-  if waiting == 1 then call('DEL', queue) end
+  -- If `queue` holds another type, `head` is an error, which counts as an empty queue.
+  local head = pcall('ZPOPMIN', queue)
   local was_first, deserted = true, nil
   while head[1] do
     local waiter, ticket = head[1], head[2]
     -- `known` is the rest of the old lease, if the waiters behind may be sleeping until it ends.
-    local known = ticket and now_us - ticket > SLOW_US and call('PTTL', lock)
+    local known = waiting ~= 1 and now_us - ticket > SLOW_US and call('PTTL', lock)
     --#include hand_to.lua
     if handed then
       if not known then return 1 end

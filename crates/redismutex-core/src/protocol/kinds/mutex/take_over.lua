@@ -27,7 +27,8 @@ end
 -- The lock is free without a hand-off (the holder died), so this request does the hand-off.
 local deserted
 while not holder do
-  local waiter = call('ZRANGE', queue, '0', '0')[1]
+  local head = call('ZRANGE', queue, '0', '0', 'WITHSCORES')
+  local waiter, ticket = head[1], head[2]
   if not waiter or waiter == me then
     local set = pcall('SET', lock, token, 'PX', expiry)
     if set.err then return set end

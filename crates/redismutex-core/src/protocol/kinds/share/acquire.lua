@@ -32,7 +32,8 @@ if not settles then
   local is_ours = holds(token)
   -- A waiter that was taken for dead, or forgotten in a failover, returns to its old position.
   if has_queued and has_queue and not is_ours then
-    call('ZADD', queue, 'NX', ticket < now_us and ticket or now_us, me)
+    --#include score.lua
+    call('ZADD', queue, 'NX', score, me)
   end
   local is_first = is_ours or not has_queue or admit(me)
   -- If this request arrived after a later one of the same token, `admit` may have granted that.

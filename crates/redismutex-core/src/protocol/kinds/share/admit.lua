@@ -10,15 +10,20 @@ local function admit(caller)
   local admitted, listening, deserted = 0, {}, nil
   while admitted < MOST do
     local head = call('ZRANGE', queue, '0', '0', 'WITHSCORES')
-    local waiter = head[1]
+    local waiter, ticket = head[1], head[2]
     if not waiter or waiter == caller then return true end
     local lease, _, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
     local token = channel and string.sub(named, 1, tonumber(length))
     local window, is_alive = channel and string.match(channel, '^-(%d+)'), listening[channel or '']
+    --#include overdue.lua
     if window then
       -- A polling waiter gets no message. Its share is reserved until its next poll is overdue.
       local left = (call('ZSCORE', seen, waiter) or 0) - now
       is_alive, lease = left > 0, text(math.min(left, tonumber(window)))
+    elseif is_overdue then
+      -- If the waiter is alive after all, this hint makes it ask again.
+      is_alive = false
+      publish(channel, id .. ' 0 0 0 ' .. length .. ' ' .. token .. lock)
     elseif channel and not is_alive then
       --#include listener.lua
       is_alive = not is_deserted
@@ -30,7 +35,7 @@ local function admit(caller)
     if is_alive then
       local fence, is_share = give(token, string.sub(named, length + 1), lease), string.find(token, SHARE)
       admitted = admitted + 1
-      if now_us - head[2] > SLOW_US then
+      if now_us - ticket > SLOW_US then
         led = not needs_hint and stored_end and now + lease >= stored_end and channel or nil
         needs_hint = true
       end
