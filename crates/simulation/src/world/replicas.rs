@@ -80,7 +80,7 @@ impl World {
 
     /// Runs an INFO outside a script, where a client reads the list of replicas.
     pub(crate) fn info_with_replicas(&mut self, server: usize, call: &Call) -> Reply {
-        let replicas = self.servers.iter().filter(|it| it.follows == Some(server));
+        let replicas = self.servers.iter().filter(|it| self.lists(server, it.number));
         let listed = |it: usize| (host_and_port(it), self.reported_lag(server, it));
         let replicas = replicas.map(|it| listed(it.number)).collect();
         let server = &mut self.servers[server];

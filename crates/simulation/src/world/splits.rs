@@ -104,6 +104,13 @@ impl World {
         self.split.as_ref().filter(|it| it.servers.contains(&one) != it.servers.contains(&other))
     }
 
+    /// Whether INFO lists a replica. An isolated primary does not notice that its replicas leave.
+    pub(crate) fn lists(&self, primary: usize, replica: usize) -> bool {
+        let is_silent =
+            self.split_between(primary, replica).is_some_and(|it| it.primary == primary);
+        is_silent || self.servers[replica].follows == Some(primary)
+    }
+
     /// The `lag` of a replica in INFO: the difference of two times in whole seconds.
     pub(crate) fn reported_lag(&self, primary: usize, replica: usize) -> u64 {
         let heard_until = self.split_between(primary, replica).map_or(self.now, |it| it.since);
