@@ -1,4 +1,4 @@
--- overdue.lua: sets the local `is_overdue` to whether a waiter's block time ended over a second ago.
+-- overdue.lua: sets the local `is_overdue` if a waiter's block time ended over a second ago.
 -- Such a waiter would have left the queue, so its host is gone even if it is still subscribed. The
 -- including script supplies `now_us`, and the waiter's `id` (nil if malformed) and `ticket`.
 
