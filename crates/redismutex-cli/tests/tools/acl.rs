@@ -8,7 +8,7 @@ use std::thread;
 
 const KEY: &str = "app:1";
 
-fn on_each_version(test: impl Fn(Flavor) + Sync) {
+pub(crate) fn on_each_version(test: impl Fn(Flavor) + Sync) {
     thread::scope(|scope| {
         for (flavor, _) in server::available() {
             let (named, test) = (thread::Builder::new().name(flavor.to_string()), &test);
@@ -18,7 +18,7 @@ fn on_each_version(test: impl Fn(Flavor) + Sync) {
 }
 
 /// Runs the first `count` lines. The second is for a cluster.
-fn run_documented_lines(server: &Server, count: usize) {
+pub(crate) fn run_documented_lines(server: &Server, count: usize) {
     let page = include_str!("../../../../docs/topologies.md");
     let mut lines = page.lines().filter(|line| line.starts_with("ACL SETUSER "));
     for _ in 0..count {
@@ -38,7 +38,7 @@ fn succeeds(url: &str, command: &[&str]) {
     assert_eq!(came.code, 0, "{command:?}: {came:?}");
 }
 
-fn assert_nothing_was_denied(server: &Server) {
+pub(crate) fn assert_nothing_was_denied(server: &Server) {
     let log = server.admin().cmd(&["ACL", "LOG"]);
     assert!(log.parts().is_empty(), "{log:?}");
 }

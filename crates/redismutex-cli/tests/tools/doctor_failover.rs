@@ -33,7 +33,7 @@ fn doctor_recommends_the_settings_to_copy() {
     assert!(row(&came, "url").contains("`--expiry 8`"), "{came:?}");
 }
 
-fn doctor_without_a_trace(url: &str, servers: &[Server]) -> Came {
+pub(crate) fn doctor_without_a_trace(url: &str, servers: &[Server]) -> Came {
     let before = keyspace(servers);
     let came = call(url, &["doctor"]);
     assert_eq!((came.code, keyspace(servers)), (0, before), "{came:?}");
@@ -75,4 +75,21 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     plant_foreign_era(primary, "redismutex:{0}:era");
     let came = doctor_without_a_trace(&url, sentinels.servers());
     assert!(row(&came, "pause").contains("redismutex pause"), "{came:?}");
+}
+
+#[test]
+fn doctor_advises_acknowledged_by_behind_one_address() {
+    let primary = Server::start();
+    let _replica = Server::replica_of(&primary);
+    let sentinel = ManualSentinel::start(primary.address());
+    let advises = |url: &str| {
+        let came = call(url, &["doctor"]);
+        row(&came, "replication").contains("set acknowledged_by=1")
+    };
+    assert!(advises(&primary.url()));
+    assert!(!advises(&format!("{}?after_failover=grant_at_once", primary.url())));
+    assert!(!advises(&sentinel.url()));
+    // A replaced primary that keeps a replica passes this check.
+    primary.admin().config_set("min-replicas-to-write", "1");
+    assert!(advises(&primary.url()));
 }

@@ -12,6 +12,7 @@ mod exporter;
 mod json;
 mod limits;
 mod look;
+mod one_address;
 mod pages;
 mod pause;
 mod pause_word;

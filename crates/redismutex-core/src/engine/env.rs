@@ -37,6 +37,8 @@ pub struct ConnectOptions {
     pub takes_messages: bool,
     /// Whether the previous attempt failed, or its connection closed soon after it opened.
     pub is_repeated: bool,
+    /// Whether the handshake has to fill in [`ServerFacts::promotion`].
+    pub dates_promotion: bool,
 }
 
 /// The clock, the timer and the connections to one server. Cheap to clone.
@@ -94,6 +96,17 @@ pub struct ServerFacts {
     pub is_loading: bool,
     /// Whether the server has `replica-read-only no`, and so accepts writes after a demotion.
     pub writes_as_replica: bool,
+    /// Set if the server has replaced a primary, and the era record does not show that yet.
+    pub promotion: Option<Promotion>,
+}
+
+/// When a server was promoted. A promotion disconnects all replicas, so none is older.
+#[derive(Clone, Copy, Debug)]
+pub enum Promotion {
+    /// At least this long ago: the age of the oldest replica's connection, or zero without one.
+    Before(Duration),
+    /// Unknown, because the server refuses `CLIENT LIST`.
+    Undated,
 }
 
 /// The command that calls a script.

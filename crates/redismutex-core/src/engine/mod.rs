@@ -28,7 +28,7 @@ pub use acquire::flight::{Flight, join_flight};
 pub use acquire::{AcquireError, acquire, acquire_if_free, adopt};
 pub use downgrade::{DowngradeFailure, downgrade};
 pub use env::{
-    CallMode, ConnectOptions, Connection, Env, Lane, SENTINEL_QUERY_TIMEOUT, ServerFacts,
+    CallMode, ConnectOptions, Connection, Env, Lane, Promotion, SENTINEL_QUERY_TIMEOUT, ServerFacts,
 };
 pub use event::{Event, EventKind};
 pub use failover::operator::{PauseStatus, Primary, ReplicaSurvey};

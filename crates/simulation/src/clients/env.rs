@@ -58,6 +58,7 @@ impl SimEnv {
             inbox,
             takes_messages: false,
             is_repeated: false,
+            dates_promotion: false,
         })
     }
 

@@ -11,7 +11,7 @@ use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::{PauseStatus, Primary, ReplicaSurvey};
 use redismutex_core::protocol::settling::proof::MAX_CLOCK_LEAD;
 use redismutex_core::protocol::settling::{PauseCause, info_field};
-use redismutex_core::{AfterFailover, AfterRestart};
+use redismutex_core::{AfterFailover, AfterRestart, Deployment};
 use std::time::Duration;
 
 pub(super) const PAUSE: &str = "settling";
@@ -22,8 +22,7 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
     let (urls, settings) = (summaries(args)?, deployment(args)?);
     let primaries = Primary::all(mutex, settings.longest_lease)?;
     let is_quorum = urls.len() > 1;
-    let skips_pause = settings.after_restart == Some(AfterRestart::GrantAtOnce)
-        || settings.after_failover == Some(AfterFailover::GrantAtOnce);
+    let skips_pause = skips_pause(&settings);
     // These are in the order of `primaries`, except in a quorum, where they are those of one voter.
     let servers = if is_quorum { Vec::new() } else { mutex.servers()? };
     let examine = |(at, primary): (usize, &Primary)| {
@@ -50,6 +49,11 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
     }
     findings.push(super::url::recommended(&urls, !skips_pause && has_spare_replicas(&servers)));
     Ok(findings)
+}
+
+pub(super) fn skips_pause(settings: &Deployment) -> bool {
+    settings.after_restart == Some(AfterRestart::GrantAtOnce)
+        || settings.after_failover == Some(AfterFailover::GrantAtOnce)
 }
 
 /// Whether each primary has two replicas, so that one may fail while the other acknowledges.

@@ -12,12 +12,17 @@ use std::time::{Duration, SystemTime};
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// Checks each named server. A finding that is equal on all servers is reported once.
-pub(super) fn examine(servers: &[(String, Server)], acknowledged_by: u32) -> Vec<Finding> {
+/// `is_one_address`: the URL names a single server, and asks for no `grant_at_once`.
+pub(super) fn examine(
+    servers: &[(String, Server)],
+    acknowledged_by: u32,
+    is_one_address: bool,
+) -> Vec<Finding> {
     type Check<'a> = &'a dyn Fn(&Server) -> Vec<Finding>;
     let checks: [Check<'_>; 6] = [
         &commands::examine,
         &|server| vec![eviction(server)],
-        &|server| vec![replication(server, acknowledged_by)],
+        &|server| vec![replication(server, acknowledged_by, is_one_address)],
         &|server| vec![read_only(server)],
         &|server| vec![persistence(server)],
         &|server| vec![clock(server)],
@@ -107,7 +112,7 @@ pub(super) fn configured(server: &Server, name: &str) -> Option<String> {
     string_of(pair.get(1)?)
 }
 
-fn replication(server: &Server, acknowledged_by: u32) -> Finding {
+fn replication(server: &Server, acknowledged_by: u32, is_one_address: bool) -> Finding {
     const CHECK: &str = "replication";
     let info = match InfoReply::section(server, "replication", CHECK) {
         Ok(info) => info,
@@ -119,6 +124,15 @@ fn replication(server: &Server, acknowledged_by: u32) -> Finding {
             acknowledgement(CHECK, count.parse().unwrap_or(0), acknowledged_by)
         }
         (_, Some("0")) => Finding::ok(CHECK, "no replicas: there is no failover"),
+        (_, Some(count)) if is_one_address => Finding::warning(
+            CHECK,
+            format!(
+                "there are replicas, and if one takes over this address, clients that still reach \
+                 the old primary get the same locks: set acknowledged_by={} in all clients{}",
+                count.parse().unwrap_or(1_u32).div_ceil(2),
+                if count == "1" { ", after adding a second replica" } else { "" }
+            ),
+        ),
         // INFO has this field only if `min-replicas-to-write` is set.
         (_, Some(_)) if info.field("min_slaves_good_slaves").is_some() => Finding::ok(
             CHECK,

@@ -1,14 +1,16 @@
 //! Runs the server checks on a single server, on each node of a cluster, or on a quorum.
 
 use super::Finding;
+use super::failover::skips_pause;
 use super::server::{examine as examine_each, name_in_cluster};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
 use crate::report::wait_status::settling;
-use crate::server::{acknowledged_by, voters};
+use crate::server::{acknowledged_by, deployment, voters};
 use crate::tools::locks::settles;
 use redismutex::Error;
 use redismutex::blocking::{RedisMutex, Server};
+use redismutex::unstable::pause::Primary;
 use std::collections::BTreeSet;
 
 const QUORUM: &str = "quorum";
@@ -25,7 +27,9 @@ pub(super) fn answering(args: &ServerArgs, mutex: &RedisMutex) -> Result<Finding
 pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Finding>, Failure> {
     let voters = voters(args)?;
     if voters.len() == 1 {
-        return Ok(examine_each(&named(mutex)?, acknowledged_by(args)?));
+        let is_plain = !Primary::all(mutex, None)?.iter().any(Primary::fails_over);
+        let is_one_address = is_plain && !skips_pause(&deployment(args)?);
+        return Ok(examine_each(&named(mutex)?, acknowledged_by(args)?, is_one_address));
     }
     let (mut servers, mut findings, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
     for voter in voters {
@@ -48,7 +52,7 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         }
     }
     findings.push(quorum(&addresses));
-    findings.extend(examine_each(&servers, acknowledged_by(args)?));
+    findings.extend(examine_each(&servers, acknowledged_by(args)?, false));
     Ok(findings)
 }
 

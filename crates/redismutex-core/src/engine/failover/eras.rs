@@ -6,7 +6,7 @@ use crate::engine::failover::confirmation::Confirmation;
 use crate::engine::failover::proof_state::ProofState;
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
-use crate::engine::{Connection, Lane, ServerFacts};
+use crate::engine::{Connection, Lane, Promotion, ServerFacts};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::settling::{self, EraReport, EraScope, ReplicaConfirmation};
 use crate::protocol::{Effect, LockKeys, Request, slot_of};
@@ -24,7 +24,7 @@ const HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// server may lose its data while its connections stay open.
 pub(super) const HISTORY_FRESH_FOR: Duration = Duration::from_millis(100);
 
-/// Servers subtract two times in whole seconds, so their uptime may be wrong by this much.
+/// Servers subtract two times in whole seconds, so an uptime or an age may be wrong by this much.
 const UPTIME_ERROR: Duration = Duration::from_secs(1);
 
 /// The last replication id seen on any connection, by the slot of the era record. Shared by the
@@ -35,6 +35,8 @@ pub(crate) type ReplicationIds = Arc<Mutex<HashMap<u16, Arc<str>>>>;
 pub(crate) struct EraTracker {
     /// The mutex's `longest_lease`.
     pub(crate) longest: Duration,
+    /// Whether `longest_lease` is set, instead of being the default.
+    is_longest_declared: bool,
     /// The shortest pause that a standalone server is asked to make.
     restart_pause: Duration,
     /// How many replicas must have a lease before it counts.
@@ -62,7 +64,8 @@ pub(crate) enum ServerKind {
     Replicated,
     /// As `Replicated`, but slots move too, so each slot stores its own failover pause.
     Cluster,
-    /// Loses grants only in a restart, which closes all connections, so checks begin only then.
+    /// Loses grants only in a restart, or when its address passes to a promoted replica. Both need
+    /// a new connection, so checks begin only if a handshake finds one of them.
     Standalone,
     /// A server of a quorum. Every grant is checked, for clients that connect after a restart.
     Voter,
@@ -150,6 +153,7 @@ impl EraTracker {
         let confirms = kind == ServerKind::Replicated && deployment.replicas() == 0 && !skips_pause;
         Self {
             longest: deployment.longest(),
+            is_longest_declared: deployment.longest_lease.is_some(),
             restart_pause: deployment.restart_pause(),
             replicas: deployment.replicas(),
             acknowledgements: WaitCommands::default(),
@@ -206,10 +210,22 @@ impl EraTracker {
             || self.writes_as_replica.load(Ordering::Relaxed)
     }
 
-    /// Detects a restart from the uptime of a new connection. `outage`: the time since the first
-    /// failed attempt to connect. Call this before [`met`](Self::met).
+    /// Whether the next handshake has to look for a promotion. A client that knows a `run_id`
+    /// notices another server by that, and the other kinds of server check every grant.
+    pub(crate) fn dates_promotion(&self) -> bool {
+        self.kind == ServerKind::Standalone && lock(&self.known).run.is_none()
+    }
+
+    /// Detects a restart or a recent promotion from the facts of a new connection. `outage`: the
+    /// time since the first failed attempt to connect. Call this before [`met`](Self::met).
     pub(crate) fn connected(&self, facts: ServerFacts, outage: Option<Duration>) {
         self.writes_as_replica.store(facts.writes_as_replica, Ordering::Relaxed);
+        let may_lack_grants = facts.promotion.is_some_and(|promotion| match promotion {
+            Promotion::Before(age) => age < self.longest + UPTIME_ERROR,
+            // The failover may be months old, so only a client that opted in pauses for it.
+            Promotion::Undated => self.is_longest_declared,
+        });
+        self.may_settle.fetch_or(may_lack_grants, Ordering::Relaxed);
         let young = outage.map(|outage| outage.min(self.longest.max(DEFAULT_LONGEST_LEASE)));
         let has_started =
             facts.uptime.zip(young).is_some_and(|(uptime, young)| uptime < young + UPTIME_ERROR);

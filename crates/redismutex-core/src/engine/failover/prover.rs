@@ -144,6 +144,7 @@ pub(super) async fn replica_status(env: &impl Env, address: &str) -> Result<Serv
         inbox: Arc::default(),
         takes_messages: false,
         is_repeated: false,
+        dates_promotion: false,
     };
     let replica = CloseOnDrop(env.replica_at(address).dial(options).await?);
     status_of(&*replica.0).await

@@ -1,6 +1,6 @@
 //! The handshake: log in, and find out which server this is and what it supports.
 
-use super::read_only::ReadOnlyProbe;
+use super::probe::{self, ReadOnlyProbe};
 use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
 use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
@@ -63,7 +63,7 @@ pub(crate) async fn run(
     if let Some(select) = select {
         sent(select).await?;
     }
-    identify(connection, server, history).await?;
+    identify(connection, login, options, server, history).await?;
     let asked_role = match asked_role {
         Some(reply) => optional(reply).await?.and_then(|reply| text(reply.list()?.first()?)),
         None => None,
@@ -97,6 +97,8 @@ pub(crate) async fn run(
 /// clients last saw.
 async fn identify(
     connection: &Connection,
+    login: &Login,
+    options: &ConnectOptions,
     server: Reply,
     history: Option<([Reply; 2], ReadOnlyProbe)>,
 ) -> Result<(), Fault> {
@@ -113,6 +115,12 @@ async fn identify(
         let era = sent(era).await;
         facts.is_loading = era.as_ref().is_err_and(|fault| &*fault.code == "LOADING");
         let era = if facts.is_loading { None } else { unless_refused(era)? };
+        let record = era.as_ref().and_then(Value::bytes).unwrap_or_default();
+        let former = info_field(&replication, "master_replid2:").unwrap_or_default();
+        let is_promoted = former.contains(|digit| digit != '0');
+        if options.dates_promotion && is_promoted && !record.starts_with(history.as_bytes()) {
+            facts.promotion = Some(probe::promotion(connection, login).await?);
+        }
         let settles = match (era, number("server_time_usec:").zip(uptime)) {
             (Some(Value::Bytes(era)), Some((now_us, uptime))) => {
                 settling::may_have_forgotten(&era, now_us, uptime, history)

@@ -5,7 +5,7 @@
 
 pub(super) mod handshake;
 pub(crate) mod identity;
-mod read_only;
+mod probe;
 mod socket;
 pub(crate) mod warnings;
 

@@ -16,6 +16,7 @@ fn options() -> ConnectOptions {
         inbox,
         takes_messages: false,
         is_repeated: false,
+        dates_promotion: false,
     }
 }
 

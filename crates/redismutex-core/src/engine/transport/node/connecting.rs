@@ -118,6 +118,7 @@ impl<E: Env> Node<E> {
             inbox: self.inbox.clone(),
             takes_messages: state.takes_messages,
             is_repeated,
+            dates_promotion: self.eras.as_ref().is_some_and(|eras| eras.dates_promotion()),
         };
         state.lane(lane).dial = Some(DialState::Connecting(self.env.dial(options)));
     }
