@@ -64,6 +64,7 @@ cargo xtask <command>
     --planned               planned maintenance with the default settings instead
     --shares                semaphores and read-write locks instead, with restarts and slot moves
     --seconds N             with --shares: each of the four runs takes that long (default 45)
+  partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
   frameworks              1 000 jobs of Celery and of APScheduler, with kill -9 and latency
   scoreboard              what other lock libraries do when things go wrong: docs/scoreboard.md
   simulate                every topology of fault in virtual time, every promise checked
@@ -186,6 +187,7 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             let has_shares = args.contains("--shares");
             Box::new(move || slow::simulate(&options, weather, has_shares))
         }
+        "partitions" => Box::new(slow::partitions),
         "frameworks" => Box::new(python::frameworks),
         "scoreboard" => Box::new(python::scoreboard),
         "fuzz" => {

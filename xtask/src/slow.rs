@@ -1,4 +1,5 @@
-//! The commands that take minutes: `chaos`, `simulate`, `mutants`, `failovers` and `fuzz`.
+//! The commands that take minutes: `chaos`, `simulate`, `mutants`, `failovers`, `partitions` and
+//! `fuzz`.
 
 use std::process::Command;
 
@@ -107,10 +108,28 @@ pub(crate) fn share_failovers(seconds: u64) -> Result {
     run::run(long_test("failovers", &[], "shares::", seconds).arg("--test-threads=1"))
 }
 
+/// Cuts the link between network namespaces, and writes into `docs/reliability.md` what that did to
+/// redismutex and to a plain lock.
+pub(crate) fn partitions() -> Result {
+    let tools = [("ip", "iproute2"), ("nft", "nftables")].into_iter();
+    let mut tools = tools.chain(["unshare", "nsenter", "setpriv"].map(|it| (it, "util-linux")));
+    run::quietly(run::program("unshare").args(["--net", "true"])).map_err(|error| {
+        format!("needs root on Linux, to make network namespaces: run it with sudo ({error})")
+    })?;
+    if let Some((tool, package)) = tools.find(|(tool, _)| run::on_path(tool).is_none()) {
+        return Err(format!("needs `{tool}`: install the package {package}"));
+    }
+    let head = "| cut | settings | lock | grants | two holders at once | lost locks \
+                | longest time without a free lock |\n|---|---|---|--:|---|--:|--:|\n";
+    let rows = failover_rows("partitions::", 0)?;
+    run::publish("reliability.md", "partitions", &format!("{head}{rows}"))
+}
+
 /// Runs the ignored failover tests whose names contain `name`, and returns the rows they print.
 fn failover_rows(name: &str, count: u64) -> Result<String> {
     let mut test = cargo();
-    test.args(["test", "-p", "redismutex", "--test", "failovers", "--", name]);
+    test.arg("test").args(run::WORKSPACE.split_whitespace());
+    test.args(["--test", "failovers", "--", name]);
     test.args(["--ignored", "--nocapture", "--test-threads=1"]);
     let (has_passed, text) = run::capture_stdout(test.env("FAILOVERS", count.to_string()))?;
     print!("{text}");

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 const WORKERS: usize = 2;
 const LOOK: Duration = Duration::from_millis(20);
 /// The defaults of redismutex, which the plain lock gets too.
-const DEFAULT_LEASE: Duration = Duration::from_secs(7);
-const DEFAULT_BLOCK_TIME: Duration = Duration::from_secs(5);
+pub(crate) const DEFAULT_LEASE: Duration = Duration::from_secs(7);
+pub(crate) const DEFAULT_BLOCK_TIME: Duration = Duration::from_secs(5);
 
 /// What the clients do while servers fail over.
 pub(crate) struct Load {
@@ -36,7 +36,7 @@ pub(crate) struct Tally {
     /// The acquires that had no lock at the end of their block time.
     pub(crate) failed: u64,
     /// The longest time in which one shard granted no never-used key.
-    longest_gap: Duration,
+    pub(crate) longest_gap: Duration,
 }
 
 impl Tally {
@@ -117,6 +117,7 @@ impl Way {
             find: stage.finder(shard),
             lease: lease.unwrap_or(DEFAULT_LEASE),
             block_time: lease.map_or(DEFAULT_BLOCK_TIME, |lease| lease * 2),
+            poll_interval: LOOK,
             waits: self == Self::PlainWait,
             connection: None,
         })
@@ -211,7 +212,7 @@ impl Drop for Ends<'_> {
 }
 
 /// Takes and releases one new key after another.
-fn probe(
+pub(crate) fn probe(
     mut lock: Box<dyn Lock>,
     new_key: impl Fn() -> String,
     load: &Load,
@@ -233,7 +234,7 @@ fn probe(
     tally
 }
 
-fn work(
+pub(crate) fn work(
     mut lock: Box<dyn Lock>,
     key: &str,
     worker: usize,
@@ -274,6 +275,9 @@ fn believe(
             noted = deadline;
             recorder.renewed(key, owner, deadline);
         }
+    }
+    if held.remaining().is_zero() {
+        recorder.lost(key, owner);
     }
     recorder.released(key, owner);
     held.release();

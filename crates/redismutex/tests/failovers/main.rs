@@ -7,6 +7,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod crowd;
+#[cfg(target_os = "linux")]
+mod partitions;
 mod plain;
 mod planned;
 mod shares;

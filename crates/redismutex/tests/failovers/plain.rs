@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 const RENEW: &str = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('PEXPIRE', KEYS[1], ARGV[2])";
 const RELEASE: &str =
     "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('DEL', KEYS[1])";
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Connects to the server that is said to be the primary.
@@ -22,6 +21,7 @@ pub(crate) struct Plain {
     pub(crate) find: Finder,
     pub(crate) lease: Duration,
     pub(crate) block_time: Duration,
+    pub(crate) poll_interval: Duration,
     /// Whether a replica has to confirm each grant.
     pub(crate) waits: bool,
     pub(crate) connection: Option<Admin>,
@@ -37,7 +37,7 @@ impl Plain {
             };
             match connection.try_cmd_within(REPLY_TIMEOUT, words) {
                 Ok(Reply::Error(error)) => {
-                    self.connection = moved(&error).and_then(|to| Admin::connect_tcp(to).ok());
+                    self.connection = moved(&error).and_then(connect);
                 }
                 Ok(reply) => {
                     self.connection = Some(connection);
@@ -78,6 +78,10 @@ impl Plain {
     }
 }
 
+pub(crate) fn connect(address: SocketAddr) -> Option<Admin> {
+    Admin::connect_tcp_within(REPLY_TIMEOUT, address).ok()
+}
+
 /// `MOVED 3999 127.0.0.1:6381`
 fn moved(error: &str) -> Option<SocketAddr> {
     error.strip_prefix("MOVED ")?.split(' ').nth(1)?.parse().ok()
@@ -92,7 +96,7 @@ impl Lock for Plain {
                 let (key, until) = (key.to_owned(), sent + self.lease);
                 return Some(Box::new(Grant { lock: self, key, token, until, renewed: sent }));
             }
-            std::thread::sleep(POLL_INTERVAL);
+            std::thread::sleep(self.poll_interval);
         }
         None
     }

@@ -32,7 +32,12 @@ impl Admin {
 
     /// Connects over TCP, to a server or a proxy.
     pub fn connect_tcp(address: SocketAddr) -> io::Result<Self> {
-        let socket = TcpStream::connect(address)?;
+        Self::connect_tcp_within(PATIENCE, address)
+    }
+
+    /// Like [`connect_tcp`](Self::connect_tcp), with a custom timeout.
+    pub fn connect_tcp_within(timeout: Duration, address: SocketAddr) -> io::Result<Self> {
+        let socket = TcpStream::connect_timeout(&address, timeout)?;
         socket.set_nodelay(true)?;
         Ok(Self::over(Socket::Tcp(socket)))
     }
