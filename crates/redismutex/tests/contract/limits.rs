@@ -1,7 +1,7 @@
 //! What cannot be promised, seen to happen.
 
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually, random_key};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, RENEWED_LEASE, Server, eventually, random_key};
 
 /// The replica takes over before the last grant has reached it.
 #[test]
@@ -19,14 +19,15 @@ fn a_failover_may_grant_twice_and_the_fences_tell() {
         .unwrap()
         .acquire(&key)
         .unwrap();
+    // The pause lasts for this client's expiry, which the first lease outlasts.
     let second = RedisMutex::builder(new.url())
-        .expiry(LONG_LEASE)
+        .expiry(RENEWED_LEASE)
         .block_time(PATIENCE)
         .connect()
         .unwrap()
         .acquire(&key)
         .unwrap();
-    assert!(first.is_valid() && second.is_valid(), "two holders: nothing can prevent it");
+    assert!(first.is_valid() && second.is_valid(), "two holders without acknowledged_by");
     assert!(second.fence() > first.fence(), "but a store that checks fences refuses the first");
 }
 

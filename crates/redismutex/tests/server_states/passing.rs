@@ -72,7 +72,8 @@ fn acquire_that_waits_for_longer_succeeds(kind: Kind, state: State) {
     mutex.acquire("other").unwrap().release().unwrap();
     let entered = state.enter(&bench);
     let old = mutex.acquiring("k");
-    let new = bench.direct().block(BEYOND_PATIENCE).acquiring("k2");
+    // If the state ends with a promotion, a new client pauses for its expiry.
+    let new = bench.direct().expiry(RENEWED_LEASE).block(BEYOND_PATIENCE).acquiring("k2");
     thread::sleep(ms(700));
     assert!(!old.is_over() && !new.is_over());
     let left = Instant::now();
