@@ -87,7 +87,7 @@ fn measure(number: usize) -> (String, bool) {
         rows += &format!("| {name} | {lock} | {grants} | {overlaps} | {lost} | {gap} s |\n");
         let has_sentinel = matches!(topology, Topology::Sentinel | Topology::SentinelWithReplica);
         if way == Way::Ours && (is_recommended || has_sentinel) && !report.overlaps.is_empty() {
-            eprintln!("{name}: cut at {cut_ns} ns; attempts 1-… are the isolated side's\n{report}");
+            eprintln!("{name}: cut at {cut_ns} ns; attempts 1-N are isolated\n{report}");
             is_sound = false;
         }
     }
