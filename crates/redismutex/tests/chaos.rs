@@ -31,8 +31,8 @@ const EXPIRY: Duration = Duration::from_millis(500);
 /// The same where servers fail over: a guard lives through it if its lease is longer than that
 /// takes.
 const FAILOVER_EXPIRY: Duration = Duration::from_secs(5);
-/// No wait may take longer than a lease and this.
-const GRACE: Duration = Duration::from_secs(1);
+/// No wait may take longer than a lease and this. The simulation checks the exact bound.
+const GRACE: Duration = Duration::from_secs(3);
 
 #[test]
 #[ignore = "runs in a child process"]

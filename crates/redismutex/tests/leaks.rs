@@ -265,7 +265,9 @@ fn process_has_two_threads_and_each_mutex_two_connections() {
     eventually(|| admin.client_count() == 40);
     await_renewal(|| blockings[9].0.remaining());
     let named = |name: &str| threads().get(name).copied().unwrap_or(0);
-    assert_eq!((named("redismutex-io"), named("redismutex-time")), (1, 1), "{:?}", threads());
+    // A helper thread has its parent's name until it first runs.
+    let has_two = || (named("redismutex-io"), named("redismutex-time")) == (1, 1);
+    assert!(within(PATIENCE, has_two), "{:?}", threads());
     assert!(threads().values().sum::<usize>() <= 3, "{:?}", threads());
     assert_eq!(admin.client_count(), 40);
     assert!(asyncs.iter().all(|(guard, _)| guard.is_valid()));

@@ -6,7 +6,11 @@ use redismutex_testkit::{Proxy, Server};
 use std::io::{BufRead, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+
+/// How many SCANs all mocks have answered.
+static SCANS: AtomicU64 = AtomicU64::new(0);
 
 /// The URL of a mock server that answers the `n`th SCAN of a connection with `scan(n)`.
 fn mock(scan: fn(u64) -> String) -> String {
@@ -19,7 +23,10 @@ fn mock(scan: fn(u64) -> String) -> String {
                 while let Some(name) = command_name(&mut requests) {
                     scans += u64::from(name == "SCAN");
                     let reply = match &*name {
-                        "SCAN" => scan(scans),
+                        "SCAN" => {
+                            SCANS.fetch_add(1, Ordering::Relaxed);
+                            scan(scans)
+                        }
                         "DBSIZE" => ":1000\r\n".into(),
                         "PING" => "+PONG\r\n".into(),
                         _ => format!("-ERR unknown command '{name}'\r\n"),
@@ -59,7 +66,14 @@ fn endless_or_malformed_scan_is_refused() {
     ];
     for (url, cause) in cases {
         let mut ls = program(&url, &["ls"]).stderr(Stdio::piped()).spawn().unwrap();
-        until("ls ends", || ls.try_wait().unwrap().is_some());
+        // 10 000 round trips can take long on a busy machine, so wait for each step instead.
+        while ls.try_wait().unwrap().is_none() {
+            let before = SCANS.load(Ordering::Relaxed);
+            assert!(before < 40_000, "ls does not end");
+            until("ls goes on", || {
+                SCANS.load(Ordering::Relaxed) > before || ls.try_wait().unwrap().is_some()
+            });
+        }
         let came = Came::from(ls.wait_with_output().unwrap());
         assert!(came.code == 70 && came.err.contains(cause), "{cause}: {came:?}");
     }

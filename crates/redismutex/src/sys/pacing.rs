@@ -34,6 +34,16 @@ struct ServerAttempts {
 }
 
 impl ServerAttempts {
+    /// Lets an attempt begin, or returns when to ask again.
+    fn take_turn(&mut self, now: Instant) -> Option<Instant> {
+        let next = self.last + ATTEMPT_INTERVAL;
+        if now < next && !self.is_healthy(now) {
+            return Some(next.min(now + RECHECK_INTERVAL));
+        }
+        self.last = now;
+        None
+    }
+
     fn is_healthy(&self, now: Instant) -> bool {
         self.opened.iter().any(|(since, last_reply)| {
             *since + PROVED_AFTER <= now && last_reply().is_some_and(|read| read > *since)
@@ -46,17 +56,7 @@ impl ReconnectLimiter {
     pub(crate) async fn turn(&self, server: &str, timer: &Timer) {
         // Callers compete for each turn. If they reserved turns in advance, a caller that gives up
         // would leave its turn unused.
-        let turn = || {
-            self.at(server, |attempts, now| {
-                let next = attempts.last + ATTEMPT_INTERVAL;
-                if now < next && !attempts.is_healthy(now) {
-                    return Some(next.min(now + RECHECK_INTERVAL));
-                }
-                attempts.last = now;
-                None
-            })
-        };
-        while let Some(until) = turn() {
+        while let Some(until) = self.at(server, ServerAttempts::take_turn) {
             Sleep::new(until, timer.clone()).await;
         }
     }
@@ -76,5 +76,21 @@ impl ReconnectLimiter {
     fn at<T>(&self, server: &str, look: impl FnOnce(&mut ServerAttempts, Instant) -> T) -> T {
         let mut servers = lock(&self.0);
         look(servers.entry(server.to_owned()).or_default(), clock::now())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempts_stand_in_line_only_until_the_server_has_proved_healthy() {
+        let opened = Instant(0) + PROVED_AFTER;
+        let mut attempts = ServerAttempts::default();
+        attempts.opened.push((opened, Box::new(move || Some(opened + RECHECK_INTERVAL))));
+        let mut admitted = |now| (0..10).filter(|_| attempts.take_turn(now).is_none()).count();
+        assert_eq!(admitted(opened), 1);
+        assert_eq!(admitted(opened + ATTEMPT_INTERVAL), 1);
+        assert_eq!(admitted(opened + PROVED_AFTER), 10);
     }
 }

@@ -2,13 +2,10 @@
 
 use crate::place::{Place, Running, Seen};
 use redismutex::{Error, Fence, Inspection, RedisMutex, blocking};
+pub(crate) use redismutex_testkit::RENEWED_LEASE;
 use redismutex_testkit::{LONG_LEASE, PATIENCE};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// The expiry where renewal is the subject: it is renewed after two seconds, and outlasts a stall
-/// of four.
-pub(crate) const RENEWED_LEASE: Duration = ms(6000);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {

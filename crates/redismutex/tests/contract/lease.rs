@@ -145,14 +145,21 @@ pub(crate) async fn lock_is_handed_over_to_one(setting: &Setting) {
     let value = giver.value();
     let worker = mutex.adopt(&key, &value).await.unwrap();
     assert!(worker.fence() > giver.fence());
-    assert!(is_lost(&mutex.adopt(&key, &value).await));
+    // `adopt` waits only a second for its reply.
+    let is_refused = async || loop {
+        match mutex.adopt(&key, &value).await {
+            Err(Error::Unavailable { cause, .. }) if cause.is_timeout() => {}
+            outcome => break is_lost(&outcome),
+        }
+    };
+    assert!(is_refused().await);
     assert!(giver.lost_within(PATIENCE).await);
     assert!(is_lost(&giver.release().await));
     assert!(worker.is_valid());
     assert_eq!(setting.at(&key).get(&key), Some(worker.value()));
     worker.release().await.unwrap();
     assert_eq!(setting.at(&key).get(&key), None);
-    assert!(is_lost(&mutex.adopt(&key, &value).await), "it never makes a lock that is gone");
+    assert!(is_refused().await, "it never makes a lock that is gone");
 }
 
 pub(crate) async fn dropping_gives_back(setting: &Setting) {

@@ -1,6 +1,6 @@
 //! Servers that refuse, close or keep silent: they see few connections, however many wait.
 
-use crate::support::{Bench, Guard, Kind, Mutex, Turns, ms, on_both_faces, within};
+use crate::support::{Bench, Guard, Kind, Mutex, Turns, ms, on_both_faces};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{Proxy, Server, eventually};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ on_both_faces! {
     server_in_trouble_sees_five_connections_a_second
     replica_sees_five_connections_a_second
     many_mutexes_of_a_process_make_five_connections_a_second
-    many_mutexes_of_a_process_are_back_soon
+    many_mutexes_of_a_process_come_back
 }
 
 const WAITERS: usize = 30;
@@ -147,8 +147,8 @@ fn many_mutexes_of_a_process_make_five_connections_a_second(kind: Kind) {
     assert!(watched.iter().all(|(_, count)| *count <= most), "of at most {most}: {watched:?}");
 }
 
-/// They do not stand in line for their connections once the server is well.
-fn many_mutexes_of_a_process_are_back_soon(kind: Kind) {
+/// `sys::pacing` tests in virtual time that they do not stand in line for their connections.
+fn many_mutexes_of_a_process_come_back(kind: Kind) {
     let Many { bench, guards, waiting } = Many::new(kind);
     bench.proxy.refuse();
     bench.proxy.close_all();
@@ -156,11 +156,7 @@ fn many_mutexes_of_a_process_are_back_soon(kind: Kind) {
     bench.proxy.heal();
     let channels = || bench.admin.cmd(&["PUBSUB", "CHANNELS", "redismutex:*"]);
     let all_are_back = || channels().parts().len() == Many::MUTEXES;
-    // The line would form behind the first.
-    eventually(|| !channels().parts().is_empty());
-    let begun = Instant::now();
-    assert!(within(ms(3000), all_are_back), "{:?} after {:?}", channels(), begun.elapsed());
-    println!("{kind:?}: all are back after {:?}", begun.elapsed());
+    eventually(all_are_back);
     bench.admin.del("k");
     drop(guards);
     waiting.into_iter().for_each(|it| it.join().unwrap());

@@ -4,7 +4,7 @@ use crate::TryUntilAnswered;
 use redismutex_testkit::cluster::Failover;
 use redismutex_testkit::{Cluster, RENEWED_LEASE, Sentinels, Server, eventually};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::service::{Service, age_records, assert_paused, pause_start, takes_a_free_lock};
 
@@ -21,7 +21,7 @@ fn cluster_failover_and_back_pauses_no_free_lock() {
         let former = primary;
         primary = cluster.failover(former, Failover::Planned);
         former.wait_until_linked(primary);
-        mutex.try_until_answered(&used).unwrap().unwrap().release().unwrap();
+        takes_a_free_lock(&mutex, &used);
         assert!(mutex.try_until_answered(&held).unwrap().is_none());
         cluster.wait_until_linked(&cluster.shard(primary), &used);
     }
@@ -104,7 +104,13 @@ fn try_acquire_of_a_new_client_waits_for_the_proof() {
     let service = Service::start();
     takes_a_free_lock(&service.connect(), "key");
     service.sentinel.fail_over(&service.first, &service.second);
-    service.connect().try_until_answered("key").unwrap().unwrap().release().unwrap();
+    let (mutex, begun) = (service.connect(), Instant::now());
+    match mutex.try_until_answered("key") {
+        Ok(guard) => guard.unwrap().release().unwrap(),
+        // The try waits for half a second, which a stall can outlast.
+        Err(error) => assert!(begun.elapsed() >= Duration::from_millis(500), "{error}"),
+    }
+    takes_a_free_lock(&mutex, "key");
 }
 
 #[test]

@@ -17,34 +17,32 @@ pub(crate) fn urls(servers: &[Server]) -> Vec<String> {
     servers.iter().map(Server::url).collect()
 }
 
-/// The median time of an acquire.
-fn median(mutex: &RedisMutex) -> Duration {
-    let mut times: Vec<_> = (0..101)
-        .map(|number| {
-            let begun = Instant::now();
-            let guard = mutex.acquire(format!("key:{number}")).unwrap();
-            let time = begun.elapsed();
-            guard.release().unwrap();
-            time
-        })
-        .collect();
-    times.sort_unstable();
-    times[times.len() / 2]
+/// The median time of an acquire for each mutex. They take turns, so that load slows both alike.
+fn medians(mutexes: [&RedisMutex; 2]) -> [Duration; 2] {
+    let mut times = [Vec::new(), Vec::new()];
+    for number in 0..202 {
+        let begun = Instant::now();
+        let guard = mutexes[number % 2].acquire(format!("key:{number}")).unwrap();
+        times[number % 2].push(begun.elapsed());
+        guard.release().unwrap();
+    }
+    times.map(|mut times| *times.select_nth_unstable(50).1)
 }
 
 /// The deciding vote decides: nobody waits for the last one.
 #[test]
 fn silent_server_costs_an_acquire_next_to_nothing() {
     let servers = start(3);
-    let proxies: Vec<_> = servers.iter().map(|server| Proxy::start(server.address())).collect();
-    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
-    let mutex = builder(&urls).connect().unwrap();
-    median(&mutex);
-    let healthy = median(&mutex);
-    proxies[0].blackhole(Direction::Both);
+    let proxy = || servers.iter().map(|it| Proxy::start(it.address())).collect::<Vec<_>>();
+    let proxies = [proxy(), proxy()];
+    let [whole, mutex] = proxies.each_ref().map(|proxies| {
+        builder(&proxies.iter().map(Proxy::url).collect::<Vec<_>>()).connect().unwrap()
+    });
+    mutex.acquire("key").unwrap().release().unwrap();
+    proxies[1][0].blackhole(Direction::Both);
     // While its connection stands, and when that was given up.
     for _ in 0..2 {
-        let silent = median(&mutex);
+        let [healthy, silent] = medians([&whole, &mutex]);
         println!("an acquire takes {healthy:?}, and {silent:?} with one server silent");
         assert!(silent < healthy * 4 + ms(20), "{silent:?} instead of {healthy:?}");
         thread::sleep(ms(1500));

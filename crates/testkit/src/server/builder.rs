@@ -113,7 +113,11 @@ impl Builder {
         // Other users must not access the data or the socket. Under Wine, the parent is private.
         #[cfg(unix)]
         dir.permissions(fs::Permissions::from_mode(0o700));
-        let dir = dir.prefix("redismutex-").tempdir().map_err(failed)?;
+        // Sentinels and cluster nodes fsync their configuration, which on a busy disk stops them for
+        // seconds. So their files are kept in memory where the system allows that.
+        let dir = dir.prefix("redismutex-");
+        let in_memory = cfg!(target_os = "linux").then(|| dir.tempdir_in("/dev/shm").ok());
+        let dir = in_memory.flatten().map_or_else(|| dir.tempdir(), Ok).map_err(failed)?;
         let reserve = if self.cluster { Port::reserve_with_bus } else { Port::reserve };
         let port = self.tcp.then(reserve).transpose().map_err(failed)?;
         let number = port.as_ref().map_or(0, Port::number);
