@@ -273,19 +273,21 @@ impl Error {
         Self::BlockTimeExceeded { key, waited, holder: None, held_for: None, waiting: None }
     }
 
-    /// Fills in the holder of [`Error::BlockTimeExceeded`]. Public for the Python package.
+    /// Fills in the holder of [`Error::BlockTimeExceeded`]. The caller's own owner `token` is
+    /// not counted, since its release may come after the inspection. Public for the Python package.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_holder(mut self, lock: Inspection) -> Self {
+    pub fn with_holder(mut self, lock: Inspection, token: &str) -> Self {
         if let Self::BlockTimeExceeded { holder, held_for, waiting, .. } = &mut self
-            && let Some(whole) = lock.holder
+            && let Some(whole) = lock.holder.filter(|holder| holder.value != token)
         {
             let shares = lock.shares.into_iter().flat_map(|shares| shares.holders);
             let oldest = shares.min_by_key(|share| (share.since.is_none(), share.since));
             *holder = oldest.map_or(whole.label, |share| share.label);
             *held_for =
                 whole.since.map(|it| lock.server_time.duration_since(it).unwrap_or_default());
-            *waiting = Some(lock.waiting);
+            let is_queued = lock.waiters.iter().any(|waiter| waiter.value == token);
+            *waiting = Some(lock.waiting - u64::from(is_queued));
         }
         self
     }

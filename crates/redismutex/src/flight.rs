@@ -112,10 +112,12 @@ impl MutexInner {
         }
         let (settings, token) = (&mutex.settings, flight::token(&unique));
         let _waiting = WaitMetrics::new(&keys.lock, &settings.label);
-        match join_flight(servers, settings, &keys, token).await {
+        match join_flight(servers, settings, &keys, token.clone()).await {
             Ok(Flight::Ready(result)) => Ok(Flight::Ready(result)),
             Ok(Flight::Compute(held)) => Ok(Flight::Compute(new_guard(mutex.guard(held)))),
-            Err(failure) => Err(self.with_holder(Error::of_acquire(&keys.lock, failure)).await),
+            Err(failure) => {
+                Err(self.with_holder(Error::of_acquire(&keys.lock, failure), &token).await)
+            }
         }
     }
 

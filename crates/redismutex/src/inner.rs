@@ -30,6 +30,12 @@ pub(crate) struct MutexInner {
     waits_for_release: bool,
 }
 
+/// Whether a failed acquire asks the server who holds the lock.
+enum HolderQuery {
+    Sent,
+    Omitted,
+}
+
 const LISTED_WAITERS: usize = 100;
 const HOLDER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const NO_SHARES_IN_QUORUM: &str = "a quorum has no semaphores or read locks: different majorities \
@@ -71,26 +77,21 @@ impl MutexInner {
         GuardInner::new(held, self.client.clone(), waits_for_release)
     }
 
-    pub(crate) async fn acquire(&self, key: &[u8]) -> Result<GuardInner, Error> {
-        match self.acquire_without_holder(key).await {
-            Ok(guard) => Ok(guard),
-            Err(error) => Err(Box::pin(self.with_holder(error)).await),
-        }
+    pub(crate) fn acquire(&self, key: &[u8]) -> impl Future<Output = Result<GuardInner, Error>> {
+        self.acquire_or(key, HolderQuery::Sent)
     }
 
-    /// Asks the server for the holder, if `error` is that of a busy lock. The caller's queue entry
-    /// is not counted, because its release was written to the same connection before.
-    pub(crate) async fn with_holder(&self, error: Error) -> Error {
+    /// Asks the server for the holder, if `error` is that of a busy lock. `token` is the caller's.
+    pub(crate) async fn with_holder(&self, error: Error, token: &str) -> Error {
         let Error::BlockTimeExceeded { key, .. } = &error else { return error };
         let (env, inspection) = (self.client.env(), self.inspect(key.as_bytes()));
         match within(env, env.now() + HOLDER_QUERY_TIMEOUT, inspection).await {
-            Some(Ok(inspection)) => error.with_holder(inspection),
+            Some(Ok(inspection)) => error.with_holder(inspection, token),
             _ => error,
         }
     }
 
-    /// [`acquire`](Self::acquire) without the request that describes the holder of a busy lock.
-    async fn acquire_without_holder(&self, key: &[u8]) -> Result<GuardInner, Error> {
+    async fn acquire_or(&self, key: &[u8], query: HolderQuery) -> Result<GuardInner, Error> {
         // The future is boxed so that it does not enlarge every acquisition.
         if self.client.may_overtake_release(key, self.settings.block_time)
             && let Some(guard) = Box::pin(self.acquire_behind_release(key)).await
@@ -101,10 +102,13 @@ impl MutexInner {
         let servers = self.client.servers.clone();
         let waiting = WaitMetrics::new(&keys.lock, &self.settings.label);
         // Pin the future here, because it is large and passing it by value would store it twice.
-        let acquired = pin!(acquire(servers, &self.settings, keys.clone(), token));
+        let acquired = pin!(acquire(servers, &self.settings, keys.clone(), token.clone()));
         let acquired = waiting.until(self.client.env(), acquired, || self.last_grant(&keys)).await;
-        let held = acquired.map_err(|failure| Error::of_acquire(&keys.lock, failure))?;
-        Ok(self.guard(held))
+        match (acquired.map_err(|failure| Error::of_acquire(&keys.lock, failure)), query) {
+            (Ok(held), _) => Ok(self.guard(held)),
+            (Err(error), HolderQuery::Sent) => Err(Box::pin(self.with_holder(error, &token)).await),
+            (Err(error), HolderQuery::Omitted) => Err(error),
+        }
     }
 
     /// Tries to acquire `key`, which succeeds if its detached release has run first. Otherwise
@@ -141,7 +145,7 @@ impl MutexInner {
 
     pub(crate) async fn try_acquire(&self, key: &[u8]) -> Result<Option<GuardInner>, Error> {
         let once = self.clone().changed(|settings| settings.block_time = Duration::ZERO);
-        match once.acquire_without_holder(key).await {
+        match once.acquire_or(key, HolderQuery::Omitted).await {
             Ok(hold) => Ok(Some(hold)),
             Err(Error::BlockTimeExceeded { .. }) => Ok(None),
             Err(error) => Err(error),

@@ -294,12 +294,13 @@ pub(crate) fn inspect(py: Python<'_>, key: KeyBytes) -> PyResult<Request> {
 pub(crate) fn busy_error(
     py: Python<'_>,
     key: KeyBytes,
+    token: &str,
     waited: Seconds,
     reply: ClientReply,
 ) -> PyErr {
     let error = Error::of_busy(&key.0, waited.0);
     let error = match external::inspected(&key.0, reply.0) {
-        Ok(seen) => error.with_holder(seen.into()),
+        Ok(seen) => error.with_holder(seen.into(), token),
         Err(_) => error,
     };
     to_exception(py, &error)
