@@ -30,7 +30,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 WINDOWS = sys.platform == "win32"
 
-# The limit, in seconds, of every wait for something that must happen. A test that passes never reaches it.
+# The limit, in seconds, of every wait for something that must happen. A test that passes never
+# reaches it.
 PATIENCE = 45
 # The expiry for a test whose subject is not the end of a lease: no stall of a busy machine ends it.
 # It outlasts PATIENCE, so a key that vanishes during a wait was released and has not expired.

@@ -113,8 +113,8 @@ impl Builder {
         // Other users must not access the data or the socket. Under Wine, the parent is private.
         #[cfg(unix)]
         dir.permissions(fs::Permissions::from_mode(0o700));
-        // Sentinels and cluster nodes fsync their configuration, which on a busy disk stops them for
-        // seconds. So their files are kept in memory where the system allows that.
+        // Sentinels and cluster nodes fsync their configuration, which on a busy disk stops them
+        // for seconds. So their files are kept in memory where the system allows that.
         let dir = dir.prefix("redismutex-");
         let in_memory = cfg!(target_os = "linux").then(|| dir.tempdir_in("/dev/shm").ok());
         let dir = in_memory.flatten().map_or_else(|| dir.tempdir(), Ok).map_err(failed)?;

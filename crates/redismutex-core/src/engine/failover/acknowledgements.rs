@@ -3,8 +3,8 @@
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
 use crate::engine::{Connection, Lane};
+use crate::protocol::Fault;
 use crate::protocol::settling::WaitReply;
-use crate::protocol::{Fault, Value};
 use crate::{ConnectionId, Instant};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -75,11 +75,12 @@ impl WaitCommands {
 
 impl ReplicaCheck {
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Result<WaitReply, Fault>> {
-        let (wait, info) = match &*self.replies {
-            [wait, info] => (ready!(wait.poll(cx)).0.clone(), info),
-            [info] => (Ok(Value::Int(0)), info),
-            _ => return Poll::Ready(Err(Fault::not_sent("the replicas were not asked"))),
-        };
-        Poll::Ready(WaitReply::parse(wait, ready!(info.poll(cx)).0.clone()))
+        Poll::Ready(match &*self.replies {
+            [wait, info] => {
+                WaitReply::parse(ready!(wait.poll(cx)).0.clone(), ready!(info.poll(cx)).0.clone())
+            }
+            [info] => WaitReply::parse_info(ready!(info.poll(cx)).0.clone()),
+            _ => Err(Fault::not_sent("the replicas were not asked")),
+        })
     }
 }

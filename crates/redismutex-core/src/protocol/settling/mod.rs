@@ -157,6 +157,11 @@ impl WaitReply {
         wait.into_iter().chain([words(&[b"INFO", b"replication"])]).collect()
     }
 
+    /// Reads the only reply to [`ask`](Self::ask) for no replicas.
+    pub(crate) fn parse_info(info: Result<Value, Fault>) -> Result<Self, Fault> {
+        Self::parse(Ok(Value::Int(0)), info)
+    }
+
     /// Reads the replies to [`ask`](Self::ask).
     ///
     /// # Errors

@@ -37,6 +37,12 @@ fn newest_answer_counts_more_than_many_old_ones() {
 }
 
 #[test]
+fn disagreement_is_no_outage() {
+    let decided = view_of(&[1, 2]).decide(vec![answer(1, 1, 10), answer(2, 1, 20)], START);
+    assert!(!decided.unwrap().unwrap_err().may_be_outage());
+}
+
+#[test]
 fn seeds_decide_within_an_epoch_and_must_agree() {
     let answers = [answer(1, 1, 10), answer(2, 1, 20), answer(3, 1, 20)];
     assert_eq!(decide(&mut view_of(&[1]), &answers, START), Some(10));

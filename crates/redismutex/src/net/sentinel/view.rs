@@ -200,13 +200,15 @@ impl ServiceView {
             return Some(Ok(primary));
         };
         self.dispute(now);
-        Some(Err(Fault::not_sent(format!(
+        let fault = Fault::not_sent(format!(
             "the Sentinels disagree about the primary in epoch {}: {}, {dissent}; name Sentinels \
              of one installation in the URL, or correct the wrong one with SENTINEL REMOVE and \
              SENTINEL MONITOR",
             primary.epoch,
             names(chosen),
-        ))))
+        ));
+        // No server was found down, so one that has just started is not taken for restarted.
+        Some(Err(fault.without_outage()))
     }
 
     /// Sets `peers` to the Sentinels that the seeds list, or, if no seed answered, to those that
