@@ -225,7 +225,7 @@ def test_no_renewal_unless_asked_for(conn: redis.StrictRedis, key: str, transpor
 
 def test_max_hold_ends_renewal(conn: redis.StrictRedis, key: str) -> None:
     """Both transports share one wait."""
-    settings: Any = {"expiry": SHORT_LEASE, "max_hold": SHORT_LEASE, "renew": True}
+    settings: Any = {"expiry": SHORT_LEASE, "max_hold": SHORT_LEASE * 1.5, "renew": True}
     guards = [RedisMutex(conn, transport=way, **settings).acquire(key + way) for way in ("native", "client")]
     for has_grown in list(map(renewed, guards)):
         eventually(has_grown)
