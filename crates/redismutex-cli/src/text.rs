@@ -1,6 +1,5 @@
 //! Formats durations and ordinals, and sanitises untrusted text for a terminal.
 
-use redismutex::Holder;
 pub(crate) use redismutex_core::text::is_terminal_control;
 use redismutex_core::text::printable;
 use std::io::IsTerminal;
@@ -99,6 +98,21 @@ pub(crate) fn span(span: Duration) -> String {
     }
 }
 
+/// Formats the rest of a lease, which is `None` for a key without expiry.
+pub(crate) fn left(remaining: Option<Duration>) -> String {
+    remaining.map_or_else(|| "forever".to_owned(), span)
+}
+
+/// The time between two readings of the server's clock, which may have been set back.
+pub(crate) fn elapsed(since: SystemTime, now: SystemTime) -> Duration {
+    now.duration_since(since).unwrap_or_default()
+}
+
+/// Formats [`elapsed`].
+pub(crate) fn ago(since: SystemTime, now: SystemTime) -> String {
+    span(elapsed(since, now))
+}
+
 /// Formats a time as `2026-12-25T03:00:00Z`.
 pub(crate) fn time(time: SystemTime) -> String {
     jiff::Timestamp::try_from(time).map_or_else(|_| "never".to_owned(), |time| time.to_string())
@@ -124,20 +138,6 @@ pub(crate) fn is_interactive(stream: &impl IsTerminal) -> bool {
 /// Whether the terminal lacks cursor control.
 pub(crate) fn is_dumb() -> bool {
     std::env::var_os("TERM").is_none_or(|term| term == "dumb" || term.is_empty())
-}
-
-/// The display name of a holder or waiter. The key's value is never shown, because an owner token
-/// proves ownership and another program's value may be a secret.
-pub(crate) fn client_name(label: Option<&str>, is_ours: bool) -> String {
-    match (label, is_ours) {
-        (Some(label), _) => clean(label),
-        (None, true) => "a redismutex client without a label".to_owned(),
-        (None, false) => "another program".to_owned(),
-    }
-}
-
-pub(crate) fn holder_name(holder: &Holder) -> String {
-    client_name(holder.label.as_deref(), holder.fence.is_some())
 }
 
 #[cfg(test)]

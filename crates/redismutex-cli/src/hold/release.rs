@@ -5,7 +5,7 @@ use super::{HOLDER_NAME, RELEASE_SIGNAL};
 use crate::env::HELD;
 use crate::exit::{Failure, LOST, UNAVAILABLE};
 use crate::process::numbers_in;
-use crate::report::shares::is_held_by;
+use crate::report::holders::is_held_by;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use redismutex::Error;

@@ -5,9 +5,9 @@
 
 mod descriptor;
 mod event;
+pub(crate) mod holders;
 pub(crate) mod json;
 pub(crate) mod last_run;
-pub(crate) mod shares;
 pub(crate) mod wait_status;
 mod writer;
 

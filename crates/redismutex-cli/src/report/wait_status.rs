@@ -1,6 +1,7 @@
 //! The status line of a wait: the holder, how long the lock has been held, and the queue position.
 
-use super::{Reporter, shares};
+use super::Reporter;
+use super::holders::{HolderView, held_by, tokens};
 use crate::text;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Inspection};
@@ -41,7 +42,7 @@ fn awaited<'a>(
     token: Option<&str>,
 ) -> Option<(&'a Vec<u8>, Result<Inspection, Error>)> {
     let is_ours = |inspection: &Inspection| {
-        token.is_some_and(|token| shares::tokens(inspection).any(|it| it.ends_with(token)))
+        token.is_some_and(|token| tokens(inspection).any(|it| it.ends_with(token)))
     };
     let keys = Vec::from_iter(keys);
     let (_, earlier) = keys.split_last()?;
@@ -80,15 +81,13 @@ impl WaitStatus {
         let place = token
             .and_then(|token| inspection.waiters.iter().position(|it| it.value.ends_with(token)));
         let place = place.map(|ahead| ahead + 1);
-        let held = inspection
-            .holder
-            .as_ref()
-            .and_then(|it| inspection.server_time.duration_since(it.since?).ok());
+        let holder = inspection.holder.as_ref();
+        let held = holder.and_then(|it| HolderView::of(it, inspection.server_time).age);
         // The server lists only the front of a long queue, so an unlisted waiter is further back.
         let behind = token.map(|_| inspection.waiters.len());
         let turn = turn(place, behind, inspection.waiting);
         let mut line = Self::held(name, turn, held_by(inspection), held);
-        if let (None, Some(left)) = (&inspection.holder, inspection.settles) {
+        if let (None, Some(left)) = (holder, inspection.settles) {
             (line.state, line.without_times) = (settling(left), "paused".to_owned());
             line.error_text = Some(line.state.clone());
         }
@@ -177,13 +176,6 @@ fn turn(place: Option<usize>, behind: Option<usize>, waiting: u64) -> String {
 pub(crate) fn settling(left: Duration) -> String {
     let left = text::span(left);
     format!("paused for {left} more: the server may have forgotten who holds its locks")
-}
-
-pub(crate) fn held_by(inspection: &Inspection) -> Option<String> {
-    match &inspection.shares {
-        Some(it) => Some(format!("{} ({})", shares::names(it), shares::usage(it))),
-        None => inspection.holder.as_ref().map(text::holder_name),
-    }
 }
 
 #[cfg(test)]

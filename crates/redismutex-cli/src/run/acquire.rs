@@ -7,8 +7,8 @@ use super::periods::OnceSchedule;
 use super::validate::check_nesting;
 use crate::args::RunArgs;
 use crate::exit::Failure;
-use crate::report::wait_status::{self, held_by};
-use crate::report::{Event, Reporter, shares};
+use crate::report::holders::{held_by, obstacle};
+use crate::report::{Event, Reporter, wait_status};
 use crate::signals::Signals;
 use crate::{identity, text};
 use redismutex::blocking::{RedisMutex, interruptible};
@@ -193,6 +193,6 @@ fn busy(args: &RunArgs, key: &OsStr, mutex: &RedisMutex, report: &Reporter) {
     let inspection = asked.then(|| mutex.inspect(key.as_bytes()).ok()).flatten();
     let holder = inspection.as_ref().and_then(held_by);
     let wanted = args.share.share().ok().flatten();
-    let obstacle = wanted.zip(inspection).and_then(|(wanted, it)| shares::obstacle(wanted, &it));
+    let obstacle = wanted.zip(inspection).and_then(|(wanted, it)| obstacle(wanted, &it));
     report.emit(&Event::Busy { key, holder, obstacle, quiet });
 }

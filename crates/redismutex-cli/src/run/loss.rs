@@ -3,7 +3,7 @@
 use super::guardian::BootInstant;
 use crate::args::RunArgs;
 use crate::report::LossReason;
-use crate::report::wait_status::held_by;
+use crate::report::holders::held_by;
 use crate::text;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Key};

@@ -3,7 +3,7 @@
 use crate::args::RunArgs;
 use crate::env::HELD;
 use crate::exit::Failure;
-use crate::report::shares::is_held_by;
+use crate::report::holders::is_held_by;
 use crate::text;
 use redismutex::blocking::RedisMutex;
 use std::ffi::OsStr;

@@ -2,17 +2,17 @@
 
 use super::json::JsonRecord;
 use super::output::Stdout;
-use super::table::{ago, key_text, left, table};
+use super::table::{key_text, table};
 use crate::args::InspectArgs;
 use crate::exit::Failure;
+use crate::report::holders::{HolderView, share_rows, unlisted, usage, waiter_cells};
+use crate::report::last_run;
 use crate::report::wait_status::settling;
-use crate::report::{last_run, shares};
 use crate::server::connect;
-use crate::text::{client_name, holder_name, span};
-use redismutex::{Holder, Inspection, Shares};
+use crate::text::{ago, span};
+use redismutex::Inspection;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
-use std::time::SystemTime;
 
 pub(crate) fn run(args: &InspectArgs) -> Result<u8, Failure> {
     let key = args.key.as_bytes();
@@ -30,10 +30,10 @@ fn write_text(out: &mut dyn Write, key: &[u8], inspection: &Inspection) -> io::R
     let mut lines = vec![("key", key_text(key))];
     match (&inspection.holder, &inspection.shares) {
         (_, Some(shares)) => {
-            lines.push(("in use", shares::usage(shares)));
+            lines.push(("in use", usage(shares)));
             lines.push(("holders", shares.count.to_string()));
             write_fields(out, &std::mem::take(&mut lines))?;
-            table(out, &holder_rows(shares, inspection.server_time))?;
+            table(out, &share_rows(shares, inspection.server_time))?;
             write_unlisted(out, shares.count, shares.holders.len())?;
         }
         (None, None) => {
@@ -43,10 +43,9 @@ fn write_text(out: &mut dyn Write, key: &[u8], inspection: &Inspection) -> io::R
             }
         }
         (Some(holder), None) => {
-            lines.push(("holder", holder_name(holder)));
-            if let Some(since) = holder.since {
-                lines.push(("since", format!("{} ago", ago(since, inspection.server_time))));
-            }
+            let holder = HolderView::of(holder, inspection.server_time);
+            lines.push(("holder", holder.name()));
+            lines.extend(holder.age.map(|age| ("since", format!("{} ago", span(age)))));
             let lease = holder.remaining.map(|left| format!("{} left", span(left)));
             lines.push(("lease", lease.unwrap_or_else(|| "none: it never ends".to_owned())));
             let no_fence = "none: a plain SET NX client, or a slot that is moving";
@@ -61,27 +60,11 @@ fn write_text(out: &mut dyn Write, key: &[u8], inspection: &Inspection) -> io::R
     write_fields(out, &lines)?;
 
     let waiters = inspection.waiters.iter().enumerate().map(|(place, waiter)| {
-        let since = format!("for {}", ago(waiter.since, inspection.server_time));
-        let kind = shares::kind(&waiter.value).unwrap_or_default();
-        vec![format!("{:>5}.", place + 1), client_name(waiter.label.as_deref(), true), since, kind]
+        let [name, waited, kind] = waiter_cells(waiter, inspection.server_time);
+        vec![format!("{:>5}.", place + 1), name, waited, kind]
     });
     table(out, &waiters.collect::<Vec<_>>())?;
     write_unlisted(out, inspection.waiting, inspection.waiters.len())
-}
-
-/// A table row for each listed holder of a semaphore or a read lock.
-pub(super) fn holder_rows(shares: &Shares, now: SystemTime) -> Vec<Vec<String>> {
-    let row = |(place, holder): (usize, &Holder)| {
-        vec![
-            format!("{:>5}.", place + 1),
-            client_name(holder.label.as_deref(), true),
-            holder.since.map(|since| format!("for {}", ago(since, now))).unwrap_or_default(),
-            shares::kind(&holder.value).unwrap_or_default(),
-            format!("{} left", left(holder.remaining)),
-            holder.fence.map(|fence| format!("fence {fence}")).unwrap_or_default(),
-        ]
-    };
-    shares::oldest_first(shares).into_iter().enumerate().map(row).collect()
 }
 
 fn write_fields(out: &mut dyn Write, fields: &[(&str, String)]) -> io::Result<()> {
@@ -90,9 +73,5 @@ fn write_fields(out: &mut dyn Write, fields: &[(&str, String)]) -> io::Result<()
 }
 
 fn write_unlisted(out: &mut dyn Write, count: u64, listed: usize) -> io::Result<()> {
-    let unlisted = count.saturating_sub(listed as u64);
-    if unlisted > 0 {
-        writeln!(out, "       and {unlisted} more")?;
-    }
-    Ok(())
+    unlisted(count, listed).map_or(Ok(()), |line| writeln!(out, " {line}"))
 }

@@ -5,12 +5,14 @@
 //! prove ownership. `age`, `remaining`, `since` and `time` are in seconds, and deprecated.
 
 use super::locks::{LockRow, RunRecord};
-use super::pause::cause_name;
+use crate::report::holders::{HolderView, oldest_first};
 use crate::report::json::{KeyJson, escape_controls, millis, unix_ms, unix_seconds};
-use crate::report::{last_run, shares};
+use crate::report::last_run;
+use crate::text::elapsed;
 use redismutex::unstable::pause::PauseStatus;
 use redismutex::{Holder, Inspection, Shares};
 use redismutex_core::protocol::Share;
+use redismutex_core::protocol::settling::PauseCause;
 use serde::Serialize;
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
@@ -45,7 +47,7 @@ pub(super) enum JsonRecord {
     Inspected {
         #[serde(flatten)]
         key: KeyJson,
-        holder: Option<InspectedHolderJson>,
+        holder: Option<HolderJson>,
         shares: Option<SharesJson>,
         waiting: u64,
         waiters: Vec<WaiterJson>,
@@ -69,22 +71,36 @@ pub(super) enum JsonRecord {
     Checked { check: &'static str, level: &'static str, text: String },
 }
 
+/// A holder. A field that only some records have is omitted if `None`, and null if `Some(None)`.
 #[derive(Serialize)]
 pub(super) struct HolderJson {
     label: Option<String>,
+    /// Only in [`SharesJson`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    permits: Option<u32>,
     held_ms: Option<u64>,
     left_ms: Option<u64>,
     fence: Option<u64>,
-    /// Deprecated: `left_ms` in seconds.
-    remaining: Option<f64>,
+    /// Deprecated: `left_ms` in seconds. Not in [`SharesJson`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remaining: Option<Option<f64>>,
+    /// Deprecated: the Unix time of the grant. Only for the `holder` of `inspect`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<Option<f64>>,
 }
 
-/// The holder as `inspect` prints it, with the deprecated Unix time of its grant in `since`.
-#[derive(Serialize)]
-pub(super) struct InspectedHolderJson {
-    #[serde(flatten)]
-    holder: HolderJson,
-    since: Option<f64>,
+impl HolderJson {
+    fn of(holder: &HolderView) -> Self {
+        Self {
+            label: holder.label.clone(),
+            permits: None,
+            held_ms: holder.age.map(millis),
+            left_ms: holder.remaining.map(millis),
+            fence: holder.fence,
+            remaining: Some(holder.remaining.map(|left| left.as_secs_f64())),
+            since: None,
+        }
+    }
 }
 
 /// The holders of a semaphore or a read lock.
@@ -93,29 +109,17 @@ pub(super) struct SharesJson {
     count: u64,
     permits: u64,
     limit: Option<u32>,
-    holders: Vec<ShareHolderJson>,
-}
-
-/// One holder in [`SharesJson`].
-#[derive(Serialize)]
-struct ShareHolderJson {
-    label: Option<String>,
-    permits: Option<u32>,
-    held_ms: Option<u64>,
-    left_ms: Option<u64>,
-    fence: Option<u64>,
+    holders: Vec<HolderJson>,
 }
 
 impl SharesJson {
     fn of(shares: &Shares, now: SystemTime) -> Self {
-        let holder = |holder: &Holder| ShareHolderJson {
-            label: holder.label.clone(),
+        let holder = |holder: &Holder| HolderJson {
             permits: holder.permits(),
-            held_ms: holder.since.map(|it| millis(now.duration_since(it).unwrap_or_default())),
-            left_ms: holder.remaining.map(millis),
-            fence: holder.fence.map(u64::from),
+            remaining: None,
+            ..HolderJson::of(&HolderView::of(holder, now))
         };
-        let holders = shares::oldest_first(shares).into_iter().map(holder).collect();
+        let holders = oldest_first(shares).into_iter().map(holder).collect();
         Self { count: shares.count, permits: shares.permits, limit: shares.limit, holders }
     }
 }
@@ -136,6 +140,18 @@ pub(super) struct WaiterJson {
 pub(super) struct SlotPauseJson {
     slot: u16,
     left_ms: u64,
+}
+
+/// The name of a cause in the text and in JSON.
+pub(super) fn cause_name(cause: Option<PauseCause>) -> &'static str {
+    match cause {
+        Some(PauseCause::Failover) => "failover",
+        Some(PauseCause::Restart) => "restart",
+        Some(PauseCause::Flush) => "flush",
+        Some(PauseCause::Eviction) => "eviction",
+        Some(PauseCause::FirstAcknowledgement) => "acknowledged_by",
+        None => "unknown",
+    }
 }
 
 impl JsonRecord {
@@ -162,21 +178,14 @@ impl JsonRecord {
     }
 
     pub(super) fn listed(row: &LockRow) -> Self {
-        let holder = HolderJson {
-            label: row.label.clone(),
-            held_ms: row.age.map(millis),
-            left_ms: row.remaining.map(millis),
-            fence: row.fence,
-            remaining: row.remaining.map(|left| left.as_secs_f64()),
-        };
         Self::Listed {
             key: KeyJson::of(&row.key),
-            holder,
+            holder: HolderJson::of(&row.holder),
             shares: row.shares.as_ref().map(|it| SharesJson::of(it, row.server_time)),
             waiting: row.waiting,
             longest_wait_ms: row.longest_wait.map(millis),
             server_time_ms: unix_ms(row.server_time),
-            age: row.age.map(|age| age.as_secs_f64()),
+            age: row.holder.age.map(|age| age.as_secs_f64()),
             time: unix_seconds(row.server_time),
         }
     }
@@ -194,35 +203,28 @@ impl JsonRecord {
     }
 
     pub(super) fn inspected(key: &[u8], inspection: &Inspection) -> Self {
-        let since =
-            |since| millis(inspection.server_time.duration_since(since).unwrap_or_default());
-        let holder = inspection.holder.as_ref().map(|holder| InspectedHolderJson {
-            holder: HolderJson {
-                label: holder.label.clone(),
-                held_ms: holder.since.map(since),
-                left_ms: holder.remaining.map(millis),
-                fence: holder.fence.map(u64::from),
-                remaining: holder.remaining.map(|left| left.as_secs_f64()),
-            },
-            since: holder.since.map(unix_seconds),
+        let now = inspection.server_time;
+        let holder = inspection.holder.as_ref().map(|holder| HolderJson {
+            since: Some(holder.since.map(unix_seconds)),
+            ..HolderJson::of(&HolderView::of(holder, now))
         });
         let waiters = inspection.waiters.iter().map(|waiter| WaiterJson {
             label: waiter.label.clone(),
             permits: Share::of_token(&waiter.value).map(|share| share.permits),
-            waited_ms: since(waiter.since),
+            waited_ms: millis(elapsed(waiter.since, now)),
             polls: waiter.polls,
             since: unix_seconds(waiter.since),
         });
         Self::Inspected {
             key: KeyJson::of(key),
             holder,
-            shares: inspection.shares.as_ref().map(|it| SharesJson::of(it, inspection.server_time)),
+            shares: inspection.shares.as_ref().map(|it| SharesJson::of(it, now)),
             waiting: inspection.waiting,
             waiters: waiters.collect(),
             last_run: inspection.last_run.as_ref().map(last_run::LastRunJson::of),
             settles_ms: inspection.settles.map(millis),
-            server_time_ms: unix_ms(inspection.server_time),
-            time: unix_seconds(inspection.server_time),
+            server_time_ms: unix_ms(now),
+            time: unix_seconds(now),
         }
     }
 

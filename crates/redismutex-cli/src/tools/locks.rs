@@ -2,8 +2,8 @@
 
 use super::scan::{COMMANDS_PER_BATCH, KeyScanner, servers};
 use crate::exit::Failure;
-use crate::report::shares;
-use crate::text::client_name;
+use crate::report::holders::HolderView;
+use crate::text::elapsed;
 use redismutex::blocking::RedisMutex;
 use redismutex::{Error, Inspection, LastRun, Shares};
 use std::collections::BTreeSet;
@@ -24,13 +24,7 @@ pub(super) const PACED_NOTICE: &str = "large database: new locks may appear late
 #[derive(Clone, Debug)]
 pub(crate) struct LockRow {
     pub(crate) key: Vec<u8>,
-    pub(crate) label: Option<String>,
-    /// How long it has been held; `None` if the holder uses another library.
-    pub(crate) age: Option<Duration>,
-    /// The rest of the lease; `None` if the key has no expiry.
-    pub(crate) remaining: Option<Duration>,
-    /// `None` if the holder uses another library.
-    pub(crate) fence: Option<u64>,
+    pub(crate) holder: HolderView,
     /// The holders, if the lock is a semaphore or a read lock.
     pub(crate) shares: Option<Shares>,
     pub(crate) waiting: u64,
@@ -43,27 +37,14 @@ impl LockRow {
     /// `None` if the lock is free.
     fn of(key: Vec<u8>, inspection: Inspection) -> Option<Self> {
         let Inspection { holder, shares, waiting, waiters, server_time, .. } = inspection;
-        let holder = holder?;
-        let ago = |since| server_time.duration_since(since).unwrap_or_default();
         Some(Self {
             key,
-            age: holder.since.map(ago),
-            label: holder.label,
-            remaining: holder.remaining,
-            fence: holder.fence.map(u64::from),
+            holder: HolderView::of(&holder?, server_time),
             shares,
             waiting,
-            longest_wait: waiters.first().map(|waiter| ago(waiter.since)),
+            longest_wait: waiters.first().map(|waiter| elapsed(waiter.since, server_time)),
             server_time,
         })
-    }
-
-    pub(crate) fn holder(&self) -> String {
-        match &self.shares {
-            // The usage comes first, because a narrow column loses its end.
-            Some(it) => format!("{}: {}", shares::usage(it), shares::names(it)),
-            None => client_name(self.label.as_deref(), self.fence.is_some()),
-        }
     }
 }
 
@@ -196,7 +177,8 @@ impl LockFinder {
             self.last_keys.clear();
         }
         let snapshot = Snapshot { is_paced, ..snapshot? };
-        let ours = snapshot.locks.iter().filter(|row| row.fence.is_some()).map(|row| &row.key);
+        let ours =
+            snapshot.locks.iter().filter(|row| row.holder.fence.is_some()).map(|row| &row.key);
         self.last_keys = ours.chain(snapshot.runs.iter().map(|run| &run.key)).cloned().collect();
         Ok((snapshot, failure))
     }

@@ -5,7 +5,7 @@ use super::locks::{LockFinder, LockRow, PACED_NOTICE, RunRecord, Snapshot};
 use super::output::Stdout;
 use super::poller::Poller;
 use super::progress::with_progress;
-use super::table::{ago, key_text, left, table, table_width};
+use super::table::{key_text, table, table_width};
 use crate::args::LsArgs;
 use crate::exit::{Failure, print_error};
 use crate::report::last_run;
@@ -155,11 +155,11 @@ fn locks(rows: &[LockRow]) -> Vec<Vec<String>> {
     let cells = |row: &LockRow| {
         vec![
             key_text(&row.key),
-            row.holder(),
-            row.age.map_or_else(dash, text::span),
-            left(row.remaining),
+            row.holder.cell(row.shares.as_ref()),
+            row.holder.age.map_or_else(dash, text::span),
+            text::left(row.holder.remaining),
             row.waiting.to_string(),
-            row.fence.map_or_else(dash, |fence| fence.to_string()),
+            row.holder.fence.map_or_else(dash, |fence| fence.to_string()),
         ]
     };
     let head = ["KEY", "HOLDER", "HELD", "LEFT", "WAITERS", "FENCE"].map(str::to_owned);
@@ -172,7 +172,7 @@ fn last_runs(runs: &[RunRecord]) -> Vec<Vec<String>> {
         vec![
             key_text(key),
             last_run::host(last),
-            format!("{} ago", ago(last.started, *server_time)),
+            format!("{} ago", text::ago(last.started, *server_time)),
             last_run::took(last).map_or_else(dash, text::span),
             code.unwrap_or_else(|| last_run::unfinished_state(last).to_owned()),
             last.tries.to_string(),

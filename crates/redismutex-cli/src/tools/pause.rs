@@ -1,7 +1,7 @@
 //! `redismutex pause`: shows, proves, ends or sets the failover pause of each primary.
 
 use super::confirm::confirm;
-use super::json::JsonRecord;
+use super::json::{JsonRecord, cause_name};
 use super::output::Stdout;
 use crate::args::PauseArgs;
 use crate::exit::{BUSY, Failure};
@@ -9,7 +9,6 @@ use crate::server::{connect, deployment, summaries};
 use crate::text::{clean, span};
 use redismutex::Error;
 use redismutex::unstable::pause::{PauseStatus, Primary};
-use redismutex_core::protocol::settling::PauseCause;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -215,18 +214,6 @@ fn store_length(survey: &mut Survey<'_>, length: Duration) -> Outcome {
          again: set longest_lease in all of them",
         span(length)
     ))
-}
-
-/// The name of a cause in the text and in JSON.
-pub(super) fn cause_name(cause: Option<PauseCause>) -> &'static str {
-    match cause {
-        Some(PauseCause::Failover) => "failover",
-        Some(PauseCause::Restart) => "restart",
-        Some(PauseCause::Flush) => "flush",
-        Some(PauseCause::Eviction) => "eviction",
-        Some(PauseCause::FirstAcknowledgement) => "acknowledged_by",
-        None => "unknown",
-    }
 }
 
 fn describe(out: &mut dyn Write, address: &str, status: &PauseStatus) -> io::Result<()> {

@@ -6,7 +6,7 @@ use super::table::key_text;
 use crate::args::ReleaseArgs;
 use crate::exit::{BUSY, Failure, OTHER};
 use crate::hold::release::{release_local, release_of};
-use crate::report::wait_status::held_by;
+use crate::report::holders::held_by;
 use crate::server::connect;
 use std::io::Write as _;
 use std::os::unix::ffi::OsStrExt as _;

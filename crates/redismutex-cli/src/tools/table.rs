@@ -1,8 +1,7 @@
 //! Text tables and their cells.
 
-use crate::text::{clean_key, columns, span};
+use crate::text::{clean_key, columns};
 use std::io::{self, Write};
-use std::time::{Duration, SystemTime};
 
 const GAP: usize = 2;
 
@@ -14,15 +13,6 @@ pub(super) fn key_text(key: &[u8]) -> String {
     }
     let mix = |sum: u32, byte: &u8| (sum ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     format!("{shown}#{:08x}", key.iter().fold(0x811c_9dc5, mix))
-}
-
-pub(super) fn left(remaining: Option<Duration>) -> String {
-    remaining.map_or_else(|| "forever".to_owned(), span)
-}
-
-/// Formats the time between two readings of the server's clock.
-pub(super) fn ago(since: SystemTime, now: SystemTime) -> String {
-    span(now.duration_since(since).unwrap_or_default())
 }
 
 pub(super) fn table_width(rows: &[Vec<String>]) -> usize {

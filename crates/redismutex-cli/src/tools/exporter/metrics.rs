@@ -79,8 +79,8 @@ impl Metrics {
         let mut fences = HashMap::with_capacity(rows.len());
         for (prefix, row) in rows {
             let before = self.fences.get(&row.key);
-            let changed = before.is_some_and(|fence| *fence != row.fence);
-            fences.insert(row.key.clone(), row.fence);
+            let changed = before.is_some_and(|fence| *fence != row.holder.fence);
+            fences.insert(row.key.clone(), row.holder.fence);
             let group = self.group(prefix, now);
             group.last_held = Some(now);
             group.hand_offs += u64::from(changed);
@@ -92,11 +92,11 @@ impl Metrics {
                 group.permits_limit += u64::from(limit);
             }
             group.waiting += row.waiting;
-            group.longest_hold = group.longest_hold.max(row.age.unwrap_or_default());
+            group.longest_hold = group.longest_hold.max(row.holder.age.unwrap_or_default());
             group.longest_wait = group.longest_wait.max(row.longest_wait.unwrap_or_default());
             // The key of several shares lasts as long as the lease that ends last.
             let first_to_end = shares.and_then(|shares| shares.holders.first()?.remaining);
-            match first_to_end.or(row.remaining) {
+            match first_to_end.or(row.holder.remaining) {
                 Some(left) => {
                     group.least_left = Some(group.least_left.map_or(left, |it| it.min(left)));
                 }
@@ -179,16 +179,20 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::holders::HolderView;
     use crate::tools::locks::LockRow;
     use std::time::SystemTime;
 
     fn row(key: &str, fence: u64) -> LockRow {
         LockRow {
             key: key.into(),
-            label: None,
-            age: Some(Duration::from_secs(90)),
-            remaining: Some(Duration::from_secs(20)),
-            fence: Some(fence),
+            holder: HolderView {
+                label: None,
+                age: Some(Duration::from_secs(90)),
+                remaining: Some(Duration::from_secs(20)),
+                fence: Some(fence),
+                share: None,
+            },
             shares: None,
             waiting: 2,
             longest_wait: Some(Duration::from_secs(60)),

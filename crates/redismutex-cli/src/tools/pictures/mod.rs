@@ -8,6 +8,7 @@ use super::locks::LockRow;
 use super::top::{TopState, draw};
 use crate::args::PicturesArgs;
 use crate::exit::{Failure, OTHER};
+use crate::report::holders::HolderView;
 use crate::report::wait_status::WaitStatus;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
@@ -65,14 +66,17 @@ fn row(lock: &(&str, &str, f64, f64, u64, u64), samples: u64) -> LockRow {
     let age = Duration::from_secs_f64(full - left);
     LockRow {
         key: key.into(),
-        label: Some(label.into()),
-        age: Some(age),
-        // Earlier samples have a full lease, which sets the scale of the bar.
-        remaining: Some(Duration::from_secs_f64(if samples == 0 { left } else { full })),
-        fence: Some(
-            1_790_000_000_000_000 + 7_919_000 * (waiting + key.len() as u64)
-                - samples.saturating_sub(1).min(hand_offs),
-        ),
+        holder: HolderView {
+            label: Some(label.into()),
+            age: Some(age),
+            // Earlier samples have a full lease, which sets the scale of the bar.
+            remaining: Some(Duration::from_secs_f64(if samples == 0 { left } else { full })),
+            fence: Some(
+                1_790_000_000_000_000 + 7_919_000 * (waiting + key.len() as u64)
+                    - samples.saturating_sub(1).min(hand_offs),
+            ),
+            share: None,
+        },
         shares: None,
         waiting,
         longest_wait: None,

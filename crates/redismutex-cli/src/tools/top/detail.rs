@@ -3,11 +3,11 @@
 use super::history::LockHistory;
 use super::state::{DetailView, LockView, TopState};
 use super::widgets::bar;
-use crate::report::{last_run, shares};
-use crate::text::{client_name, span};
-use crate::tools::inspect::holder_rows;
+use crate::report::holders::{share_rows, unlisted, waiter_cells};
+use crate::report::last_run;
+use crate::text::{ago, span};
 use crate::tools::locks::LockRow;
-use crate::tools::table::{ago, key_text};
+use crate::tools::table::key_text;
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style, Stylize as _};
@@ -40,13 +40,13 @@ fn holder(detail: &DetailView, shown: Option<&LockView>) -> Vec<Line<'static>> {
         return lines;
     };
     lines.push(line("holder", shown.holder.clone().into()));
-    if let Some(held) = shown.row.age {
+    if let Some(held) = shown.row.holder.age {
         lines.push(line("held", format!("for {}", span(held)).into()));
     }
     let mut lease = bar(shown);
     lease.spans.insert(0, format!("{:<9}", "lease").into());
     lines.push(lease);
-    if let Some(fence) = shown.row.fence {
+    if let Some(fence) = shown.row.holder.fence {
         lines.push(line("fence", fence.to_string().into()));
     }
     lines
@@ -66,12 +66,9 @@ fn share_holders(shown: Option<&LockView>) -> Vec<Line<'static>> {
         return Vec::new();
     };
     let mut lines = section("holders".to_owned());
-    let rows = holder_rows(shares, *server_time);
+    let rows = share_rows(shares, *server_time);
     lines.extend(rows.iter().map(|cells| Line::from(cells.join("  "))));
-    let unlisted = shares.count.saturating_sub(shares.holders.len() as u64);
-    if unlisted > 0 {
-        lines.push(Line::from(format!("      and {unlisted} more")));
-    }
+    lines.extend(unlisted(shares.count, shares.holders.len()).map(Line::from));
     lines
 }
 
@@ -79,16 +76,12 @@ fn waiters(detail: &DetailView) -> Vec<Line<'static>> {
     let Some(inspection) = &detail.seen else { return Vec::new() };
     let mut lines = section(format!("{} in line", inspection.waiting));
     lines.extend(inspection.waiters.iter().enumerate().map(|(place, waiter)| {
-        let name = client_name(waiter.label.as_deref(), true);
+        let [name, waited, kind] = waiter_cells(waiter, inspection.server_time);
+        let comma = if kind.is_empty() { "" } else { ", " };
         let polls = if waiter.polls { ", polls" } else { "" };
-        let since = ago(waiter.since, inspection.server_time);
-        let kind = shares::kind(&waiter.value).map(|it| format!(", {it}")).unwrap_or_default();
-        Line::from(format!("{:>4}. {name}, for {since}{kind}{polls}", place + 1))
+        Line::from(format!("{:>4}. {name}, {waited}{comma}{kind}{polls}", place + 1))
     }));
-    let unlisted = inspection.waiting.saturating_sub(inspection.waiters.len() as u64);
-    if unlisted > 0 {
-        lines.push(Line::from(format!("      and {unlisted} more")));
-    }
+    lines.extend(unlisted(inspection.waiting, inspection.waiters.len()).map(Line::from));
     lines
 }
 
@@ -97,9 +90,9 @@ fn hand_offs(history: Option<&LockHistory>, now: Instant) -> Vec<Line<'static>> 
     let mut lines = section("former holders".to_owned());
     let empty = lines.len();
     lines.extend(history.map(|former| {
-        let held = former.held.map(|held| format!(" for {}", span(held))).unwrap_or_default();
+        let held = former.holder.age.map(|age| format!(" for {}", span(age))).unwrap_or_default();
         let until = span(now.saturating_duration_since(former.until));
-        Line::from(format!("      {},{held} until {until} ago", former.holder))
+        Line::from(format!("      {},{held} until {until} ago", former.holder.name()))
     }));
     if lines.len() == empty {
         lines.push(Line::from("      none since top was started".fg(Color::DarkGray)));

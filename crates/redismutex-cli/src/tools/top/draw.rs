@@ -4,9 +4,8 @@ use super::detail;
 use super::state::{LockView, SortOrder, TopState};
 use super::widgets::{BAR, bar};
 use crate::report::wait_status::settling;
-use crate::text::{columns, escaped, fit, fit_start, span};
+use crate::text::{columns, escaped, fit, fit_start, left, span};
 use crate::tools::locks::PACED_NOTICE;
-use crate::tools::table::left;
 use ratatui::Frame;
 use ratatui::layout::{Alignment, Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style, Stylize as _};
@@ -172,14 +171,14 @@ fn cell(kind: Column, shown: &LockView, key: usize, holder: usize) -> Cell<'stat
         Column::Key => Cell::from(fit(&shown.key, key)),
         Column::Holder => Cell::from(fit_start(&shown.holder, holder)),
         Column::Lease => Cell::from(bar(shown)),
-        Column::Left => Cell::from(left(shown.row.remaining)),
+        Column::Left => Cell::from(left(shown.row.holder.remaining)),
         Column::Waiters => {
             let colour = if waiting == 0 { Color::DarkGray } else { Color::Yellow };
             Cell::from(right(waiting.to_string())).style(Style::new().fg(colour))
         }
         Column::HandOffs => Cell::from(right(per_second(shown.hand_offs, shown.is_lower_bound))),
         Column::Fence => {
-            let fence = shown.row.fence.map_or_else(|| "-".to_owned(), |it| it.to_string());
+            let fence = shown.row.holder.fence.map_or_else(|| "-".to_owned(), |it| it.to_string());
             Cell::from(fence).style(Style::new().fg(Color::DarkGray))
         }
     }

@@ -1,6 +1,6 @@
 //! Derives a lock's hand-off rate and former holders from successive samples.
 
-use crate::text::client_name;
+use crate::report::holders::HolderView;
 use crate::tools::locks::LockRow;
 use redismutex::Holder;
 use std::collections::VecDeque;
@@ -30,18 +30,17 @@ pub(super) struct LockHistory {
 
 #[derive(Clone, Debug)]
 pub(super) struct FormerHolder {
-    pub(super) holder: String,
-    /// How long it had held the lock when it was last seen.
-    pub(super) held: Option<Duration>,
+    /// The holder as it was last seen.
+    pub(super) holder: HolderView,
     /// When the next holder was first seen.
     pub(super) until: Instant,
 }
 
-/// The holders of `before` that are gone in `after`, and how long each had held the lock.
-fn departed(before: &LockRow, after: &LockRow) -> Vec<(String, Option<Duration>)> {
+/// The holders of `before` that are gone in `after`.
+fn departed(before: &LockRow, after: &LockRow) -> Vec<HolderView> {
     let Some(shares) = &before.shares else {
         return Vec::from_iter(
-            (before.fence != after.fence).then(|| (before.holder(), before.age)),
+            (before.holder.fence != after.holder.fence).then(|| before.holder.clone()),
         );
     };
     // If the server lists only some of the holders, an unlisted one may still hold its share.
@@ -51,11 +50,7 @@ fn departed(before: &LockRow, after: &LockRow) -> Vec<(String, Option<Duration>)
                 && now.holders.iter().all(|it| it.value != holder.value)
         })
     };
-    let former = |holder: &Holder| {
-        let held = holder.since.and_then(|since| before.server_time.duration_since(since).ok());
-        (client_name(holder.label.as_deref(), true), held)
-    };
-    shares.holders.iter().filter(is_gone).map(former).collect()
+    shares.holders.iter().filter(is_gone).map(|it| HolderView::of(it, before.server_time)).collect()
 }
 
 impl LockHistory {
@@ -70,16 +65,16 @@ impl LockHistory {
         if self.first < now {
             self.samples.push_back(now);
         }
-        if self.row.fence != row.fence {
+        if self.row.holder.fence != row.holder.fence {
             self.longest = Duration::ZERO;
             self.changes.push_back(now);
         }
-        for (holder, held) in departed(&self.row, row) {
-            self.former_holders.push_front(FormerHolder { holder, held, until: now });
+        for holder in departed(&self.row, row) {
+            self.former_holders.push_front(FormerHolder { holder, until: now });
         }
         self.former_holders.truncate(LONGEST_HISTORY);
         self.row = row.clone();
-        self.longest = row.remaining.map_or(self.longest, |left| self.longest.max(left));
+        self.longest = row.holder.remaining.map_or(self.longest, |left| self.longest.max(left));
         for seen in [&mut self.changes, &mut self.samples] {
             seen.retain(|when| now.saturating_duration_since(*when) <= RATE_WINDOW);
         }
@@ -87,7 +82,7 @@ impl LockHistory {
 
     /// The remaining fraction of the lease; `None` if the key has no expiry.
     pub(super) fn lease(&self) -> Option<f64> {
-        let left = self.row.remaining?.as_secs_f64();
+        let left = self.row.holder.remaining?.as_secs_f64();
         Some(left / self.longest.as_secs_f64().max(0.001))
     }
 

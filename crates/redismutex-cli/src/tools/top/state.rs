@@ -143,7 +143,7 @@ impl TopState {
         history.update(&row, now);
         LockView {
             key: key_text(&row.key),
-            holder: row.holder(),
+            holder: row.holder.cell(row.shares.as_ref()),
             lease: history.lease(),
             hand_offs: history.hand_offs(),
             is_lower_bound: history.is_lower_bound(),
@@ -170,7 +170,7 @@ impl TopState {
             SortOrder::Waiters => b.row.waiting.cmp(&a.row.waiting),
             // A lease that never ends comes last.
             SortOrder::Lease => {
-                let left = |it: &LockView| it.row.remaining.unwrap_or(Duration::MAX);
+                let left = |it: &LockView| it.row.holder.remaining.unwrap_or(Duration::MAX);
                 left(a).cmp(&left(b))
             }
             SortOrder::HandOffs => b.hand_offs.total_cmp(&a.hand_offs),

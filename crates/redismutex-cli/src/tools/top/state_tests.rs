@@ -2,6 +2,7 @@
 
 use super::super::draw::draw;
 use super::*;
+use crate::report::holders::HolderView;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::style::Color;
@@ -10,10 +11,13 @@ use std::time::SystemTime;
 fn row(key: &str, fence: u64, waiting: u64, left_s: u64) -> LockRow {
     LockRow {
         key: key.into(),
-        label: Some(format!("web-1:7 {key}.sh")),
-        age: Some(Duration::from_secs(3)),
-        remaining: Some(Duration::from_secs(left_s)),
-        fence: Some(fence),
+        holder: HolderView {
+            label: Some(format!("web-1:7 {key}.sh")),
+            age: Some(Duration::from_secs(3)),
+            remaining: Some(Duration::from_secs(left_s)),
+            fence: Some(fence),
+            share: None,
+        },
         shares: None,
         waiting,
         longest_wait: None,
@@ -217,7 +221,7 @@ fn an_opened_lock_tells_who_had_it_before() {
     state.key(KeyEvent::from(KeyCode::Enter));
     assert!(drawn(&mut state).contains("none since top was started"));
     let mut next = row("build", 5, 0, 30);
-    next.label = Some("web-2:8 next.sh".into());
+    next.holder.label = Some("web-2:8 next.sh".into());
     state.update(Ok(vec![next]), now + Duration::from_secs(1));
     let picture = drawn(&mut state);
     for word in ["web-2:8 next.sh", "web-1:7 build.sh, for 3.0s", "Back"] {

@@ -14,7 +14,7 @@ pub(super) fn bar(shown: &LockView) -> Line<'static> {
         // Red, because this lock stays held if its holder dies.
         return Line::from("forever".fg(Color::Red));
     };
-    let left = shown.row.remaining.map(span).unwrap_or_default();
+    let left = shown.row.holder.remaining.map(span).unwrap_or_default();
     let inner = BAR - 2;
     let full = ((share.clamp(0.0, 1.0) * inner as f64).round() as usize).min(inner);
     let mut cells: Vec<char> = (0..inner).map(|at| if at < full { '|' } else { ' ' }).collect();
