@@ -12,8 +12,8 @@ use crate::report::holders::HolderView;
 use crate::report::wait_status::WaitStatus;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
-use ratatui::buffer::Buffer;
-use ratatui::style::{Color, Style};
+use ratatui::buffer::{Buffer, Cell};
+use ratatui::style::{Color, Modifier, Style};
 use std::time::{Duration, Instant, SystemTime};
 
 const WIDTH: u16 = 112;
@@ -23,10 +23,34 @@ pub(crate) fn run(args: &PicturesArgs) -> Result<u8, Failure> {
         [("top.svg", "redismutex top", top()?), ("wait.svg", "a deployment waits its turn", wait())]
     {
         let file = args.dir.join(name);
-        std::fs::write(&file, svg::of(&buffer, title))
+        std::fs::write(&file, svg::of(&lines(&buffer), title))
             .map_err(|error| Failure::new(OTHER, format!("{}: {error}", file.display())))?;
     }
     Ok(0)
+}
+
+fn lines(buffer: &Buffer) -> Vec<Vec<svg::Span>> {
+    let span = |cells: &[Cell]| svg::Span {
+        text: cells.iter().map(Cell::symbol).collect(),
+        color: hex(cells[0].fg),
+        background: hex(cells[0].bg),
+        is_bold: cells[0].modifier.contains(Modifier::BOLD),
+    };
+    let rows = buffer.content.chunks(buffer.area.width.into());
+    rows.map(|row| row.chunk_by(|a, b| a.style() == b.style()).map(span).collect()).collect()
+}
+
+fn hex(color: Color) -> Option<&'static str> {
+    Some(match color {
+        Color::Black => "#16181d",
+        Color::Red => "#e06c75",
+        Color::Green => "#98c379",
+        Color::Yellow => "#e5c07b",
+        Color::Cyan => "#56b6c2",
+        Color::Gray => "#abb2bf",
+        Color::DarkGray => "#7f8796",
+        _ => return None,
+    })
 }
 
 /// Key, holder, remaining and full lease in seconds, waiters, hand-offs in the last ten seconds.

@@ -1,19 +1,27 @@
-//! Renders a terminal buffer as SVG.
+//! Renders the text of a terminal as SVG. `xtask` includes this file, so it uses only `std`.
 
-use ratatui::buffer::{Buffer, Cell};
-use ratatui::style::{Color, Modifier};
 use std::fmt::Write as _;
 
 /// The size of a cell in pixels; any monospaced font is stretched to it.
-const CELL: (u32, u32) = (8, 18);
-const MARGIN: u32 = 14;
+const CELL: (usize, usize) = (8, 18);
+const MARGIN: usize = 14;
 const BACKGROUND: &str = "#16181d";
 const FOREGROUND: &str = "#d8dee9";
 
+/// Adjacent characters of one style. Each takes one cell.
+#[derive(Default)]
+pub(super) struct Span {
+    pub(super) text: String,
+    pub(super) color: Option<&'static str>,
+    pub(super) background: Option<&'static str>,
+    pub(super) is_bold: bool,
+}
+
 /// `title` is the text for screen readers.
-pub(super) fn of(buffer: &Buffer, title: &str) -> String {
-    let (columns, rows) = (u32::from(buffer.area.width), u32::from(buffer.area.height));
-    let (width, height) = (columns * CELL.0 + 2 * MARGIN, rows * CELL.1 + 2 * MARGIN);
+pub(super) fn of(lines: &[Vec<Span>], title: &str) -> String {
+    let widths = lines.iter().map(|line| line.iter().map(|span| pixels(&span.text)).sum());
+    let text_width: usize = widths.max().unwrap_or_default();
+    let (width, height) = (text_width + 2 * MARGIN, lines.len() * CELL.1 + 2 * MARGIN);
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" \
          height=\"{height}\" role=\"img\">\n<title>{title}</title>\n\
@@ -21,40 +29,37 @@ pub(super) fn of(buffer: &Buffer, title: &str) -> String {
          <g font-family=\"ui-monospace, 'DejaVu Sans Mono', Menlo, Consolas, monospace\" font-size=\"13\" \
          xml:space=\"preserve\">\n"
     );
-    for y in 0..buffer.area.height {
-        let cells: Vec<&Cell> = (0..buffer.area.width).map(|x| &buffer[(x, y)]).collect();
-        let mut x = 0;
-        // Adjacent cells with the same style become one element.
-        for run in cells.chunk_by(|a, b| (a.fg, a.bg, a.modifier) == (b.fg, b.bg, b.modifier)) {
-            piece(&mut svg, run, x, u32::from(y));
-            x += run.len() as u32;
+    for (row, line) in lines.iter().enumerate() {
+        let mut left = MARGIN;
+        for span in line {
+            piece(&mut svg, span, left, MARGIN + row * CELL.1);
+            left += pixels(&span.text);
         }
     }
     svg.push_str("</g>\n</svg>\n");
     svg
 }
 
-fn piece(svg: &mut String, run: &[&Cell], x: u32, y: u32) {
-    let (left, top) = (MARGIN + x * CELL.0, MARGIN + y * CELL.1);
-    let Some(first) = run.first() else { return };
-    if first.bg != Color::Reset {
-        let (width, fill) = (run.len() as u32 * CELL.0, hex(first.bg, BACKGROUND));
-        let height = CELL.1;
+fn pixels(text: &str) -> usize {
+    text.chars().count() * CELL.0
+}
+
+fn piece(svg: &mut String, span: &Span, left: usize, top: usize) {
+    if let Some(fill) = span.background {
+        let (width, height) = (pixels(&span.text), CELL.1);
         let _ = writeln!(
             svg,
             "<rect x=\"{left}\" y=\"{top}\" width=\"{width}\" height=\"{height}\" fill=\"{fill}\"/>"
         );
     }
-    let text: String = run.iter().map(|cell| cell.symbol()).collect();
-    let ended = text.trim_end();
+    let ended = span.text.trim_end();
     let written = ended.trim_start();
     if written.is_empty() {
         return;
     }
-    let left = left + (ended.chars().count() - written.chars().count()) as u32 * CELL.0;
-    let length = written.chars().count() as u32 * CELL.0;
-    let (base, fill) = (top + CELL.1 - 5, hex(first.fg, FOREGROUND));
-    let weight = if first.modifier.contains(Modifier::BOLD) { " font-weight=\"bold\"" } else { "" };
+    let (left, length) = (left + pixels(ended) - pixels(written), pixels(written));
+    let (base, fill) = (top + CELL.1 - 5, span.color.unwrap_or(FOREGROUND));
+    let weight = if span.is_bold { " font-weight=\"bold\"" } else { "" };
     let _ = writeln!(
         svg,
         "<text x=\"{left}\" y=\"{base}\" textLength=\"{length}\" fill=\"{fill}\"{weight}>{}</text>",
@@ -65,17 +70,4 @@ fn piece(svg: &mut String, run: &[&Cell], x: u32, y: u32) {
 fn escaped(text: &str) -> String {
     // Viewers that ignore `xml:space` would collapse ordinary spaces.
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace(' ', "\u{a0}")
-}
-
-fn hex(color: Color, default: &'static str) -> &'static str {
-    match color {
-        Color::Black => "#16181d",
-        Color::Red => "#e06c75",
-        Color::Green => "#98c379",
-        Color::Yellow => "#e5c07b",
-        Color::Cyan => "#56b6c2",
-        Color::Gray => "#abb2bf",
-        Color::DarkGray => "#7f8796",
-        _ => default,
-    }
 }
