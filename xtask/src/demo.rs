@@ -8,6 +8,16 @@ mod style;
 mod timeline;
 mod workers;
 
+/// The testkit's history checker. These files use only `std`, whereas a dependency on the testkit
+/// would compile Lua before the first demo.
+#[allow(dead_code, unreachable_pub, reason = "the demo uses only a part")]
+#[path = "../../crates/testkit/src/history"]
+mod checker {
+    pub(super) mod check;
+    pub(super) mod event;
+    pub(super) mod report;
+}
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};

@@ -4,6 +4,7 @@ use std::io;
 use std::process::ExitCode;
 
 use redismutex_testkit::cluster::Failover;
+use redismutex_testkit::history::now_ns;
 use redismutex_testkit::{Cluster, Sentinels};
 
 fn main() -> ExitCode {
@@ -37,14 +38,8 @@ fn main() -> ExitCode {
 fn serve(url: &str, fail_over: impl Fn()) {
     println!("{url}");
     while io::stdin().read_line(&mut String::new()).is_ok_and(|length| length > 0) {
-        let begin = now();
+        let begin = now_ns();
         fail_over();
         println!("{begin}");
     }
-}
-
-/// `CLOCK_MONOTONIC` in nanoseconds, as the workers use it.
-fn now() -> u64 {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
 }

@@ -3,6 +3,9 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use super::checker::check::check;
+use super::checker::event::{Event, EventKind};
+use super::checker::report::Report;
 use super::style::{OutputStyle, duration, processes};
 use crate::run::{Result, read_text};
 
@@ -99,9 +102,12 @@ impl History {
 
     /// All violations of the limit and of fence order.
     pub(crate) fn violations(&self) -> Vec<String> {
-        let mut found = self.overlaps();
-        found.extend(self.fences_not_growing());
-        found
+        let (report, _) = self.check();
+        let overlaps = report.overlaps.iter().map(|it| {
+            let (first, second, by) = (it.first.pid, it.second.pid, it.length());
+            format!("worker {second} held the lock while worker {first} still did, for {by:.1?}")
+        });
+        overlaps.chain(self.fences_not_growing(&report)).collect()
     }
 
     /// The time from the previous `release` call until hold `at` was acquired. `None` if its worker
@@ -114,41 +120,35 @@ impl History {
             .then(|| hold.acquired.saturating_sub(before.releasing))
     }
 
-    /// Each hold, with the earlier holds that had not ended when it began.
-    fn with_others(&self) -> impl Iterator<Item = (&Hold, Vec<&Hold>)> {
-        let mut running: Vec<&Hold> = Vec::new();
-        self.holds.iter().map(move |hold| {
-            running.retain(|other| other.releasing > hold.acquired);
-            let others = running.clone();
-            running.push(hold);
-            (hold, others)
-        })
-    }
-
-    /// Describes the holds that began while the limit was already reached.
-    fn overlaps(&self) -> Vec<String> {
-        let excess = self.with_others().filter(|(_, others)| others.len() >= self.limit);
-        let describe = |(hold, others): (&Hold, Vec<&Hold>)| {
-            let end = others.iter().fold(hold.releasing, |end, other| end.min(other.releasing));
-            let names: Vec<_> =
-                others.iter().map(|it| format!("worker {}", it.worker + 1)).collect();
-            let (worker, names) = (hold.worker + 1, names.join(" and "));
-            let by = duration(end - hold.acquired);
-            format!("worker {worker} held the lock while {names} still did, for {by}")
+    /// The checker's report, and the most permits in use at a time. The checker knows only mutexes,
+    /// so each permit is a key, and a hold takes the first that is free.
+    fn check(&self) -> (Report, usize) {
+        let event = |kind, worker: usize, t_ns: u64| {
+            let (pid, key, owner) = (worker as u32 + 1, String::new(), t_ns.to_string());
+            Event { t_ns, pid, kind, key, owner, fence: None, deadline_ns: None }
         };
-        excess.map(describe).collect()
+        // A worker that never got the lock counts for fairness too.
+        let mut events: Vec<_> = (0..self.workers).map(|n| event(EventKind::Wait, n, 0)).collect();
+        let mut free_at = vec![0; self.limit];
+        for hold in &self.holds {
+            let permit = free_at.iter().position(|at| *at <= hold.acquired).unwrap_or(0);
+            free_at[permit] = hold.releasing.max(free_at[permit]);
+            let (key, fence, deadline_ns) = (permit.to_string(), hold.fence, Some(hold.releasing));
+            let acquired = event(EventKind::Acquired, hold.worker, hold.acquired);
+            events.push(Event { key, fence, deadline_ns, ..acquired });
+        }
+        (check(&events), free_at.iter().filter(|at| **at > 0).count())
     }
 
-    fn fences_not_growing(&self) -> Vec<String> {
-        let fenced = self.holds.iter().filter_map(|hold| Some((hold.fence?, hold)));
-        let mut fenced: Vec<_> = fenced.collect();
+    fn fences_not_growing(&self, report: &Report) -> Vec<String> {
         if self.limit == 1 {
-            let wrong =
-                fenced.windows(2).map(|pair| (pair[0].0, pair[1].0)).filter(|(a, b)| a >= b);
-            return wrong.map(|(a, b)| format!("fence {a} was followed by {b}")).collect();
+            let stale =
+                report.stale_fences.iter().map(|it| (it.before, it.later.fence.unwrap_or(0)));
+            return stale.map(|(a, b)| format!("fence {a} was followed by {b}")).collect();
         }
         // The holders of a semaphore may learn of their grants in any order. So a fence must only
         // be unique, and greater than those of the holds that began before it was requested.
+        let mut fenced: Vec<_> = self.holds.iter().filter_map(|it| Some((it.fence?, it))).collect();
         fenced.sort_by_key(|(fence, _)| *fence);
         let (mut found, mut last_request, mut last_fence) = (Vec::new(), 0, None);
         for (fence, hold) in fenced {
@@ -160,14 +160,6 @@ impl History {
         found
     }
 
-    fn counts(&self) -> Vec<usize> {
-        let mut counts = vec![0; self.workers];
-        for hold in &self.holds {
-            counts[hold.worker] += 1;
-        }
-        counts
-    }
-
     pub(crate) fn summary(&self, style: &OutputStyle) -> String {
         let mut out = String::new();
         let mut line = |mark: Option<bool>, name: &str, text: String| {
@@ -175,16 +167,16 @@ impl History {
             let _ = writeln!(out, "{mark} {} {text}", style.bold(&format!("{name:<13}")));
         };
         line(None, "acquisitions", self.about_rate());
-        let overlaps = self.overlaps();
+        let (report, most) = self.check();
         let name = if self.limit == 1 { "exclusive" } else { "limit" };
-        line(Some(overlaps.is_empty()), name, self.about_overlaps(&overlaps));
-        let fences = self.fences_not_growing();
+        line(Some(report.overlaps.is_empty()), name, self.about_overlaps(&report, most));
+        let fences = self.fences_not_growing(&report);
         line(Some(fences.is_empty()), "fence", self.about_fences(&fences));
         if self.limit == 1 {
             line(None, "hand-off", self.about_hand_offs());
         }
         line(None, "waiting", self.about_waiting());
-        line(None, "fairness", self.about_fairness());
+        line(None, "fairness", self.about_fairness(report.jain));
         if let Some(at) = self.first_after_failover() {
             let gap = duration(self.gap_before(at));
             line(None, "failover", format!("nobody held the lock for {gap}, then it went on"));
@@ -206,10 +198,9 @@ impl History {
         )
     }
 
-    fn about_overlaps(&self, overlaps: &[String]) -> String {
-        let most = self.with_others().map(|(_, others)| others.len() + 1).max().unwrap_or(0);
+    fn about_overlaps(&self, report: &Report, most: usize) -> String {
         let (limit, count) = (self.limit, self.holds.len());
-        match overlaps.len() {
+        match report.overlaps.len() {
             0 if limit > 1 => {
                 format!(
                     "at most {most} of {limit} at a time: all {count} holds compared, by their times"
@@ -257,10 +248,10 @@ impl History {
         )
     }
 
-    fn about_fairness(&self) -> String {
-        let counts = self.counts();
-        let list: Vec<_> = counts.iter().map(usize::to_string).collect();
-        format!("Jain index {:.4} (1 is even); each had {}", jain(&counts), list.join(" "))
+    fn about_fairness(&self, jain: f64) -> String {
+        let count = |worker| self.holds.iter().filter(|hold| hold.worker == worker).count();
+        let list: Vec<_> = (0..self.workers).map(|worker| count(worker).to_string()).collect();
+        format!("Jain index {jain:.4} (1 is even); each had {}", list.join(" "))
     }
 }
 
@@ -297,13 +288,6 @@ fn sorted(times: impl Iterator<Item = u64>) -> Vec<u64> {
 /// `times` must be sorted and not empty.
 fn quantile(times: &[u64], q: f64) -> u64 {
     times[((times.len() - 1) as f64 * q).round() as usize]
-}
-
-/// Jain's fairness index: 1 if all counts are equal, 1/n if only one is not zero.
-fn jain(counts: &[usize]) -> f64 {
-    let sum: f64 = counts.iter().map(|&n| n as f64).sum();
-    let squares: f64 = counts.iter().map(|&n| (n as f64).powi(2)).sum();
-    sum.powi(2) / (counts.len() as f64 * squares)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The verdict must be able to be bad: histories that break the mutex are called broken.
 
-use super::{History, Hold, jain, parse};
+use super::{History, Hold, parse};
 
 fn hold(worker: usize, waiting: u64, acquired: u64, releasing: u64, fence: u64) -> Hold {
     Hold { worker, waiting, acquired, releasing, released: releasing + 1, fence: Some(fence) }
@@ -47,9 +47,11 @@ fn lines_are_read_as_written() {
 }
 
 #[test]
-fn fairness_is_between_one_and_one_nth() {
-    assert!((jain(&[5, 5, 5, 5]) - 1.0).abs() < 1e-9);
-    assert!((jain(&[20, 0, 0, 0]) - 0.25).abs() < 1e-9);
+fn fairness_counts_workers_that_never_held_the_lock() {
+    let holds = vec![hold(0, 0, 10, 20, 1), hold(1, 0, 30, 40, 2)];
+    let jain = |workers| History::new(workers, holds.clone()).check().0.jain;
+    assert!((jain(2) - 1.0).abs() < 1e-9);
+    assert!((jain(8) - 0.25).abs() < 1e-9);
 }
 
 #[test]
@@ -71,7 +73,8 @@ fn a_semaphore_may_overlap_up_to_its_limit() {
     let violations = |limit| History { limit, ..History::new(3, holds.clone()) }.violations();
     assert_eq!(violations(3), Vec::<String>::new());
     let found = violations(2);
-    assert!(found.len() == 1 && found[0].contains("while worker 1 and worker 2"), "{found:?}");
+    assert!(found.len() == 1 && found[0].starts_with("worker 3 held"), "{found:?}");
+    assert_eq!(History { limit: 5, ..History::new(3, holds) }.check().1, 3);
 }
 
 #[test]
