@@ -45,7 +45,9 @@ mod _core {
     #[pymodule_export]
     use super::private_server::PrivateServer;
     #[pymodule_export]
-    use super::settings::{check_share, unquote_url, url_address, url_longest_lease};
+    use super::settings::{
+        check_seconds, check_share, unquote_url, url_address, url_longest_lease,
+    };
 
     /// A new owner token: a version 4 UUID.
     #[pyfunction]

@@ -3,13 +3,15 @@
 use crate::convert::Seconds;
 use crate::errors::exception;
 use pyo3::exceptions::PyValueError;
+use pyo3::intern;
 use pyo3::prelude::*;
 use redismutex::unstable::{self, UrlSummary};
+use redismutex::{AfterFailover, AfterRestart, Builder, RedisMutex};
 use redismutex_core::protocol::ShareSettings;
-
-/// Returns the user name and password.
-type CredentialProvider =
-    dyn Fn() -> Result<(Option<String>, Option<String>), String> + Send + Sync;
+use redismutex_core::{
+    DEFAULT_EXPIRY, Deployment, LONGEST, SHORTEST_EXPIRY, check_in_quorum, check_range,
+};
+use std::time::Duration;
 
 /// The URL without credentials and parameters. A `ValueError` never quotes the URL.
 #[pyfunction]
@@ -33,90 +35,123 @@ pub(crate) fn unquote_url(url: &str) -> &str {
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
 pub(crate) struct ServerSettings {
-    pub(crate) url: String,
+    url: String,
     /// The other servers of a quorum.
-    pub(crate) others: Vec<String>,
+    others: Vec<String>,
     username: Option<String>,
     password: Option<String>,
     /// Returns the user name and password; called for each new connection.
     credentials: Option<Py<PyAny>>,
-    pub(crate) tls_roots: Option<Vec<u8>>,
+    tls_roots: Option<Vec<u8>>,
     /// A certificate chain and its key, as PEM.
-    pub(crate) tls_client: Option<(Vec<u8>, Vec<u8>)>,
-    pub(crate) failover: FailoverSettings,
+    tls_client: Option<(Vec<u8>, Vec<u8>)>,
+    #[pyo3(from_py_with = deployment)]
+    failover: Deployment,
 }
 
-/// Settings for restarts and failovers. `None` keeps the URL's value.
-#[derive(Clone, Copy, FromPyObject)]
-#[pyo3(from_item_all)]
-pub(crate) struct FailoverSettings {
-    pub(crate) longest_lease: Option<Seconds>,
-    /// Whether `after_restart` is `grant_at_once`.
-    pub(crate) grants_at_once: Option<bool>,
-    pub(crate) acknowledged_by: Option<u32>,
-    /// Whether `after_failover` is `grant_at_once`.
-    pub(crate) skips_pause: Option<bool>,
-}
-
-/// The lock settings of a mutex, read from Python's `NativeSettings` dictionary.
-#[derive(FromPyObject)]
-#[pyo3(from_item_all)]
-pub(crate) struct Settings {
-    pub(crate) block_time: Seconds,
-    pub(crate) delay: Seconds,
-    /// With `None`, the default expiry applies.
-    pub(crate) expiry: Option<Seconds>,
-    pub(crate) renew: bool,
-    pub(crate) max_hold: Option<Seconds>,
-    pub(crate) label: String,
-    pub(crate) share: ShareOptions,
-    /// The client transport ignores this, and always waits.
-    pub(crate) wait_for_release: bool,
-}
-
-/// The settings `limit`, `permits` and `shared`, read from Python's `ShareOptions` tuple.
-#[derive(Clone, Copy, FromPyObject)]
-pub(crate) struct ShareOptions(pub(crate) Option<u32>, pub(crate) u32, pub(crate) bool);
-
-impl From<ShareOptions> for ShareSettings {
-    fn from(ShareOptions(limit, permits, is_shared): ShareOptions) -> Self {
-        Self { limit, permits: Some(permits), is_shared }
+impl ServerSettings {
+    /// The builder needs the `expiry`, because the pause after a restart may depend on it.
+    pub(crate) fn builder(self, expiry: Option<Seconds>) -> Builder {
+        let deployment = Deployment { expiry: expiry.map(|it| it.0), ..self.failover };
+        let first = RedisMutex::builder(self.url).deployment(deployment);
+        let mut builder = self.others.into_iter().fold(first, Builder::node);
+        let login = (self.username, self.password);
+        if let Some(provider) = self.credentials {
+            builder = builder.credentials(move || {
+                Python::attach(|py| provider.call0(py)?.extract(py))
+                    .map_err(|error: PyErr| format!("the credential provider failed: {error}"))
+            });
+        } else if login != (None, None) {
+            builder = builder.credentials(move || Ok(login.clone()));
+        }
+        if let Some(roots) = self.tls_roots {
+            builder = builder.tls_roots(roots);
+        }
+        if let Some((chain, key)) = self.tls_client {
+            builder = builder.tls_client(chain, key);
+        }
+        builder
     }
 }
 
-/// Raises `MutexConfigError` if no acquisition could have these settings.
-#[pyfunction]
-pub(crate) fn check_share(py: Python<'_>, options: ShareOptions) -> PyResult<()> {
-    let share = ShareSettings::from(options).share();
-    share.map(drop).map_err(|message| exception(py, "MutexConfigError", message, None))
+/// Extracts one item of a dictionary.
+macro_rules! item {
+    ($dict:ident[$name:literal] as $type:ty) => {
+        $dict.get_item(intern!($dict.py(), $name))?.extract::<$type>()?
+    };
+}
+
+/// Reads Python's `FailoverSettings` dictionary. `None` keeps the URL's value.
+fn deployment(dict: &Bound<'_, PyAny>) -> PyResult<Deployment> {
+    Ok(Deployment {
+        longest_lease: item!(dict["longest_lease"] as Option<Seconds>).map(|it| it.0),
+        expiry: None,
+        after_restart: item!(dict["grants_at_once"] as Option<bool>)
+            .map(|at_once| if at_once { AfterRestart::GrantAtOnce } else { AfterRestart::Pause }),
+        after_failover: item!(dict["skips_pause"] as Option<bool>)
+            .map(|at_once| if at_once { AfterFailover::GrantAtOnce } else { AfterFailover::Pause }),
+        acknowledged_by: item!(dict["acknowledged_by"] as Option<u32>),
+    })
+}
+
+/// The lock settings of a mutex, read from Python's `NativeSettings` dictionary.
+pub(crate) struct Settings {
+    pub(crate) values: redismutex_core::Settings,
+    /// `None` for the default, which a native connection's `longest_lease` may shorten.
+    pub(crate) expiry: Option<Duration>,
+}
+
+impl<'py> FromPyObject<'_, 'py> for Settings {
+    type Error = PyErr;
+
+    fn extract(dict: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        let expiry = item!(dict["expiry"] as Option<Seconds>).map(|it| it.0);
+        let values = redismutex_core::Settings {
+            block_time: item!(dict["block_time"] as Seconds).0,
+            delay: Some(item!(dict["delay"] as Seconds).0),
+            expiry: expiry.unwrap_or(DEFAULT_EXPIRY),
+            renew: item!(dict["renew"] as bool),
+            max_hold: item!(dict["max_hold"] as Option<Seconds>).map(|it| it.0),
+            label: item!(dict["label"] as String).into(),
+            share: share(item!(dict["share"] as ShareOptions)),
+            wait_for_release: item!(dict["wait_for_release"] as bool),
+        };
+        Ok(Self { values, expiry })
+    }
 }
 
 impl From<Settings> for redismutex_core::Settings {
     fn from(settings: Settings) -> Self {
-        Self {
-            block_time: settings.block_time.0,
-            delay: Some(settings.delay.0),
-            expiry: settings.expiry.map_or(redismutex_core::DEFAULT_EXPIRY, |expiry| expiry.0),
-            renew: settings.renew,
-            max_hold: settings.max_hold.map(|longest| longest.0),
-            label: settings.label.into(),
-            share: settings.share.into(),
-        }
+        settings.values
     }
 }
 
-impl ServerSettings {
-    /// The library's credential provider: Python's callable, or else the fixed login.
-    pub(crate) fn credentials(&self) -> Option<Box<CredentialProvider>> {
-        if let Some(provider) = &self.credentials {
-            let provider = Python::attach(|py| provider.clone_ref(py));
-            return Some(Box::new(move || {
-                Python::attach(|py| provider.call0(py)?.extract(py))
-                    .map_err(|error: PyErr| format!("the credential provider failed: {error}"))
-            }));
-        }
-        let login = (self.username.clone(), self.password.clone());
-        (login != (None, None))
-            .then(|| -> Box<CredentialProvider> { Box::new(move || Ok(login.clone())) })
-    }
+/// Python's tuple of `limit`, `permits` and `shared`.
+type ShareOptions = (Option<u32>, u32, bool);
+
+fn share((limit, permits, is_shared): ShareOptions) -> ShareSettings {
+    ShareSettings { limit, permits: Some(permits), is_shared }
+}
+
+/// Raises `MutexConfigError` if no acquisition could have these settings.
+#[pyfunction]
+pub(crate) fn check_share(py: Python<'_>, options: ShareOptions, is_quorum: bool) -> PyResult<()> {
+    let share = share(options).share();
+    let checked = share.and_then(|share| if is_quorum { check_in_quorum(share) } else { Ok(()) });
+    checked.map_err(|message| exception(py, "MutexConfigError", message, None))
+}
+
+/// Raises `MutexConfigError` if the duration setting `name` is out of range.
+#[pyfunction]
+pub(crate) fn check_seconds(
+    py: Python<'_>,
+    name: &str,
+    value: f64,
+    is_lease: bool,
+) -> PyResult<()> {
+    let shortest = if is_lease { SHORTEST_EXPIRY } else { Duration::ZERO };
+    Duration::try_from_secs_f64(value)
+        .map_err(|_| format!("{name} ({value}) is not between {shortest:?} and {LONGEST:?}"))
+        .and_then(|value| check_range(name, value, shortest))
+        .map_err(|message| exception(py, "MutexConfigError", message, None))
 }

@@ -296,8 +296,10 @@ def test_decorator_takes_a_share(make, conn, transport, key, caplog):
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        *(({"limit": bad}, "limit must be an integer") for bad in (0, -1, True, 2.0, "2", 2**32)),
-        *(({"limit": 5, "permits": bad}, "permits must be an integer") for bad in (0, -1, True, 1.5, None)),
+        *(({"limit": bad}, "limit must be a non-negative integer") for bad in (-1, True, 2.0, "2", 2**32)),
+        *(({"limit": 5, "permits": bad}, "permits must be a non-negative") for bad in (-1, True, 1.5, None)),
+        ({"limit": 0}, "limit is 0"),
+        ({"limit": 5, "permits": 0}, "permits is 0"),
         ({"limit": 2, "permits": 3}, "more than limit"),
         ({"permits": 2}, "needs a limit"),
         ({"limit": 2, "shared": True}, "contradict"),

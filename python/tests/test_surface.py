@@ -7,7 +7,7 @@ import inspect
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Any, get_type_hints
 
 import fakeredis
 import pytest
@@ -16,7 +16,8 @@ import redis
 import redismutex
 from conftest import PATIENT, ROOT, Server, run_script
 from redismutex import MutexConfigError, RedisMutex, aio
-from redismutex.decorators import with_redismutex
+from redismutex._settings import LockOptions, RunOptions
+from redismutex.decorators import once, single_flight, with_redismutex
 
 SETTINGS = {
     "blocking": True, "block_time": 5, "delay": 0.5, "expiry": 7, "renew": False, "max_hold": None,
@@ -35,6 +36,29 @@ def test_the_settings_are_in_the_signature(kind: Any) -> None:
     by_position = [name for name, one in parameters.items() if one.kind is one.POSITIONAL_OR_KEYWORD]
     assert [name for name in by_position if name in SETTINGS] == ["blocking", "block_time", "delay", "expiry"]
     assert not any(one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD) for one in parameters.values())
+
+
+def test_decorator_takes_every_setting_of_the_mutex_with_its_type():
+    ours = inspect.signature(with_redismutex).parameters
+    settings = list(inspect.signature(RedisMutex).parameters.values())[1:]
+    assert [ours.get(one.name) for one in settings] == settings
+    for options in (LockOptions, RunOptions):
+        assert get_type_hints(options).items() <= get_type_hints(RedisMutex.__init__).items()
+
+
+@pytest.mark.parametrize("kind", [once, single_flight])
+@pytest.mark.parametrize("name", ["blocking", "renew", "limit", "on_busy", "keys", "expirry"])
+def test_decorator_refuses_a_keyword_that_is_not_in_its_signature(kind, name):
+    with pytest.raises(TypeError, match=f"{kind.__name__}.*unexpected keyword argument '{name}'"):
+        kind(None, "key", **{name: 1})
+
+
+@pytest.mark.parametrize("name", ["expiry", "max_hold", "longest_lease"])
+@pytest.mark.parametrize("value", [0.009, -1, float("nan"), float("inf"), 1e9])
+def test_lease_out_of_range_is_refused_by_name(name, value):
+    with_redismutex(None, "key", **{name: 0.01})
+    with pytest.raises(MutexConfigError, match=name):
+        with_redismutex(None, "key", **{name: value})
 
 
 def test_arguments_have_the_names_that_they_had_in_1_0_0(conn: redis.StrictRedis, key: str) -> None:

@@ -1,14 +1,10 @@
 //! The settings that all clients of the same servers must agree on.
 
-use crate::SHORTEST_EXPIRY;
-use crate::settings::check_range;
+use crate::settings::{SHORTEST_EXPIRY, check_range};
 use std::time::Duration;
 
 /// The default failover pause, during which a server that may have lost grants refuses free locks.
 pub(crate) const DEFAULT_LONGEST_LEASE: Duration = Duration::from_secs(60);
-/// The upper limit of every duration setting: far above any sensible lease, and far below an
-/// overflow on the server.
-pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// The policy after a restart of a standalone server, which may have lost its locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

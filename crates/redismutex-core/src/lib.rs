@@ -26,10 +26,11 @@ mod settings;
 pub mod text;
 
 pub use connection_id::ConnectionId;
-pub use deployment::{AfterFailover, AfterRestart, Deployment, LONGEST};
+pub use deployment::{AfterFailover, AfterRestart, Deployment};
 pub use duration::parse_duration;
 pub use fence::Fence;
 pub use instant::Instant;
 pub use settings::{
-    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, SHORTEST_DELAY, SHORTEST_EXPIRY, Settings,
+    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, LONGEST, SHORTEST_DELAY, SHORTEST_EXPIRY,
+    Settings, check_in_quorum, check_range,
 };

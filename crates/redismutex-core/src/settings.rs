@@ -1,7 +1,6 @@
 //! The settings of a mutex and their validation.
 
-use crate::deployment::LONGEST;
-use crate::protocol::ShareSettings;
+use crate::protocol::{Share, ShareSettings};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,9 @@ pub const DEFAULT_EXPIRY: Duration = Duration::from_secs(7);
 pub const SHORTEST_DELAY: Duration = Duration::from_millis(1);
 /// The shortest lease. The safety margins would use up a shorter one.
 pub const SHORTEST_EXPIRY: Duration = Duration::from_millis(10);
+/// The upper limit of every duration setting: far above any sensible lease, and far below an
+/// overflow on the server.
+pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// Limits the label, because it is sent with every acquire and stored for each waiter.
 const LONGEST_LABEL_BYTES: usize = 1024;
 
@@ -36,6 +38,9 @@ pub struct Settings {
     pub label: Arc<str>,
     /// Whether an acquisition takes only a share of the lock.
     pub share: ShareSettings,
+    /// Whether a guard's release waits for the server's reply. [`external`](crate::external)
+    /// drivers always wait.
+    pub wait_for_release: bool,
 }
 
 impl Default for Settings {
@@ -48,6 +53,7 @@ impl Default for Settings {
             max_hold: None,
             label: "".into(),
             share: ShareSettings::default(),
+            wait_for_release: true,
         }
     }
 }
@@ -108,7 +114,22 @@ impl Settings {
     }
 }
 
-pub(crate) fn check_range(name: &str, value: Duration, shortest: Duration) -> Result<(), String> {
+/// Checks that a quorum can grant `share`, which is `None` for a mutex.
+///
+/// # Errors
+/// A message that names the reason and the remedy.
+pub fn check_in_quorum(share: Option<Share>) -> Result<(), String> {
+    let why = "a quorum has no semaphores or read locks: different majorities could admit more \
+               holders than the limit, and without a queue readers would starve writers. Use one \
+               server, Sentinel or a cluster, or one numbered mutex for each permit";
+    if share.is_some() { Err(why.into()) } else { Ok(()) }
+}
+
+/// Checks that the duration setting `name` is between `shortest` and [`LONGEST`].
+///
+/// # Errors
+/// A message that names the value and its limit.
+pub fn check_range(name: &str, value: Duration, shortest: Duration) -> Result<(), String> {
     if value < shortest {
         return Err(format!("{name} ({value:?}) is shorter than {shortest:?}"));
     }

@@ -8,7 +8,7 @@ use syn::{Error, Expr, Ident, Path, Result, Token, parse_quote_spanned};
 
 /// The settings that one function can override, in the order in which errors list them. Each has a
 /// `with_…` method on the mutex.
-const SETTINGS: [&str; 10] = [
+const SETTINGS: &[&str] = &[
     "block_time",
     "delay",
     "expiry",
@@ -113,6 +113,5 @@ impl NamedOptions {
 }
 
 fn listed() -> String {
-    let settings = SETTINGS.map(|name| format!("`{name}`")).join(", ");
-    format!("there are `key`, {settings} and `crate`")
+    format!("there are `key`, `{}` and `crate`", SETTINGS.join("`, `"))
 }

@@ -75,6 +75,14 @@ fn wait<T>(client: &Client, future: impl Future<Output = Result<T, Error>>) -> R
 #[must_use = "a builder does nothing until it connects"]
 pub struct Builder(BuilderConfig);
 
+impl crate::Builder {
+    /// A builder of the blocking mutex with the same settings, for the Python package.
+    #[doc(hidden)]
+    pub fn into_blocking(self) -> Builder {
+        Builder(self.0)
+    }
+}
+
 impl Builder {
     builder_settings!();
 

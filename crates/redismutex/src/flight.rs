@@ -101,8 +101,9 @@ impl MutexInner {
                  quorum. Use one server, Sentinel or a cluster",
             ));
         }
-        // Only the reply to the release tells whether a result that was not stored is valid.
-        let mutex = self.clone().with_wait_for_release(true).changed(|settings| {
+        let mutex = self.clone().changed(|settings| {
+            // Only the reply to the release tells whether a result that was not stored is valid.
+            settings.wait_for_release = true;
             settings.renew = true;
             settings.share = ShareSettings::default();
         });

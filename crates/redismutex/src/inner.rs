@@ -6,7 +6,6 @@ use crate::runtime::client::Client;
 use crate::runtime::os::OsEnv;
 use crate::runtime::telemetry::WaitMetrics;
 use crate::{Error, Inspection};
-use redismutex_core::Settings;
 use redismutex_core::engine::{
     AcquireError, Env as _, HeldLock, acquire, acquire_if_free, adopt, lock, within,
 };
@@ -14,6 +13,7 @@ use redismutex_core::external::{ForcedRelease, Step};
 use redismutex_core::protocol::{
     Command, Fault, GrantRecord, Inspection as InspectReply, Key, LockKeys, Share,
 };
+use redismutex_core::{Settings, check_in_quorum};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,7 +27,6 @@ pub(crate) struct MutexInner {
     default_expiry: Duration,
     /// The owner token that the caller has chosen for the next acquisition.
     value: Option<Arc<Mutex<Option<Arc<str>>>>>,
-    waits_for_release: bool,
 }
 
 /// Whether a failed acquire asks the server who holds the lock.
@@ -38,19 +37,10 @@ enum HolderQuery {
 
 const LISTED_WAITERS: usize = 100;
 const HOLDER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-const NO_SHARES_IN_QUORUM: &str = "a quorum has no semaphores or read locks: different majorities \
-    could admit more holders than the limit, and without a queue readers would starve writers. Use \
-    one server, Sentinel or a cluster, or one numbered mutex for each permit";
 
 impl MutexInner {
     pub(crate) fn new(client: Arc<Client>, settings: Settings, default_expiry: Duration) -> Self {
-        Self {
-            client,
-            settings: Arc::new(settings),
-            default_expiry,
-            value: None,
-            waits_for_release: true,
-        }
+        Self { client, settings: Arc::new(settings), default_expiry, value: None }
     }
 
     pub(crate) fn changed(mut self, change: impl FnOnce(&mut Settings)) -> Self {
@@ -67,13 +57,9 @@ impl MutexInner {
         Self { value: Some(Arc::new(Mutex::new(Some(value)))), ..self }
     }
 
-    pub(crate) fn with_wait_for_release(self, waits_for_release: bool) -> Self {
-        Self { waits_for_release, ..self }
-    }
-
     pub(crate) fn guard(&self, held: HeldLock<OsEnv>) -> GuardInner {
         // A chosen owner token may be used again, and a late release would undo that acquisition.
-        let waits_for_release = self.waits_for_release || self.value.is_some();
+        let waits_for_release = self.settings.wait_for_release || self.value.is_some();
         GuardInner::new(held, self.client.clone(), waits_for_release)
     }
 
@@ -137,8 +123,8 @@ impl MutexInner {
         // buffered tokens.
         self.client.ready()?;
         let token = self.settings.share.token(self.token()?, giver).map_err(Error::config)?;
-        if self.client.servers.is_quorum() && Share::of_token(&token).is_some() {
-            return Err(Error::config(NO_SHARES_IN_QUORUM));
+        if self.client.servers.is_quorum() {
+            check_in_quorum(Share::of_token(&token)).map_err(Error::config)?;
         }
         Ok((keys, token))
     }

@@ -14,17 +14,14 @@ use std::time::Duration;
 /// The methods that the async and the blocking mutex share, mostly to override a setting.
 macro_rules! mutex_settings {
     () => {
-        /// This mutex with another `block_time`: the longest time that `acquire` waits. No I/O.
-        #[must_use]
-        pub fn with_block_time(self, block_time: Duration) -> Self {
-            Self(self.0.changed(|settings| settings.block_time = block_time))
-        }
+        $crate::mutex::builder::plain_settings!(mutex);
 
-        /// This mutex with another `delay`: the poll interval if the server cannot push messages.
-        /// No I/O.
+        /// This mutex with all its settings replaced, for the Python package.
+        #[doc(hidden)]
         #[must_use]
-        pub fn with_delay(self, delay: Duration) -> Self {
-            Self(self.0.changed(|settings| settings.delay = Some(delay)))
+        pub fn with_settings(mut self, settings: redismutex_core::Settings) -> Self {
+            self.0.settings = settings.into();
+            self
         }
 
         /// This mutex with another `expiry`, which is how long a grant lasts on the server. `None`
@@ -37,23 +34,10 @@ macro_rules! mutex_settings {
             Self(self.0.with_expiry(expiry.into()))
         }
 
-        /// This mutex with or without renewal. No I/O.
-        #[must_use]
-        pub fn with_renew(self, renew: bool) -> Self {
-            Self(self.0.changed(|settings| settings.renew = renew))
-        }
-
         /// This mutex with another `max_hold`, or with no limit. No I/O.
         #[must_use]
         pub fn with_max_hold(self, max_hold: impl Into<Option<Duration>>) -> Self {
             Self(self.0.changed(|settings| settings.max_hold = max_hold.into()))
-        }
-
-        /// This mutex with or without waiting for the reply to a release; see
-        /// [`Builder::wait_for_release`]. No I/O.
-        #[must_use]
-        pub fn with_wait_for_release(self, wait: bool) -> Self {
-            Self(self.0.with_wait_for_release(wait))
         }
 
         /// This mutex as a semaphore: up to `limit` permits of a key are held at a time. `None`
@@ -83,12 +67,6 @@ macro_rules! mutex_settings {
         #[must_use]
         pub fn with_shared(self, shared: bool) -> Self {
             Self(self.0.changed(|settings| settings.share.is_shared = shared))
-        }
-
-        /// This mutex with another label. No I/O.
-        #[must_use]
-        pub fn with_label(self, label: impl Into<String>) -> Self {
-            Self(self.0.changed(|settings| settings.label = label.into().into()))
         }
 
         /// This mutex with an owner token of your own for its next acquisition; later ones have

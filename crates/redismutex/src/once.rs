@@ -111,7 +111,7 @@ pub(crate) async fn once<T>(
         ));
     }
     // Only the reply to the release tells whether the end of the run was recorded under the lock.
-    let mutex = mutex.clone().with_wait_for_release(true);
+    let mutex = mutex.clone().changed(|settings| settings.wait_for_release = true);
     // The record of a run names one holder, so a run takes the whole lock of a semaphore too.
     let mutex = &mutex.changed(|settings| settings.share = ShareSettings::default());
     let machine = machine::Once::new(mutex.settings.label.clone(), schedule.tries());

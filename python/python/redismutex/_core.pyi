@@ -55,6 +55,7 @@ __all__ = [
     "StoreResult",
     "__version__",
     "busy_error",
+    "check_seconds",
     "check_share",
     "inspect",
     "inspected",
@@ -78,7 +79,10 @@ LONGEST: float
 def now() -> int:
     """The lease clock, in nanoseconds."""
 
-def check_share(options: ShareOptions) -> None:
+def check_seconds(name: str, value: float, is_lease: bool) -> None:
+    """Raises `MutexConfigError` if the duration setting `name` is out of range."""
+
+def check_share(options: ShareOptions, is_quorum: bool) -> None:
     """Raises `MutexConfigError` if no acquisition could have these settings."""
 
 def settle() -> None:

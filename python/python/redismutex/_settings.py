@@ -5,15 +5,17 @@ Pickled mutexes refer to `UnsetInt` and `UnsetFloat` by this module's name.
 
 from __future__ import annotations
 
+import inspect
 import math
 import os
 import socket
 import sys
 from datetime import timedelta
 from enum import Enum
-from functools import lru_cache
+from functools import lru_cache, partial, wraps
+from operator import attrgetter
 from pathlib import PurePath
-from typing import Any, Literal, Optional, SupportsFloat, Union
+from typing import Any, Callable, Literal, Optional, SupportsFloat, TypedDict, TypeVar, Union, get_args
 
 from . import _core
 from ._types import FailoverSettings, NativeSettings, ShareOptions
@@ -29,6 +31,8 @@ OnBusy = Literal["raise", "skip", "retry"]
 AfterFailover = Literal["pause", "settle", "grant_at_once"]
 AfterRestart = AfterFailover
 TransportChoice = Literal["auto", "native", "client"]
+_TRANSPORTS = get_args(TransportChoice)
+C = TypeVar("C", bound=type)
 
 
 class UnsetInt(int):
@@ -56,7 +60,7 @@ class MutexDefault(Enum):
 MUTEX_DEFAULT = MutexDefault.MUTEX_DEFAULT
 
 
-def seconds(name: str, value: Any) -> float:
+def seconds(name: str, value: Any, is_lease: bool = False) -> float:
     """Converts `value` to seconds, or raises an error that names the setting."""
     if isinstance(value, timedelta):
         value = value.total_seconds()
@@ -67,8 +71,7 @@ def seconds(name: str, value: Any) -> float:
         number = float(value)
     except OverflowError:
         number = math.inf
-    if not math.isfinite(number) or not 0 <= number <= _core.LONGEST:
-        raise MutexConfigError(f"{name} ({value!r}) is not between 0 and {_core.LONGEST:.0f} seconds")
+    _core.check_seconds(name, number, is_lease)
     return number
 
 
@@ -77,11 +80,9 @@ def waiting(value: Any) -> float:
     return _core.LONGEST if value is None else seconds("block_time", value)
 
 
-def _expiry(name: str, value: Any) -> float:
-    number = seconds(name, value)
-    if number < _core.SHORTEST_EXPIRY:
-        raise MutexConfigError(f"{name} ({value!r}) is shorter than {_core.SHORTEST_EXPIRY} seconds")
-    return number
+def _lease(name: str, value: Any) -> Optional[float]:
+    """Converts the length of a lease to seconds, unless it is `None`."""
+    return None if value is None else seconds(name, value, is_lease=True)
 
 
 def count(name: str, value: Any) -> int:
@@ -119,11 +120,12 @@ WHOLE_LOCK = ShareOptions()
 
 def share_options(limit: Any, permits: Any, shared: Any) -> ShareOptions:
     """Validates the settings of a semaphore or a read lock."""
-    for name, value in (("limit", 1 if limit is None else limit), ("permits", permits)):
-        if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value < 2**32:
-            raise MutexConfigError(f"{name} must be an integer from 1 to {2**32 - 1}, not {value!r}")
-    options = ShareOptions(limit, permits, switch("shared", shared, ": to cap the holders, set limit"))
-    _core.check_share(options)
+    options = ShareOptions(
+        None if limit is None else count("limit", limit),
+        count("permits", permits),
+        switch("shared", shared, ": to cap the holders, set limit"),
+    )
+    _core.check_share(options, is_quorum=False)
     return options
 
 
@@ -133,22 +135,200 @@ def _text(name: str, value: Any) -> str:
     return value
 
 
+def _loss_action(name: str, value: Any) -> Any:
+    if value not in get_args(OnLost):
+        raise MutexConfigError(f"{name} is 'raise' or 'log', not {value!r}")
+    return value
+
+
+def _as_given(check: Callable[[str, Any], object]) -> Callable[[str, Any], Any]:
+    """Validates a duration without converting it, so that the attribute keeps the user's type."""
+
+    def checked(name: str, value: Any) -> Any:
+        check(name, value)
+        return value
+
+    return checked
+
+
+def _assignable(
+    name: str, check: Callable[[str, Any], Any], doc: str, get: Optional[Callable[[Any], Any]] = None
+) -> Any:
+    """A property that stores the result of `check` in `_name`, which is also its name in pickles."""
+    stored, affects_transport = f"_{name}", name in NativeSettings.__annotations__
+
+    def assign(self: Settings, value: Any) -> None:
+        setattr(self, stored, check(name, value))
+        if affects_transport:
+            self._changed()
+
+    return property(get or attrgetter(stored), assign, doc=doc)
+
+
+class _KeywordOptions(TypedDict, total=False):
+    """For type checkers: the settings that all decorators take, and only by keyword."""
+
+    max_hold: Optional[Seconds]
+    transport: TransportChoice
+    prefix: str
+    label: str
+    on_lost: OnLost
+    longest_lease: Optional[Seconds]
+    after_restart: Optional[AfterRestart]
+    acknowledged_by: Optional[int]
+    after_failover: Optional[AfterFailover]
+
+
+class LockOptions(_KeywordOptions, total=False):
+    """The keyword-only settings of `with_redismutex`."""
+
+    renew: bool
+    limit: Optional[int]
+    permits: int
+    shared: bool
+    reentrant: bool
+    wait_for_release: bool
+
+
+class RunOptions(_KeywordOptions, total=False):
+    """The settings of `once` and `single_flight`, which always renew and take the whole lock."""
+
+    block_time: Optional[Seconds]
+    delay: Seconds
+    expiry: Seconds
+
+
 class Settings:
     """The settings as validated attributes. An assignment takes effect at the next acquisition."""
 
-    _failover: FailoverSettings
+    _blocking: bool
+    _block_time: Optional[Seconds]
+    _delay: Seconds
+    _expiry: Seconds
+    _renew: bool
+    _max_hold: Optional[Seconds]
+    _prefix: str
+    _label: str
+    _on_lost: OnLost
     # These settings are no public attributes, so that a subclass's own `limit` or `shared` cannot
     # turn its mutex into a semaphore. The default is for mutexes that an earlier release pickled.
     _share: ShareOptions = WHOLE_LOCK
     _reentrant: bool = False
     _wait_for_release: bool = True
 
-    def __init__(self, **settings: Any) -> None:
-        for name, value in settings.items():
-            setattr(self, name, value)
-        if self.blocking and waiting(settings["block_time"]) > 0:
+    def __init__(
+        self,
+        redis_conn: Any,
+        blocking: bool = True,
+        block_time: Optional[Seconds] = DEFAULT_BLOCK_TIME,
+        delay: Seconds = DEFAULT_DELAY,
+        expiry: Seconds = DEFAULT_EXPIRY,
+        *,
+        renew: bool = False,
+        max_hold: Optional[Seconds] = None,
+        transport: TransportChoice = "auto",
+        prefix: str = "",
+        label: str = "",
+        on_lost: OnLost = "raise",
+        longest_lease: Optional[Seconds] = None,
+        after_restart: Optional[AfterRestart] = None,
+        acknowledged_by: Optional[int] = None,
+        after_failover: Optional[AfterFailover] = None,
+        limit: Optional[int] = None,
+        permits: int = 1,
+        shared: bool = False,
+        reentrant: bool = False,
+        wait_for_release: bool = True,
+    ) -> None:
+        """Connects at the first acquisition. Durations are seconds (`int` or `float`) or
+        `timedelta`s.
+
+        `redis_conn`: a client of redis-py or valkey-py, or a URL such as
+        `"redis://localhost:6379/1"`, `"redis+sentinel://host1,host2/service/0"` or
+        `"redis+cluster://host1,host2"`. A list names independent servers, of which a majority must
+        grant the lock.
+
+        `blocking`: whether to wait for a busy lock. If `False`, raises `MutexLockError` at once.
+
+        `block_time`: longest time to wait, in seconds, then `BlockTimeExceedError`; 0 tries once,
+        `None` waits forever.
+
+        `delay`: poll interval in seconds, if the server cannot push messages; no more than
+        `block_time`.
+
+        `expiry`: the length of the lease, in seconds. Must be at least `block_time` if that is set
+        and `renew` is off. The default is capped at `longest_lease`. A holder that dies blocks
+        other clients for at most this long.
+
+        `renew`: renew the lease until the lock is released.
+
+        `max_hold`: stop renewing after this many seconds; `None`: no limit.
+
+        `transport`: `"native"` opens a separate connection with the client's settings; `"client"`
+        sends commands through the client; `"auto"` is native if the client's settings can be
+        reproduced exactly.
+
+        `prefix`: prepended to each key.
+
+        `label`: shown when the lock is inspected. The default is host, process id and program.
+
+        `on_lost`: what to do at the end of a `with` block whose lock was lost: `"raise"` a
+        `LockLost`, or `"log"` it.
+
+        `limit`: makes the lock a semaphore with this many permits. No limit is stored: the smallest
+        one among the holders and the newcomer counts.
+
+        `permits`: how many of the semaphore's permits each acquisition takes.
+
+        `shared`: makes each acquisition a read lock. Readers hold the lock together, and a plain
+        acquisition is the write lock.
+
+        `reentrant`: lets the thread or task that holds a lock acquire it again, with the same fence
+        and lease. The last of its guards releases the lock.
+
+        `wait_for_release`: if `False`, a release returns as soon as it is sent, so a lock costs one
+        round trip instead of two. A loss that only the server's reply would show is then not
+        raised. The client transport, `once` and `get_or_compute` always wait.
+
+        The next four settings concern failovers and restarts of the server, and may also be given
+        in the URL. Use the same values in all clients, except for `after_failover`.
+
+        `longest_lease`: for how many seconds a server that may have lost its locks grants no free
+        lock; 60 by default. A longer `expiry` is confirmed in the background, and such a lock is
+        lost if the server does not answer for about this long.
+
+        `after_failover`: with `"pause"`, the default, this mutex waits for that time. With
+        `"grant_at_once"` it takes free locks immediately, although an earlier holder may still be
+        running. Use that for locks that only save work. Other clients keep their pause.
+
+        `after_restart`: with `"pause"`, the default, a restarted server waits for `longest_lease`.
+        With `"grant_at_once"`, a standalone server grants free locks immediately, although an
+        earlier holder may still be running.
+
+        `acknowledged_by`: how many replicas must acknowledge a lease before it is valid. If these
+        and the primary are a majority of the servers, no failover gives a lock two holders."""
+        if transport not in _TRANSPORTS:
+            raise MutexConfigError(f"transport is one of {', '.join(_TRANSPORTS)}, not {transport!r}")
+        self._wanted: TransportChoice = transport
+        self._failover = failover(longest_lease, after_restart, acknowledged_by, after_failover)
+        self._share = share_options(limit, permits, shared)
+        self._reentrant = switch("reentrant", reentrant)
+        self._wait_for_release = switch("wait_for_release", wait_for_release)
+        self._attach(redis_conn)
+        self.blocking, self.block_time, self.delay = blocking, block_time, delay
+        self.expiry, self.renew, self.max_hold = expiry, renew, max_hold
+        self.prefix, self.label, self.on_lost = prefix, label, on_lost
+        if self.blocking and waiting(block_time) > 0:
             # `renew` as passed, because `renew="false"` with a long `block_time` must keep running.
-            self._check(renews=bool(settings["renew"]))
+            self._check(renews=bool(renew))
+        self._begin()
+
+    def _attach(self, redis_conn: Any) -> None:
+        """A mutex selects its transport here. Plain `Settings` ignore `redis_conn`."""
+
+    def _begin(self) -> None:
+        """Initializes a subclass's state. Subclasses override this instead of `__init__`, so that
+        editors and type checkers still show the settings."""
 
     def _check(self, renews: bool) -> None:
         block_time = waiting(self.block_time)
@@ -168,102 +348,39 @@ class Settings:
         """Drops the cached transport, so that the next call uses the new settings."""
         self._ready: Any = None
 
-    @property
-    def blocking(self) -> bool:
-        """Whether to wait for a lock that is busy."""
-        return self._blocking
-
-    @blocking.setter
-    def blocking(self, blocking: bool) -> None:
-        self._blocking = switch("blocking", blocking)
-
-    @property
-    def block_time(self) -> Optional[Seconds]:
-        """Longest time to wait for a busy lock, in seconds; 0 tries once, `None` waits forever."""
-        return self._block_time
-
-    @block_time.setter
-    def block_time(self, block_time: Optional[Seconds]) -> None:
-        waiting(block_time)
-        self._block_time = block_time
-        self._changed()
-
-    @property
-    def delay(self) -> Seconds:
-        """Poll interval in seconds, if the server cannot push messages."""
-        return self._delay
-
-    @delay.setter
-    def delay(self, delay: Seconds) -> None:
-        seconds("delay", delay)
-        self._delay = delay
-        self._changed()
-
-    @property
-    def expiry(self) -> Seconds:
-        """The length of the lease, in seconds. The default is capped at `longest_lease`."""
+    def _capped_expiry(self) -> Seconds:
         if isinstance(self._expiry, UnsetInt) and (longest := self._longest_lease()) is not None:
             return min(self._expiry, longest)
         return self._expiry
 
-    @expiry.setter
-    def expiry(self, expiry: Seconds) -> None:
-        _expiry("expiry", expiry)
-        self._expiry = expiry
-        self._changed()
-
-    @property
-    def renew(self) -> bool:
-        """Whether the lease is renewed until the lock is released."""
-        return self._renew
-
-    @renew.setter
-    def renew(self, renew: bool) -> None:
-        self._renew = switch("renew", renew)
-        self._changed()
-
-    @property
-    def max_hold(self) -> Optional[Seconds]:
-        """Longest time to keep renewing a lock, in seconds; `None`: no limit."""
-        return self._max_hold
-
-    @max_hold.setter
-    def max_hold(self, max_hold: Optional[Seconds]) -> None:
-        if max_hold is not None:
-            _expiry("max_hold", max_hold)
-        self._max_hold = max_hold
-        self._changed()
-
-    @property
-    def prefix(self) -> str:
-        """Prepended to each key."""
-        return self._prefix
-
-    @prefix.setter
-    def prefix(self, prefix: str) -> None:
-        self._prefix = _text("prefix", prefix)
-
-    @property
-    def on_lost(self) -> OnLost:
-        """The action at the end of a `with` block whose lock was lost: `"raise"` a `LockLost`, or
-        `"log"` the loss."""
-        return self._on_lost
-
-    @on_lost.setter
-    def on_lost(self, on_lost: OnLost) -> None:
-        if on_lost not in ("raise", "log"):
-            raise MutexConfigError(f"on_lost is 'raise' or 'log', not {on_lost!r}")
-        self._on_lost = on_lost
-
-    @property
-    def label(self) -> str:
-        """Shown when the lock is inspected. If empty: host, process id and program."""
-        return self._label
-
-    @label.setter
-    def label(self, label: str) -> None:
-        self._label = _text("label", label)
-        self._changed()
+    blocking: bool = _assignable("blocking", switch, "Whether to wait for a lock that is busy.")
+    block_time: Optional[Seconds] = _assignable(
+        "block_time",
+        _as_given(lambda _, value: waiting(value)),
+        "Longest time to wait for a busy lock, in seconds; 0 tries once, `None` waits forever.",
+    )
+    delay: Seconds = _assignable(
+        "delay", _as_given(seconds), "Poll interval in seconds, if the server cannot push messages."
+    )
+    expiry: Seconds = _assignable(
+        "expiry",
+        _as_given(partial(seconds, is_lease=True)),
+        "The length of the lease, in seconds. The default is capped at `longest_lease`.",
+        _capped_expiry,
+    )
+    renew: bool = _assignable("renew", switch, "Whether the lease is renewed until the lock is released.")
+    max_hold: Optional[Seconds] = _assignable(
+        "max_hold", _as_given(_lease), "Longest time to keep renewing a lock, in seconds; `None`: no limit."
+    )
+    prefix: str = _assignable("prefix", _text, "Prepended to each key.")
+    label: str = _assignable(
+        "label", _text, "Shown when the lock is inspected. If empty: host, process id and program."
+    )
+    on_lost: OnLost = _assignable(
+        "on_lost",
+        _loss_action,
+        'At the end of a `with` block whose lock was lost: `"raise"` a `LockLost`, or `"log"`.',
+    )
 
     def _call_share(
         self,
@@ -295,7 +412,7 @@ class Settings:
             "block_time": longest,
             # Cap `delay` at `block_time`, because the last attempt is made at `block_time` anyway.
             "delay": min(delay, longest) if longest >= _core.SHORTEST_DELAY else delay,
-            "expiry": None if isinstance(lasts, UnsetInt) else _expiry("expiry", lasts),
+            "expiry": None if isinstance(lasts, UnsetInt) else seconds("expiry", lasts, is_lease=True),
             "renew": self._renew,
             "max_hold": self._longest_hold(),
             "label": self._label or _default_label(os.getpid()),
@@ -307,7 +424,43 @@ class Settings:
         return self._failover["longest_lease"]
 
     def _longest_hold(self) -> Optional[float]:
-        return None if self._max_hold is None else seconds("max_hold", self._max_hold)
+        return _lease("max_hold", self._max_hold)
+
+
+#: The name, type and default of every setting: the constructor's parameters after `redis_conn`.
+SETTINGS = dict(list(inspect.signature(Settings).parameters.items())[1:])
+
+
+def check_settings(**settings: Any) -> None:
+    """Validates the constructor's settings without needing a connection."""
+    for name in settings:
+        if name not in SETTINGS:
+            raise TypeError(f"RedisMutex has no setting {name!r}; its settings are {', '.join(SETTINGS)}")
+    Settings(None, **settings)
+
+
+def takes(options: type) -> Callable[[C], C]:
+    """For a class whose constructor ends in `**settings: Unpack[options]`. Lists those settings in
+    its signature, with their defaults, and refuses all other keywords."""
+
+    def decorate(cls: Any) -> Any:
+        init = cls.__init__
+        own = inspect.signature(init)
+        added = (SETTINGS[name].replace(kind=inspect.Parameter.KEYWORD_ONLY) for name in options.__annotations__)
+        signature = own.replace(parameters=[*list(own.parameters.values())[:-1], *added])
+
+        @wraps(init)
+        def checked(*args: Any, **kwargs: Any) -> None:
+            for name in kwargs:
+                if name not in signature.parameters:
+                    raise TypeError(f"{init.__qualname__}() got an unexpected keyword argument {name!r}")
+            init(*args, **kwargs)
+
+        vars(checked)["__signature__"] = signature
+        cls.__init__ = checked
+        return cls
+
+    return decorate
 
 
 #: The value when no failover setting is given, so the URL or the core's defaults apply.
@@ -325,7 +478,7 @@ def failover(
     acknowledged_by: Optional[int] = None,
     after_failover: Optional[AfterFailover] = None,
 ) -> FailoverSettings:
-    longest = None if longest_lease is None else _expiry("longest_lease", longest_lease)
+    longest = _lease("longest_lease", longest_lease)
     for name, policy in (("after_restart", after_restart), ("after_failover", after_failover)):
         if policy not in (None, "pause", "settle", "grant_at_once"):
             raise MutexConfigError(f"{name} is 'pause' or 'grant_at_once', not {policy!r}")

@@ -14,19 +14,18 @@ from ._frameworks.deferred import deferred_function, deferred_result, is_corouti
 from ._frameworks.templates import parameter_names, warn_if_template
 from ._keys import KeyLike, key_list
 from ._log import logger
-from ._mutex.base import check_settings
 from ._settings import (
     DEFAULT_BLOCK_TIME,
     DEFAULT_DELAY,
     DEFAULT_EXPIRY,
-    AfterFailover,
-    AfterRestart,
+    LockOptions,
     OnBusy,
-    OnLost,
+    RunOptions,
     Seconds,
-    TransportChoice,
+    check_settings,
     count,
     seconds,
+    takes,
 )
 from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError, MutexPausedError
 from .mutex import RedisMutex
@@ -38,6 +37,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 R = TypeVar("R")
 if TYPE_CHECKING:
     import typing_extensions
+    from typing_extensions import Unpack
 
     P = typing_extensions.ParamSpec("P")
     # The value of `on_busy`, on which the type of the decorated function depends.
@@ -48,6 +48,7 @@ else:
 _ON_BUSY = ("raise", "skip", "retry")
 
 
+@takes(LockOptions)
 class with_redismutex(Generic[_Busy]):
     """Runs the decorated function under the lock of `key`: plain functions, methods and `async
     def`.
@@ -69,23 +70,9 @@ class with_redismutex(Generic[_Busy]):
         delay: Seconds = DEFAULT_DELAY,
         expiry: Seconds = DEFAULT_EXPIRY,
         *,
-        renew: bool = False,
-        max_hold: Optional[Seconds] = None,
-        transport: TransportChoice = "auto",
-        prefix: str = "",
-        label: str = "",
-        on_lost: OnLost = "raise",
-        longest_lease: Optional[Seconds] = None,
-        after_restart: Optional[AfterRestart] = None,
-        acknowledged_by: Optional[int] = None,
-        after_failover: Optional[AfterFailover] = None,
-        limit: Optional[int] = None,
-        permits: int = 1,
-        shared: bool = False,
-        reentrant: bool = False,
-        wait_for_release: bool = True,
         on_busy: _Busy = "raise",  # type: ignore[assignment]
         keys: Union[Iterable[KeyLike], Callable[..., Iterable[KeyLike]], None] = None,
+        **settings: Unpack[LockOptions],
     ) -> None:
         if on_busy not in _ON_BUSY:
             raise MutexConfigError(f"on_busy is one of {', '.join(_ON_BUSY)}, not {on_busy!r}")
@@ -95,27 +82,9 @@ class with_redismutex(Generic[_Busy]):
         self._lock_keys = keys if keys is None or callable(keys) else key_list(keys, "keys=", "key=")
         self.on_busy: OnBusy = on_busy
         self.conn = conn
-        self._settings: dict[str, Any] = {
-            "blocking": blocking,
-            "block_time": block_time,
-            "delay": delay,
-            "expiry": expiry,
-            "renew": renew,
-            "max_hold": max_hold,
-            "transport": transport,
-            "prefix": prefix,
-            "label": label,
-            "on_lost": on_lost,
-            "longest_lease": longest_lease,
-            "after_restart": after_restart,
-            "acknowledged_by": acknowledged_by,
-            "after_failover": after_failover,
-            "limit": limit,
-            "permits": permits,
-            "shared": shared,
-            "reentrant": reentrant,
-            "wait_for_release": wait_for_release,
-        }
+        self._settings: dict[str, Any] = dict(
+            settings, blocking=blocking, block_time=block_time, delay=delay, expiry=expiry
+        )
         # Validate the settings now, but leave `conn` alone until the first call: a proxy may be
         # bound only during a request.
         check_settings(**self._settings)
@@ -146,7 +115,7 @@ class with_redismutex(Generic[_Busy]):
         parameters = parameter_names(function)
         for key in self._lock_keys if isinstance(self._lock_keys, list) else [self.key]:
             warn_if_template(key, _name(function), parameters, "key" if self._lock_keys is None else "keys")
-        warn_if_template(self._settings["prefix"], _name(function), parameters, "key, instead of a prefix")
+        warn_if_template(self._settings.get("prefix"), _name(function), parameters, "key, instead of a prefix")
         made = self._around_coroutine if is_coroutine_function(function) else self._around_function
         return made(function)
 
@@ -243,6 +212,7 @@ class with_redismutex(Generic[_Busy]):
             raise retry(exc=busy)
 
 
+@takes(RunOptions)
 class once(with_redismutex):
     """Runs the decorated function once per period across all hosts. The first call of a period runs
     the function, and later calls return `None`.
@@ -266,36 +236,9 @@ class once(with_redismutex):
         tz: Optional[Zone] = None,
         max_late: Optional[Seconds] = None,
         retries: int = 0,
-        block_time: Optional[Seconds] = DEFAULT_BLOCK_TIME,
-        expiry: Seconds = DEFAULT_EXPIRY,
-        max_hold: Optional[Seconds] = None,
-        prefix: str = "",
-        label: str = "",
-        on_lost: OnLost = "raise",
-        delay: Seconds = DEFAULT_DELAY,
-        transport: TransportChoice = "auto",
-        longest_lease: Optional[Seconds] = None,
-        after_restart: Optional[AfterRestart] = None,
-        acknowledged_by: Optional[int] = None,
-        after_failover: Optional[AfterFailover] = None,
+        **settings: Unpack[RunOptions],
     ) -> None:
-        super().__init__(
-            conn,
-            key,
-            block_time=block_time,
-            expiry=expiry,
-            renew=True,
-            max_hold=max_hold,
-            prefix=prefix,
-            label=label,
-            on_lost=on_lost,
-            delay=delay,
-            transport=transport,
-            longest_lease=longest_lease,
-            after_restart=after_restart,
-            acknowledged_by=acknowledged_by,
-            after_failover=after_failover,
-        )
+        super().__init__(conn, key, renew=True, **settings)
         when("every", every, cron, tz, max_late)
         self.every = every
         self.cron = cron
@@ -327,6 +270,7 @@ class Serializer(Protocol):
     def loads(self, data: bytes, /) -> Any: ...
 
 
+@takes(RunOptions)
 class single_flight(with_redismutex):
     """Lets one call among all processes run the decorated function, and gives its result to all
     calls with the same key that wait for it or come within `ttl` seconds.
@@ -346,36 +290,9 @@ class single_flight(with_redismutex):
         *,
         ttl: Seconds = 5,
         serializer: Serializer = json,
-        block_time: Optional[Seconds] = DEFAULT_BLOCK_TIME,
-        expiry: Seconds = DEFAULT_EXPIRY,
-        max_hold: Optional[Seconds] = None,
-        prefix: str = "",
-        label: str = "",
-        on_lost: OnLost = "raise",
-        delay: Seconds = DEFAULT_DELAY,
-        transport: TransportChoice = "auto",
-        longest_lease: Optional[Seconds] = None,
-        after_restart: Optional[AfterRestart] = None,
-        acknowledged_by: Optional[int] = None,
-        after_failover: Optional[AfterFailover] = None,
+        **settings: Unpack[RunOptions],
     ) -> None:
-        super().__init__(
-            conn,
-            key,
-            block_time=block_time,
-            expiry=expiry,
-            renew=True,
-            max_hold=max_hold,
-            prefix=prefix,
-            label=label,
-            on_lost=on_lost,
-            delay=delay,
-            transport=transport,
-            longest_lease=longest_lease,
-            after_restart=after_restart,
-            acknowledged_by=acknowledged_by,
-            after_failover=after_failover,
-        )
+        super().__init__(conn, key, renew=True, **settings)
         if not all(callable(getattr(serializer, name, None)) for name in ("dumps", "loads")):
             raise TypeError(f"serializer needs dumps and loads, like the module json; not {serializer!r}")
         self.ttl: float = seconds("ttl", ttl)

@@ -1,49 +1,5 @@
 //! The methods that the blocking mutex and the asyncio mutex share.
 
-/// Builds a library mutex from `$builder`, a `ServerSettings` and an optional expiry.
-macro_rules! configure_builder {
-    ($builder:path, $server:ident, $expiry:ident) => {{
-        let credentials = $server.credentials();
-        let $crate::settings::ServerSettings {
-            url, others, tls_roots, tls_client, failover, ..
-        } = $server;
-        let mut builder = others.into_iter().fold($builder(url), |builder, url| builder.node(url));
-        // Set the expiry here, because the pause after a restart may depend on it.
-        if let Some(expiry) = $expiry {
-            builder = builder.expiry(expiry.0);
-        }
-        if let Some(longest) = failover.longest_lease {
-            builder = builder.longest_lease(longest.0);
-        }
-        if let Some(at_once) = failover.grants_at_once {
-            builder = builder.after_restart(match at_once {
-                true => redismutex::AfterRestart::GrantAtOnce,
-                false => redismutex::AfterRestart::Settle,
-            });
-        }
-        if let Some(skips_pause) = failover.skips_pause {
-            builder = builder.after_failover(match skips_pause {
-                true => redismutex::AfterFailover::GrantAtOnce,
-                false => redismutex::AfterFailover::Pause,
-            });
-        }
-        if let Some(replicas) = failover.acknowledged_by {
-            builder = builder.acknowledged_by(replicas);
-        }
-        if let Some(credentials) = credentials {
-            builder = builder.credentials(credentials);
-        }
-        if let Some(roots) = tls_roots {
-            builder = builder.tls_roots(roots);
-        }
-        if let Some((chain, key)) = tls_client {
-            builder = builder.tls_client(chain, key);
-        }
-        builder
-    }};
-}
-pub(super) use configure_builder;
-
 /// Writes the Python methods of `$class`, which has the fields `mutex` and `context`.
 ///
 /// `$run!(py, context, call, convert)` runs one call of the library and converts its result: at
@@ -57,7 +13,7 @@ macro_rules! mutex_methods {
             use $crate::client::flight::ComputedResult;
             use std::collections::HashMap;
             use $crate::convert::{self, KeyBytes, ScheduleArgs};
-            use $crate::settings::{Settings, ShareOptions};
+            use $crate::settings::Settings;
 
             impl $class {
                 /// A clone of the mutex that acquires with the owner token `token`, or with a
@@ -79,19 +35,8 @@ macro_rules! mutex_methods {
 
                 /// A mutex with these settings on the same connection.
                 fn configured(&self, py: Python<'_>, settings: Settings) -> PyResult<Self> {
-                    let ShareOptions(limit, permits, is_shared) = settings.share;
-                    let mutex = self
-                        .handle(py, None)?
-                        .with_shared(is_shared)
-                        .with_limit(limit)
-                        .with_permits(permits)
-                        .with_block_time(settings.block_time.0)
-                        .with_delay(settings.delay.0)
-                        .with_expiry(settings.expiry.map(|expiry| expiry.0))
-                        .with_renew(settings.renew)
-                        .with_max_hold(settings.max_hold.map(|max_hold| max_hold.0))
-                        .with_wait_for_release(settings.wait_for_release)
-                        .with_label(settings.label);
+                    let Settings { values, expiry } = settings;
+                    let mutex = self.handle(py, None)?.with_settings(values).with_expiry(expiry);
                     Ok(Self { mutex, context: self.context.clone() })
                 }
 

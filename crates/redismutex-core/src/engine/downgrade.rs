@@ -48,12 +48,12 @@ impl Lease {
         let max_hold = self.read(LeaseState::hold_until).map(|until| usable(now.until(until)));
         Settings {
             block_time: Duration::ZERO,
-            delay: None,
             expiry: if renew { self.expiry() } else { rest.min(max_hold.unwrap_or(rest)) },
             renew,
             max_hold,
             label: self.label.clone(),
             share: ShareSettings { is_shared: true, ..ShareSettings::default() },
+            ..Settings::default()
         }
     }
 }

@@ -17,22 +17,20 @@ use std::time::Duration;
 #[derive(Clone, Default)]
 pub(crate) struct BuilderConfig {
     pub(crate) urls: Vec<String>,
-    /// `settings.expiry` is unused: the field `expiry` below replaces it.
+    /// `build` sets its `expiry`, because the default depends on `longest_lease`. Until then, an
+    /// expiry that the user has set is in `deployment`.
     pub(crate) settings: Settings,
-    /// `None` means `DEFAULT_EXPIRY`, or `longest_lease` if that is shorter.
-    pub(crate) expiry: Option<Duration>,
     pub(crate) roots: Option<Pem>,
     pub(crate) client: Option<ClientCertificate>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) deployment: Deployment,
-    /// The opposite of `wait_for_release`.
-    pub(crate) detaches_releases: bool,
 }
 
 /// Omits the URLs, which may contain passwords.
 impl fmt::Debug for BuilderConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Plan").field("settings", &self.settings).finish_non_exhaustive()
+        let expiry = self.deployment.expiry.unwrap_or(DEFAULT_EXPIRY);
+        fmt::Debug::fmt(&Settings { expiry, ..self.settings.clone() }, f)
     }
 }
 
@@ -52,7 +50,7 @@ impl BuilderConfig {
             |it: &mut Topology| self.deployment.or(it.access_mut().deployment).longest_lease;
         let longest = parsed.iter_mut().filter_map(longest).min();
         let default_expiry = longest.unwrap_or(DEFAULT_EXPIRY).min(DEFAULT_EXPIRY);
-        let expiry = self.expiry.unwrap_or(default_expiry);
+        let expiry = self.deployment.expiry.unwrap_or(default_expiry);
         let settings = Settings { expiry, ..self.settings };
         // Checked before the expiry, whose default may come from `longest_lease`.
         Deployment { longest_lease: longest, ..Deployment::default() }
@@ -85,32 +83,69 @@ impl BuilderConfig {
         }
         let client = Client::new(voters, reader)
             .map_err(|error| Error::of_fault(None, Fault::not_sent(error.to_string())))?;
-        let mutex = MutexInner::new(Arc::new(client), settings, default_expiry);
-        Ok(mutex.with_wait_for_release(!self.detaches_releases))
+        Ok(MutexInner::new(Arc::new(client), settings, default_expiry))
     }
 }
+
+/// The settings that go unchanged into the field of `Settings` that has their name. Each row gives
+/// the builders one method, and the mutexes its `with_…` twin.
+macro_rules! plain_settings {
+    ($side:ident) => { $crate::mutex::builder::plain_settings! { @$side
+        /// The longest time that `acquire` waits; 5 s unless set. With zero, it tries once.
+        block_time, with_block_time(block_time: Duration) => block_time;
+
+        /// The poll interval of a waiter if the server cannot push messages; 0.5 s unless set, or
+        /// `block_time` if that is shorter. Must not exceed `block_time`.
+        delay, with_delay(delay: Duration) => Some(delay);
+
+        /// Whether a lease is renewed for as long as its guard lives; yes unless set.
+        renew, with_renew(renew: bool) => renew;
+
+        /// Whether a release waits for the server's reply; yes unless set. With `false`, `with`,
+        /// `try_with`, `#[with_redismutex]` and a guard's `release` send the release and return, so
+        /// a lock costs one round trip instead of two.
+        ///
+        /// A loss that the guard knows of is still an error. A loss that only the reply would show,
+        /// such as a key deleted since the last renewal, is not, nor is a release that fails. A
+        /// failed release is retried in the background, as after a drop.
+        ///
+        /// Later acquisitions of this process do not fail because of such a release: `try_acquire`
+        /// waits up to two seconds for it if the lock looks busy. Other processes may find the lock
+        /// held until the release arrives. `once`, `get_or_compute` and locks with an owner token
+        /// from `with_value` always wait for the reply.
+        wait_for_release, with_wait_for_release(wait: bool) => wait;
+
+        /// Describes the holder in diagnostics, for example by host, process and purpose. Empty
+        /// unless set.
+        label, with_label(label: impl Into<String>) => label.into().into();
+    }};
+    (@builder $($(#[$doc:meta])* $name:ident, $with:ident($arg:ident: $t:ty) => $value:expr;)*) => {
+        $($(#[$doc])*
+        pub fn $name(mut self, $arg: $t) -> Self {
+            self.0.settings.$name = $value;
+            self
+        })*
+    };
+    (@mutex $($(#[$doc:meta])* $name:ident, $with:ident($arg:ident: $t:ty) => $value:expr;)*) => {
+        $(#[doc = concat!("This mutex with another [`Builder::", stringify!($name), "`]. No I/O.")]
+        #[must_use]
+        pub fn $with(self, $arg: $t) -> Self {
+            Self(self.0.changed(|settings| settings.$name = $value))
+        })*
+    };
+}
+pub(crate) use plain_settings;
 
 /// The methods that the async and the blocking builder share.
 macro_rules! builder_settings {
     () => {
-        /// The longest time that `acquire` waits; 5 s unless set. With zero, it tries once.
-        pub fn block_time(mut self, block_time: Duration) -> Self {
-            self.0.settings.block_time = block_time;
-            self
-        }
-
-        /// The poll interval of a waiter if the server cannot push messages; 0.5 s unless set, or
-        /// `block_time` if that is shorter. Must not exceed `block_time`.
-        pub fn delay(mut self, delay: Duration) -> Self {
-            self.0.settings.delay = Some(delay);
-            self
-        }
+        $crate::mutex::builder::plain_settings!(builder);
 
         /// How long a grant lasts on the server; 7 s unless set, or `longest_lease` if that is
         /// shorter. After that the lock of a holder that died goes to the next waiter. At least
         /// 10 ms, and without renewal no less than `block_time`. Choose ten round trips or more.
         pub fn expiry(mut self, expiry: Duration) -> Self {
-            self.0.expiry = Some(expiry);
+            self.0.deployment.expiry = Some(expiry);
             self
         }
 
@@ -154,39 +189,9 @@ macro_rules! builder_settings {
             self
         }
 
-        /// Whether a lease is renewed for as long as its guard lives; yes unless set.
-        pub fn renew(mut self, renew: bool) -> Self {
-            self.0.settings.renew = renew;
-            self
-        }
-
         /// The longest time that renewal keeps a lock before it is lost. No limit unless set.
         pub fn max_hold(mut self, max_hold: Duration) -> Self {
             self.0.settings.max_hold = Some(max_hold);
-            self
-        }
-
-        /// Whether a release waits for the server's reply; yes unless set. With `false`, `with`,
-        /// `try_with`, `#[with_redismutex]` and a guard's `release` send the release and return, so
-        /// a lock costs one round trip instead of two.
-        ///
-        /// A loss that the guard knows of is still an error. A loss that only the reply would show,
-        /// such as a key deleted since the last renewal, is not, nor is a release that fails. A
-        /// failed release is retried in the background, as after a drop.
-        ///
-        /// Later acquisitions of this process do not fail because of such a release: `try_acquire`
-        /// waits up to two seconds for it if the lock looks busy. Other processes may find the lock
-        /// held until the release arrives. `once`, `get_or_compute` and locks with an owner token
-        /// from `with_value` always wait for the reply.
-        pub fn wait_for_release(mut self, wait: bool) -> Self {
-            self.0.detaches_releases = !wait;
-            self
-        }
-
-        /// Describes the holder in diagnostics, for example by host, process and purpose. Empty
-        /// unless set.
-        pub fn label(mut self, label: impl Into<String>) -> Self {
-            self.0.settings.label = label.into().into();
             self
         }
 
@@ -272,6 +277,12 @@ pub struct Builder(pub(crate) BuilderConfig);
 impl Builder {
     builder_settings!();
 
+    /// Sets `expiry` and all failover settings, for the Python package.
+    #[doc(hidden)]
+    pub fn deployment(self, deployment: Deployment) -> Self {
+        Self(BuilderConfig { deployment, ..self.0 })
+    }
+
     /// Connects.
     ///
     /// # Errors
@@ -326,5 +337,7 @@ mod tests {
         let builder = RedisMutex::builder("redis://me:secret@localhost").label("me");
         let shown = format!("{builder:?}");
         assert!(shown.contains("block_time") && !shown.contains("secret"), "{shown}");
+        let shown = format!("{:?}", builder.expiry(Duration::from_secs(9)));
+        assert!(shown.starts_with("Builder(Settings") && shown.contains("expiry: 9s"), "{shown}");
     }
 }

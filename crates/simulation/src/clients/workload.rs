@@ -195,5 +195,6 @@ fn settings(rng: &mut Rng, plan: &Plan, process: usize) -> Settings {
     let label = (*rng.pick(&["", "somebody"])).into();
     let share =
         if plan.takes_shares(process) { share(rng, plan) } else { ShareSettings::default() };
-    Settings { share, block_time, delay: Some(delay), expiry, renew, max_hold, label }
+    let delay = Some(delay);
+    Settings { share, block_time, delay, expiry, renew, max_hold, label, ..Settings::default() }
 }

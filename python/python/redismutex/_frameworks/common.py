@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Mapping
 from typing import Any, Optional
 
 from .._keys import Key
 from .._log import logger
-from .._mutex.base import BaseMutex, check_settings
-from .._settings import seconds
+from .._settings import check_settings, seconds
 from ..errors import MutexConfigError
 from ..guard import Holder
 
@@ -19,16 +17,11 @@ _EXPIRY_SECONDS = 30.0
 
 def renewing(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Validates `RedisMutex` settings and adds the defaults for a renewed lock."""
-    parameters = list(inspect.signature(BaseMutex).parameters.values())[1:]
-    defaults = {parameter.name: parameter.default for parameter in parameters}
-    for name in settings:
-        if name not in defaults:
-            raise TypeError(f"RedisMutex has no setting {name!r}; its settings are {', '.join(defaults)}")
     expiry = _EXPIRY_SECONDS
     if settings.get("longest_lease") is not None:
         expiry = min(expiry, seconds("longest_lease", settings["longest_lease"]))
     merged = {"renew": True, "expiry": expiry, **settings}
-    check_settings(**{**defaults, **merged})
+    check_settings(**merged)
     return merged
 
 

@@ -10,22 +10,13 @@ from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_name, prefixe
 from .._redis_py import detection, patches
 from .._runtime.lease_monitor import monitor
 from .._settings import (
-    DEFAULT_BLOCK_TIME,
-    DEFAULT_DELAY,
-    DEFAULT_EXPIRY,
     MUTEX_DEFAULT,
     NO_FAILOVER,
-    WHOLE_LOCK,
-    AfterFailover,
-    AfterRestart,
     MutexDefault,
-    OnLost,
     Seconds,
     Settings,
     TransportChoice,
-    failover,
     refuse_through_client,
-    share_options,
     switch,
 )
 from .._transport.client.waiters import pool_of
@@ -37,125 +28,11 @@ from .typos import warn_if_ignored
 
 G = TypeVar("G", bound=Holding)
 
-_TRANSPORTS = ("auto", "native", "client")
-
 
 class BaseMutex(Settings):
     """What the blocking and asyncio mutex share: settings, transport choice and key names."""
 
-    def __init__(
-        self,
-        redis_conn: Any,
-        blocking: bool = True,
-        block_time: Optional[Seconds] = DEFAULT_BLOCK_TIME,
-        delay: Seconds = DEFAULT_DELAY,
-        expiry: Seconds = DEFAULT_EXPIRY,
-        *,
-        renew: bool = False,
-        max_hold: Optional[Seconds] = None,
-        transport: TransportChoice = "auto",
-        prefix: str = "",
-        label: str = "",
-        on_lost: OnLost = "raise",
-        longest_lease: Optional[Seconds] = None,
-        after_restart: Optional[AfterRestart] = None,
-        acknowledged_by: Optional[int] = None,
-        after_failover: Optional[AfterFailover] = None,
-        limit: Optional[int] = None,
-        permits: int = 1,
-        shared: bool = False,
-        reentrant: bool = False,
-        wait_for_release: bool = True,
-    ) -> None:
-        """Connects at the first acquisition. Durations are seconds (`int` or `float`) or
-        `timedelta`s.
-
-        `redis_conn`: a client of redis-py or valkey-py, or a URL such as
-        `"redis://localhost:6379/1"`, `"redis+sentinel://host1,host2/service/0"` or
-        `"redis+cluster://host1,host2"`. A list names independent servers, of which a majority must
-        grant the lock.
-
-        `blocking`: whether to wait for a busy lock. If `False`, raises `MutexLockError` at once.
-
-        `block_time`: longest time to wait, in seconds, then `BlockTimeExceedError`; 0 tries once,
-        `None` waits forever.
-
-        `delay`: poll interval in seconds, if the server cannot push messages; no more than
-        `block_time`.
-
-        `expiry`: the length of the lease, in seconds. Must be at least `block_time` if that is set
-        and `renew` is off. The default is capped at `longest_lease`. A holder that dies blocks
-        other clients for at most this long.
-
-        `renew`: renew the lease until the lock is released.
-
-        `max_hold`: stop renewing after this many seconds; `None`: no limit.
-
-        `transport`: `"native"` opens a separate connection with the client's settings; `"client"`
-        sends commands through the client; `"auto"` is native if the client's settings can be
-        reproduced exactly.
-
-        `prefix`: prepended to each key.
-
-        `label`: shown when the lock is inspected. The default is host, process id and program.
-
-        `on_lost`: what to do at the end of a `with` block whose lock was lost: `"raise"` a
-        `LockLost`, or `"log"` it.
-
-        `limit`: makes the lock a semaphore with this many permits. No limit is stored: the smallest
-        one among the holders and the newcomer counts.
-
-        `permits`: how many of the semaphore's permits each acquisition takes.
-
-        `shared`: makes each acquisition a read lock. Readers hold the lock together, and a plain
-        acquisition is the write lock.
-
-        `reentrant`: lets the thread or task that holds a lock acquire it again, with the same fence
-        and lease. The last of its guards releases the lock.
-
-        `wait_for_release`: if `False`, a release returns as soon as it is sent, so a lock costs one
-        round trip instead of two. A loss that only the server's reply would show is then not
-        raised. The client transport, `once` and `get_or_compute` always wait.
-
-        The next four settings concern failovers and restarts of the server, and may also be given
-        in the URL. Use the same values in all clients, except for `after_failover`.
-
-        `longest_lease`: for how many seconds a server that may have lost its locks grants no free
-        lock; 60 by default. A longer `expiry` is confirmed in the background, and such a lock is
-        lost if the server does not answer for about this long.
-
-        `after_failover`: with `"pause"`, the default, this mutex waits for that time. With
-        `"grant_at_once"` it takes free locks immediately, although an earlier holder may still be
-        running. Use that for locks that only save work. Other clients keep their pause.
-
-        `after_restart`: with `"pause"`, the default, a restarted server waits for `longest_lease`.
-        With `"grant_at_once"`, a standalone server grants free locks immediately, although an
-        earlier holder may still be running.
-
-        `acknowledged_by`: how many replicas must acknowledge a lease before it is valid. If these
-        and the primary are a majority of the servers, no failover gives a lock two holders."""
-        _check_transport(transport)
-        self._failover = failover(longest_lease, after_restart, acknowledged_by, after_failover)
-        self._share = share_options(limit, permits, shared)
-        self._reentrant = switch("reentrant", reentrant)
-        self._wait_for_release = switch("wait_for_release", wait_for_release)
-        self._redis = redis_conn
-        self._wanted: TransportChoice = transport
-        self._last_id: Optional[str] = None
-        self._select_transport()
-        super().__init__(
-            blocking=blocking,
-            block_time=block_time,
-            delay=delay,
-            expiry=expiry,
-            renew=renew,
-            max_hold=max_hold,
-            prefix=prefix,
-            label=label,
-            on_lost=on_lost,
-        )
-        self._begin()
-
+    _redis: Any
     _server: Optional[ServerConfig]
     _transport_name: str
 
@@ -195,19 +72,17 @@ class BaseMutex(Settings):
                 return self._transport_name
         return self._transport_name
 
-    def _begin(self) -> None:
-        """Initializes a subclass's state. Subclasses override this instead of `__init__`, so that
-        editors and type checkers still show the settings."""
+    def _attach(self, redis_conn: Any) -> None:
+        self._redis = redis_conn
+        self._last_id: Optional[str] = None
+        self._select_transport()
 
     def _select_transport(self) -> None:
         sockets = patches.state()
         self._server, self._transport_name = _select_transport(self.redis, self._wanted, self._failover)
         self._check_client()
-        if self._share != WHOLE_LOCK and self._server is not None and self._server["others"]:
-            raise MutexConfigError(
-                "a quorum has no semaphores or read locks, because different majorities could admit too many "
-                "holders: use limit and shared with one server, Sentinel or a cluster"
-            )
+        if self._server is not None and self._server["others"]:
+            _core.check_share(self._share, is_quorum=True)
         self._patch_state = sockets
         self._changed()
 
@@ -320,33 +195,6 @@ def checked_value(value: Any) -> str:
         # The message omits the value, which may be the real token as bytes.
         raise TypeError("value must be the owner token of a held lock: the str in guard.value")
     return value
-
-
-def check_settings(
-    transport: TransportChoice,
-    longest_lease: Optional[Seconds],
-    after_restart: Optional[AfterRestart],
-    acknowledged_by: Optional[int],
-    after_failover: Optional[AfterFailover],
-    limit: Optional[int],
-    permits: int,
-    shared: bool,
-    reentrant: bool,
-    wait_for_release: bool,
-    **settings: Any,
-) -> None:
-    """Validates the constructor's settings without needing a connection."""
-    _check_transport(transport)
-    failover(longest_lease, after_restart, acknowledged_by, after_failover)
-    share_options(limit, permits, shared)
-    switch("reentrant", reentrant)
-    switch("wait_for_release", wait_for_release)
-    Settings(**settings)
-
-
-def _check_transport(transport: TransportChoice) -> None:
-    if transport not in _TRANSPORTS:
-        raise MutexConfigError(f"transport is one of {', '.join(_TRANSPORTS)}, not {transport!r}")
 
 
 def _select_transport(

@@ -7,15 +7,10 @@ import warnings
 from types import FrameType
 from typing import Optional
 
-_ASSIGNABLE = ("blocking", "block_time", "delay", "expiry", "renew", "max_hold", "prefix", "label", "on_lost")
-_CONSTRUCTOR_ONLY = (
-    "longest_lease",
-    "after_failover",
-    "after_restart",
-    "acknowledged_by",
-    "reentrant",
-    "wait_for_release",
-)
+from .._settings import SETTINGS, Settings
+from .._types import ShareOptions
+
+_MISSPELLABLE = [name for name in SETTINGS if name not in ("transport", *ShareOptions._fields)]
 # The lowest difflib ratio that counts as a typo: one wrong letter in five.
 _SIMILARITY = 0.8
 
@@ -36,16 +31,14 @@ def _is_method_of(frame: FrameType, mutex: object) -> bool:
 
 
 def _problem(name: str) -> Optional[str]:
-    if name in ("limit", "permits", "shared"):
+    if name in ShareOptions._fields:
         # Only the exact names count, because similar ones such as `shard` are common.
         return f"pass {name}= to the constructor, or to acquire"
     from difflib import get_close_matches
 
-    for setting in get_close_matches(name.lower(), (*_ASSIGNABLE, *_CONSTRUCTOR_ONLY), 1, _SIMILARITY):
+    for setting in get_close_matches(name.lower(), _MISSPELLABLE, 1, _SIMILARITY):
         # `labels`, `renewed` and `expiry_ms` are deliberate names, not typos.
         if name == f"{setting}s" or (setting in name and len(name) > len(setting) + 1):
             return None
-        return (
-            f"pass {setting}= to the constructor" if setting in _CONSTRUCTOR_ONLY else f"did you mean {setting!r}?"
-        )
+        return f"did you mean {setting!r}?" if hasattr(Settings, setting) else f"pass {setting}= to the constructor"
     return None

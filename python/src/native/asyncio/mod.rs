@@ -6,7 +6,7 @@ pub(crate) mod reactor;
 mod task;
 
 use super::guard::guard_class;
-use super::mutex::{configure_builder, mutex_methods};
+use super::mutex::mutex_methods;
 use super::ownership::{Ownership, OwnershipCell};
 use super::teardown::ConnectionOwner;
 use crate::convert::Seconds;
@@ -55,7 +55,7 @@ mutex_methods!(AsyncMutex, RedisMutex, run, {
         server: ServerSettings,
         expiry: Option<Seconds>,
     ) -> PyResult<Self> {
-        let builder = configure_builder!(RedisMutex::builder, server, expiry);
+        let builder = server.builder(expiry);
         let mutex = reactor.build(builder).map_err(|error| to_exception(py, &error))?;
         let owner = Arc::new(ConnectionOwner::new(mutex.clone()));
         Ok(Self { mutex, context: MutexContext { queue: reactor.queue.clone(), owner } })

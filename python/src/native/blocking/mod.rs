@@ -3,7 +3,7 @@
 mod guard_cell;
 
 use super::guard::guard_class;
-use super::mutex::{configure_builder, mutex_methods};
+use super::mutex::mutex_methods;
 use super::ownership::{Ownership, OwnershipCell};
 use super::teardown::{ConnectionOwner, release_in_background};
 use crate::convert::Seconds;
@@ -46,7 +46,7 @@ fn call<T: Send>(
 mutex_methods!(Mutex, blocking::RedisMutex, run, {
     #[new]
     fn new(py: Python<'_>, server: ServerSettings, expiry: Option<Seconds>) -> PyResult<Self> {
-        let built = configure_builder!(blocking::RedisMutex::builder, server, expiry).build();
+        let built = server.builder(expiry).into_blocking().build();
         let mutex = built.map_err(|error| to_exception(py, &error))?;
         let owner = Arc::new(ConnectionOwner::new(mutex.clone()));
         Ok(Self { mutex, context: MutexContext { owner } })

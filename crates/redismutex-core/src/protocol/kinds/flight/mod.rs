@@ -3,7 +3,7 @@
 //! The computing caller holds an ordinary mutex. Only its acquire differs, which returns the stored
 //! result if there is one. A prefix of the owner token selects that script.
 
-use crate::deployment::LONGEST;
+use crate::LONGEST;
 use crate::protocol::lua::LuaFile;
 use crate::protocol::{LockKind, Value};
 use std::sync::Arc;

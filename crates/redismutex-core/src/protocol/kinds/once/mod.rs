@@ -1,6 +1,6 @@
 //! One run in each period: the schedule, and the record of the last run.
 
-use crate::deployment::LONGEST;
+use crate::LONGEST;
 use crate::protocol::lua::LuaFile;
 use crate::protocol::value::{nonsense, split_record, text};
 use crate::protocol::{Fault, LockKind, Value, Verdict};
