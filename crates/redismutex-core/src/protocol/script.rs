@@ -3,103 +3,90 @@
 use super::kinds::{flight, mutex, once, share};
 use super::lua::{Gate, LuaFile};
 
-/// A Lua script. Scripts that may grant a lock or report the failover pause have a [`Gate`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Script {
-    /// Takes the lock, or joins the queue.
-    Acquire(Gate),
-    /// Takes over a lock that its holder gave away.
-    Adopt(Gate),
-    /// Releases the lock to the next waiter, or leaves the queue.
-    Release(Gate),
-    /// Reads the holder and the waiters.
-    Inspect(Gate),
-    /// Lengthens a lease.
-    Renew,
-    /// Replaces the length of a lease.
-    Extend,
-    /// Any mutex operation on the lock key alone, if the companion keys are not accessible.
-    LockOnly,
-    /// Takes a share of the lock, or joins the queue.
-    AcquireShare(Gate),
-    /// Takes over a share that its holder gave away, or turns a mutex into a share.
-    AdoptShare(Gate),
-    /// Releases a share, or leaves the queue.
-    ReleaseShare(Gate),
-    /// Lengthens or replaces the lease of a share.
-    RenewShare(Gate),
-    /// Any operation of a share on the lock key alone, while its cluster slot moves.
-    ShareOnly,
-    /// Begins the run that is due, unless that run has already begun.
-    OnceBegin,
-    /// Records the result of a run.
-    OnceEnd,
-    /// Returns the result of a single flight, or else takes the lock or joins the queue.
-    AcquireFlight(Gate),
-    /// Stores the result of a single flight, and wakes its waiters.
-    StoreResult,
+/// Defines [`Script`] from the variants and their files.
+macro_rules! scripts {
+    (
+        with_gate { $($(#[$gated_doc:meta])* $gated:ident: $gated_file:path,)* }
+        without_gate { $($(#[$doc:meta])* $name:ident: $file:path,)* }
+    ) => {
+        /// A Lua script. Scripts that may grant a lock or report the failover pause have a
+        /// [`Gate`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        pub enum Script {
+            $($(#[$gated_doc])* $gated(Gate),)*
+            $($(#[$doc])* $name,)*
+        }
+
+        const SCRIPT_COUNT: usize =
+            3 * [$(stringify!($gated)),*].len() + [$(stringify!($name)),*].len();
+
+        impl Script {
+            /// Every script, with every gate.
+            pub const ALL: [Self; SCRIPT_COUNT] = [
+                $(Self::$gated(Gate::Off), Self::$gated(Gate::Server), Self::$gated(Gate::Slot),)*
+                $(Self::$name,)*
+            ];
+
+            /// This script with the failover check `gate`, if it needs one.
+            pub(crate) fn with_gate(self, gate: Gate) -> Self {
+                match self {
+                    $(Self::$gated(_) => Self::$gated(gate),)*
+                    $(Self::$name)|* => self,
+                }
+            }
+
+            fn file(self) -> (&'static LuaFile, Gate) {
+                match self {
+                    $(Self::$gated(gate) => (&$gated_file, gate),)*
+                    $(Self::$name => (&$file, Gate::Off),)*
+                }
+            }
+        }
+    };
+}
+
+scripts! {
+    with_gate {
+        /// Takes the lock, or joins the queue.
+        Acquire: mutex::ACQUIRE,
+        /// Takes over a lock that its holder gave away.
+        Adopt: mutex::ADOPT,
+        /// Releases the lock to the next waiter, or leaves the queue.
+        Release: mutex::RELEASE,
+        /// Reads the holder and the waiters.
+        Inspect: mutex::INSPECT,
+        /// Takes a share of the lock, or joins the queue.
+        AcquireShare: share::ACQUIRE,
+        /// Takes over a share that its holder gave away, or turns a mutex into a share.
+        AdoptShare: share::ADOPT,
+        /// Releases a share, or leaves the queue.
+        ReleaseShare: share::RELEASE,
+        /// Lengthens or replaces the lease of a share.
+        RenewShare: share::RENEW,
+        /// Returns the result of a single flight, or else takes the lock or joins the queue.
+        AcquireFlight: flight::ACQUIRE,
+    }
+    // These grant nothing, except `LockOnly` and `ShareOnly`. Those two cannot read the failover
+    // pause, so the engine checks their grants instead.
+    without_gate {
+        /// Lengthens a lease.
+        Renew: mutex::RENEW,
+        /// Replaces the length of a lease.
+        Extend: mutex::EXTEND,
+        /// Any mutex operation on the lock key alone, if the companion keys are not accessible.
+        LockOnly: mutex::LOCK_ONLY,
+        /// Any operation of a share on the lock key alone, while its cluster slot moves.
+        ShareOnly: share::SHARE_ONLY,
+        /// Begins the run that is due, unless that run has already begun.
+        OnceBegin: once::BEGIN,
+        /// Records the result of a run.
+        OnceEnd: once::END,
+        /// Stores the result of a single flight, and wakes its waiters.
+        StoreResult: flight::STORE,
+    }
 }
 
 impl Script {
-    /// Every script, with every gate.
-    pub const ALL: [Self; 34] = [
-        Self::Acquire(Gate::Off),
-        Self::Acquire(Gate::Server),
-        Self::Acquire(Gate::Slot),
-        Self::Adopt(Gate::Off),
-        Self::Adopt(Gate::Server),
-        Self::Adopt(Gate::Slot),
-        Self::Release(Gate::Off),
-        Self::Release(Gate::Server),
-        Self::Release(Gate::Slot),
-        Self::Inspect(Gate::Off),
-        Self::Inspect(Gate::Server),
-        Self::Inspect(Gate::Slot),
-        Self::AcquireShare(Gate::Off),
-        Self::AcquireShare(Gate::Server),
-        Self::AcquireShare(Gate::Slot),
-        Self::AdoptShare(Gate::Off),
-        Self::AdoptShare(Gate::Server),
-        Self::AdoptShare(Gate::Slot),
-        Self::ReleaseShare(Gate::Off),
-        Self::ReleaseShare(Gate::Server),
-        Self::ReleaseShare(Gate::Slot),
-        Self::RenewShare(Gate::Off),
-        Self::RenewShare(Gate::Server),
-        Self::RenewShare(Gate::Slot),
-        Self::ShareOnly,
-        Self::Renew,
-        Self::Extend,
-        Self::LockOnly,
-        Self::OnceBegin,
-        Self::OnceEnd,
-        Self::AcquireFlight(Gate::Off),
-        Self::AcquireFlight(Gate::Server),
-        Self::AcquireFlight(Gate::Slot),
-        Self::StoreResult,
-    ];
-
-    /// This script with the failover check `gate`, if it needs one.
-    pub(crate) fn with_gate(self, gate: Gate) -> Self {
-        match self {
-            Self::Acquire(_) => Self::Acquire(gate),
-            Self::Adopt(_) => Self::Adopt(gate),
-            Self::Release(_) => Self::Release(gate),
-            Self::Inspect(_) => Self::Inspect(gate),
-            Self::AcquireShare(_) => Self::AcquireShare(gate),
-            Self::AdoptShare(_) => Self::AdoptShare(gate),
-            Self::ReleaseShare(_) => Self::ReleaseShare(gate),
-            Self::RenewShare(_) => Self::RenewShare(gate),
-            Self::AcquireFlight(_) => Self::AcquireFlight(gate),
-            // These scripts grant nothing.
-            Self::Renew | Self::Extend | Self::OnceBegin | Self::OnceEnd | Self::StoreResult => {
-                self
-            }
-            // This script cannot read the failover pause, so the engine checks its grants instead.
-            Self::LockOnly | Self::ShareOnly => self,
-        }
-    }
-
     /// Whether the reply may contain any bytes, so that a client must not decode it as text.
     pub fn has_binary_reply(self) -> bool {
         matches!(self, Self::AcquireFlight(_))
@@ -119,27 +106,6 @@ impl Script {
     pub fn digest(self) -> &'static str {
         let (file, gate) = self.file();
         file.digest(gate)
-    }
-
-    fn file(self) -> (&'static LuaFile, Gate) {
-        match self {
-            Self::Acquire(gate) => (&mutex::ACQUIRE, gate),
-            Self::Adopt(gate) => (&mutex::ADOPT, gate),
-            Self::Release(gate) => (&mutex::RELEASE, gate),
-            Self::Inspect(gate) => (&mutex::INSPECT, gate),
-            Self::Renew => (&mutex::RENEW, Gate::Off),
-            Self::Extend => (&mutex::EXTEND, Gate::Off),
-            Self::LockOnly => (&mutex::LOCK_ONLY, Gate::Off),
-            Self::AcquireShare(gate) => (&share::ACQUIRE, gate),
-            Self::AdoptShare(gate) => (&share::ADOPT, gate),
-            Self::ReleaseShare(gate) => (&share::RELEASE, gate),
-            Self::RenewShare(gate) => (&share::RENEW, gate),
-            Self::ShareOnly => (&share::SHARE_ONLY, Gate::Off),
-            Self::OnceBegin => (&once::BEGIN, Gate::Off),
-            Self::OnceEnd => (&once::END, Gate::Off),
-            Self::AcquireFlight(gate) => (&flight::ACQUIRE, gate),
-            Self::StoreResult => (&flight::STORE, Gate::Off),
-        }
     }
 }
 

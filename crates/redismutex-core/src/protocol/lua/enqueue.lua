@@ -33,7 +33,7 @@ if rank > 1 then rank = bury_dead() end
 if settles then return { now_us, math.max(left, settles), place_of(rank), 0, settles } end
 if rank <= 2 then
   local last = pcall('GET', grant)
-  local start = type(last) == 'string' and string.match(last, '^%d+ %d+ ()')
+  local _, _, start = string.match(type(last) == 'string' and last or '', '$GRANT_RECORD()')
   if not start or string.sub(last, start, start + #holder - 1) ~= holder then foreign = 1 end
 end
 return { now_us, left, place_of(rank), foreign }

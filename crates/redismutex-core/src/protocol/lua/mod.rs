@@ -16,6 +16,10 @@ const INCLUDE: &str = "--#include ";
 /// Captures the expiry, the fence retention, the token length, the channel and the waiter id.
 const QUEUE_ENTRY: &str = "^(%d+) (%d+) (%d+) (%S+) (%d+) ";
 
+/// Replaces `$GRANT_RECORD`: the Lua pattern for the fields before the token in a grant record.
+/// Captures the fence and the token length.
+const GRANT_RECORD: &str = "^(%d+) (%d+) ";
+
 /// The failover check that a script makes before it grants a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Gate {
@@ -52,6 +56,7 @@ impl LuaFile {
         self.assembled[usize::from(gate != Gate::Off)].get_or_init(|| {
             let source = expand_includes(self.text, gate)
                 .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
+                .replace("$GRANT_RECORD", GRANT_RECORD)
                 .replace("$FENCE_RETENTION_MS", &FENCE_RETENTION.as_millis().to_string());
             let digest = sha1_smol::Sha1::from(&source).digest().to_string();
             (source, digest)

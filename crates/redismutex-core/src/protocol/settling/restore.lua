@@ -28,7 +28,7 @@ local settles = left and left > 0 and history == ARGV[6]
 local has_shown = pause and pcall('GET', KEYS[6]) == pause
 
 local last = pcall('GET', grant)
-local fence, length, start = string.match(type(last) == 'string' and last or '', '^(%d+) (%d+) ()')
+local fence, length, start = string.match(type(last) == 'string' and last or '', '$GRANT_RECORD()')
 fence = tonumber(fence or 0)
 local function names(token)
   return start and tonumber(length) == #token and string.sub(last, start, start + #token - 1) == token

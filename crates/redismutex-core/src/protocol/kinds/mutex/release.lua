@@ -60,7 +60,7 @@ if settles then
     call('DEL', lock)
     -- Remove the token from the grant record, so that a restore still in flight is refused.
     local last = pcall('GET', grant)
-    local fence, start = string.match(type(last) == 'string' and last or '', '^(%d+) %d+ ()')
+    local fence, _, start = string.match(type(last) == 'string' and last or '', '$GRANT_RECORD()')
     if fence and string.sub(last, start, start + #holder - 1) == holder then
       call('SET', grant, fence .. ' 0 ', 'PX', '$FENCE_RETENTION_MS')
     end

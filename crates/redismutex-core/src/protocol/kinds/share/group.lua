@@ -110,7 +110,7 @@ end
 -- Returns the fence, the token and the label in the grant record.
 local function last_grant()
   local record = pcall('GET', grant)
-  local fence, length, named = string.match(type(record) == 'string' and record or '', '^(%d+) (%d+) (.*)')
+  local fence, length, named = string.match(type(record) == 'string' and record or '', '$GRANT_RECORD(.*)')
   if not fence or #fence ~= 16 then return '0', '', '' end
   return fence, string.sub(named, 1, tonumber(length)), string.sub(named, length + 1)
 end
