@@ -17,6 +17,8 @@ mod _core {
     use super::*;
 
     #[pymodule_export]
+    use super::client::acquire_all::AcquireAll;
+    #[pymodule_export]
     use super::client::exchange::{Change, Dialect, Exchange, Fault, Run};
     #[pymodule_export]
     use super::client::flight::StoreResult;

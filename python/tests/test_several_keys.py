@@ -7,6 +7,7 @@ import contextlib
 import signal
 import threading
 import time
+from concurrent import futures
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -138,6 +139,20 @@ def test_earlier_keys_are_renewed_only_during_the_wait(server, conn, keys, other
         with contextlib.suppress(LockLost):
             guard.extend(0.2)
     eventually(lambda: conn.exists(*ends) == 0)
+
+
+def test_max_hold_runs_during_the_wait(mutex, conn, keys):
+    conn.set(keys[1], "other")
+    mutex.max_hold = 1
+    with ThreadPoolExecutor(1) as pool:
+        call = pool.submit(mutex.acquire_all, keys[:2], expiry=1, block_time=5)
+        eventually(lambda: call.done() or is_awaited(conn, keys[1]))
+        futures.wait([call], timeout=2)
+        conn.delete(keys[1])
+    with pytest.raises(LockLost) as caught:
+        call.result()
+    assert caught.value.key == keys[0]
+    eventually(lambda: conn.exists(*keys) == 0)
 
 
 def test_opposite_orders_do_not_deadlock(mutex, keys):

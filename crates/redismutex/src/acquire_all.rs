@@ -1,45 +1,71 @@
 //! Acquires, extends and releases the locks of several keys together.
-//!
-//! A caller waits for a key only while it holds no greater one, so callers cannot deadlock.
 
 use crate::guard_inner::GuardInner;
 use crate::inner::{MutexInner, keys_of, until_lost};
 use crate::runtime::join::join_all;
 use crate::{Error, Lease};
+use redismutex_core::Instant;
 use redismutex_core::engine::Env as _;
-use std::collections::BTreeSet;
-use std::future::poll_fn;
+use redismutex_core::machine::{AcquireAll, AcquireAllStep};
 use std::pin::pin;
-use std::task::Poll;
 use std::time::Duration;
 
-/// A wait for a key notices the loss of an earlier key only after this time.
-const WATCH_AFTER: Duration = Duration::from_millis(100);
-
-/// The keys in the order in which every client acquires them: by their bytes, without duplicates.
-pub(crate) fn sorted(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Vec<u8>> {
-    let keys: BTreeSet<_> = keys.into_iter().map(|key| key.as_ref().to_vec()).collect();
-    keys.into_iter().collect()
+pub(crate) fn copied(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Vec<u8>> {
+    keys.into_iter().map(|key| key.as_ref().to_vec()).collect()
 }
 
-/// Acquires all of the [`sorted`] `keys` or none. The result is not empty.
+/// Acquires all `keys` or none. The result is sorted by key, and not empty.
 pub(crate) async fn acquire_all(
     mutex: &MutexInner,
     keys: &[Vec<u8>],
 ) -> Result<Vec<GuardInner>, Error> {
-    if keys.is_empty() {
-        return Err(Error::config("the list of keys is empty: pass at least one key"));
-    }
+    let env = mutex.client.env();
+    let mut machine = AcquireAll::new(keys, &mutex.settings, env.now()).map_err(Error::config)?;
     keys.iter().try_for_each(|key| keys_of(key).map(drop))?;
     mutex.settings.check_values().map_err(Error::config)?;
     mutex.client.ready()?;
-    let mut guards = Vec::with_capacity(keys.len());
-    let Err(error) = acquire_into(&mut guards, mutex, keys).await else { return Ok(guards) };
-    // Without a server, dropping the guards leaves their release to the background.
-    if !matches!(error, Error::Unavailable { .. }) {
-        drop(release_all(guards).await);
+    let chosen = mutex.take_value();
+    if chosen.is_some() {
+        machine = machine.one_by_one();
     }
-    Err(error)
+    let (mut guards, mut outcome) = (Vec::with_capacity(keys.len()), Ok(()));
+    loop {
+        let mut result = Ok(());
+        match machine.step(env.now(), guards.len()) {
+            AcquireAllStep::TryAll => {
+                let tries = machine.order().iter().map(|at| mutex.acquire_if_free(&keys[*at]));
+                let tries = tries.collect();
+                guards.extend(join_all(&mutex.client, tries).await.into_iter().map_while(|it| it));
+            }
+            AcquireAllStep::Acquire { index, block_time, renew, watch_at } => {
+                let mut next =
+                    mutex.clone().changed(|it| (it.block_time, it.renew) = (block_time, renew));
+                if let Some(value) = &chosen {
+                    next = next.with_value(value.clone());
+                }
+                result = acquire_next(&mut guards, &next, &keys[index], watch_at).await;
+            }
+            AcquireAllStep::SetRenewal { count, renew } => {
+                guards[..count].iter_mut().for_each(|guard| guard.set_renewal(renew));
+            }
+            AcquireAllStep::Extend { count, expiry } => {
+                result = extend_all(guards[..count].iter_mut().collect(), expiry).await;
+            }
+            AcquireAllStep::Verify => {
+                let lost = lease_of(&guards).filter(|held| !held.is_valid());
+                result = lost.map_or(Ok(()), |held| Err(held.error()));
+            }
+            AcquireAllStep::Release => drop(release_all(std::mem::take(&mut guards)).await),
+            AcquireAllStep::Done => return outcome.map(|()| guards),
+        }
+        if let Err(mut error) = result {
+            if let Error::BlockTimeExceeded { waited, .. } = &mut error {
+                *waited = machine.waited(env.now());
+            }
+            machine.failed(!matches!(error, Error::Unavailable { .. }));
+            outcome = Err(error);
+        }
+    }
 }
 
 /// [`acquire_all`] without waiting; `None` if a key is busy.
@@ -55,88 +81,26 @@ pub(crate) async fn try_acquire_all(
     }
 }
 
-async fn acquire_into(
+/// Adds the guard of `key` to `guards`. From `watch_at`, the loss of one of them ends the wait.
+async fn acquire_next(
     guards: &mut Vec<GuardInner>,
     mutex: &MutexInner,
-    keys: &[Vec<u8>],
+    key: &[u8],
+    watch_at: Instant,
 ) -> Result<(), Error> {
-    let env = mutex.client.env();
-    let started = env.now();
-    // A chosen owner token is used only once for each key, because the release that follows a
-    // failed try could arrive late and undo the next acquisition with that token.
-    let chosen = mutex.take_value();
-    if chosen.is_none() && keys.len() > 1 {
-        let tries = keys.iter().map(|key| mutex.acquire_if_free(key)).collect();
-        // The locks after the first failure are dropped, which releases them.
-        guards.extend(join_all(&mutex.client, tries).await.into_iter().map_while(|guard| guard));
-    }
-    let remaining_keys = &keys[guards.len()..];
-    for key in remaining_keys {
-        let left = env.now().until(started + mutex.settings.block_time);
-        let mut next = mutex.clone().changed(|settings| settings.block_time = left);
-        if let Some(value) = &chosen {
-            next = next.with_value(value.clone());
-        }
-        let mut acquiring = pin!(next.acquire(key));
-        // Watching the held keys costs time for each of them, so it begins only with a real wait.
-        let prompt = match mutex.settings.renew && !guards.is_empty() {
-            true => until_lost(env.sleep_until(env.now() + WATCH_AFTER), acquiring.as_mut()).await,
-            false => None,
-        };
-        let acquired = match prompt {
-            Some(acquired) => acquired,
-            None => match lease_of(guards) {
-                Some(held) => {
-                    let waiting = keeping_alive(guards, mutex, acquiring);
-                    until_lost(held.lost(), waiting).await.ok_or_else(|| held.error())?
-                }
-                None => acquiring.await,
-            },
-        };
-        guards.push(acquired.map_err(|mut error| {
-            if let Error::BlockTimeExceeded { waited, .. } = &mut error {
-                *waited = started.until(env.now());
-            }
-            error
-        })?);
-    }
-    if !mutex.settings.renew && !remaining_keys.is_empty() {
-        // The wait has used up part of the earlier leases, and the caller expects a whole one.
-        let earlier = guards.iter_mut().take(keys.len() - 1).collect();
-        extend_all(earlier, mutex.settings.expiry).await?;
-    }
-    lease_of(guards).filter(|held| !held.is_valid()).map_or(Ok(()), |held| Err(held.error()))
-}
-
-/// Awaits `next`. If renewal is off, extends `guards` meanwhile, or a long wait would lose them.
-async fn keeping_alive(
-    guards: &mut [GuardInner],
-    mutex: &MutexInner,
-    next: impl Future<Output = Result<GuardInner, Error>>,
-) -> Result<GuardInner, Error> {
-    if mutex.settings.renew {
-        return next.await;
-    }
-    let (env, expiry) = (mutex.client.env(), mutex.settings.expiry);
-    let mut next = pin!(next);
-    let mut extending = pin!(async {
-        // Keeps extensions apart when `max_hold` no longer lets them lengthen the leases.
-        let mut least_pause = Duration::ZERO;
-        loop {
-            // Go by the leases, because a series of short waits must extend them too.
-            let left = lease_of(guards).map_or(expiry, |held| held.remaining());
-            let pause = left.saturating_sub(expiry * 2 / 3).max(least_pause);
-            env.sleep_until(env.now() + pause).await;
-            least_pause = left / 4;
-            extend_all(guards.iter_mut().collect(), expiry).await?;
-        }
-    });
-    // Poll the extension last, so that a blocked caller reads the connection of its reply.
-    poll_fn(|cx| match next.as_mut().poll(cx) {
-        Poll::Pending => extending.as_mut().poll(cx),
-        acquired @ Poll::Ready(_) => acquired,
-    })
-    .await
+    let mut acquiring = pin!(mutex.acquire(key));
+    let prompt = match guards.is_empty() {
+        true => None,
+        false => until_lost(mutex.client.env().sleep_until(watch_at), acquiring.as_mut()).await,
+    };
+    let acquired = match prompt {
+        Some(acquired) => acquired,
+        None => match lease_of(guards) {
+            Some(held) => until_lost(held.lost(), acquiring).await.ok_or_else(|| held.error())?,
+            None => acquiring.await,
+        },
+    };
+    acquired.map(|guard| guards.push(guard))
 }
 
 /// One lease for all `guards`; `None` if there are none.

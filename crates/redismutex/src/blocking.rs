@@ -21,7 +21,7 @@ pub use guard::{Guard, Turn};
 pub use multi_guard::MultiGuard;
 pub use server::Server;
 
-use crate::acquire_all::{acquire_all, sorted, try_acquire_all};
+use crate::acquire_all::{acquire_all, copied, try_acquire_all};
 use crate::inner::MutexInner;
 use crate::inspect_all::inspect_all;
 use crate::mutex::builder::{BuilderConfig, builder_settings};
@@ -166,7 +166,7 @@ impl RedisMutex {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<MultiGuard, Error> {
-        self.wait(acquire_all(&self.0, &sorted(keys))).map(MultiGuard::new)
+        self.wait(acquire_all(&self.0, &copied(keys))).map(MultiGuard::new)
     }
 
     /// Acquires the locks of all `keys` if all are free: `None` if any is busy.
@@ -177,7 +177,7 @@ impl RedisMutex {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Option<MultiGuard>, Error> {
-        Ok(self.wait(try_acquire_all(&self.0, &sorted(keys)))?.map(MultiGuard::new))
+        Ok(self.wait(try_acquire_all(&self.0, &copied(keys)))?.map(MultiGuard::new))
     }
 
     /// Takes over the lock that another process holds and handed over by [`Guard::into_value`].

@@ -134,6 +134,11 @@ impl GuardInner {
         }
     }
 
+    pub(crate) fn set_renewal(&mut self, renews: bool) {
+        let held = self.held.as_deref_mut().filter(|_| self.client.env().is_of_this_process());
+        held.into_iter().for_each(|(held, _)| held.set_renewal(renews));
+    }
+
     /// Turns the lock into a read lock. The error of a refusal comes with the unchanged guard.
     pub(crate) async fn downgrade(self) -> Result<Self, (Error, Option<Self>)> {
         let (key, client) = (self.key().clone(), self.client.clone());

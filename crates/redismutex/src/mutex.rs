@@ -3,7 +3,7 @@
 pub(crate) mod builder;
 
 use self::builder::{Builder, BuilderConfig};
-use crate::acquire_all::{acquire_all, sorted, try_acquire_all};
+use crate::acquire_all::{acquire_all, copied, try_acquire_all};
 use crate::inner::{MutexInner, until_lost};
 use crate::inspect_all::inspect_all;
 use crate::once::once;
@@ -171,7 +171,7 @@ impl RedisMutex {
     /// The keys are sorted by their bytes and duplicates are removed, so callers that name them in
     /// different orders cannot deadlock. They may be in different cluster slots. Free keys on one
     /// server take one round trip. While a key is busy, the keys before it stay locked, and
-    /// are extended even if renewal is off.
+    /// are renewed even if renewal is off.
     ///
     /// After [`with_value`](Self::with_value) every key gets that token, and each takes its own
     /// round trip.
@@ -187,7 +187,7 @@ impl RedisMutex {
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> impl Future<Output = Result<MultiGuard, Error>> + Send {
         // Copy the keys now, so that the future is `Send` whatever the iterator is.
-        let keys = sorted(keys);
+        let keys = copied(keys);
         async move { acquire_all(&self.0, &keys).await.map(MultiGuard::new) }
     }
 
@@ -202,7 +202,7 @@ impl RedisMutex {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> impl Future<Output = Result<Option<MultiGuard>, Error>> + Send {
-        let keys = sorted(keys);
+        let keys = copied(keys);
         async move { Ok(try_acquire_all(&self.0, &keys).await?.map(MultiGuard::new)) }
     }
 

@@ -21,6 +21,8 @@ pub struct Tally {
     pub joined: u64,
     /// Mutexes that their holder turned into read locks.
     pub downgrades: u64,
+    /// Calls of `acquire_all` that got more than one key.
+    pub several_keys: u64,
     /// Locks that a release handed to a waiter by a message.
     pub by_message: u64,
     pub(crate) given_up: u64,
@@ -87,7 +89,7 @@ impl Tally {
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
         sum!(overdue, scripts_of_1fc203ca);
         sum!(planned, proved, old_scripts, unpaused_acquisitions, long_acquisitions, status_reads);
-        sum!(shares, joined, downgrades);
+        sum!(shares, joined, downgrades, several_keys);
         self.longest_free = self.longest_free.max(other.longest_free);
         self.longest_over = self.longest_over.max(other.longest_over);
         self.most_dials = self.most_dials.max(other.most_dials);
@@ -113,6 +115,9 @@ impl fmt::Display for Tally {
                 f,
                 "{shares} shares ({joined} beside another holder, {downgrades} by downgrade)"
             )?;
+        }
+        if self.several_keys > 0 {
+            writeln!(f, "{} calls got several keys", self.several_keys)?;
         }
         if self.splits > 0 {
             let Self { splits, unconfirmed, .. } = self;

@@ -33,6 +33,13 @@ fn simulated_hosts_that_vanish_get_no_lock_after_their_block_time() {
 }
 
 #[test]
+fn simulated_calls_get_all_keys_or_none_without_deadlock() {
+    let mut all = Tally::default();
+    (28..34).for_each(|seed| all.add(&sound(&Plan::of(seed))));
+    assert!(all.several_keys > 10, "{all:?}");
+}
+
+#[test]
 fn same_seed_is_the_same_run() {
     for seed in 0..2 {
         let (first, second) = (traced(&Plan::of(seed), 1_000), traced(&Plan::of(seed), 1_000));

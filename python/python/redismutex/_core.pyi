@@ -27,6 +27,7 @@ __all__ = [
     "LONGEST",
     "SHORTEST_DELAY",
     "SHORTEST_EXPIRY",
+    "AcquireAll",
     "Acquisition",
     "AsyncGuard",
     "AsyncMutex",
@@ -352,6 +353,16 @@ _Step: TypeAlias = Request | float | Done
 @type_check_only
 class _StateMachine:
     def answered(self, reply: Any) -> None: ...
+
+@final
+class AcquireAll:
+    """The state machine that acquires the locks of all keys, or of none."""
+
+    def __new__(cls, keys: list[Name], settings: NativeSettings) -> AcquireAll: ...
+    def step(self, held: int) -> tuple[Any, ...] | None:
+        """The name of the next action with its arguments; `None` at the end."""
+
+    def failed(self, server_answers: bool) -> None: ...
 
 @final
 class Acquisition(_StateMachine):

@@ -1,6 +1,7 @@
 //! Locks through the user's own Redis client. These classes do no I/O: they tell Python which
 //! requests to send.
 
+pub(crate) mod acquire_all;
 pub(crate) mod exchange;
 pub(crate) mod flight;
 pub(crate) mod once;

@@ -125,6 +125,11 @@ impl LeaseState {
         Self { renews: false, ..self }
     }
 
+    /// Turns the renewal of a held lease on or off.
+    pub(crate) fn set_renewal(&mut self, renews: bool) {
+        self.renews = renews;
+    }
+
     /// Whether a lease is held, ended or lost.
     pub fn phase(&self) -> &Phase {
         &self.phase

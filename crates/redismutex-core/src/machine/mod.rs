@@ -3,6 +3,7 @@
 //! Each machine has one method for each event, and accepts the events in any order.
 
 mod acquire;
+mod acquire_all;
 mod cleanup;
 mod jitter;
 mod lease;
@@ -14,6 +15,7 @@ pub use acquire::{
     Acquisition, Failure, GrantedLease, Message, REPLY_TIMEOUT, Requester, Step, Subscription,
     WaiterId,
 };
+pub use acquire_all::{AcquireAll, AcquireAllStep};
 pub(crate) use cleanup::AFTER_LEASE;
 pub use cleanup::{Announcement, Doubt, DroppedGuard, PendingRelease};
 pub(crate) use jitter::Jitter;

@@ -6,5 +6,6 @@ pub(crate) mod executor;
 pub(crate) mod external;
 pub(crate) mod foreign;
 mod pool;
+mod several_keys;
 pub(crate) mod worker;
 mod workload;

@@ -21,7 +21,12 @@ impl Worker {
     /// Acquires one lock after another until the run is over.
     pub(crate) async fn work(self) {
         while self.env.rest(ms(1)).await {
-            self.take_one().await;
+            let process = self.env.process;
+            if self.env.draw(|rng, plan| plan.takes_several_keys(process) && rng.chance(0.4)) {
+                self.take_several().await;
+            } else {
+                self.take_one().await;
+            }
         }
         self.env.sim.with(|world| world.finish_worker(self.env.process));
     }

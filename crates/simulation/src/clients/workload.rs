@@ -82,19 +82,48 @@ impl SimEnv {
         }
     }
 
-    pub(super) fn begin_attempt(&self, prefix: &str) -> Attempt {
-        let mut settings = self.draw(|rng, plan| settings(rng, plan, self.process));
+    pub(super) fn random_settings(&self) -> Settings {
+        let settings = self.draw(|rng, plan| settings(rng, plan, self.process));
         assert_eq!(settings.check(), Ok(()), "{settings:?}");
-        let (mut key, mut keys, unique) = self.random_lock(prefix);
+        settings
+    }
+
+    pub(super) fn begin_attempt(&self, prefix: &str) -> Attempt {
+        let mut settings = self.random_settings();
+        let (mut key, _, unique) = self.random_lock(prefix);
         let giver = self.sim.with(|world| {
             if world.plan.grants_at_once(self.process) {
                 return None;
             }
             let (given, giver) = random_offered_lock(world, self.process)?;
             // An adoption never waits.
-            (key, keys, settings.block_time) = (given, world.keys[given].clone(), Duration::ZERO);
+            (key, settings.block_time) = (given, Duration::ZERO);
             Some(giver)
         });
+        self.start_wait(key, unique, settings, giver)
+    }
+
+    /// Begins the attempt for one of several keys, while the locks of `holding` are held.
+    pub(super) fn begin_attempt_at(
+        &self,
+        key: usize,
+        settings: Settings,
+        holding: Vec<usize>,
+    ) -> Attempt {
+        let unique = self.sim.with(|world| format!("m{}", world.unique()));
+        let attempt = self.start_wait(key, unique.into(), settings, None);
+        self.judge(|judge, world| judge.on_wait_holding(world, attempt.wait, holding));
+        attempt
+    }
+
+    fn start_wait(
+        &self,
+        key: usize,
+        unique: Arc<str>,
+        settings: Settings,
+        giver: Option<Arc<str>>,
+    ) -> Attempt {
+        let keys = self.sim.with(|world| world.keys[key].clone());
         // A share that adopts a mutex downgrades it.
         let token = settings.share.token(unique.clone(), giver.as_deref());
         let token = token.expect("the settings are valid");

@@ -88,6 +88,22 @@ impl Judge {
         self.schedule(world, end.saturating_sub(1), ScheduledCheck::Audit { holder: number });
     }
 
+    /// Checks that a successful `acquire_all` has one valid guard for each `wanted` key.
+    pub(crate) fn on_acquired_all(
+        &mut self,
+        world: &World,
+        process: usize,
+        wanted: &[usize],
+        guards: &[(usize, Guard)],
+    ) {
+        self.tally.several_keys += u64::from(guards.len() > 1);
+        let valid = || guards.iter().filter(|(_, guard)| guard.is_valid(world.clock(process)));
+        if wanted.iter().any(|key| valid().filter(|(held, _)| held == key).count() != 1) {
+            let text = format!("p{process} has not one valid guard for each of {wanted:?}");
+            self.report(world, "P2 (all keys or none)", &text);
+        }
+    }
+
     pub(crate) fn on_extend(&mut self, world: &World, key: usize, token: &str, length: Duration) {
         self.tally.extensions += 1;
         self.record_interval(world, key, length);

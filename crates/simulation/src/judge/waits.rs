@@ -25,6 +25,8 @@ pub(super) struct TrackedWait {
     paused: Nanos,
     /// The number of waiters ahead, according to the last reply.
     ahead: Option<u64>,
+    /// The keys that the same call of `acquire_all` holds meanwhile.
+    holding: Vec<usize>,
 }
 
 /// A wait may exceed its block time by four timeouts of 1 s: two requests and two subscriptions.
@@ -99,9 +101,26 @@ impl Judge {
             expiry: settings.expiry,
             paused: world.processes[process].paused,
             ahead: None,
+            holding: Vec::new(),
         };
         self.waits.insert(number, wait);
         number
+    }
+
+    /// Checks that no chain of waits leads from the key of wait `number` to a key that it holds.
+    pub(crate) fn on_wait_holding(&mut self, world: &World, number: u64, holding: Vec<usize>) {
+        let Some(wait) = self.waits.get_mut(&number) else { return };
+        wait.holding.clone_from(&holding);
+        let (token, mut reached) = (wait.token.clone(), vec![wait.key]);
+        while let Some(next) = self.waits.values().find(|it| {
+            !reached.contains(&it.key) && it.holding.iter().any(|key| reached.contains(key))
+        }) {
+            reached.push(next.key);
+        }
+        if holding.iter().any(|key| reached.contains(key)) {
+            let text = format!("{token} holds {holding:?}, and its wait depends on {reached:?}");
+            self.report(world, "P5 (no deadlock)", &text);
+        }
     }
 
     /// Checks the duration of a wait. `has_returned` is false if the acquisition was cancelled.

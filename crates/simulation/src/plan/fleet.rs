@@ -80,6 +80,13 @@ impl Plan {
         self.has_shares && self.fault_mix != FaultMix::Quorum && !self.runs_dbbe4cf(process)
     }
 
+    /// Whether a process also acquires several keys at once. The runs of a mutant or without a
+    /// condition do not, because they look for another fault.
+    pub(crate) fn takes_several_keys(&self, process: usize) -> bool {
+        let is_plain = self.mutant.is_none() && self.without.is_none();
+        is_plain && self.seed % 41 >= 28 && self.keys > 1 && !self.grants_at_once(process)
+    }
+
     /// Whether a process ignores the failover pause. Such processes lock only the key with the
     /// index `Plan::keys`, for which nothing is promised across failovers.
     pub(crate) fn grants_at_once(&self, process: usize) -> bool {

@@ -43,6 +43,12 @@ impl<E: Env> HeldLock<E> {
         self.renewal.lease.fence
     }
 
+    /// Turns renewal on or off. `max_hold` still counts from the acquisition.
+    pub fn set_renewal(&mut self, renews: bool) {
+        self.renewal.lease.set_renewal(renews);
+        self.renewal.reschedule();
+    }
+
     /// Sends the release as a drop does. The returned reference dangles once the watchdog has seen
     /// the reply, or has given up.
     pub fn release_detached(mut self) -> Weak<()> {

@@ -163,6 +163,10 @@ impl Lease {
         self.change(|lease| lease.renew(now, replaces)).0
     }
 
+    pub(crate) fn set_renewal(&self, renews: bool) {
+        self.change(|lease| lease.set_renewal(renews));
+    }
+
     /// See [`LeaseState::extend`].
     pub fn extend(&self, now: Instant, expiry: Duration) -> Option<Extension> {
         self.change(|lease| lease.extend(now, expiry)).0

@@ -7,35 +7,27 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Callable
 
-from ... import _core, _log
-from ..._keys import Name, as_bytes
+from ... import _core
+from ..._keys import Name
 from ..._types import NativeSettings
-from ...errors import BlockTimeExceedError, LockLost, MutexError
+from ...errors import LockLost, MutexError, MutexUnavailableError
 from .commands import Action
 
-# A lease is extended at the end if less than this part of its length is left.
-_FRESH = 0.9
+Acquire = Callable[[Name, NativeSettings], Any]
 
 
 class KeySequence:
-    """Acquires keys in the order of their bytes, which keeps two callers from deadlocking."""
+    """Performs the steps of `_core.AcquireAll`."""
 
     def __init__(self, keys: list[Name], settings: NativeSettings) -> None:
         self._keys = keys
         self._settings = settings
+        self._machine = _core.AcquireAll(keys, settings)
         self._grants: dict[Name, Any] = {}
 
-    def run(self, acquire: Callable[[Name, NativeSettings], Any]) -> Generator[Action, Any, list[Any]]:
+    def run(self, acquire: Acquire) -> Generator[Action, Any, list[Any]]:
         """Returns the grants in the order of `keys`. After any exception, call `give_back`."""
-        try:
-            yield from self._acquire(acquire)
-        except (BlockTimeExceedError, LockLost):
-            # The server answers, so the keys can be free by the time the caller sees the error.
-            with suppress(MutexError):
-                for grant in reversed(self._grants.values()):
-                    with suppress(LockLost):
-                        yield grant.release
-            raise
+        yield from self._finish(acquire)
         return [self._grants[key] for key in self._keys]
 
     def give_back(self) -> None:
@@ -43,25 +35,32 @@ class KeySequence:
         for grant in self._grants.values():
             grant.give_back()
 
-    def _acquire(self, acquire: Callable[[Name, NativeSettings], Any]) -> Generator[Action, Any, None]:
-        settings, order = self._settings, sorted(set(self._keys), key=as_bytes)
-        deadline = _log.now() + settings["block_time"]
-        # The earlier keys are renewed during the wait for a later one, even if `renew` is off.
-        renews_meanwhile = not settings["renew"] and settings["block_time"] > 0
-        for key in order:
-            left = deadline - _log.now()
-            step: NativeSettings = {**settings, "block_time": 0.0}
-            if left >= _core.SHORTEST_DELAY:
-                step.update({"block_time": left, "delay": min(settings["delay"], left)})
-            if renews_meanwhile and key != order[-1]:
-                step.update({"renew": True, "max_hold": None})
-            self._grants[key] = yield partial(acquire, key, step)
-        expiry = settings["expiry"] or _core.DEFAULT_EXPIRY
-        for key in order[:-1]:
-            grant = self._grants[key]
-            if not grant.is_valid():
-                raise LockLost(f"{key!r} was lost during the wait for the other keys", key)
-            if renews_meanwhile:
+    def _finish(self, acquire: Acquire) -> Generator[Action, Any, None]:
+        try:
+            while step := self._machine.step(len(self._grants)):
+                yield from self._perform(acquire, *step)
+        except MutexError as error:
+            self._machine.failed(not isinstance(error, MutexUnavailableError))
+            yield from self._finish(acquire)
+            raise
+
+    def _perform(self, acquire: Acquire, action: str, *args: Any) -> Generator[Action, Any, None]:
+        grants = self._grants
+        if action == "acquire":
+            key = self._keys[args[0]]
+            grants[key] = yield partial(acquire, key, {**self._settings, "block_time": args[1], "renew": args[2]})
+        elif action == "extend":
+            for grant in list(grants.values())[: args[0]]:
+                yield partial(grant.extend, args[1])
+        elif action == "stop_renewal":
+            for grant in list(grants.values())[: args[0]]:
                 grant.stop_renewal()
-                if grant.remaining() < expiry * _FRESH:
-                    yield partial(grant.extend, expiry)
+        elif action == "verify":
+            for key, grant in grants.items():
+                if not grant.is_valid():
+                    raise LockLost(f"{key!r} was lost during the wait for the other keys", key)
+        elif action == "release":
+            with suppress(MutexError):
+                for grant in reversed(grants.values()):
+                    with suppress(LockLost):
+                        yield grant.release
