@@ -41,13 +41,15 @@ fn awaited<'a>(
     keys: &'a BTreeSet<Vec<u8>>,
     token: Option<&str>,
 ) -> Option<(&'a Vec<u8>, Result<Inspection, Error>)> {
-    let is_ours = |inspection: &Inspection| {
-        token.is_some_and(|token| tokens(inspection).any(|it| it.ends_with(token)))
-    };
     let keys = Vec::from_iter(keys);
     let (_, earlier) = keys.split_last()?;
-    let key = keys[earlier.partition_point(|key| mutex.inspect(key).as_ref().is_ok_and(is_ours))];
+    let key = keys[earlier
+        .partition_point(|key| mutex.inspect(key).as_ref().is_ok_and(|it| is_ours(it, token)))];
     Some((key, mutex.inspect(key)))
+}
+
+fn is_ours(inspection: &Inspection, token: Option<&str>) -> bool {
+    token.is_some_and(|token| tokens(inspection).any(|it| it.ends_with(token)))
 }
 
 /// One update about a wait for a lock: the parts of the status line and of the `waiting` event.
@@ -86,7 +88,9 @@ impl WaitStatus {
         // The server lists only the front of a long queue, so an unlisted waiter is further back.
         let behind = token.map(|_| inspection.waiters.len());
         let turn = turn(place, behind, inspection.waiting);
-        let mut line = Self::held(name, turn, held_by(inspection), held);
+        // A grant that does not count yet is no reason for the wait: the fault behind it is.
+        let other = held_by(inspection).filter(|_| !is_ours(inspection, token));
+        let mut line = Self::held(name, turn, other, held);
         if let (None, Some(left)) = (holder, inspection.settles) {
             (line.state, line.without_times) = (settling(left), "paused".to_owned());
             line.error_text = Some(line.state.clone());

@@ -1,6 +1,6 @@
 //! What `doctor` says about failovers, and that it leaves the servers as they are.
 
-use crate::common::{Came, call};
+use crate::common::{Came, Logged, call, until};
 use crate::pause::{keyspace, plant_foreign_era};
 use redismutex_testkit::{Cluster, ManualSentinel, Sentinels, Server};
 
@@ -92,4 +92,17 @@ fn doctor_advises_acknowledged_by_behind_one_address() {
     // A replaced primary that keeps a replica passes this check.
     primary.admin().config_set("min-replicas-to-write", "1");
     assert!(advises(&primary.url()));
+}
+
+#[test]
+fn doctor_and_a_waiting_run_explain_that_two_of_three_hosts_are_down() {
+    let sentinels = Sentinels::builder().replicas(2).start();
+    let (url, watcher) = (sentinels.url(), sentinels.sentinels()[0].admin());
+    sentinels.replicas().into_iter().chain(&sentinels.sentinels()[1..]).for_each(Server::kill9);
+    let came = call(&url, &["doctor"]);
+    assert!(row(&came, "partition").starts_with("warning"), "{came:?}");
+    assert!(row(&came, "partition").contains("0 of the 2 replicas"), "{came:?}");
+    watcher.cmd(&["SENTINEL", "SET", Sentinels::SERVICE, "down-after-milliseconds", "1000"]);
+    until("locks stop", || call(&url, &["run", "-n", "probe", "true"]).err.contains("cut off"));
+    Logged::start(&url, &["run", "key", "true"]).says("may be cut off");
 }

@@ -39,14 +39,6 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         (primary.address(), findings)
     };
     let mut findings = merged(primaries.iter().enumerate().map(examine).collect());
-    if super::url::has_sentinel(&urls) && !skips_pause && settings.acknowledged_by.unwrap_or(0) == 0
-    {
-        findings.push(Finding::ok(
-            "partition",
-            "a primary that is cut off stops granting and renewing locks. So does one that is left \
-             when two of three hosts are down; after_failover=grant_at_once opts out",
-        ));
-    }
     findings.push(super::url::recommended(&urls, !skips_pause && has_spare_replicas(&servers)));
     Ok(findings)
 }
@@ -97,12 +89,31 @@ fn costs(
     }
     if primary.fails_over() {
         let backlog_ttl = server.and_then(|server| configured(server, "repl-backlog-ttl"));
-        findings.extend(match primary.survey_replicas() {
+        let survey = primary.survey_replicas();
+        findings.extend(survey.iter().filter_map(partition));
+        findings.extend(match survey {
             Ok(survey) => planned(&survey, backlog_ttl.and_then(|it| it.parse().ok()), length),
             Err(error) => vec![Finding::warning(PLANNED, format!("could not be checked: {error}"))],
         });
     }
     findings
+}
+
+/// Says when the locks of a Sentinel service stop, and warns if a replica is missing already.
+fn partition(survey: &ReplicaSurvey) -> Option<Finding> {
+    const CHECK: &str = "partition";
+    let (listed, connected) = (survey.listed?, survey.connected);
+    let rule = "locks stop on a primary that is cut off, or that is left when two of three hosts \
+                are down; after_failover=grant_at_once opts out";
+    if connected >= listed {
+        return Some(Finding::ok(CHECK, rule));
+    }
+    let text = format!(
+        "{connected} of the {listed} replicas that the Sentinels list follow the primary, and \
+         {rule}. SENTINEL REPLICAS names the missing ones: bring them back, or run SENTINEL RESET \
+         if they are gone for good"
+    );
+    Some(Finding::warning(CHECK, text))
 }
 
 /// The warning for a server that grants no locks for `left`, after a restart or a failover.
@@ -178,7 +189,7 @@ mod tests {
     fn clocks_that_differ_prevent_the_proof() {
         let with_offset = |millis| {
             let clock_offsets = [("run".into(), Duration::from_millis(millis))].into();
-            let survey = ReplicaSurvey { connected: 1, clock_offsets, unreachable: Vec::new() };
+            let survey = ReplicaSurvey { connected: 1, clock_offsets, ..ReplicaSurvey::default() };
             planned(&survey, Some(3600), Duration::from_secs(60)).remove(0)
         };
         assert_eq!(with_offset(50).level_name(), "ok");

@@ -10,14 +10,10 @@ const EXPIRY: Duration = Duration::from_secs(15);
 /// How long a primary that Sentinel has replaced may go on renewing leases.
 const SENTINEL_SLACK: Duration = Duration::from_secs(12);
 
-pub(super) fn has_sentinel(urls: &[UrlSummary]) -> bool {
-    urls.iter().any(|url| url.address.contains("+sentinel://"))
-}
-
 /// The URL for all clients, without logins. `may_acknowledge`: whether `acknowledged_by=1` suits
 /// the servers and the other settings.
 pub(super) fn recommended(urls: &[UrlSummary], may_acknowledge: bool) -> Finding {
-    let has_sentinel = has_sentinel(urls);
+    let has_sentinel = urls.iter().any(|url| url.address.contains("+sentinel://"));
     let slack = if has_sentinel { SENTINEL_SLACK } else { Duration::ZERO };
     let longest = urls.iter().find_map(|it| it.deployment.longest_lease).unwrap_or(EXPIRY + slack);
     let with_settings = |url: &UrlSummary| {

@@ -69,6 +69,8 @@ impl PauseStatus {
 pub struct ReplicaSurvey {
     /// How many replicas are connected to the primary.
     pub connected: usize,
+    /// How many replicas the Sentinels list, if locks depend on a confirmed primary.
+    pub listed: Option<usize>,
     /// For each replica that answered INFO and TIME, by `run_id`: the least amount by which its
     /// clock differs from the primary's.
     pub clock_offsets: BTreeMap<String, Duration>,
@@ -247,6 +249,10 @@ impl<E: Env> Primary<E> {
         let slot = self.node.eras().is_some_and(EraTracker::is_by_slot).then_some(self.home()?);
         let addresses = async { Ok(replica_addresses(&*primary, &first, slot).await) };
         let mut survey = ReplicaSurvey { connected: first.replicas().count(), ..<_>::default() };
+        if self.node.eras().is_some_and(|eras| eras.confirmation.is_some()) {
+            survey.listed =
+                primary.sentinel_readings().iter().flatten().map(|it| it.replicas).max();
+        }
         for address in self.in_time(addresses).await? {
             let before = status().await?;
             match self.in_time(replica_status(self.node.env(), &address)).await {

@@ -4,11 +4,13 @@
 use super::{Exchange, Phase};
 use crate::engine::failover::attempt::RequestAttempt as _;
 use crate::engine::failover::history;
+use crate::engine::failover::phase::CheckPhase;
 use crate::engine::transport::route::MAX_REDIRECTS;
 use crate::engine::transport::target::RoutedRequest;
 use crate::engine::{Connection, Env};
 use crate::machine::Response;
 use crate::protocol::plain::Dialect;
+use crate::protocol::settling::confirmation;
 use crate::protocol::{Effect, Fault, FaultKind, Value, Verdict};
 use crate::{ConnectionId, Instant};
 use std::sync::Arc;
@@ -195,7 +197,9 @@ impl<E: Env> Exchange<E> {
     pub(crate) fn timed_out(&self) -> Response {
         let address = self.target.address();
         self.suspect(Duration::MAX);
-        self.fail(if self.written_on.is_some() {
+        self.fail(if matches!(self.phase, Phase::Failover(_, CheckPhase::AskingSentinels(..))) {
+            confirmation::fault(&address)
+        } else if self.written_on.is_some() {
             Fault::unknown(format!("no reply from {address} in time"))
         } else if self.connection().is_some() {
             Fault::not_sent(format!("no reply from {address} in time"))
