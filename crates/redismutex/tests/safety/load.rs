@@ -5,8 +5,8 @@ use crate::support::{Bench, Kind, RENEWED_LEASE, ms, on_both_faces, release_requ
 use redismutex::{RedisMutex, blocking};
 use redismutex_testkit::proxy::{Action, Rule};
 use redismutex_testkit::server::Profile;
-use redismutex_testkit::{Flavor, PATIENCE, Proxy, Server};
-use std::time::Duration;
+use redismutex_testkit::{Flavor, LONG_LEASE, PATIENCE, Proxy, Server};
+use std::time::Instant;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -52,10 +52,11 @@ fn two_thousand_leases_without_scripts_are_kept() {
     }
     let server = Server::builder().flavor(Flavor::Valkey91).start();
     let proxy = Proxy::start(server.address());
-    proxy.delay_all(ms(2));
+    // One renewal after another would take longer than a lease.
+    proxy.delay_all(ms(20));
     let direct = server.url_as(Profile::NoScripts);
     let url = direct.replace(&server.address().to_string(), &proxy.address().to_string());
-    let expiry = Duration::from_secs(10);
+    let expiry = LONG_LEASE / 2;
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(1).enable_all().build().unwrap().block_on(async {
         let builder = RedisMutex::builder(url).expiry(expiry).block_time(PATIENCE);
@@ -72,10 +73,14 @@ fn two_thousand_leases_without_scripts_are_kept() {
             }
             guards.extend(taking.join_all().await);
         }
-        sleep(expiry).await;
-        let valid = guards.iter().filter(|guard| guard.is_valid()).count();
-        // On a starved machine a few may be late.
-        assert!(valid > GUARDS * 99 / 100, "{valid}");
+        let unrenewed_end = Instant::now() + expiry;
+        for guard in &guards {
+            while Instant::now() + guard.remaining() <= unrenewed_end {
+                assert!(guard.is_valid(), "{}: {:?}", guard.key(), guard.lease().renewal_fault());
+                sleep(ms(50)).await;
+            }
+        }
+        assert!(guards.iter().all(|guard| guard.is_valid()));
     });
 }
 

@@ -138,7 +138,7 @@ impl<E: Env> Node<E> {
         match outcome {
             Ok(connection) => {
                 it.failure = None;
-                it.last_opened = Some(self.env.now());
+                let is_first = it.last_opened.replace(self.env.now()).is_none();
                 it.connection = Some(connection.clone());
                 let outage = state.down_since.take().map(|since| since.until(self.env.now()));
                 if let Some(eras) = &self.eras {
@@ -147,9 +147,13 @@ impl<E: Env> Node<E> {
                 }
                 state.has_connected = true;
                 state.takes_messages = connection.takes_messages();
-                // The server may now allow commands that it refused before.
-                state.dialect = Dialect::default();
-                state.lock_only.clear();
+                // After a reconnection the server may allow commands that it refused before. Not so
+                // when the second lane opens: every due renewal would try each dialect again.
+                let other = &state.lanes[1 - lane as usize].connection;
+                if !is_first || other.as_ref().is_none_or(|other| other.is_closed()) {
+                    state.dialect = Dialect::default();
+                    state.lock_only.clear();
+                }
                 let other = &mut state.lanes[1 - lane as usize].connection;
                 let server = connection.server()?;
                 other.take_if(|other| other.server().is_some_and(|other| other != server))
