@@ -130,9 +130,7 @@ fn many_mutexes_of_a_process_make_five_connections_a_second(kind: Kind) {
                 let Many { bench, guards, waiting } = Many::new(kind);
                 bench.proxy.rule(rule);
                 bench.proxy.close_all();
-                // The first attempt of each is free.
-                thread::sleep(ms(1500));
-                let count = watch_connections(&bench.proxy);
+                let count = (0..3).map(|_| watch_connections(&bench.proxy)).sum::<u64>();
                 bench.proxy.clear_rules();
                 bench.admin.del("k");
                 drop(guards);
@@ -143,7 +141,8 @@ fn many_mutexes_of_a_process_make_five_connections_a_second(kind: Kind) {
         let watching: Vec<_> = troubles().into_iter().step_by(2).map(watch).collect();
         watching.into_iter().map(|it| it.join().unwrap()).collect::<Vec<_>>()
     });
-    let most = 5 * WATCHED_SECS + 1;
+    // The first attempt of each of a mutex's two connections is free, however late it comes.
+    let most = 5 * 3 * WATCHED_SECS + 2 * Many::MUTEXES as u64;
     assert!(watched.iter().all(|(_, count)| *count <= most), "of at most {most}: {watched:?}");
 }
 
