@@ -71,61 +71,90 @@ impl ScheduleArgs {
     }
 }
 
-/// The fields of one share's `Holder`: value, remaining, fence, label, since, permits, limit.
-type ShareParts =
-    (String, Option<f64>, Option<u64>, Option<String>, Option<f64>, Option<u64>, Option<u32>);
-
-/// The fields of a lock's `Holder`: those of `ShareParts`, then count and holders.
-pub(crate) type HolderParts = (
-    String,
-    Option<f64>,
-    Option<u64>,
-    Option<String>,
-    Option<f64>,
-    Option<u64>,
-    Option<u32>,
-    u64,
-    Vec<ShareParts>,
-);
-
-pub(crate) fn holder_parts(inspection: Inspection) -> Option<HolderParts> {
-    let (value, remaining, fence, label, since, ..) = share_parts(inspection.holder?);
-    let (permits, limit, count, holders) = match inspection.shares {
-        Some(shares) => (Some(shares.permits), shares.limit, shares.count, shares.holders),
-        None => (None, None, 1, Vec::new()),
-    };
-    let holders = holders.into_iter().map(share_parts).collect();
-    Some((value, remaining, fence, label, since, permits, limit, count, holders))
+/// The fields of Python's `Holder`. Each record becomes a `dict`, with times in seconds.
+#[derive(IntoPyObject)]
+pub(crate) struct HolderRecord {
+    value: String,
+    remaining: Option<f64>,
+    fence: Option<u64>,
+    label: Option<String>,
+    since: Option<f64>,
+    permits: Option<u64>,
+    limit: Option<u32>,
+    count: u64,
+    holders: Vec<HolderRecord>,
 }
 
-fn share_parts(holder: Holder) -> ShareParts {
-    let share = Share::of_token(&holder.value);
-    (
-        holder.value,
-        holder.remaining.map(|left| left.as_secs_f64()),
-        holder.fence.map(u64::from),
-        holder.label,
-        holder.since.map(unix_seconds),
-        share.map(|share| share.permits.into()),
-        share.filter(|share| *share != Share::READER).map(|share| share.limit),
-    )
+impl HolderRecord {
+    pub(crate) fn of_lock(inspection: Inspection) -> Option<Self> {
+        let first = Self::of_one(inspection.holder?);
+        let Some(shares) = inspection.shares else {
+            return Some(Self { permits: None, limit: None, ..first });
+        };
+        let (permits, limit, count) = (Some(shares.permits), shares.limit, shares.count);
+        let holders = shares.holders.into_iter().map(Self::of_one).collect();
+        Some(Self { permits, limit, count, holders, ..first })
+    }
+
+    fn of_one(holder: Holder) -> Self {
+        let share = share_of(&holder.value);
+        Self {
+            value: holder.value,
+            remaining: holder.remaining.map(|left| left.as_secs_f64()),
+            fence: holder.fence.map(u64::from),
+            label: holder.label,
+            since: holder.since.map(unix_seconds),
+            permits: share.map(|(_, permits, _)| permits.into()),
+            limit: share.and_then(|(limit, ..)| limit),
+            count: 1,
+            holders: Vec::new(),
+        }
+    }
 }
 
-/// The fields of `LastRun`: due, started, ended, exit code, tries, label, is_running.
-pub(crate) type LastRunParts = (f64, f64, Option<f64>, Option<u8>, u32, Option<String>, bool);
-
-pub(crate) fn last_run_parts(run: LastRun) -> LastRunParts {
-    let ended = run.ended.map(unix_seconds);
-    let (due, started) = (unix_seconds(run.due), unix_seconds(run.started));
-    (due, started, ended, run.exit_code, run.tries, run.label, run.is_running)
+/// The settings `limit`, `permits` and `shared` of a share's owner token; `None` for a whole lock.
+#[pyfunction]
+pub(crate) fn share_of(token: &str) -> Option<(Option<u32>, u32, bool)> {
+    let share = Share::of_token(token)?;
+    let is_reader = share == Share::READER;
+    Some(((!is_reader).then_some(share.limit), share.permits, is_reader))
 }
 
-pub(crate) fn recorded_run_parts(run: protocol::LastRun, is_running: bool) -> LastRunParts {
-    let (due, started) = (seconds_of_ms(run.due_ms), seconds_of_ms(run.started_ms));
-    let ended = run.ended.map(|(when, _)| seconds_of_ms(when));
-    let exit_code = run.ended.map(|(_, code)| code);
-    let label = Some(run.label).filter(|label| !label.is_empty());
-    (due, started, ended, exit_code, run.tries, label, is_running)
+/// The fields of Python's `Done`.
+#[derive(IntoPyObject)]
+pub(crate) struct DoneRecord {
+    pub(crate) last: LastRunRecord,
+    pub(crate) next: f64,
+}
+
+/// The fields of Python's `LastRun`.
+#[derive(IntoPyObject)]
+pub(crate) struct LastRunRecord {
+    due: f64,
+    started: f64,
+    ended: Option<f64>,
+    exit_code: Option<u8>,
+    tries: u32,
+    label: Option<String>,
+    is_running: bool,
+}
+
+impl From<LastRun> for LastRunRecord {
+    fn from(run: LastRun) -> Self {
+        let LastRun { exit_code, tries, label, is_running, .. } = run;
+        let (due, started) = (unix_seconds(run.due), unix_seconds(run.started));
+        let ended = run.ended.map(unix_seconds);
+        Self { due, started, ended, exit_code, tries, label, is_running }
+    }
+}
+
+impl LastRunRecord {
+    pub(crate) fn of_stored(run: protocol::LastRun, is_running: bool) -> Self {
+        let (due, started) = (seconds_of_ms(run.due_ms), seconds_of_ms(run.started_ms));
+        let (ended, exit_code) = run.ended.map(|(when, code)| (seconds_of_ms(when), code)).unzip();
+        let label = Some(run.label).filter(|label| !label.is_empty());
+        Self { due, started, ended, exit_code, tries: run.tries, label, is_running }
+    }
 }
 
 pub(crate) fn seconds_of_ms(ms: u64) -> f64 {

@@ -34,6 +34,8 @@ mod _core {
     #[pymodule_export]
     use super::context_manager::{Block, Finalizer, PendingContext};
     #[pymodule_export]
+    use super::convert::share_of;
+    #[pymodule_export]
     use super::native::asyncio::operation::Operation;
     #[pymodule_export]
     use super::native::asyncio::reactor::Reactor;

@@ -10,12 +10,13 @@ from typing import Any
 
 import pytest
 import redis
+import redis.asyncio
 from celery import Celery
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
-from conftest import PATIENT, Server, eventually
-from redismutex import BlockTimeExceedError, LockLost, RedisMutex, aio, telemetry
+from conftest import LONG_LEASE, PATIENT, Server, eventually
+from redismutex import BlockTimeExceedError, LockLost, RedisMutex, _log, aio, telemetry
 from redismutex.celery import MutexTask
 
 Read = Callable[[str], Any]
@@ -24,10 +25,8 @@ Read = Callable[[str], Any]
 @pytest.fixture
 def points(monkeypatch: pytest.MonkeyPatch) -> Read:
     """Reads the data points of a metric."""
-    for kind in (RedisMutex, aio.RedisMutex):
-        for name in ("_guard", "_acquire", "try_acquire", "once"):
-            # So that it is put back at the end.
-            monkeypatch.setattr(kind, name, getattr(kind, name))
+    # So that the measuring ends with the test.
+    monkeypatch.setattr(_log, "meter", None)
     reader = InMemoryMetricReader()
     telemetry.measure(MeterProvider([reader]))
 
@@ -91,6 +90,33 @@ def test_runs_of_once_are_measured(conn: redis.StrictRedis, key: str, read: Read
         assert read("redismutex.held") == 1
     assert not mutex.once(key, 10**8)
     assert (read("redismutex.held"), read("redismutex.hold")) == (0, 1)
+
+
+FLIGHT_METRICS = [f"redismutex.{name}" for name in ("wait", "acquired", "hold", "held", "waiting", "busy")]
+
+
+def test_single_flights_are_measured(conn, key, transport, read):
+    mutex = RedisMutex(conn, label="import", transport=transport, **PATIENT)
+    for _ in range(2):
+        assert mutex.get_or_compute(key, lambda: b"%d" % read("redismutex.held"), LONG_LEASE) == b"1"
+    assert [read(name) for name in FLIGHT_METRICS] == [2, 1, 1, 0, 0, 0]
+
+
+async def test_single_flights_of_tasks_are_measured(server, key, transport, read):
+    client = redis.asyncio.from_url(server.url)
+    mutex = aio.RedisMutex(client, label="import", transport=transport, **PATIENT)
+    for _ in range(2):
+        assert await mutex.get_or_compute(key, lambda: b"%d" % read("redismutex.held"), LONG_LEASE) == b"1"
+    assert [read(name) for name in FLIGHT_METRICS] == [2, 1, 1, 0, 0, 0]
+    await client.aclose()
+
+
+def test_an_adopted_lock_is_measured(conn, key, read):
+    given = RedisMutex(conn, **PATIENT).acquire(key)
+    given.leak()
+    with RedisMutex(conn, label="import", **PATIENT).adopt(key, given.value):
+        assert read("redismutex.held") == 1
+    assert [read(f"redismutex.{name}") for name in ("held", "hold", "wait")] == [0, 1, 0]
 
 
 def test_locks_of_tasks_are_measured(server: Server, key: str, read: Read) -> None:

@@ -9,10 +9,11 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import Any, Optional
 
+from . import _core
 from ._keys import Key, Name, as_bytes
 from ._log import logger
 from ._runtime.flow import ControlFlow
-from ._types import HolderParts
+from ._types import Record
 from .errors import BlockTimeExceedError, LockLost, MutexError, MutexLockError, _SelfWaitError
 
 # `inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR`, written out because `inspect` loads slowly.
@@ -57,20 +58,15 @@ def enclosing_tokens(name: Name) -> list[str]:
     return tokens
 
 
-def is_share_token(token: str) -> bool:
-    """Whether the owner token is that of a semaphore's permits or of a read lock."""
-    return token.startswith("~share:")
-
-
-def is_held_under(holder: Optional[HolderParts], tokens: list[str]) -> bool:
+def is_held_under(holder: Optional[Record], tokens: list[str]) -> bool:
     """Whether one of the owner `tokens` holds the lock that `holder` describes."""
     if holder is None:
         return False
-    count, listed = holder[7:]
-    if holder[0] in tokens or any(share[0] in tokens for share in listed):
+    listed = holder["holders"]
+    if any(one["value"] in tokens for one in (holder, *listed)):
         return True
     # An inspection lists only the first shares, so assume that ours is among the others.
-    return 0 < len(listed) < count and any(map(is_share_token, tokens))
+    return 0 < len(listed) < holder["count"] and any(map(_core.share_of, tokens))
 
 
 def self_wait_error(key: Key, waits: bool) -> MutexLockError:

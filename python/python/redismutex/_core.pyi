@@ -7,17 +7,9 @@ from typing import Any, ClassVar, final, type_check_only
 
 from typing_extensions import Self, TypeAlias
 
+from ._calls import Call
 from ._keys import Name
-from ._types import (
-    ComputedResult,
-    HolderParts,
-    NativeSettings,
-    Schedule,
-    ServerConfig,
-    ShareOptions,
-    SkippedRun,
-    StoredResult,
-)
+from ._types import ComputedResult, NativeSettings, Record, Schedule, ServerConfig, ShareOptions
 
 __version__: str
 __all__ = [
@@ -63,6 +55,7 @@ __all__ = [
     "new_token",
     "now",
     "settle",
+    "share_of",
     "unquote_url",
     "url_address",
     "url_longest_lease",
@@ -85,6 +78,9 @@ def check_seconds(name: str, value: float, is_lease: bool) -> None:
 
 def check_share(options: ShareOptions, is_quorum: bool) -> None:
     """Raises `MutexConfigError` if no acquisition could have these settings."""
+
+def share_of(token: str) -> tuple[int | None, int, bool] | None:
+    """The `limit`, `permits` and `shared` of a share's owner token; `None` for a whole lock."""
 
 def settle() -> None:
     """Called at exit: waits briefly for the releases of dropped guards. Guards that are dropped
@@ -160,23 +156,7 @@ class Mutex:
     def configured(self, settings: NativeSettings) -> Mutex:
         """A mutex with these settings that shares the connection."""
 
-    def acquire(self, key: Name, token: str | None = None, waits: bool = True) -> Guard: ...
-    def try_acquire(self, key: Name, token: str | None = None) -> Guard | None: ...
-    def acquire_all(self, keys: list[Name], token: str | None) -> list[Guard]:
-        """Acquires all `keys` or none. The guards are in the order of `keys`."""
-
-    def adopt(self, key: Name, token: str) -> Guard:
-        """Takes over the lock whose owner token is `token`."""
-
-    def once(self, key: Name, when: Schedule, retries: int) -> Guard | SkippedRun:
-        """Returns the guard of this period's run or, if no run is due, a `SkippedRun`."""
-
-    def join_flight(self, key: Name) -> Guard | StoredResult:
-        """Returns the stored result, or the guard under which to compute it."""
-
-    def store_result(self, key: Name, computed: ComputedResult) -> None: ...
-    def holder(self, key: Name) -> HolderParts | None: ...
-    def release_by_force(self, key: Name) -> bool: ...
+    def call(self, call: Call) -> Any: ...
 
 @final
 class Guard(_NativeGuard):
@@ -236,15 +216,7 @@ class AsyncMutex:
 
     def __new__(cls, reactor: Reactor, server: ServerConfig, expiry: float | None) -> AsyncMutex: ...
     def configured(self, settings: NativeSettings) -> AsyncMutex: ...
-    def acquire(self, key: Name, token: str | None = None, waits: bool = True) -> Operation: ...
-    def try_acquire(self, key: Name, token: str | None = None) -> Operation: ...
-    def acquire_all(self, keys: list[Name], token: str | None) -> Operation: ...
-    def adopt(self, key: Name, token: str) -> Operation: ...
-    def once(self, key: Name, when: Schedule, retries: int) -> Operation: ...
-    def join_flight(self, key: Name) -> Operation: ...
-    def store_result(self, key: Name, computed: ComputedResult) -> Operation: ...
-    def holder(self, key: Name) -> Operation: ...
-    def release_by_force(self, key: Name) -> Operation: ...
+    def call(self, call: Call) -> Operation: ...
 
 @final
 class AsyncGuard(_NativeGuard):
@@ -384,7 +356,7 @@ class Acquisition(_StateMachine):
 
     @staticmethod
     def join_flight(key: Name, token: str, settings: NativeSettings) -> Acquisition:
-        """An acquisition of `get_or_compute`, which may end with a `StoredResult` instead."""
+        """An acquisition of `get_or_compute`, which may end with the stored result instead."""
 
     def step(self, is_first: bool = True) -> _Step:
         """The result is a `Grant`. `is_first` is ignored."""
@@ -440,7 +412,7 @@ class Once(_StateMachine):
         """Raises if the schedule is invalid."""
 
     def step(self, is_first: bool) -> _Step:
-        """The result is a `Grant` or, if no run is due, a `SkippedRun`."""
+        """The result is a `Grant` or, if no run is due, the `Record` of a `Done`."""
 
     def look(self) -> None: ...
     def cleanup(self) -> Cleanup | None: ...
@@ -493,7 +465,7 @@ class StoreResult(_StateMachine):
 
 def busy_error(key: Name, token: str, waited: float, reply: Any) -> Exception: ...
 def inspect(key: Name) -> Request: ...
-def inspected(key: Name, reply: Any) -> HolderParts | None: ...
+def inspected(key: Name, reply: Any) -> Record | None: ...
 
 @final
 class PrivateServer:

@@ -1,4 +1,4 @@
-"""Log messages about locks, and the lease clock.
+"""Log messages about locks, the hook for metrics, and the lease clock.
 
 Never log an owner token: the token is enough to release the lock.
 """
@@ -7,14 +7,19 @@ from __future__ import annotations
 
 import logging
 import weakref
-from typing import TYPE_CHECKING, Any
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, Any, Callable, Optional
 
 from . import _core
 
 if TYPE_CHECKING:
+    from ._calls import Call
     from .guard import Holding
 
 logger = logging.getLogger("redismutex")
+#: Set by `telemetry.measure`. `with meter(label, call) as measured:` surrounds each acquisition,
+#: on the caller's thread, and `measured(outcome)` replaces its outcome.
+meter: Optional[Callable[[str, Call], AbstractContextManager[Callable[[Any], Any]]]] = None
 
 # A wait of at least this length is logged at level INFO.
 LONG_WAIT_SECONDS = 1.0

@@ -1,35 +1,13 @@
-"""The data that Python exchanges with `_core`, and the protocols that transports implement."""
+"""The data that Python exchanges with `_core`, and the protocols that grants implement."""
 
 from __future__ import annotations
 
 from typing import Any, Callable, NamedTuple, Optional, Protocol, TypedDict, Union
 
-from ._keys import Name
-
-# Owner token, seconds left, fence, label, acquisition time (Unix time), permits, limit.
-ShareParts = tuple[
-    str, Optional[float], Optional[int], Optional[str], Optional[float], Optional[int], Optional[int]
-]
-# The same for the whole lock, then the number of holders and the first shares.
-HolderParts = tuple[
-    str,
-    Optional[float],
-    Optional[int],
-    Optional[str],
-    Optional[float],
-    Optional[int],
-    Optional[int],
-    int,
-    list[ShareParts],
-]
-# Due, started and ended (Unix times), exit code, tries, label, is running.
-LastRunParts = tuple[float, float, Optional[float], Optional[int], int, Optional[str], bool]
-# The period's last run, and the next due time.
-SkippedRun = tuple[LastRunParts, float]
+# The fields of a `Holder`, `Done` or `LastRun` by name. Times are Unix times.
+Record = dict[str, Any]
 # A period or a cron expression, its time zone, and `max_late`. Durations are in seconds.
 Schedule = tuple[Union[float, str], Optional[str], Optional[float]]
-# The result that another caller of `get_or_compute` has stored.
-StoredResult = tuple[bytes]
 Login = tuple[Optional[str], Optional[str]]
 
 
@@ -138,20 +116,3 @@ class AsyncGrant(BaseGrant, Protocol):
     async def downgrade(self) -> None: ...
     async def note_end(self, exit_code: int) -> None: ...
     async def release(self) -> None: ...
-
-
-class Transport(Protocol):
-    """Runs blocking lock operations on a server with fixed settings."""
-
-    def configured(self, settings: NativeSettings) -> Transport: ...
-    def acquire(self, key: Name, token: Optional[str] = None, waits: bool = True) -> Grant: ...
-    def try_acquire(self, key: Name, token: Optional[str] = None) -> Optional[Grant]: ...
-    def acquire_all(self, keys: list[Name], token: Optional[str]) -> list[Grant]:
-        """Acquires all of the distinct `keys` or none. The grants are in the order of `keys`."""
-
-    def adopt(self, key: Name, token: str) -> Grant: ...
-    def once(self, key: Name, when: Schedule, retries: int) -> Union[Grant, SkippedRun]: ...
-    def join_flight(self, key: Name) -> Union[Grant, StoredResult]: ...
-    def store_result(self, key: Name, computed: ComputedResult) -> None: ...
-    def holder(self, key: Name) -> Optional[HolderParts]: ...
-    def release_by_force(self, key: Name) -> bool: ...

@@ -8,10 +8,11 @@ import inspect
 import weakref
 from collections.abc import Awaitable, Iterable
 from types import TracebackType
-from typing import Any, Callable, Optional, TypeVar, Union
+from typing import Any, Callable, Optional, Union
 
-from . import _log
+from . import _calls, _log
 from ._blocks import enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
+from ._calls import Call, Transport
 from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
 from ._compat.stack import HeldLock, HeldLockStack
 from ._keys import Key, KeyLike, Name, mark_key
@@ -25,17 +26,13 @@ from ._redis_py import patches
 from ._runtime.flow import lock_owner
 from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, Seconds, count
 from ._transport import aio_native, event_loop
-from ._transport.aio_native import NativeGrant, NativeTransport
-from ._transport.client.aio import ClientGrant, ClientTransport
-from ._types import NativeSettings, ShareOptions, StoredResult
+from ._types import AsyncGrant, NativeSettings, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexError, _ForkError
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
 
 __all__ = ["Acquisition", "Guard", "HeldMutex", "Lost", "MultiGuard", "RedisMutex", "Turn"]
 
-T = TypeVar("T")
-Transport = Union[NativeTransport, ClientTransport]
 # Each task has its own `HeldLockStack`, so this constant can stand for the task that holds a lock.
 _TASK = object()
 
@@ -168,7 +165,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         _, settings = self._call_settings(MUTEX_DEFAULT, expiry, False, share)
         if self._reentrant and (nested := reenter(self, self._display_key(key, name), share, Guard, lambda it: it)):
             return nested
-        grant = await self._request_grant(lambda ready: ready.try_acquire(name, token), settings)
+        grant = await self._request_grant(_calls.TryAcquire(name, token), settings)
         return None if grant is None else self._guard(self._display_key(key, name), grant, since)
 
     def acquire_all(
@@ -213,13 +210,12 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             # The caller holds this lock and must not wait, but one attempt may find the run done.
             settings["block_time"] = 0.0
         try:
-            begun = await self._transport().configured(settings).once(name, due, retries)
-        except MutexError as error:
-            mark_key(error, bool(self._prefix))
-            if is_nested and isinstance(error, BlockTimeExceedError):
+            begun = await self._request_grant(_calls.Once(name, due, retries), settings)
+        except BlockTimeExceedError:
+            if is_nested:
                 raise self_wait_error(self._display_key(key, name), waits=True) from None
             raise
-        if isinstance(begun, tuple):
+        if isinstance(begun, dict):
             return skipped(self._display_key(key, name), begun)
         return self._track(Turn(self._display_key(key, name), begun, self._on_lost), since, renews=True)
 
@@ -238,16 +234,15 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         If the computing task is cancelled, one waiter computes instead."""
         call, since = FlightCall(self, key, f, ttl, block_time, expiry), _log.now()
         with call.joining(await self._is_inside_block_of(call.name)) as settings:
-            transport = self._transport().configured(settings)
-            joined: Union[NativeGrant, ClientGrant, StoredResult] = await transport.join_flight(call.name)
-        if isinstance(joined, tuple):
-            return joined[0]
+            joined = await self._request_grant(_calls.JoinFlight(call.name), settings)
+        if isinstance(joined, bytes):
+            return joined
         async with self._track(Guard(call.key, joined, self._on_lost), since, renews=True) as guard:
             result = f()
             computed = call.computed(guard, await result if inspect.isawaitable(result) else result)
             # The release reports a lost lock, as `on_lost` says.
             with contextlib.suppress(LockLost):
-                await transport.store_result(call.name, computed)
+                await self._call(_calls.StoreResult(call.name, computed))
         return computed.result
 
     def adopt(self, key: KeyLike, value: str) -> Acquisition[Guard]:
@@ -262,12 +257,13 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
 
     async def holder(self, key: KeyLike) -> Optional[Holder]:
         """The current holder of `key`, for diagnostics; `None` if the lock is free."""
-        return Holder._of(await self._transport().holder(self._lookup_name(key)))
+        record = await self._call(_calls.Inspect(self._lookup_name(key)))
+        return None if record is None else Holder._of(record)
 
     async def release_by_force(self, key: KeyLike) -> bool:
         """Releases the lock of `key` regardless of its holder, and returns whether it was held. For
         emergencies."""
-        return await self._transport().release_by_force(self._lookup_name(key))
+        return bool(await self._call(_calls.ReleaseByForce(self._lookup_name(key))))
 
     # --- Internals
 
@@ -275,18 +271,14 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         since = _log.now()
 
         async def adopt(name: Name) -> Guard:
-            transport = self._transport().configured(self._native_settings(share=WHOLE_LOCK))
-            return self._guard(self._display_key(key, name), await transport.adopt(name, value), since)
+            grant = await self._request_grant(_calls.Adopt(name, value), self._native_settings(share=WHOLE_LOCK))
+            return self._guard(self._display_key(key, name), grant, since)
 
         *others, last = self._adoption_names(key)
         for name in others:
             with contextlib.suppress(LockLost):
                 return await adopt(name)
-        try:
-            return await adopt(last)
-        except MutexError as error:
-            mark_key(error, bool(self._prefix))
-            raise
+        return await adopt(last)
 
     async def _acquire(
         self,
@@ -307,12 +299,10 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         if is_nested and share == WHOLE_LOCK:
             raise self_wait_error(shown, waits)
         try:
-            grant = await self._request_grant(
-                lambda ready: ready.acquire(name, token, waits and not is_nested), settings
-            )
+            grant = await self._request_grant(_calls.Acquire(name, token, waits and not is_nested), settings)
         except BlockTimeExceedError as error:
             raise refusal(error, shown, waits, is_nested) from None
-        return self._guard(shown, grant, since, owner)
+        return self._track(Guard(shown, grant, self._on_lost), since, owner=owner)
 
     async def _acquire_all(self, request: KeyRequest[Guard]) -> MultiGuard:
         token, since, grants = self._token(), _log.now(), request.grants
@@ -320,7 +310,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             missing = request.reenter(Guard)
             nested = {name for name in missing if await self._is_inside_block_of(name)}
             for names, settings in request.batches(missing, nested):
-                grants.extend(await self._transport().configured(settings).acquire_all(names, token))
+                grants.extend(await self._request_grant(_calls.AcquireAll(names, token), settings))
             for key, grant in zip(request.requested, grants):
                 request.add(self._guard(key, grant, since))
             return MultiGuard(request, self._on_lost)
@@ -334,28 +324,32 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         if tokens:
             # The acquisition that follows reports any error. A mocked client causes `TypeError`.
             with contextlib.suppress(MutexError, TypeError):
-                holder = await self._transport().holder(name)
-                return is_held_under(holder, tokens)
+                return is_held_under(await self._call(_calls.Inspect(name)), tokens)
         return False
 
-    async def _request_grant(
-        self, work: Callable[[Transport], Awaitable[T]], settings: Optional[NativeSettings]
-    ) -> T:
-        def begin() -> Awaitable[T]:
-            return work(self._transport() if settings is None else self._transport().configured(settings))
-
+    async def _request_grant(self, call: Call, settings: Optional[NativeSettings]) -> Any:
+        """Runs an acquisition and returns its outcome."""
         try:
-            try:
-                return await begin()
-            except _ForkError:
-                self._ready = None
-                return await begin()
+            if _log.meter is None:
+                return await self._call(call, settings)
+            with _log.meter(self.label, call) as measured:
+                return measured(await self._call(call, settings))
         except MutexError as error:
             mark_key(error, bool(self._prefix))
             raise
 
-    def _guard(self, key: Key, grant: Union[NativeGrant, ClientGrant], since: float, owner: object = None) -> Guard:
-        return self._track(Guard(key, grant, self._on_lost), since, owner=owner)
+    def _guard(self, key: Key, grant: AsyncGrant, since: float) -> Guard:
+        return self._track(Guard(key, grant, self._on_lost), since)
+
+    async def _call(self, call: Call, settings: Optional[NativeSettings] = None) -> Any:
+        """Returns the outcome of `call`. `settings` override those of the mutex for this call."""
+        try:
+            ready = self._transport()
+            return await (ready if settings is None else ready.configured(settings)).call(call)
+        except _ForkError:
+            self._ready = None
+            ready = self._transport()
+            return await (ready if settings is None else ready.configured(settings)).call(call)
 
     def _transport(self) -> Transport:
         """The transport for the running loop and the current settings."""

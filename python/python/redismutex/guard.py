@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 from typing import Any, Generic, NoReturn, Optional, TypeVar
 
 from . import _core, _log
 from ._blocks import enter_block, handle_release_error
+from ._calls import NO_GRANT
 from ._keys import Key, is_prefixed, mark_key
 from ._runtime.lease_monitor import MonitoredLease
 from ._settings import OnLost, Seconds, seconds
-from ._types import BaseGrant, Grant, HolderParts, ShareParts
+from ._types import BaseGrant, Grant, Record
 from .errors import LockLost, MutexConfigError, MutexError, MutexLockError, MutexUnlockError
 
 # How often `Lost.wait` checks whether the lock was released.
@@ -50,17 +51,10 @@ class Holder:
     holders: tuple[Holder, ...] = ()
 
     @classmethod
-    def _of(cls, parts: Optional[HolderParts]) -> Optional[Holder]:
-        if parts is None:
-            return None
-        count, shares = parts[7:]
-        return replace(cls._of_share(parts[:7]), count=count, holders=tuple(map(cls._of_share, shares)))
-
-    @classmethod
-    def _of_share(cls, parts: ShareParts) -> Holder:
-        value, remaining, fence, label, since, permits, limit = parts
+    def _of(cls, record: Record) -> Holder:
+        since, holders = record.pop("since"), tuple(map(cls._of, record.pop("holders")))
         at = None if since is None else datetime.fromtimestamp(since, timezone.utc)
-        return cls(value, remaining, fence, label, at, permits, limit)
+        return cls(**record, since=at, holders=holders)
 
 
 class Holding:
@@ -282,6 +276,7 @@ class Guard(_core.Block, Holding):
 
 
 def give_back(found: Any) -> None:
-    """Releases `found` in the background if it is a grant, and not `None` or a tuple."""
-    if found is not None and not isinstance(found, tuple):
-        found.give_back()
+    """Releases the grants in `found`, the outcome of an acquisition, in the background."""
+    for grant in found if isinstance(found, list) else [found]:
+        if not isinstance(grant, NO_GRANT):
+            grant.give_back()

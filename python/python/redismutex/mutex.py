@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import sys
 from collections.abc import Iterable
-from operator import methodcaller
 from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union
 
-from . import _core, _log
+from . import _calls, _core, _log
 from ._blocks import enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
+from ._calls import Call, Transport
 from ._compat.held_mutex import BlockingLockMixin, HeldMutex
 from ._compat.stack import HeldLock, ThreadStacks
 from ._keys import Key, KeyLike, Name, mark_key
@@ -33,7 +33,7 @@ from ._settings import (
 from ._transport import native
 from ._transport.adapters import through_client
 from ._transport.client.blocking import ClientTransport
-from ._types import Grant, NativeSettings, ShareOptions, SkippedRun, StoredResult, Transport
+from ._types import Grant, NativeSettings, Record, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexLockError, _ForkError
 from .guard import Guard, Holder, give_back
 from .periods import Done, Turn, Zone, skipped, when
@@ -41,7 +41,6 @@ from .periods import Done, Turn, Zone, skipped, when
 __all__ = ["DEFAULT_BLOCK_TIME", "DEFAULT_DELAY", "DEFAULT_EXPIRY", "HeldMutex", "RedisMutex"]
 
 T = TypeVar("T")
-G = TypeVar("G")
 
 
 class RedisMutex(BlockingLockMixin, BaseMutex):
@@ -219,7 +218,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         def guard(grant: Optional[Grant]) -> Optional[Guard]:
             return None if grant is None else self._guard(self._display_key(key, name), grant, since)
 
-        return self._request_grant(lambda ready: ready.try_acquire(name, token), settings, guard)
+        return self._request_grant(_calls.TryAcquire(name, token), settings, guard)
 
     def acquire_all(
         self,
@@ -278,8 +277,8 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         count("retries", retries)
         settings: NativeSettings = {**self._native_settings(share=WHOLE_LOCK), "renew": True}
 
-        def turn(outcome: Union[Grant, SkippedRun]) -> Union[Turn, Done]:
-            if isinstance(outcome, tuple):
+        def turn(outcome: Union[Grant, Record]) -> Union[Turn, Done]:
+            if isinstance(outcome, dict):
                 return skipped(self._display_key(key, name), outcome)
             return self._track(Turn(self._display_key(key, name), outcome, self._on_lost), since, renews=True)
 
@@ -288,7 +287,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             # The caller holds this lock and must not wait, but one attempt may find the run done.
             settings["block_time"] = 0.0
         try:
-            return self._request_grant(lambda ready: ready.once(name, due, retries), settings, turn)
+            return self._request_grant(_calls.Once(name, due, retries), settings, turn)
         except BlockTimeExceedError:
             if is_nested:
                 raise self_wait_error(self._display_key(key, name), waits=True) from None
@@ -319,13 +318,13 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         for a larger result, on a server without scripts, and on a quorum of servers."""
         call, since = FlightCall(self, key, f, ttl, block_time, expiry), _log.now()
 
-        def track(joined: Union[Grant, StoredResult]) -> Union[Guard, bytes]:
-            if isinstance(joined, tuple):
-                return joined[0]
+        def track(joined: Union[Grant, bytes]) -> Union[Guard, bytes]:
+            if isinstance(joined, bytes):
+                return joined
             return self._track(Guard(call.key, joined, self._on_lost), since, renews=True)
 
         with call.joining(self._is_inside_block_of(call.name)) as settings:
-            guard = self._request_grant(lambda ready: ready.join_flight(call.name), settings, track)
+            guard = self._request_grant(_calls.JoinFlight(call.name), settings, track)
         if isinstance(guard, bytes):
             return guard
         try:
@@ -333,7 +332,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
                 computed = call.computed(guard, f())
                 # The release reports a lost lock, as `on_lost` says.
                 with contextlib.suppress(LockLost):
-                    self._run(lambda ready: ready.store_result(call.name, computed))
+                    self._call(_calls.StoreResult(call.name, computed))
             return computed.result
         finally:
             # If a signal handler raises just before the `with` block, the traceback must not keep
@@ -358,7 +357,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         def adopt(name: Name) -> Guard:
             shown = self._display_key(key, name)
             return self._request_grant(
-                lambda ready: ready.adopt(name, token), settings, lambda grant: self._guard(shown, grant, since)
+                _calls.Adopt(name, token), settings, lambda grant: self._guard(shown, grant, since)
             )
 
         *others, last = self._adoption_names(key)
@@ -374,14 +373,13 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
 
     def holder(self, key: KeyLike) -> Optional[Holder]:
         """The current holder of `key`, for diagnostics; `None` if the lock is free."""
-        name = self._lookup_name(key)
-        return Holder._of(self._run(lambda ready: ready.holder(name)))
+        record = self._call(_calls.Inspect(self._lookup_name(key)))
+        return None if record is None else Holder._of(record)
 
     def release_by_force(self, key: KeyLike) -> bool:
         """Releases the lock of `key` regardless of its holder, and hands it to the next waiter.
         Returns whether the lock was held. For emergencies."""
-        name = self._lookup_name(key)
-        return self._run(lambda ready: ready.release_by_force(name))
+        return bool(self._call(_calls.ReleaseByForce(self._lookup_name(key))))
 
     # --- Internals
 
@@ -406,9 +404,9 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
 
         try:
             return self._request_grant(
-                lambda ready: ready.acquire(name, token, waits and not is_nested),
+                _calls.Acquire(name, token, waits and not is_nested),
                 settings,
-                lambda grant: wrap(self._guard(key, grant, since)),
+                lambda grant: wrap(self._track(Guard(key, grant, self._on_lost), since)),
             )
         except BlockTimeExceedError as error:
             raise refusal(error, key, waits, is_nested) from None
@@ -419,7 +417,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             missing = request.reenter(Guard)
             nested = {name for name in missing if self._is_inside_block_of(name)}
             for names, settings in request.batches(missing, nested):
-                grants.extend(self._run(methodcaller("acquire_all", names, token), settings))
+                self._request_grant(_calls.AcquireAll(names, token), settings, grants.extend)
             for key, grant in zip(request.requested, grants):
                 request.add(self._guard(key, grant, since))
             return MultiGuard(request, self._on_lost)
@@ -433,21 +431,23 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         if tokens:
             # The acquisition that follows reports any error. A mocked client causes `TypeError`.
             with contextlib.suppress(MutexError, TypeError):
-                holder = self._run(lambda ready: ready.holder(name))
-                return is_held_under(holder, tokens)
+                return is_held_under(self._call(_calls.Inspect(name)), tokens)
         return False
 
-    def _request_grant(
-        self, work: Callable[[Transport], G], settings: Optional[NativeSettings], wrap: Callable[[G], T]
-    ) -> T:
-        """Runs `work` and returns `wrap` of its grant. After any exception, even from a signal
-        handler, the grant is released, because the traceback would keep it alive."""
-        grant = None
+    def _request_grant(self, call: Call, settings: Optional[NativeSettings], wrap: Callable[[Any], T]) -> T:
+        """Runs an acquisition and returns `wrap` of its outcome. After any exception, even from a
+        signal handler, the grant is released, because the traceback would keep it alive."""
+        outcome = None
         try:
-            grant = self._run(work, settings)
-            return wrap(grant)
+            if _log.meter is None:
+                outcome = self._call(call, settings)
+            else:
+                with _log.meter(self.label, call) as measured:
+                    outcome = self._call(call, settings)
+                    outcome = measured(outcome)
+            return wrap(outcome)
         except BaseException as error:
-            give_back(grant)
+            give_back(outcome)
             if isinstance(error, MutexError):
                 mark_key(error, bool(self._prefix))
             raise
@@ -455,16 +455,16 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     def _guard(self, key: Key, grant: Grant, since: float) -> Guard:
         return self._track(Guard(key, grant, self._on_lost), since)
 
-    def _run(self, work: Callable[[Transport], T], settings: Optional[NativeSettings] = None) -> T:
-        """Calls `work` with the transport. `settings` override those of the mutex for this call."""
+    def _call(self, call: Call, settings: Optional[NativeSettings] = None) -> Any:
+        """Returns the outcome of `call`. `settings` override those of the mutex for this call."""
         ready = self._ready
         if ready is None or self._patch_state is not patches.state():
             ready = self._prepare()
         try:
-            return work(ready if settings is None else ready.configured(settings))
+            return (ready if settings is None else ready.configured(settings)).call(call)
         except _ForkError:
             ready = self._prepare()
-            return work(ready if settings is None else ready.configured(settings))
+            return (ready if settings is None else ready.configured(settings)).call(call)
 
     def _prepare(self) -> Transport:
         """Builds and caches the transport for the current settings and process."""

@@ -10,7 +10,7 @@ from . import _core
 from ._keys import Key
 from ._log import logger
 from ._settings import OnLost, Seconds, seconds
-from ._types import BaseGrant, Grant, LastRunParts, Schedule, SkippedRun
+from ._types import BaseGrant, Grant, Record, Schedule
 from .errors import MutexConfigError
 from .guard import Guard
 
@@ -38,12 +38,6 @@ class LastRun:
     label: Optional[str]
     #: Whether the run is still in progress.
     is_running: bool
-
-    @classmethod
-    def _of(cls, parts: LastRunParts) -> LastRun:
-        due, started, ended, exit_code, tries, label, is_running = parts
-        at_end = None if ended is None else at(ended)
-        return cls(at(due), at(started), at_end, exit_code, tries, label, is_running)
 
 
 @dataclass(frozen=True)
@@ -130,9 +124,10 @@ def zone_name(tz: Zone) -> str:
     return name
 
 
-def skipped(key: Key, outcome: SkippedRun) -> Done:
-    done = Done(LastRun._of(outcome[0]), at(outcome[1]))
-    last = done.last
+def skipped(key: Key, record: Record) -> Done:
+    run = record["last"]
+    last = LastRun(**run | {name: at(run[name]) for name in ("due", "started", "ended") if run[name] is not None})
+    done = Done(last, at(record["next"]))
     if done.missed:
         logger.warning("%r: the run due at %s is skipped: it is later than max_late", key, last.due)
     else:

@@ -13,13 +13,14 @@ import inspect
 import sys
 from collections.abc import Coroutine, Iterator
 from contextlib import ExitStack, contextmanager
-from functools import wraps
+from functools import partial
 from typing import Any, Callable, Optional
 
 from opentelemetry.metrics import Histogram, Meter, MeterProvider, get_meter
 
-from . import __version__, _log, aio, mutex
-from .errors import BlockTimeExceedError, LockLost, MutexLockError, MutexUnavailableError
+from . import __version__, _log
+from ._calls import NO_GRANT, Adopt, Call
+from .errors import BlockTimeExceedError, LockLost, MutexUnavailableError
 
 __all__ = ["measure"]
 
@@ -67,19 +68,30 @@ class _Instruments:
         )
         self._labels: set[str] = set()
 
-    def attributes(self, of: Any) -> Attributes:
-        label = _without_task_id(of.label)
+    def _attributes(self, label: str) -> Attributes:
+        label = _without_task_id(label)
         if len(self._labels) < _MAX_LABELS:
             self._labels.add(label)
         return {"label": label if label in self._labels else "others"}
 
+    def _measured(self, attributes: Attributes, outcome: Any) -> Any:
+        if outcome is None:
+            self.busy.add(1, attributes)
+        if isinstance(outcome, list):
+            return [_MeasuredGrant(grant, self, attributes) for grant in outcome]
+        return outcome if isinstance(outcome, NO_GRANT) else _MeasuredGrant(outcome, self, attributes)
+
     @contextmanager
-    def acquisition(self, of: Any) -> Iterator[Attributes]:
-        attributes, since = self.attributes(of), _log.now()
+    def acquisition(self, label: str, call: Call) -> Iterator[Callable[[Any], Any]]:
+        attributes, since = self._attributes(label), _log.now()
+        if isinstance(call, Adopt):
+            # An adoption never waits.
+            yield partial(self._measured, attributes)
+            return
         self.waiting.add(1, attributes)
         try:
-            yield attributes
-        except (BlockTimeExceedError, MutexLockError):
+            yield partial(self._measured, attributes)
+        except BlockTimeExceedError:
             self.busy.add(1, attributes)
             raise
         except MutexUnavailableError:
@@ -146,48 +158,4 @@ def measure(meter_provider: Optional[MeterProvider] = None) -> None:
 
     Each metric has the attribute `label`, from the `label` of the mutex. Use few distinct labels,
     because each creates a series; labels beyond the first 256 are counted as "others"."""
-    to = _Instruments(meter_provider)
-
-    def guard(method: Callable[..., Any]) -> Callable[..., Any]:
-        @wraps(method)
-        def measured(self: Any, key: Any, grant: Any, *args: Any, **options: Any) -> Any:
-            return method(self, key, _MeasuredGrant(grant, to, to.attributes(self)), *args, **options)
-
-        return measured
-
-    def outcome(result: Any, attributes: Attributes) -> Any:
-        if result is None:
-            to.busy.add(1, attributes)
-        return result
-
-    def turn(result: Any, attributes: Attributes) -> Any:
-        if result:
-            result._grant = _MeasuredGrant(result._grant, to, attributes)
-        return result
-
-    def blocking(method: Callable[..., Any], then: Callable[[Any, Attributes], Any]) -> Callable[..., Any]:
-        @wraps(method)
-        def measured(self: Any, *args: Any, **options: Any) -> Any:
-            with to.acquisition(self) as attributes:
-                return then(method(self, *args, **options), attributes)
-
-        return measured
-
-    def awaited(method: Callable[..., Any], then: Callable[[Any, Attributes], Any]) -> Callable[..., Any]:
-        @wraps(method)
-        async def measured(self: Any, *args: Any, **options: Any) -> Any:
-            with to.acquisition(self) as attributes:
-                return then(await method(self, *args, **options), attributes)
-
-        return measured
-
-    kind: Any
-    for kind, wrap in ((mutex.RedisMutex, blocking), (aio.RedisMutex, awaited)):
-        kind._guard = guard(kind._guard)
-        for name, then in (
-            ("_acquire", outcome),
-            ("_acquire_all", outcome),
-            ("try_acquire", outcome),
-            ("once", turn),
-        ):
-            setattr(kind, name, wrap(getattr(kind, name), then))
+    _log.meter = _Instruments(meter_provider).acquisition

@@ -3,7 +3,7 @@
 use super::exchange::ClientReply;
 use super::operations::{Cleanup, Grant};
 use super::step::{map, step_error, step_object};
-use crate::convert::{KeyBytes, LastRunParts, ScheduleArgs, recorded_run_parts, seconds_of_ms};
+use crate::convert::{DoneRecord, KeyBytes, LastRunRecord, ScheduleArgs, seconds_of_ms};
 use crate::settings::Settings;
 use pyo3::prelude::*;
 use redismutex::clock;
@@ -19,7 +19,7 @@ pub(crate) struct Once(Mutex<external::Once>);
 #[derive(IntoPyObject)]
 enum OnceResult {
     Run(Grant),
-    Done((LastRunParts, f64)),
+    Done(DoneRecord),
 }
 
 #[pymethods]
@@ -53,7 +53,8 @@ impl Once {
                 OnceResult::Run(Grant::new(grant, Some(seconds_of_ms(due.since_ms))))
             }
             OnceOutcome::Done { last, is_running, due } => {
-                OnceResult::Done((recorded_run_parts(last, is_running), seconds_of_ms(due.next_ms)))
+                let last = LastRunRecord::of_stored(last, is_running);
+                OnceResult::Done(DoneRecord { last, next: seconds_of_ms(due.next_ms) })
             }
         });
         step_object(py, started)

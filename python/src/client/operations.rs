@@ -2,7 +2,7 @@
 
 use super::exchange::ClientReply;
 use super::step::{Request, map, step_error, step_object};
-use crate::convert::{HolderParts, KeyBytes, Seconds, holder_parts};
+use crate::convert::{HolderRecord, KeyBytes, Seconds};
 use crate::errors::to_exception;
 use crate::settings::Settings;
 use crate::signals::OwnerProcess;
@@ -67,7 +67,7 @@ impl Acquisition {
     fn step<'py>(&self, py: Python<'py>, is_first: bool) -> PyResult<Bound<'py, PyAny>> {
         let result = lock(&self.0).result().cloned();
         if let Some(result) = result {
-            return step_object(py, Ok(external::Step::Done((&*result,))));
+            return step_object(py, Ok(external::Step::Done(&*result)));
         }
         let step = lock(&self.0).step(clock::now(), is_first);
         step_object(py, map(step, |grant| Grant::new(grant, None)))
@@ -311,7 +311,7 @@ pub(crate) fn inspected(
     py: Python<'_>,
     key: KeyBytes,
     reply: ClientReply,
-) -> PyResult<Option<HolderParts>> {
+) -> PyResult<Option<HolderRecord>> {
     let seen = external::inspected(&key.0, reply.0).map_err(|error| step_error(py, error))?;
-    Ok(holder_parts(Inspection::from(seen)))
+    Ok(HolderRecord::of_lock(Inspection::from(seen)))
 }

@@ -7,12 +7,12 @@
 macro_rules! mutex_methods {
     ($class:ident, $mutex:ty, $run:ident, { $($own:tt)* }) => {
         const _: () = {
-            use pyo3::IntoPyObjectExt as _;
+            use pyo3::{IntoPyObjectExt as _, exceptions::PyTypeError};
             use redismutex::Once;
             use redismutex_core::engine::Flight;
             use $crate::client::flight::ComputedResult;
-            use std::collections::HashMap;
-            use $crate::convert::{self, KeyBytes, ScheduleArgs};
+            use std::{collections::HashMap, time::Duration};
+            use $crate::convert::{self, DoneRecord, HolderRecord, KeyBytes, ScheduleArgs};
             use $crate::settings::Settings;
 
             impl $class {
@@ -40,125 +40,98 @@ macro_rules! mutex_methods {
                     Ok(Self { mutex, context: self.context.clone() })
                 }
 
-                #[pyo3(signature = (key, token=None, waits=true))]
-                fn acquire(
-                    &self,
-                    py: Python<'_>,
-                    key: KeyBytes,
-                    token: Option<String>,
-                    waits: bool,
-                ) -> PyResult<Py<PyAny>> {
-                    let (mut mutex, context) = (self.handle(py, token)?, self.context.clone());
-                    if !waits {
-                        mutex = mutex.with_block_time(std::time::Duration::ZERO);
+                /// Runs one of the records of `redismutex._calls`, which describes their outcomes.
+                fn call(&self, py: Python<'_>, call: &Bound<'_, PyAny>) -> PyResult<Py<PyAny>> {
+                    let (name, context) = (call.get_type().name()?, self.context.clone());
+                    match name.to_cow()?.as_ref() {
+                        "Acquire" => {
+                            let (KeyBytes(key), token, waits) = call.extract()?;
+                            let mutex = match waits {
+                                true => self.handle(py, token)?,
+                                false => self.handle(py, token)?.with_block_time(Duration::ZERO),
+                            };
+                            $run!(py, self.context, mutex.acquire(&key), move |py, guard| {
+                                context.guard(guard, None).into_py_any(py)
+                            })
+                        }
+                        "TryAcquire" => {
+                            let (KeyBytes(key), token) = call.extract()?;
+                            let mutex = self.handle(py, token)?;
+                            $run!(py, self.context, mutex.try_acquire(&key), move |py, guard| {
+                                guard.map(|guard| context.guard(guard, None)).into_py_any(py)
+                            })
+                        }
+                        "AcquireAll" => {
+                            let (keys, token): (Vec<KeyBytes>, _) = call.extract()?;
+                            let mutex = self.handle(py, token)?;
+                            let keys: Vec<_> = keys.into_iter().map(|key| key.0).collect();
+                            let order: HashMap<_, _> = keys.iter().cloned().zip(0_u64..).collect();
+                            $run!(py, self.context, mutex.acquire_all(keys), move |py, all| {
+                                let mut guards = all.into_guards();
+                                guards.sort_by_key(|guard| order.get(guard.key().as_bytes()));
+                                let guards = guards.into_iter().map(|it| context.guard(it, None));
+                                guards.collect::<Vec<_>>().into_py_any(py)
+                            })
+                        }
+                        "Adopt" => {
+                            let (KeyBytes(key), token): (_, String) = call.extract()?;
+                            let mutex = self.handle(py, None)?;
+                            $run!(py, self.context, mutex.adopt(&key, &token), move |py, guard| {
+                                context.guard(guard, None).into_py_any(py)
+                            })
+                        }
+                        "Once" => {
+                            let (KeyBytes(key), when, retries): (_, ScheduleArgs, _) =
+                                call.extract()?;
+                            let mutex = self.handle(py, None)?;
+                            let schedule = when.schedule(py)?.retries(retries);
+                            $run!(py, self.context, mutex.once(&key, schedule), move |py, once| {
+                                match once {
+                                    Once::Run(turn) => {
+                                        let due = Some(convert::unix_seconds(turn.due()));
+                                        context.guard(turn.into_guard(), due).into_py_any(py)
+                                    }
+                                    Once::Done { last, next, .. } => {
+                                        let next = convert::unix_seconds(next);
+                                        DoneRecord { last: last.into(), next }.into_py_any(py)
+                                    }
+                                }
+                            })
+                        }
+                        "JoinFlight" => {
+                            let (KeyBytes(key),) = call.extract()?;
+                            let mutex = self.handle(py, None)?;
+                            $run!(py, self.context, mutex.join_flight(&key), move |py, flight| {
+                                match flight {
+                                    Flight::Ready(result) => (&*result).into_py_any(py),
+                                    Flight::Compute(it) => context.guard(it, None).into_py_any(py),
+                                }
+                            })
+                        }
+                        "StoreResult" => {
+                            let (key, computed): (KeyBytes, ComputedResult) = call.extract()?;
+                            let mutex = self.handle(py, None)?;
+                            let store = computed.store(py, &key)?;
+                            $run!(py, self.context, mutex.store_result(store), |py, ()| {
+                                Ok(py.None())
+                            })
+                        }
+                        "Inspect" => {
+                            let (KeyBytes(key),) = call.extract()?;
+                            let mutex = self.handle(py, None)?;
+                            $run!(py, self.context, mutex.inspect(&key), |py, inspection| {
+                                HolderRecord::of_lock(inspection).into_py_any(py)
+                            })
+                        }
+                        "ReleaseByForce" => {
+                            let (KeyBytes(key),) = call.extract()?;
+                            let mutex = self.handle(py, None)?;
+                            $run!(py, self.context, mutex.release_by_force(&key), |py, was_held| {
+                                was_held.into_py_any(py)
+                            })
+                        }
+                        other => Err(PyTypeError::new_err(format!("{other} is not a call"))),
                     }
-                    $run!(py, self.context, mutex.acquire(&key.0), move |py, guard| {
-                        context.guard(guard, None).into_py_any(py)
-                    })
-                }
-
-                #[pyo3(signature = (key, token=None))]
-                fn try_acquire(
-                    &self,
-                    py: Python<'_>,
-                    key: KeyBytes,
-                    token: Option<String>,
-                ) -> PyResult<Py<PyAny>> {
-                    let (mutex, context) = (self.handle(py, token)?, self.context.clone());
-                    $run!(py, self.context, mutex.try_acquire(&key.0), move |py, guard| {
-                        guard.map(|guard| context.guard(guard, None)).into_py_any(py)
-                    })
-                }
-
-                /// Acquires all `keys` or none, and returns their guards in the order of `keys`.
-                #[pyo3(signature = (keys, token))]
-                fn acquire_all(
-                    &self,
-                    py: Python<'_>,
-                    keys: Vec<KeyBytes>,
-                    token: Option<String>,
-                ) -> PyResult<Py<PyAny>> {
-                    let (mutex, context) = (self.handle(py, token)?, self.context.clone());
-                    let keys: Vec<_> = keys.into_iter().map(|key| key.0).collect();
-                    let order: HashMap<_, _> = keys.iter().cloned().zip(0_usize..).collect();
-                    $run!(py, self.context, mutex.acquire_all(keys), move |py, all| {
-                        let mut guards = all.into_guards();
-                        guards.sort_by_key(|guard| order.get(guard.key().as_bytes()));
-                        let guards = guards.into_iter().map(|guard| context.guard(guard, None));
-                        guards.collect::<Vec<_>>().into_py_any(py)
-                    })
-                }
-
-                /// Takes over the lock whose owner token is `token`.
-                fn adopt(
-                    &self,
-                    py: Python<'_>,
-                    key: KeyBytes,
-                    token: String,
-                ) -> PyResult<Py<PyAny>> {
-                    let (mutex, context) = (self.handle(py, None)?, self.context.clone());
-                    $run!(py, self.context, mutex.adopt(&key.0, &token), move |py, guard| {
-                        context.guard(guard, None).into_py_any(py)
-                    })
-                }
-
-                /// Returns the guard for this period's run, or the last run and the next due time.
-                fn once(
-                    &self,
-                    py: Python<'_>,
-                    key: KeyBytes,
-                    when: ScheduleArgs,
-                    retries: u32,
-                ) -> PyResult<Py<PyAny>> {
-                    let (mutex, context) = (self.handle(py, None)?, self.context.clone());
-                    let schedule = when.schedule(py)?.retries(retries);
-                    $run!(py, self.context, mutex.once(&key.0, schedule), move |py, once| {
-                        match once {
-                            Once::Run(turn) => {
-                                let due = Some(convert::unix_seconds(turn.due()));
-                                context.guard(turn.into_guard(), due).into_py_any(py)
-                            }
-                            Once::Done { last, next, .. } => {
-                                let next = convert::unix_seconds(next);
-                                (convert::last_run_parts(last), next).into_py_any(py)
-                            }
-                        }
-                    })
-                }
-
-                /// Returns the stored result in a tuple, or the guard under which to compute it.
-                fn join_flight(&self, py: Python<'_>, key: KeyBytes) -> PyResult<Py<PyAny>> {
-                    let (mutex, context) = (self.handle(py, None)?, self.context.clone());
-                    $run!(py, self.context, mutex.join_flight(&key.0), move |py, flight| {
-                        match flight {
-                            Flight::Ready(result) => (&*result,).into_py_any(py),
-                            Flight::Compute(guard) => context.guard(guard, None).into_py_any(py),
-                        }
-                    })
-                }
-
-                fn store_result(
-                    &self,
-                    py: Python<'_>,
-                    key: KeyBytes,
-                    computed: ComputedResult,
-                ) -> PyResult<Py<PyAny>> {
-                    let (mutex, store) = (self.handle(py, None)?, computed.store(py, &key)?);
-                    $run!(py, self.context, mutex.store_result(store), |py, ()| Ok(py.None()))
-                }
-
-                fn holder(&self, py: Python<'_>, key: KeyBytes) -> PyResult<Py<PyAny>> {
-                    let mutex = self.handle(py, None)?;
-                    $run!(py, self.context, mutex.inspect(&key.0), |py, inspection| {
-                        convert::holder_parts(inspection).into_py_any(py)
-                    })
-                }
-
-                fn release_by_force(&self, py: Python<'_>, key: KeyBytes) -> PyResult<Py<PyAny>> {
-                    let mutex = self.handle(py, None)?;
-                    $run!(py, self.context, mutex.release_by_force(&key.0), |py, was_held| {
-                        was_held.into_py_any(py)
-                    })
                 }
             }
         };

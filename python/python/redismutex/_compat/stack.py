@@ -13,7 +13,7 @@ import weakref
 from typing import Callable, Generic, Optional, TypeVar
 
 from .. import _core
-from .._blocks import enter_block, is_share_token, self_wait_error
+from .._blocks import enter_block, self_wait_error
 from .._keys import Key, as_bytes
 from .._runtime.flow import is_inherited, known_flow, this_flow
 from ..errors import MutexLockError, MutexUnlockError
@@ -153,7 +153,7 @@ class HeldLockStack(Generic[G]):
             if hold.flow is not flow or as_bytes(hold.guard.key) != name:
                 continue
             if hold.guard.is_valid():
-                if is_share and is_share_token(hold.guard.value):
+                if is_share and _core.share_of(hold.guard.value):
                     continue
                 raise self_wait_error(key, waits=False)
             if not hold.entered:

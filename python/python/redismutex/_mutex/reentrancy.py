@@ -13,7 +13,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, NoReturn, Optional, TypeVar
 
 from .. import _core
-from .._blocks import is_share_token
 from .._keys import Key, as_bytes, key_name
 from .._redis_py import detection, proxies
 from .._runtime.flow import lock_owner
@@ -27,10 +26,6 @@ if TYPE_CHECKING:
 
 G = TypeVar("G", bound=Holding)
 T = TypeVar("T")
-
-_READ_LOCK = ShareOptions(shared=True)
-# The limit in the owner token of a read lock.
-_READER_LIMIT = 2**32 - 1
 
 # The reentrant locks of all mutexes, by `_identity`. Decorators and `cache_lock` make their own
 # mutexes, so a table in each mutex would miss a lock that an outer function holds.
@@ -223,21 +218,14 @@ def _check_nested(key: Key, grant: Any, wanted: ShareOptions) -> None:
         raise LockLost(
             f"{key!r} was lost while this thread or task held it: leave or release the outer acquisition first", key
         )
-    held = _share_of(grant.value)
+    # The owner token tells the share of an adopted or downgraded lock too.
+    held = ShareOptions(*(_core.share_of(grant.value) or WHOLE_LOCK))
     if wanted != held and not (held == WHOLE_LOCK and wanted.shared):
         raise MutexLockError(
             f"{key!r} is held by this thread or task as {_describe(held)}, so acquiring it as {_describe(wanted)} "
             "could wait for itself: release it first, or use the same settings in both acquisitions",
             key,
         )
-
-
-def _share_of(token: str) -> ShareOptions:
-    """Reads the share from an owner token, which also covers adopted and downgraded locks."""
-    if not is_share_token(token):
-        return WHOLE_LOCK
-    permits, limit = map(int, token.split(":")[1:3])
-    return _READ_LOCK if (permits, limit) == (1, _READER_LIMIT) else ShareOptions(limit, permits)
 
 
 def _describe(share: ShareOptions) -> str:

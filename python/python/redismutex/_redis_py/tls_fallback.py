@@ -7,11 +7,12 @@ server's certificate is unknown until a connection is made, so the first request
 from __future__ import annotations
 
 import weakref
+from collections.abc import Generator
 from contextlib import suppress
 from functools import partial
-from typing import Any, Callable, Optional, Union
+from typing import Any, Callable, Optional
 
-from .._keys import Name
+from .._calls import AcquireAll, Call, Inspect
 from .._log import logger
 from .._types import NativeSettings
 from ..errors import MutexConfigError, MutexUnavailableError
@@ -33,11 +34,6 @@ def _new_connection(client: Any) -> Any:
     return None if pool is None else pool.connection_class(**{**pool.connection_kwargs, "retry": None})
 
 
-def _first(key: Union[Name, list[Name]]) -> Name:
-    """The key to probe with. `acquire_all` passes a list."""
-    return key[0] if isinstance(key, list) else key
-
-
 def is_decided(client: Any) -> bool:
     return _pool(client) in _refusals
 
@@ -51,8 +47,10 @@ class TlsFallback:
     """A blocking transport that probes the native connection before its first request."""
 
     def __init__(
-        self, client: Any, native: MakeTransport, through: MakeTransport, settings: NativeSettings
+        self, client: Any, native: MakeTransport, through: MakeTransport, settings: NativeSettings, drive: Any
     ) -> None:
+        """`drive` runs a generator of actions, as for the client transport."""
+        self._drive = drive
         self._client = client
         self._native = native
         self._through = through
@@ -60,12 +58,12 @@ class TlsFallback:
         self._chosen: Any = None
 
     def configured(self, settings: NativeSettings) -> TlsFallback:
-        return type(self)(self._client, self._native, self._through, settings)
+        return type(self)(self._client, self._native, self._through, settings, self._drive)
 
-    def __getattr__(self, method: str) -> Any:
+    def call(self, call: Call) -> Any:
         if self._chosen is None and not is_decided(self._client):
-            return partial(self._probe_and_call, method)
-        return getattr(self._transport(), method)
+            self._drive(self._probe(call))
+        return self._transport().call(call)
 
     def _transport(self) -> Any:
         if not is_decided(self._client):
@@ -74,28 +72,23 @@ class TlsFallback:
             self._chosen = (self._through if refusal(self._client) else self._native)(self._settings)
         return self._chosen
 
-    def _probe_and_call(self, method: str, key: Name, *args: Any) -> Any:
+    def _probe(self, call: Call) -> Generator[Callable[[], Any], Any, None]:
         probe = None
         try:
             probe = self._native(self._settings)
-            probe.holder(_first(key))
+            yield partial(probe.call, Inspect(call.keys[0] if isinstance(call, AcquireAll) else call.key))
         except (MutexConfigError, MutexUnavailableError) as error:
             if self._is_about_tls(error, probe):
                 # If the client cannot connect either, stay native, so that its error is raised.
                 with suppress(Exception):
-                    self._connect_as_client()
+                    if (connection := _new_connection(self._client)) is None:
+                        yield self._client.ping
+                    else:
+                        yield connection.connect
+                        yield connection.disconnect
                     self._fall_back(error)
         else:
             _refusals[_pool(self._client)] = None
-        return getattr(self._transport(), method)(key, *args)
-
-    def _connect_as_client(self) -> Any:
-        connection = _new_connection(self._client)
-        if connection is None:
-            self._client.ping()
-        else:
-            connection.connect()
-            connection.disconnect()
 
     def _is_about_tls(self, error: Exception, probe: Any) -> bool:
         """Whether `error` is about certificates. `probe` is the native transport, if it was
@@ -116,25 +109,7 @@ class TlsFallback:
 class AsyncTlsFallback(TlsFallback):
     """The asyncio counterpart of `TlsFallback`."""
 
-    async def _probe_and_call(self, method: str, key: Name, *args: Any) -> Any:
-        probe = None
-        try:
-            probe = self._native(self._settings)
-            await probe.holder(_first(key))
-        except (MutexConfigError, MutexUnavailableError) as error:
-            if self._is_about_tls(error, probe):
-                # If the client cannot connect either, stay native, so that its error is raised.
-                with suppress(Exception):
-                    await self._connect_as_client()
-                    self._fall_back(error)
-        else:
-            _refusals[_pool(self._client)] = None
-        return await getattr(self._transport(), method)(key, *args)
-
-    async def _connect_as_client(self) -> None:
-        connection = _new_connection(self._client)
-        if connection is None:
-            await self._client.ping()
-        else:
-            await connection.connect()
-            await connection.disconnect()
+    async def call(self, call: Call) -> Any:
+        if self._chosen is None and not is_decided(self._client):
+            await self._drive(self._probe(call))
+        return await self._transport().call(call)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any, Callable, Optional
 
+from .._calls import AcquireAll, Call
 from .._keys import Name
 from .._redis_py import overrides, proxies
 from .._types import NativeSettings
@@ -20,13 +21,10 @@ class KeyMappedTransport:
     def configured(self, settings: NativeSettings) -> KeyMappedTransport:
         return KeyMappedTransport(self._transport.configured(settings), self._names)
 
-    def acquire_all(self, keys: list[Name], token: Optional[str]) -> Any:
-        return self._transport.acquire_all([self._names(key) for key in keys], token)
-
-    def __getattr__(self, name: str) -> Callable[..., Any]:
-        """Every other method of a transport takes the key as its first argument."""
-        method = getattr(self._transport, name)
-        return lambda key, *args: method(self._names(key), *args)
+    def call(self, call: Call) -> Any:
+        if isinstance(call, AcquireAll):
+            return self._transport.call(call._replace(keys=[self._names(key) for key in call.keys]))
+        return self._transport.call(call._replace(key=self._names(call.key)))
 
 
 def with_key_mapping(transport: Any, names: Optional[Callable[[Name], bytes]]) -> Any:
@@ -45,8 +43,8 @@ class ProxyTransport:
     def configured(self, settings: NativeSettings) -> ProxyTransport:
         return ProxyTransport(self._proxy, self._make_transport, settings)
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._transport_for(proxies.unwrap(self._proxy)), name)
+    def call(self, call: Call) -> Any:
+        return self._transport_for(proxies.unwrap(self._proxy)).call(call)
 
 
 def through_client(transport: Callable[[Any, NativeSettings], Any], client: Any, settings: NativeSettings) -> Any:

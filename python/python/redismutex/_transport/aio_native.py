@@ -6,23 +6,14 @@ from functools import partial
 from typing import Any, Callable, Optional, Union
 
 from .. import _core
-from .._keys import Name
+from .._calls import Call
 from .._redis_py import detection
 from .._redis_py.tls_fallback import AsyncTlsFallback
 from .._settings import NO_FAILOVER, refuse_through_client
-from .._types import (
-    ComputedResult,
-    FailoverSettings,
-    HolderParts,
-    NativeSettings,
-    Schedule,
-    ServerConfig,
-    SkippedRun,
-    StoredResult,
-)
+from .._types import FailoverSettings, NativeSettings, ServerConfig
 from ..errors import MutexConfigError
 from .adapters import ProxyTransport, through_client, with_key_mapping
-from .client.aio import ClientTransport
+from .client.aio import ClientTransport, drive
 from .event_loop import LoopConnections
 
 
@@ -37,37 +28,11 @@ class NativeTransport:
     def configured(self, settings: NativeSettings) -> NativeTransport:
         return NativeTransport(self._loop, self._server, settings)
 
-    async def acquire(self, key: Name, token: Optional[str], waits: bool) -> NativeGrant:
-        return NativeGrant(self._loop, await self._loop.run(self._mutex.acquire(key, token, waits)))
-
-    async def try_acquire(self, key: Name, token: Optional[str]) -> Optional[NativeGrant]:
-        guard = await self._loop.run(self._mutex.try_acquire(key, token))
-        return None if guard is None else NativeGrant(self._loop, guard)
-
-    async def acquire_all(self, keys: list[Name], token: Optional[str]) -> list[NativeGrant]:
-        guards = await self._loop.run(self._mutex.acquire_all(keys, token))
-        return [NativeGrant(self._loop, guard) for guard in guards]
-
-    async def adopt(self, key: Name, token: str) -> NativeGrant:
-        return NativeGrant(self._loop, await self._loop.run(self._mutex.adopt(key, token)))
-
-    async def once(self, key: Name, when: Schedule, retries: int) -> Union[NativeGrant, SkippedRun]:
-        begun = await self._loop.run(self._mutex.once(key, when, retries))
-        return begun if isinstance(begun, tuple) else NativeGrant(self._loop, begun)
-
-    async def join_flight(self, key: Name) -> Union[NativeGrant, StoredResult]:
-        joined = await self._loop.run(self._mutex.join_flight(key))
-        return joined if isinstance(joined, tuple) else NativeGrant(self._loop, joined)
-
-    async def store_result(self, key: Name, computed: ComputedResult) -> None:
-        await self._loop.run(self._mutex.store_result(key, computed))
-
-    async def holder(self, key: Name) -> Optional[HolderParts]:
-        parts: Optional[HolderParts] = await self._loop.run(self._mutex.holder(key))
-        return parts
-
-    async def release_by_force(self, key: Name) -> bool:
-        return bool(await self._loop.run(self._mutex.release_by_force(key)))
+    async def call(self, call: Call) -> Any:
+        outcome = await self._loop.run(self._mutex.call(call))
+        if isinstance(outcome, _core.AsyncGuard):
+            return NativeGrant(self._loop, outcome)
+        return [NativeGrant(self._loop, guard) for guard in outcome] if isinstance(outcome, list) else outcome
 
 
 class NativeGrant:
@@ -118,6 +83,7 @@ def to_server(loop: LoopConnections, server: ServerConfig, settings: NativeSetti
             native,
             lambda settings: with_key_mapping(ClientTransport(client, settings), server["names"]),
             settings,
+            drive,
         )
     return native(settings)
 

@@ -16,7 +16,7 @@ from .._runtime.threads import after_fork_in_child
 from .._settings import NO_FAILOVER, refuse_through_client
 from .._types import FailoverSettings, NativeSettings, ServerConfig
 from .adapters import ProxyTransport, through_client, with_key_mapping
-from .client.blocking import ClientTransport
+from .client.blocking import ClientTransport, drive
 
 # Reentrant, because a signal handler may acquire a lock while its thread holds this one.
 _lock = threading.RLock()
@@ -39,6 +39,7 @@ def mutex_for(server: ServerConfig, owner: Optional[object], settings: NativeSet
             lambda settings: mutex_for(native, owner, settings).configured(settings),
             lambda settings: with_key_mapping(ClientTransport(client, settings), server["names"]),
             settings,
+            drive,
         )
     return with_key_mapping(_connected(server, owner, settings), server["names"])
 

@@ -10,9 +10,9 @@ import os
 from collections.abc import Generator
 from typing import Any, Callable, Optional, Protocol, Union
 
-from ... import _core
+from ... import _calls, _core
 from ..._keys import Name
-from ..._types import ComputedResult, NativeSettings, Schedule
+from ..._types import NativeSettings
 from ...errors import LockLost, MutexConfigError, MutexUnlockError
 from . import commands
 from .commands import Action, Dialect
@@ -35,31 +35,33 @@ class BaseClientTransport:
     def configured(self, settings: NativeSettings) -> Any:
         return type(self)(self._dialect.client, settings, self._dialect)
 
-    def acquire(self, key: Name, token: Optional[str] = None, waits: bool = True) -> Any:
-        return self._acquire(key, token, self._settings if waits else self._without_waiting())
+    def call(self, call: _calls.Call) -> Any:
+        settings = self._settings
+        if isinstance(call, _calls.Acquire):
+            return self._acquire(call.key, call.token, settings if call.waits else self._without_waiting())
+        if isinstance(call, _calls.TryAcquire):
+            return self._acquire(call.key, call.token, self._without_waiting(), is_try=True)
+        if isinstance(call, _calls.AcquireAll):
+            return self.acquire_all(call.keys, call.token)
+        if isinstance(call, _calls.Adopt):
+            return self._acquire(call.key, None, self._without_waiting(), call.token)
+        if isinstance(call, _calls.Once):
+            token = _core.new_token()
+            once = _core.Once(call.key, token, settings, call.when, call.retries)
+            return self._run(call.key, token, once, settings)
+        if isinstance(call, _calls.JoinFlight):
+            acquisition = _core.Acquisition.join_flight(call.key, _core.new_token(), settings)
+            return self._run(call.key, acquisition.token, acquisition, settings)
+        if isinstance(call, _calls.StoreResult):
+            return self._drive(commands.run(self._dialect, _core.StoreResult(call.key, call.computed)))
+        if isinstance(call, _calls.ReleaseByForce):
+            return self._drive(commands.release_by_force(self._dialect, call.key))
+        # Annotated, so that mypy reports a call that has no branch above.
+        inspect: _calls.Inspect = call
+        return self._drive(commands.holder(self._dialect, inspect.key))
 
-    def try_acquire(self, key: Name, token: Optional[str] = None) -> Any:
-        return self._acquire(key, token, self._without_waiting(), is_try=True)
-
-    def adopt(self, key: Name, token: str) -> Any:
-        return self._acquire(key, None, self._without_waiting(), token)
-
-    def once(self, key: Name, when: Schedule, retries: int) -> Any:
-        value = _core.new_token()
-        return self._run(key, value, _core.Once(key, value, self._settings, when, retries), self._settings)
-
-    def join_flight(self, key: Name) -> Any:
-        acquisition = _core.Acquisition.join_flight(key, _core.new_token(), self._settings)
-        return self._run(key, acquisition.token, acquisition, self._settings)
-
-    def store_result(self, key: Name, computed: ComputedResult) -> Any:
-        return self._drive(commands.run(self._dialect, _core.StoreResult(key, computed)))
-
-    def holder(self, key: Name) -> Any:
-        return self._drive(commands.holder(self._dialect, key))
-
-    def release_by_force(self, key: Name) -> Any:
-        return self._drive(commands.release_by_force(self._dialect, key))
+    def acquire_all(self, keys: list[Name], token: Optional[str]) -> Any:
+        raise NotImplementedError
 
     def _without_waiting(self) -> NativeSettings:
         return {**self._settings, "block_time": 0.0}
@@ -80,8 +82,8 @@ class BaseClientTransport:
     def _run(
         self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings, is_try: bool = False
     ) -> Any:
-        """Runs `acquirer` to completion. Returns the grant, a `SkippedRun` or a `StoredResult`.
-        With `is_try`, a busy lock is `None`."""
+        """Runs `acquirer` to completion. Returns the outcome of its call. With `is_try`, a busy
+        lock is `None`."""
         raise NotImplementedError
 
 

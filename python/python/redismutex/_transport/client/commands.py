@@ -14,7 +14,7 @@ from typing import Any, Callable, NoReturn, Optional, Protocol, Union
 from ... import _core, _log
 from ..._keys import Name
 from ..._redis_py import overrides
-from ..._types import HolderParts, NativeSettings
+from ..._types import NativeSettings, Record
 from ...errors import MutexConfigError
 from . import stale_replies
 from .listener import PushListener
@@ -354,7 +354,7 @@ def _subscribe(
     return listener if listener.use() else None
 
 
-def holder(dialect: Dialect, key: Name) -> Generator[Action, Any, Optional[HolderParts]]:
+def holder(dialect: Dialect, key: Name) -> Generator[Action, Any, Optional[Record]]:
     try:
         return _core.inspected(key, (yield from dialect.ask(_core.inspect(key))))
     except UnicodeDecodeError:

@@ -1,0 +1,87 @@
+"""The operations of a mutex, as records for `Transport.call`. Each docstring names the outcome.
+
+`python/src/native/mutex.rs`, which reads the class name and the fields in order, and
+`_transport/client/base.py` run them. The other transports only pass them on.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple, Optional, Protocol, Union
+
+from ._keys import Name
+from ._types import ComputedResult, NativeSettings, Schedule
+
+
+class Acquire(NamedTuple):
+    """A grant. Without a `token`, the transport makes one."""
+
+    key: Name
+    token: Optional[str]
+    waits: bool
+
+
+class TryAcquire(NamedTuple):
+    """A grant, or `None` if the lock is busy."""
+
+    key: Name
+    token: Optional[str]
+
+
+class AcquireAll(NamedTuple):
+    """A list of grants, in the order of the distinct `keys`."""
+
+    keys: list[Name]
+    token: Optional[str]
+
+
+class Adopt(NamedTuple):
+    """A grant of the lock that is held under the owner token `token`."""
+
+    key: Name
+    token: str
+
+
+class Once(NamedTuple):
+    """The grant of this period's run, or the `Record` of a `Done`."""
+
+    key: Name
+    when: Schedule
+    retries: int
+
+
+class JoinFlight(NamedTuple):
+    """The stored result as `bytes`, or the grant under which to compute it."""
+
+    key: Name
+
+
+class StoreResult(NamedTuple):
+    """`None`."""
+
+    key: Name
+    computed: ComputedResult
+
+
+class Inspect(NamedTuple):
+    """The `Record` of a `Holder`, or `None` if the lock is free."""
+
+    key: Name
+
+
+class ReleaseByForce(NamedTuple):
+    """Whether the lock was held."""
+
+    key: Name
+
+
+Call = Union[Acquire, TryAcquire, AcquireAll, Adopt, Once, JoinFlight, StoreResult, Inspect, ReleaseByForce]
+#: The types of the outcomes with which an acquisition ends without a lock.
+NO_GRANT = (type(None), dict, bytes)
+
+
+class Transport(Protocol):
+    """Runs lock operations on a server with fixed settings."""
+
+    def configured(self, settings: NativeSettings) -> Transport: ...
+    def call(self, call: Call) -> Any:
+        """The outcome of `call`. An asyncio transport returns an awaitable of it."""
