@@ -52,7 +52,7 @@ fn unless_interrupted(block: &Bound<'_, Block>, done: PyResult<Bound<'_, PyAny>>
 /// drop stores `hold` in `kept`, so that the thread keeps the lock until `release_lock()`. If an
 /// exception is propagating, nothing is stored and the lock is released.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct PendingContext {
+pub(crate) struct UnenteredLock {
     hold: Py<PyAny>,
     reference: Py<PyAny>,
     /// The dictionary of the thread's holds. Its keys are weak references such as `reference`.
@@ -60,14 +60,14 @@ pub(crate) struct PendingContext {
 }
 
 #[pymethods]
-impl PendingContext {
+impl UnenteredLock {
     #[new]
     fn new(hold: Py<PyAny>, reference: Py<PyAny>, kept: Py<PyDict>) -> Self {
         Self { hold, reference, kept }
     }
 }
 
-impl Drop for PendingContext {
+impl Drop for UnenteredLock {
     fn drop(&mut self) {
         Python::attach(|py| {
             if PyErr::occurred(py) {

@@ -19,8 +19,6 @@ mod _core {
     #[pymodule_export]
     use super::client::acquire_all::AcquireAll;
     #[pymodule_export]
-    use super::client::exchange::{Change, Dialect, Exchange, Fault, Run};
-    #[pymodule_export]
     use super::client::flight::StoreResult;
     #[pymodule_export]
     use super::client::once::Once;
@@ -30,9 +28,11 @@ mod _core {
         inspect, inspected, now,
     };
     #[pymodule_export]
+    use super::client::request_runner::{Change, Dialect, Fault, RequestRunner, Run};
+    #[pymodule_export]
     use super::client::step::{Done, Request};
     #[pymodule_export]
-    use super::context_manager::{Block, Finalizer, PendingContext};
+    use super::context_manager::{Block, Finalizer, UnenteredLock};
     #[pymodule_export]
     use super::convert::share_of;
     #[pymodule_export]
@@ -44,7 +44,7 @@ mod _core {
     #[pymodule_export]
     use super::native::blocking::{Guard, Mutex};
     #[pymodule_export]
-    use super::native::teardown::settle;
+    use super::native::teardown::finish_releases;
     #[cfg(unix)]
     #[pymodule_export]
     use super::private_server::PrivateServer;

@@ -16,8 +16,8 @@ const COLUMNS: &[Column] = &[
     ("cluster", "contract", &["cluster::"]),
     ("quorum", "contract", &["quorum_of_three::"]),
     ("failovers", "topologies", &["sentinel::", "cluster::", "quorum::", "votes::"]),
-    ("forgotten grants", "settling", &["sentinel::", "cluster::", "restart::", "acknowledged::"]),
-    ("moving slots", "settling", &["moving::"]),
+    ("forgotten grants", "pause", &["sentinel::", "cluster::", "restart::", "acknowledged::"]),
+    ("moving slots", "pause", &["moving::"]),
     ("batches", "safety", &["bursts::"]),
 ];
 

@@ -7,7 +7,7 @@ use crate::BenchRun;
 use redis::Pipeline;
 use redismutex_bench::floor::{compare_and_delete, connect};
 use redismutex_bench::rounds::{PairedTimes, median};
-use redismutex_core::protocol::settling::{ERA, EraScope, ReplicaConfirmation, settle};
+use redismutex_core::protocol::failover::{ERA, EraScope, ReplicaConfirmation, check_era};
 use redismutex_core::protocol::{Command, Gate, LockKeys, Request, Script, waiter_entry};
 use redismutex_testkit::{Flavor, Server};
 use std::sync::Arc;
@@ -146,9 +146,10 @@ impl ServerCpuBench {
 
     /// Measures acquire and release with the scripts that also check for a recent failover.
     fn checked_pairs(&self) -> f64 {
-        let settle = settle(ERA, EXPIRY, "", ReplicaConfirmation::NotNeeded, EraScope::Server);
+        let check_era =
+            check_era(ERA, EXPIRY, "", ReplicaConfirmation::NotNeeded, EraScope::Server);
         let mut settled = redis::Cmd::new();
-        settled.arg(&*settle);
+        settled.arg(&*check_era);
         settled.exec(&mut connect(&*self.url)).expect("a history");
         self.measure(10_000, |pipeline, number| {
             let release = Command::Release { token: token(number), entry: None };

@@ -6,7 +6,7 @@
 use crate::Instant;
 use crate::machine::Response;
 use crate::protocol::{
-    AcquireReply, BusyReply, Effect, Fault, FaultKind, OwnerReply, Request, Value, settling,
+    AcquireReply, BusyReply, Effect, Fault, FaultKind, OwnerReply, Request, Value, failover,
 };
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ impl Ballot {
     pub(crate) fn pause_left(&self, answered: &Response) -> Option<Duration> {
         let takes = matches!(self.kind, RequestKind::Acquire | RequestKind::Adopt);
         match AcquireReply::parse(answered.reply.as_ref().ok().filter(|_| takes)?) {
-            Ok(AcquireReply::Busy(BusyReply { settles, .. })) => settles,
+            Ok(AcquireReply::Busy(BusyReply { pause_left, .. })) => pause_left,
             _ => None,
         }
     }
@@ -80,7 +80,7 @@ impl Ballot {
     pub fn count(&mut self, mut answered: Response) -> Option<Response> {
         // A server in its failover pause may have forgotten a grant, so it has no vote.
         if let Some(left) = self.pause_left(&answered) {
-            answered.reply = Err(settling::fault(left));
+            answered.reply = Err(failover::fault(left));
         }
         self.votes.push((self.vote(&answered), answered));
         if self.kind == RequestKind::Inspect {
@@ -160,7 +160,7 @@ impl Ballot {
         let is_in_doubt =
             matches!(self.kind, RequestKind::Owner | RequestKind::Adopt) && may_be_done;
         let kind = if is_in_doubt { Some(FaultKind::Unknown) } else { kind };
-        let paused = kind.and_then(|kind| settling::quorum_fault(kind, voters, &faults));
+        let paused = kind.and_then(|kind| failover::quorum_fault(kind, voters, &faults));
         let fault = paused.unwrap_or_else(|| match (kind, faults.first()) {
             // If all faults are permanent, report the first.
             (None, Some(first)) => (*first).clone(),
@@ -310,12 +310,12 @@ mod tests {
     }
 
     #[test]
-    fn server_that_settles_does_not_vote() {
+    fn server_that_pauses_does_not_vote() {
         let mut ballot = acquire(None);
-        let settles = Value::List([1, 0, 0, 0, 4_200].map(Value::Int).into());
-        let settles = Response { reply: Ok(settles), ..answer(Vote::Refused, 1) };
-        assert_eq!(ballot.count(settles.clone()), None);
-        let fault = ballot.count(settles).expect("one is left").reply.unwrap_err();
+        let pause_left = Value::List([1, 0, 0, 0, 4_200].map(Value::Int).into());
+        let pause_left = Response { reply: Ok(pause_left), ..answer(Vote::Refused, 1) };
+        assert_eq!(ballot.count(pause_left.clone()), None);
+        let fault = ballot.count(pause_left).expect("one is left").reply.unwrap_err();
         assert!(fault.may_pass() && fault.message.contains("paused for 4.2 s"), "{fault}");
     }
 

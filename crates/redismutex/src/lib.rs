@@ -6,45 +6,33 @@
 )]
 
 pub use error::{Cause, Error, Loss};
-pub use flight::MAX_RESULT_BYTES;
 pub use guard::Guard;
 pub use guard::downgrade::DowngradeError;
+pub use guard::lease::Lease;
+pub use guard::multi::MultiGuard;
 pub use inspect::{Holder, Inspection, LastRun, Shares, Waiter};
-pub use lease::Lease;
-pub use multi_guard::MultiGuard;
 pub use mutex::RedisMutex;
 pub use mutex::builder::Builder;
+pub use mutex::flight::MAX_RESULT_BYTES;
+pub use once::schedule::Schedule;
 pub use once::{Once, Turn};
 pub use redismutex_core::protocol::{Key, Value};
 pub use redismutex_core::{AfterFailover, AfterRestart, Fence};
-pub use schedule::Schedule;
 pub use sys::clock;
 
 #[cfg(feature = "macros")]
 pub use redismutex_macros::with_redismutex;
 
-mod acquire_all;
 #[cfg(feature = "blocking")]
 pub mod blocking;
-#[cfg(feature = "cron")]
-mod calendar;
-mod detached;
 mod error;
 pub mod event_loop;
-mod flight;
 mod guard;
-mod guard_inner;
-mod inner;
 mod inspect;
-mod inspect_all;
-mod lease;
-mod multi_guard;
 mod mutex;
 mod net;
 mod once;
-mod requests;
 mod runtime;
-mod schedule;
 mod sys;
 #[doc(hidden)]
 pub mod unstable;

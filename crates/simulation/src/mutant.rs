@@ -1,7 +1,7 @@
 //! The definition of a mutant.
 
 use crate::fault_mix::FaultMix;
-use redismutex_core::protocol::settling::{self, ERA, EraScope, ReplicaConfirmation};
+use redismutex_core::protocol::failover::{self, ERA, EraScope, ReplicaConfirmation};
 use redismutex_core::protocol::{Batch, Script};
 use std::path::Path;
 use std::time::Duration;
@@ -99,13 +99,14 @@ impl Mutant {
         match self.place {
             MutationSite::Script(from, _) => {
                 let (confirmed, scope) = (ReplicaConfirmation::NotNeeded, EraScope::Server);
-                let settle = settling::settle(ERA, Duration::ZERO, "", confirmed, scope);
-                let words = [settle, settling::load()];
-                let [settle, restore] = words.map(|words| words.into_iter().max_by_key(Vec::len));
-                let mut sent = settle.into_iter().chain(restore);
+                let check_era = failover::check_era(ERA, Duration::ZERO, "", confirmed, scope);
+                let words = [check_era, failover::load()];
+                let [check_era, restore] =
+                    words.map(|words| words.into_iter().max_by_key(Vec::len));
+                let mut sent = check_era.into_iter().chain(restore);
                 Script::ALL.iter().any(|script| script.source().contains(from))
                     || Batch::source().contains(from)
-                    || read_core("protocol/settling/prove.lua").contains(from)
+                    || read_core("protocol/failover/prove.lua").contains(from)
                     || read_core("protocol/kinds/share/restore.lua").contains(from)
                     || sent.any(|source| String::from_utf8_lossy(&source).contains(from))
             }

@@ -8,7 +8,7 @@ use redismutex_testkit::{SimulatedServer, is_installed, with_lua54};
 use std::time::Duration;
 
 #[test]
-fn settling_takes_the_right_steps() {
+fn pause_takes_the_right_steps() {
     if !is_installed("lua5.4") {
         return;
     }

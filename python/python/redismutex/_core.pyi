@@ -28,7 +28,6 @@ __all__ = [
     "Cleanup",
     "Dialect",
     "Done",
-    "Exchange",
     "Extension",
     "Fault",
     "Finalizer",
@@ -39,22 +38,23 @@ __all__ = [
     "NoteEnd",
     "Once",
     "Operation",
-    "PendingContext",
     "PrivateServer",
     "Reactor",
     "Release",
     "Request",
+    "RequestRunner",
     "Run",
     "StoreResult",
+    "UnenteredLock",
     "__version__",
     "busy_error",
     "check_seconds",
     "check_share",
+    "finish_releases",
     "inspect",
     "inspected",
     "new_token",
     "now",
-    "settle",
     "share_of",
     "unquote_url",
     "url_address",
@@ -82,7 +82,7 @@ def check_share(options: ShareOptions, is_quorum: bool) -> None:
 def share_of(token: str) -> tuple[int | None, int, bool] | None:
     """The `limit`, `permits` and `shared` of a share's owner token; `None` for a whole lock."""
 
-def settle() -> None:
+def finish_releases() -> None:
     """Called at exit: waits briefly for the releases of dropped guards. Guards that are dropped
     later also wait briefly for their release."""
 
@@ -100,11 +100,11 @@ class Block:
     ) -> None: ...
 
 @final
-class PendingContext:
+class UnenteredLock:
     """Keeps a lock for `release_lock()` when the `HeldMutex` that owns this object is dropped
     without a `with` block. If an exception drops the `HeldMutex`, the lock is released."""
 
-    def __new__(cls, hold: Any, reference: Any, kept: dict[Any, Any]) -> PendingContext: ...
+    def __new__(cls, hold: Any, reference: Any, kept: dict[Any, Any]) -> UnenteredLock: ...
 
 @final
 class Finalizer:
@@ -234,7 +234,7 @@ class AsyncGuard(_NativeGuard):
 
 @final
 class Request:
-    """A lock request, which an `Exchange` executes."""
+    """A lock request, which an `RequestRunner` executes."""
 
 @final
 class Dialect:
@@ -289,10 +289,10 @@ class Change:
         """Skip the command if the key's `PTTL` is at least this many milliseconds."""
 
 @final
-class Exchange:
+class RequestRunner:
     """Executes one `Request` as a script, or as plain commands if the server refuses scripts."""
 
-    def __new__(cls, dialect: Dialect, request: Request) -> Exchange: ...
+    def __new__(cls, dialect: Dialect, request: Request) -> RequestRunner: ...
     def step(self) -> Run | Change | list[bytes] | None:
         """The next script, compare-and-set or plain command to send; `None` when finished."""
 
@@ -319,7 +319,7 @@ class Done:
         """The operation's result."""
 
 # An operation's next step: a request, a pause in seconds, or its result. After a request, pass the
-# finished `Exchange` to the operation's `answered`.
+# finished `RequestRunner` to the operation's `answered`.
 _Step: TypeAlias = Request | float | Done
 
 @type_check_only

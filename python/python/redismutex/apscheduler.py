@@ -34,8 +34,8 @@ from apscheduler.schedulers import SchedulerAlreadyRunningError, SchedulerNotRun
 from apscheduler.schedulers.base import STATE_RUNNING
 from apscheduler.schedulers.blocking import BlockingScheduler
 
+from ._frameworks.checkpoint import JobCheckpoint
 from ._frameworks.common import connect, renewing
-from ._frameworks.watermark import Watermark
 from ._redis_py.patches import greenlets
 from ._settings import switch
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError
@@ -77,7 +77,7 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
     if settings.get("limit") is not None or switch("shared", settings.get("shared", False)):
         raise MutexConfigError("limit and shared would let several schedulers run each job: leave them out")
     mutex = connect(RedisMutex, redis_conn, settings)
-    candidate = _LeaderElectionThread(scheduler, mutex, key, Watermark(redis_conn, key, settings))
+    candidate = _LeaderElectionThread(scheduler, mutex, key, JobCheckpoint(redis_conn, key, settings))
     scheduler.add_listener(
         candidate.on_event, EVENT_SCHEDULER_STARTED | EVENT_SCHEDULER_SHUTDOWN | EVENT_JOBSTORE_ADDED
     )
@@ -95,13 +95,13 @@ def _gunicorn_will_patch() -> bool:
 class _LeaderElectionThread(threading.Thread):
     """The thread that waits for the lock, and resumes the scheduler while the lock is held."""
 
-    def __init__(self, scheduler: Any, mutex: RedisMutex, key: str, watermark: Watermark) -> None:
+    def __init__(self, scheduler: Any, mutex: RedisMutex, key: str, checkpoint: JobCheckpoint) -> None:
         super().__init__(name="redismutex-scheduler", daemon=True)
         self._scheduler = scheduler
         self._mutex = mutex
         self._key = key
-        self._watermark = watermark
-        self._poll = min(_POLL_SECONDS, watermark.lifetime / 4)
+        self._checkpoint = checkpoint
+        self._poll = min(_POLL_SECONDS, checkpoint.lifetime / 4)
         self._ended = threading.Event()
         # The guard of the leader lock; `None` while this process must not start jobs.
         self._guard: Optional[Guard] = None
@@ -150,7 +150,7 @@ class _LeaderElectionThread(threading.Thread):
                 return
             except MutexError as error:
                 logger.warning("no process may be running the jobs of %r: %s", self._key, error)
-                self._ended.wait(min(_RETRY_SECONDS, self._watermark.lifetime / 4))
+                self._ended.wait(min(_RETRY_SECONDS, self._checkpoint.lifetime / 4))
 
     def _lead(self, guard: Guard) -> None:
         self._drop_fired()
@@ -161,7 +161,7 @@ class _LeaderElectionThread(threading.Thread):
         try:
             self._scheduler.resume()
             while not self._ended.wait(_WAKEUP_SECONDS) and guard.is_valid() and not self._is_ending():
-                self._watermark.keep_current()
+                self._checkpoint.keep_current()
                 # Other processes add jobs to a shared store without waking this scheduler.
                 self._scheduler.wakeup()
         finally:
@@ -193,7 +193,7 @@ class _LeaderElectionThread(threading.Thread):
         if jobs:
             self._check_lock()
             if isinstance(store, MemoryJobStore):
-                self._watermark.write(now.timestamp())
+                self._checkpoint.write(now.timestamp())
             else:
                 jobs = [job for job in jobs if _advance_stored(store, job, now)]
             # Check again: the next leader sees the write only if it was made under the lock.
@@ -206,13 +206,13 @@ class _LeaderElectionThread(threading.Thread):
 
     def _drop_fired(self) -> None:
         """Advances the in-memory jobs past the fire times that a leader has already run."""
-        self._watermark.read()
+        self._checkpoint.read()
         with self._scheduler._jobstores_lock:
             for store in self._scheduler._jobstores.values():
                 for job in list(store.get_all_jobs()) if isinstance(store, MemoryJobStore) else []:
                     # With jitter, the leader may have drawn an earlier time for the same run.
                     jitter = getattr(job.trigger, "jitter", None) or 0
-                    until = datetime.fromtimestamp(self._watermark.value + jitter, timezone.utc)
+                    until = datetime.fromtimestamp(self._checkpoint.value + jitter, timezone.utc)
                     if job.next_run_time is not None and job.next_run_time <= until:
                         following = _fire_time_after(job, until)
                         job.remove() if following is None else job.modify(next_run_time=following)

@@ -1,6 +1,6 @@
 //! Stores the result of a single flight.
 
-use super::exchange::ClientReply;
+use super::request_runner::ClientReply;
 use super::step::{map, step_error, step_object};
 use crate::convert::{KeyBytes, Seconds};
 use pyo3::prelude::*;

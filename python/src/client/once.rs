@@ -1,7 +1,7 @@
 //! Exactly one run in each period, over the user's own client.
 
-use super::exchange::ClientReply;
 use super::operations::{Cleanup, Grant};
+use super::request_runner::ClientReply;
 use super::step::{map, step_error, step_object};
 use crate::convert::{DoneRecord, KeyBytes, LastRunRecord, ScheduleArgs, seconds_of_ms};
 use crate::settings::Settings;

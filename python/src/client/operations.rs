@@ -1,6 +1,6 @@
 //! The core's `external` state machines as Python classes.
 
-use super::exchange::ClientReply;
+use super::request_runner::ClientReply;
 use super::step::{Request, map, step_error, step_object};
 use crate::convert::{HolderRecord, KeyBytes, Seconds};
 use crate::errors::to_exception;

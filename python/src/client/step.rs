@@ -10,7 +10,7 @@ pub(crate) fn step_error(py: Python<'_>, error: Error) -> PyErr {
     to_exception(py, &error.into())
 }
 
-/// A step of a state machine that needs the server. Python executes it with an `Exchange`.
+/// A step of a state machine that needs the server. Python executes it with an `RequestRunner`.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Request(pub(crate) protocol::Request);
 

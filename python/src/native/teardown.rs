@@ -131,7 +131,7 @@ const POLL_INTERVAL_MS: u32 = 1;
 
 /// The exit hook: waits briefly for pending releases.
 #[pyfunction]
-pub(crate) fn settle(py: Python<'_>) {
+pub(crate) fn finish_releases(py: Python<'_>) {
     IS_EXITING.store(true, Ordering::SeqCst);
     py.detach(redismutex::unstable::flush_releases);
     py.detach(wait_for_the_threads);

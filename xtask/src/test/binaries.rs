@@ -19,7 +19,7 @@ const THREADS: &str = "5";
 const SLOWEST: &[&str] = &[
     "macro_errors",
     "topologies",
-    "settling",
+    "pause",
     "table",
     "hygiene",
     "safety",

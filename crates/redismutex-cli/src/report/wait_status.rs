@@ -92,7 +92,7 @@ impl WaitStatus {
         let other = held_by(inspection).filter(|_| !is_ours(inspection, token));
         let mut line = Self::held(name, turn, other, held);
         if let (None, Some(left)) = (holder, inspection.settles) {
-            (line.state, line.without_times) = (settling(left), "paused".to_owned());
+            (line.state, line.without_times) = (pause_text(left), "paused".to_owned());
             line.error_text = Some(line.state.clone());
         }
         Self { place, waiting: inspection.waiting, ..line }
@@ -177,7 +177,7 @@ fn turn(place: Option<usize>, behind: Option<usize>, waiting: u64) -> String {
 }
 
 /// The message for a server that grants no locks for `left` after a restart or a failover.
-pub(crate) fn settling(left: Duration) -> String {
+pub(crate) fn pause_text(left: Duration) -> String {
     let left = text::span(left);
     format!("paused for {left} more: the server may have forgotten who holds its locks")
 }

@@ -1,7 +1,9 @@
 //! The supervisor's event loop: sends renewals, signals and a loss to the guardian until the
 //! command exits.
 
-use super::guardian::{BootInstant, Guardian, MessageReader, Notice, Request, end_orphans};
+use super::guardian::{
+    BootInstant, Guardian, GuardianMessage, MessageReader, Request, end_orphans,
+};
 use super::held::HeldLock;
 use super::hooks::Hooks;
 use super::interrupt::reap;
@@ -159,29 +161,29 @@ impl Supervisor<'_> {
     }
 
     /// Returns whether `notice` was the guardian's last.
-    fn handle(&mut self, notice: Notice) -> Result<bool, Failure> {
+    fn handle(&mut self, notice: GuardianMessage) -> Result<bool, Failure> {
         match notice {
-            Notice::Started => self.hooks.at_start(),
-            Notice::Lost(was_signalled) => {
+            GuardianMessage::Started => self.hooks.at_start(),
+            GuardianMessage::Lost(was_signalled) => {
                 self.lost = true;
                 let (on_lost, reason) = (self.loss.args.on_lost, self.reason());
                 self.report.emit(&Event::Lost { on_lost, was_signalled, reason });
             }
-            Notice::CheckSignal(number) => {
+            GuardianMessage::CheckSignal(number) => {
                 self.pass_signals();
                 self.guardian.send(&[Request::SignalChecked(number)]);
             }
-            Notice::Refused(number) => self.report.emit(&Event::Refused { number }),
-            Notice::LostBeforeStart => {
+            GuardianMessage::Refused(number) => self.report.emit(&Event::Refused { number }),
+            GuardianMessage::LostBeforeStart => {
                 self.lost = true;
                 self.report.emit(&Event::LostBeforeStart { reason: self.reason() });
                 return Ok(true);
             }
-            Notice::Ended(raw) => self.status = Some(ExitStatus::from_raw(raw)),
-            Notice::NotStarted(error) => {
+            GuardianMessage::Ended(raw) => self.status = Some(ExitStatus::from_raw(raw)),
+            GuardianMessage::NotStarted(error) => {
                 return Err(not_started(&self.program.name, &io::Error::from_raw_os_error(error)));
             }
-            Notice::Done => return Ok(true),
+            GuardianMessage::Done => return Ok(true),
         }
         Ok(false)
     }

@@ -7,7 +7,7 @@ use crate::args::InspectArgs;
 use crate::exit::Failure;
 use crate::report::holders::{HolderView, share_rows, unlisted, usage, waiter_cells};
 use crate::report::last_run;
-use crate::report::wait_status::settling;
+use crate::report::wait_status::pause_text;
 use crate::server::connect;
 use crate::text::{ago, span};
 use redismutex::Inspection;
@@ -39,7 +39,7 @@ fn write_text(out: &mut dyn Write, key: &[u8], inspection: &Inspection) -> io::R
         (None, None) => {
             lines.push(("holder", "nobody".to_owned()));
             if let Some(left) = inspection.settles {
-                lines.push(("state", settling(left)));
+                lines.push(("state", pause_text(left)));
             }
         }
         (Some(holder), None) => {

@@ -12,7 +12,7 @@ use crate::text::elapsed;
 use redismutex::unstable::pause::PauseStatus;
 use redismutex::{Holder, Inspection, Shares};
 use redismutex_core::protocol::Share;
-use redismutex_core::protocol::settling::PauseCause;
+use redismutex_core::protocol::failover::PauseCause;
 use serde::Serialize;
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
@@ -198,7 +198,7 @@ impl JsonRecord {
         }
     }
 
-    pub(super) fn settling(left: Duration) -> Self {
+    pub(super) fn paused_for(left: Duration) -> Self {
         Self::Settling { settles_ms: millis(left) }
     }
 

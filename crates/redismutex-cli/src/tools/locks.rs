@@ -63,7 +63,7 @@ pub(crate) struct Snapshot {
     /// The last runs of `once`. [`LockFinder::locks`] leaves this empty.
     pub(super) runs: Vec<RunRecord>,
     /// How much longer the server grants no locks because of a restart or failover.
-    pub(crate) settles: Option<Duration>,
+    pub(crate) pause_left: Option<Duration>,
     /// Whether a paced scan found the keys, so that the newest locks may be missing.
     pub(super) is_paced: bool,
 }
@@ -188,21 +188,21 @@ fn snapshot(mutex: &RedisMutex, keys: BTreeSet<Vec<u8>>) -> Result<Snapshot, Err
     let all = inspect(mutex, keys)?;
     let mut snapshot = Snapshot::default();
     if all.is_empty() {
-        snapshot.settles = settles(mutex);
+        snapshot.pause_left = pause_left(mutex);
     }
     for (key, inspection) in all {
         let server_time = inspection.server_time;
         if let Some(last) = inspection.last_run.clone() {
             snapshot.runs.push(RunRecord { key: key.clone(), last, server_time });
         }
-        snapshot.settles = snapshot.settles.max(inspection.settles);
+        snapshot.pause_left = snapshot.pause_left.max(inspection.settles);
         snapshot.locks.extend(LockRow::of(key, inspection));
     }
     Ok(snapshot)
 }
 
 /// How much longer the server grants no locks because of a restart or failover.
-pub(super) fn settles(mutex: &RedisMutex) -> Option<Duration> {
+pub(super) fn pause_left(mutex: &RedisMutex) -> Option<Duration> {
     // An error is ignored, because the ACL may forbid this key.
     mutex.inspect(PROBE_KEY).ok()?.settles
 }

@@ -16,8 +16,8 @@ mod one_address;
 mod pages;
 mod pause;
 mod pause_word;
+mod paused_server;
 mod released;
-mod settling;
 mod shares;
 mod strangers;
 #[cfg(all(feature = "top", target_os = "linux"))]

@@ -206,7 +206,7 @@ async fn acquire_in_one_round<E: Env>(
     }
     let mut mailbox: Option<MailboxGuard> = None;
     let mut claim = Claim::new(servers.clone(), keys.clone(), token.clone());
-    let mut has_reported_settling = false;
+    let mut has_reported_pause = false;
     // Explains the failover pause, if the last reply reported one.
     let mut paused: Option<Fault> = None;
     loop {
@@ -229,7 +229,7 @@ async fn acquire_in_one_round<E: Env>(
                     pause::report(servers.node(keys).env(), None, fault.clone());
                 }
                 paused = match response.reply.as_ref().map(AcquireReply::parse) {
-                    Ok(Ok(AcquireReply::Busy(BusyReply { settles: Some(left), .. }))) => {
+                    Ok(Ok(AcquireReply::Busy(BusyReply { pause_left: Some(left), .. }))) => {
                         Some(pause::met(&servers.node(keys), Some(keys), left))
                     }
                     _ => None,
@@ -239,11 +239,11 @@ async fn acquire_in_one_round<E: Env>(
                     Some(paused) => call.faults.store(Some(paused)),
                     None => call.faults.record(acquisition.last_fault()),
                 }
-                if let Some(left) = acquisition.settles(now)
-                    && !std::mem::replace(&mut has_reported_settling, true)
+                if let Some(left) = acquisition.pause_left(now)
+                    && !std::mem::replace(&mut has_reported_pause, true)
                 {
                     let (key, label) = (keys.lock.clone(), settings.label.clone());
-                    env.report(Event { key, label, kind: EventKind::Settling { left } });
+                    env.report(Event { key, label, kind: EventKind::WaitsForPause { left } });
                 }
                 if let Some(mailbox) = &mailbox {
                     mailbox.relies_on(connection);

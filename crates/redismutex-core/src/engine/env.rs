@@ -4,8 +4,8 @@ use super::Event;
 use super::lease::Lease;
 use super::reply::Reply;
 use super::waiting::inbox::Inbox;
+use crate::protocol::failover::confirmation::SentinelReading;
 use crate::protocol::plain::RawCommand;
-use crate::protocol::settling::confirmation::SentinelReading;
 use crate::protocol::{Fault, Request, Script};
 use crate::{ConnectionId, Instant};
 use std::future::Future;
@@ -131,7 +131,7 @@ pub trait Connection: 'static {
     fn server(&self) -> Option<&str>;
     /// Whether the handshake found that the server is in its failover pause, or that it has
     /// restarted since its replication id was last stored in the era record.
-    fn settles(&self) -> bool {
+    fn may_be_paused(&self) -> bool {
         false
     }
     /// The server's state according to the handshake.

@@ -36,7 +36,7 @@ pub enum EventKind {
         waited: Duration,
     },
     /// The lock appears free, but the server may have lost grants and is in its failover pause.
-    Settling {
+    WaitsForPause {
         /// How long the pause still lasts.
         left: Duration,
     },

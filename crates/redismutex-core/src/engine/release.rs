@@ -1,6 +1,6 @@
 //! Drives the release and the extension of a held lock.
 
-use super::failover::restore_permit::RestorePermit;
+use super::failover::restorable_lease::RestorableLease;
 use super::holding::claim::after_first_poll;
 use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease, Servers};
 use crate::Instant;
@@ -32,7 +32,7 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
     let loss = lease.loss();
     // Stop renewals now. `Renewal` is dropped later, while the request is in flight.
     lease.end();
-    claim.restore = is_valid.then(|| RestorePermit { lease: lease.clone(), releases: true });
+    claim.restore = is_valid.then(|| RestorableLease { lease: lease.clone(), releases: true });
     let mut renewal = Some(renewal);
     let mut release = Release::new(now, deadline, loss);
     let request = claim.pending().request();
@@ -129,7 +129,7 @@ pub(super) async fn send_extension<E: Env>(
     let timeout = lease.valid_for(now) / 2;
     let timeout = timeout.clamp(SHORTEST_EXTENSION_TIMEOUT, REPLY_TIMEOUT);
     let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + timeout));
-    let ask = ask.made_for(Some(RestorePermit { lease: lease.clone(), releases: false }));
+    let ask = ask.made_for(Some(RestorableLease { lease: lease.clone(), releases: false }));
     let in_flight = ExtensionInFlight { env, lease, extension: Some(extension), ask };
     let (extended, new_loss) = in_flight.result(timeout).await;
     if let Some(reason) = new_loss {

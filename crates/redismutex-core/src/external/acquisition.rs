@@ -211,7 +211,7 @@ impl Acquisition {
         let Some(sent_at) = self.sent_at.take() else { return };
         let parsed = reply.clone().and_then(|value| AcquireReply::parse(&value));
         self.is_in_doubt |= parsed.as_ref().is_err_and(Fault::may_have_run);
-        // A denial without a code comes from `Exchange`, which has then sent nothing.
+        // A denial without a code comes from `ClientRequest`, which has then sent nothing.
         let is_unsent = |fault: &Fault| fault.kind == FaultKind::Denied && fault.code.is_empty();
         if parsed.as_ref().is_err_and(|fault| fault.is_auth_failure() || is_unsent(fault)) {
             // The request was not executed, so it left nothing to release.

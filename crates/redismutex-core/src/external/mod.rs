@@ -37,8 +37,8 @@
 
 mod acquisition;
 mod cleanup;
+mod client_request;
 mod error;
-mod exchange;
 mod forced_release;
 mod grant;
 mod note_end;
@@ -47,8 +47,8 @@ mod store_result;
 
 pub use acquisition::Acquisition;
 pub use cleanup::Cleanup;
+pub use client_request::{ClientRequest, KnownDialect, Task};
 pub use error::Error;
-pub use exchange::{Exchange, KnownDialect, Task};
 pub use forced_release::ForcedRelease;
 pub use grant::{Extension, Grant, Release};
 pub use note_end::NoteEnd;

@@ -10,7 +10,7 @@ use super::{Jitter, Response};
 use crate::lease::{self, ClockReading};
 use crate::protocol::{
     AcquireReply, BusyReply, Command, Fault, FaultKind, QueuePosition, Request, Share, entry_id,
-    flight, settling, waiter_entry,
+    failover, flight, waiter_entry,
 };
 use crate::{ConnectionId, Fence, Instant, LONGEST, Settings};
 use std::sync::Arc;
@@ -73,7 +73,7 @@ pub struct Acquisition {
     send_at: Instant,
     last_busy: Option<LastBusyReply>,
     /// The end of the server's failover pause, during which it grants no free lock.
-    settles_until: Option<Instant>,
+    paused_until: Option<Instant>,
     faults: u32,
     last_fault: Option<Fault>,
     /// Whether a request was written and got no reply, so that it may still take the lock.
@@ -109,7 +109,7 @@ impl Acquisition {
             queued_at: None,
             send_at: now,
             last_busy: None,
-            settles_until: None,
+            paused_until: None,
             faults: 0,
             last_fault: None,
             is_in_doubt: false,
@@ -159,8 +159,8 @@ impl Acquisition {
     }
 
     /// The rest of the server's failover pause, if the last reply reported one.
-    pub fn settles(&self, now: Instant) -> Option<Duration> {
-        self.settles_until.map(|until| now.until(until))
+    pub fn pause_left(&self, now: Instant) -> Option<Duration> {
+        self.paused_until.map(|until| now.until(until))
     }
 
     /// The fault that is being retried, if any.
@@ -309,10 +309,10 @@ impl Acquisition {
     fn busy(&mut self, sent: Instant, now: Instant, busy: BusyReply) {
         self.faults = 0;
         self.last_fault = None;
-        self.settles_until = busy.settles.map(|left| now + left);
+        self.paused_until = busy.pause_left.map(|left| now + left);
         if sent >= self.timeout_at {
-            let settling = busy.settles.map(|left| Failure::Unavailable(settling::fault(left)));
-            self.end = Some(Err(settling.unwrap_or(Failure::Busy)));
+            let paused = busy.pause_left.map(|left| Failure::Unavailable(failover::fault(left)));
+            self.end = Some(Err(paused.unwrap_or(Failure::Busy)));
         } else if matches!(self.queued, WaitMode::NotQueued) {
             self.needs_subscription = true;
             self.send_at = now;
@@ -365,7 +365,7 @@ impl Acquisition {
             let pause = if polls { self.delay } else { RECHECK_AFTER_ENQUEUE.min(self.delay) };
             return self.random.shorten(pause);
         };
-        let longest = match self.settles_until {
+        let longest = match self.paused_until {
             Some(_) => self.check_interval.min(self.delay.max(PAUSE_CHECK_INTERVAL)),
             None => self.check_interval,
         };

@@ -79,7 +79,7 @@ fn hint_for_all_reaches_the_waiters_of_that_lock() {
         let (token, lock) = (String::new(), lock.to_vec());
         Push { id: 0, fence: Fence(0), expiry: Duration::ZERO, token, lock, ..push(0) }
     };
-    let (mut acquisition, now) = settled(30);
+    let (mut acquisition, now) = asleep(30);
     tell(&mut acquisition, now, now, &for_all(b"other"));
     assert!(wait(&mut acquisition, now) > ms(10_000));
     tell(&mut acquisition, now, now, &for_all(b"key"));

@@ -161,7 +161,7 @@ fn slow_answers_to_the_end_are_unavailability() {
 }
 
 /// One that has looked at its place once more and now sleeps by it.
-fn settled(rank: u32) -> (Acquisition, Instant) {
+fn asleep(rank: u32) -> (Acquisition, Instant) {
     let mut acquisition = queued();
     let looks = START + wait(&mut acquisition, START);
     asks(acquisition.step(looks));
@@ -177,7 +177,7 @@ fn new_waiter_asks_once_more_soon() {
 #[test]
 fn first_waiter_watches_the_holder_and_others_sleep_longer() {
     let sleep = |rank| {
-        let (mut acquisition, now) = settled(rank);
+        let (mut acquisition, now) = asleep(rank);
         wait(&mut acquisition, now)
     };
     let sleeps: Vec<_> = (0..200).map(sleep).collect();
@@ -190,7 +190,7 @@ fn first_waiter_watches_the_holder_and_others_sleep_longer() {
 fn hinted_waiter_watches_the_holder() {
     let hint = |left| Push { fence: Fence(0), expiry: ms(left), ..push(0) };
     for (left, look) in [(500, ms(502)), (0, RECHECK_AS_FIRST)] {
-        let (mut acquisition, now) = settled(30);
+        let (mut acquisition, now) = asleep(30);
         assert!(wait(&mut acquisition, now) > ms(10_000));
         tell(&mut acquisition, now, now, &hint(left));
         assert_eq!(wait(&mut acquisition, now), look);
@@ -222,7 +222,7 @@ fn waiter_that_asked_early_asks_once_more() {
 #[test]
 fn foreign_holder_is_polled_by_the_first_waiter() {
     for (rank, longest) in [(0, 500), (1, 1500), (2, 2500)] {
-        let (mut acquisition, _) = settled(rank);
+        let (mut acquisition, _) = asleep(rank);
         let now = START + ms(10_000);
         asks(acquisition.step(now));
         answer(&mut acquisition, now, now, busy_at(7000, rank, true));

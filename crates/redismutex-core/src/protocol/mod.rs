@@ -3,6 +3,7 @@
 mod arg;
 mod batch;
 mod effect;
+pub mod failover;
 mod fault;
 mod keys;
 mod kinds;
@@ -10,7 +11,6 @@ mod lua;
 pub mod plain;
 mod request;
 mod script;
-pub mod settling;
 mod value;
 mod waiter;
 

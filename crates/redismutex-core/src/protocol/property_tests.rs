@@ -1,6 +1,6 @@
 //! Seeded property tests of everything that is parsed from a server: records, messages, replies.
 
-use super::settling::{self, EraReport, WaitReply};
+use super::failover::{self, EraReport, WaitReply};
 use super::*;
 use crate::Fence;
 use proptest::collection::vec;
@@ -49,9 +49,9 @@ proptest! {
 
     #[test]
     fn no_record_causes_a_panic(record in record(), now_us in number(), uptime in number()) {
-        let _ = (Waiter::parse(&record), Push::parse(&record), settling::left(&record, now_us));
+        let _ = (Waiter::parse(&record), Push::parse(&record), failover::left(&record, now_us));
         for history in ["", "1", "a"] {
-            settling::may_have_forgotten(&record, now_us, uptime, history);
+            failover::may_have_forgotten(&record, now_us, uptime, history);
         }
         let _ = Fault::of_server(&String::from_utf8_lossy(&record));
         let record = Value::Bytes(record);

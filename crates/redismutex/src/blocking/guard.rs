@@ -2,7 +2,7 @@
 
 use super::wait;
 use crate::guard::guard_getters;
-use crate::guard_inner::GuardInner;
+use crate::guard::inner::GuardInner;
 use crate::{DowngradeError, Error, Fence, Key, Lease};
 use std::fmt;
 use std::time::{Duration, SystemTime};

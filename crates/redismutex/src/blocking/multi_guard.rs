@@ -1,9 +1,9 @@
 //! The blocking guard of several keys.
 
 use super::{Guard, wait};
-use crate::acquire_all::{extend_all, lease_of, release_all};
-use crate::guard_inner::GuardInner;
-use crate::multi_guard::multi_guard_getters;
+use crate::guard::inner::GuardInner;
+use crate::guard::multi::multi_guard_getters;
+use crate::mutex::acquire_all::{extend_all, lease_of, release_all};
 use crate::{Error, Fence, Lease};
 use std::fmt;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::RedisMutex;
 use crate::Error;
-use crate::inner::MutexInner;
+use crate::mutex::inner::MutexInner;
 use crate::net::config::pem::Pem;
 use crate::net::config::{ClientCertificate, Credentials, Topology};
 use crate::runtime::client::Client;

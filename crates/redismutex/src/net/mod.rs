@@ -9,6 +9,7 @@ pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod dial;
 mod oneshot;
+mod rejection;
 mod resp;
 pub(crate) mod sentinel;
 #[cfg(feature = "tls-rustls")]

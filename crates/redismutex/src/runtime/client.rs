@@ -51,11 +51,11 @@ impl Client {
         let os = |target| OsEnv::new(threads.clone(), target, reader.clone());
         let route = |mut topology: Topology| {
             let deployment = topology.access_mut().deployment;
-            let may_settle = deployment.after_restart.unwrap_or_default() == AfterRestart::Settle;
+            let may_pause = deployment.after_restart.unwrap_or_default() == AfterRestart::Pause;
             match topology {
                 Topology::Standalone(address) => {
                     let (env, inbox) = (os(DialTarget::Server(Arc::new(address))), inbox.clone());
-                    match (deployment.acknowledged_by, may_settle) {
+                    match (deployment.acknowledged_by, may_pause) {
                         // `acknowledged_by` implies replicas, and so a possible manual failover.
                         (Some(1..), _) => Route::replicated(env, inbox, deployment),
                         (_, true) if is_alone => Route::restarted(env, inbox, deployment),

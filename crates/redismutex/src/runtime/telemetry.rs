@@ -101,8 +101,8 @@ mod sinks {
             EventKind::Busy { waited } => {
                 log!(debug, "busy", waited_ms = waited.as_millis() as u64);
             }
-            EventKind::Settling { left } => {
-                let why = redismutex_core::protocol::settling::fault(*left).message;
+            EventKind::WaitsForPause { left } => {
+                let why = redismutex_core::protocol::failover::fault(*left).message;
                 log!(debug, "waiting for the server", why = why.as_str());
             }
             EventKind::Paused { fault, .. } => {
@@ -155,7 +155,7 @@ mod sinks {
         let name = match kind {
             EventKind::Acquired { .. } => "redismutex_acquired_total",
             EventKind::Busy { .. } => "redismutex_busy_total",
-            EventKind::Settling { .. } => "redismutex_settling_total",
+            EventKind::WaitsForPause { .. } => "redismutex_settling_total",
             EventKind::WaitFault(_) => "redismutex_wait_troubled_total",
             EventKind::Unavailable(_) => "redismutex_unavailable_total",
             EventKind::Released => "redismutex_released_total",

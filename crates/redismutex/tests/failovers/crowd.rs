@@ -77,7 +77,7 @@ pub(crate) enum Way {
     /// The same, and a replica acknowledges each lease.
     OursAcknowledged,
     /// By a user who may not ask for the server's history: it grants at once after a failover.
-    OursUnsettled,
+    OursWithoutPause,
     /// What most libraries do.
     Plain,
     /// The same, and a replica confirms each grant.
@@ -86,13 +86,13 @@ pub(crate) enum Way {
 
 impl Way {
     pub(crate) const ALL: [Self; 5] =
-        [Self::Ours, Self::OursAcknowledged, Self::OursUnsettled, Self::Plain, Self::PlainWait];
+        [Self::Ours, Self::OursAcknowledged, Self::OursWithoutPause, Self::Plain, Self::PlainWait];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Ours => "redismutex",
             Self::OursAcknowledged => "redismutex, `acknowledged_by(1)`",
-            Self::OursUnsettled => "redismutex without `INFO`, so without a pause",
+            Self::OursWithoutPause => "redismutex without `INFO`, so without a pause",
             Self::Plain => "`SET NX PX`, renewed",
             Self::PlainWait => "`SET NX PX`, renewed, `WAIT 1` after each grant",
         }
@@ -101,7 +101,7 @@ impl Way {
     fn lock(self, stage: &Stage, shard: &Shard, lease: Option<Duration>) -> Box<dyn Lock> {
         if !matches!(self, Self::Plain | Self::PlainWait) {
             let url = match self {
-                Self::OursUnsettled => stage.url_without_history(shard),
+                Self::OursWithoutPause => stage.url_without_history(shard),
                 _ => stage.url(shard),
             };
             let mut builder = RedisMutex::builder(url);
@@ -126,14 +126,14 @@ impl Way {
     /// A lock of this way alone.
     fn key(self, shard: &Shard) -> String {
         // Somebody else's record of the slot's history would speak for it.
-        let tag = if self == Self::OursUnsettled { &shard.other_tag } else { &shard.tag };
+        let tag = if self == Self::OursWithoutPause { &shard.other_tag } else { &shard.tag };
         format!("{{{tag}}}:{self:?}")
     }
 
     /// A key of the shard that was never used.
     fn new_key(self, shard: &Shard) -> String {
         match self {
-            Self::OursUnsettled => format!("{}:{}", self.key(shard), random_key()),
+            Self::OursWithoutPause => format!("{}:{}", self.key(shard), random_key()),
             _ => shard.new_key(),
         }
     }

@@ -77,7 +77,7 @@ fn waiters_at_a_demoted_server_come_over_in_time(kind: Kind) {
     let leaked = Instant::now();
     guard.leak();
     let (guard, wait) = waiter.guard_after(leaked);
-    // The new primary settles for as long as the longest lease of its clients: ten seconds, unless
+    // The new primary pauses for as long as the longest lease of its clients: ten seconds, unless
     // set otherwise.
     assert!(wait < PATIENCE / 2, "{wait:?}");
     assert_eq!(pair.new.admin().get("k").as_deref(), Some(guard.value()));

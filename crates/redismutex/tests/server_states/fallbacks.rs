@@ -4,7 +4,7 @@ use crate::support::{Bench, Kind, ms};
 use crate::warnings::{self, assert_warned_once};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
-use redismutex_core::protocol::settling::ERA;
+use redismutex_core::protocol::failover::ERA;
 use redismutex_core::protocol::waiter_entry;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
@@ -22,7 +22,7 @@ fn url_without(server: &Server, denied: &str) -> String {
 }
 
 /// A server whose pause after a restart has just begun.
-fn settling_server() -> Server {
+fn paused_server() -> Server {
     let server = Server::start();
     let now_us = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
     let record = format!("{} {} {now_us} 60000 1", server.history(), now_us + 60_000_000);
@@ -33,7 +33,7 @@ fn settling_server() -> Server {
 #[test]
 fn passing_error_does_not_end_the_pause() {
     const BUSY: &str = "BUSY Redis is busy running a script.";
-    let server = settling_server();
+    let server = paused_server();
     for (command, error) in [
         ("INFO", BUSY),
         ("GET", BUSY),
@@ -65,7 +65,7 @@ fn user_without_info_is_warned_of_restarts() {
 
 #[test]
 fn user_without_info_waits_for_a_pause_that_others_began() {
-    let server = settling_server();
+    let server = paused_server();
     let tried = mutex(url_without(&server, "-info")).try_acquire("k");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }

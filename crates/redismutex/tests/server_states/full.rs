@@ -4,7 +4,7 @@ use redismutex::Once;
 use redismutex_testkit::{LONG_LEASE, RENEWED_LEASE, Server, eventually, next_renewal};
 use std::time::Duration;
 
-/// The connection for renewals opens after the servers are full, and asks `settle` first.
+/// The connection for renewals opens after the servers are full, and asks `check_era` first.
 #[test]
 fn holder_keeps_its_lock_on_full_servers_that_vote() {
     let servers = [(); 3].map(|()| Server::start());

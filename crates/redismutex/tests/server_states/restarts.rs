@@ -8,11 +8,11 @@ use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, RENEWED_LEASE, Server, eve
 /// Asserts that the next answer of the server is its pause.
 fn assert_waits(mutex: &RedisMutex) -> String {
     let mut message = String::new();
-    let is_settling = || {
+    let is_pause = || {
         message = mutex.try_acquire("k").expect_err("the lock may be held").to_string();
         message.contains("paused for")
     };
-    assert!(within(PATIENCE, is_settling), "{message}");
+    assert!(within(PATIENCE, is_pause), "{message}");
     message
 }
 

@@ -38,7 +38,7 @@ fn planned_failover_takes_guards_and_waiters_along() {
     }
     let admin = replica.admin();
     admin.config_set("replica-read-only", "no");
-    // What a replica has merely forgotten is restored (`tests/settling`).
+    // What a replica has merely forgotten is restored (`tests/pause`).
     admin.cmd(&["SET", "gone", "another's"]);
     admin.config_set("replica-read-only", "yes");
     thread::sleep(ms(1500));

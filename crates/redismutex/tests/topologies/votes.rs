@@ -65,7 +65,7 @@ fn lock_that_all_servers_granted_outlives_each_of_them() {
     eventually(next_renewal(|| held.remaining()));
     assert!(mutex.try_acquire("held").unwrap().is_none());
     held.release().unwrap();
-    // It votes again once it has settled: without it there would be no majority.
+    // It votes again once it has resumed: without it there would be no majority.
     eventually(|| {
         let guard = mutex.acquire("next").unwrap();
         let count = servers.iter().filter(|server| server.admin().exists("next")).count();

@@ -4,8 +4,8 @@ use crate::sim::Sim;
 use crate::world::client::{ClientEnd, ConnectionPhase};
 use crate::world::message::{Call, ServerInfo, Upstream};
 use redismutex_core::engine::{CallMode, Connection, Reply};
+use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use redismutex_core::protocol::plain::RawCommand;
-use redismutex_core::protocol::settling::confirmation::SentinelReading;
 use redismutex_core::protocol::{Request, Script};
 use redismutex_core::{ConnectionId, Instant};
 
@@ -43,8 +43,8 @@ impl Connection for SimConnection {
         Some(&self.server.run)
     }
 
-    fn settles(&self) -> bool {
-        self.server.settles
+    fn may_be_paused(&self) -> bool {
+        self.server.may_be_paused
     }
 
     fn sentinel_readings(&self) -> Option<Vec<SentinelReading>> {

@@ -6,7 +6,7 @@ use crate::mutant::InjectedBug;
 use crate::time::ms;
 use crate::world::message::Call;
 use redismutex_core::engine::{CallMode, Connection as _};
-use redismutex_core::external::{Exchange, KnownDialect, Reply, Task};
+use redismutex_core::external::{ClientRequest, KnownDialect, Reply, Task};
 use redismutex_core::protocol::{Command, Fault, Request, Value};
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -36,9 +36,9 @@ impl Pool {
         Self { env, idle: RefCell::default(), dialect: Arc::default() }
     }
 
-    /// Runs a request through an `Exchange`, which resends a script after NOSCRIPT.
+    /// Runs a request through an `ClientRequest`, which resends a script after NOSCRIPT.
     pub(super) async fn run(&self, request: Request) -> Reply {
-        let mut exchange = Exchange::new(request.clone(), self.dialect.clone());
+        let mut exchange = ClientRequest::new(request.clone(), self.dialect.clone());
         while let Some(task) = exchange.step() {
             let Task::Run { script, in_full } = *task else {
                 unreachable!("the server never forbids scripts in this fault mix: {task:?}")

@@ -4,7 +4,7 @@
 use crate::mutant::{InjectedBug, Mutant, source, world};
 use crate::plan::FaultMix::Failovers;
 
-const RULES: &str = "protocol/settling/confirmation.rs";
+const RULES: &str = "protocol/failover/confirmation.rs";
 
 pub(super) const MUTANTS: &[Mutant] = &[
     world("one replica confirms the primary", Failovers, InjectedBug::OneReplicaIsListed),

@@ -8,8 +8,8 @@ mod confirmation;
 pub(crate) mod copy;
 mod engine;
 pub(crate) mod matrix;
+mod pause;
 mod scripts;
-mod settling;
 mod shares;
 
 use crate::mutant::{InjectedBug, Mutant, world};
@@ -28,7 +28,7 @@ const WORLD: &[Mutant] = &[
 pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
     [
         scripts::MUTANTS,
-        settling::MUTANTS,
+        pause::MUTANTS,
         WORLD,
         engine::MUTANTS,
         shares::MUTANTS,

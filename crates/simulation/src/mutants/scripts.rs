@@ -131,7 +131,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "reply = now_us",
     ),
     script(
-        "batch is granted while the server settles",
+        "batch is granted while the server pauses",
         Failovers,
         "if left ~= 0 then",
         "if false then",

@@ -35,10 +35,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "if false then",
     ),
     share_script(
-        "share joins a group while the server settles",
+        "share joins a group while the server pauses",
         Failovers,
-        "if not settles then",
-        "if not settles or is_group then",
+        "if not pause_left then",
+        "if not pause_left or is_group then",
     ),
     share_script(
         "restored share ends the pause",

@@ -5,7 +5,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// A server that may have forgotten grants waits until they have expired.
-    Settling,
+    Pause,
     /// All clients declare the same `longest_lease`.
     LongestLease,
     /// Every client follows the redismutex protocol.
@@ -23,7 +23,7 @@ pub enum Condition {
     /// After a server loses all data, the first client to connect remembers its old replication id.
     SomebodyRemembers,
     /// A cluster node that may have forgotten grants migrates no slot until they have expired.
-    SettledBeforeMove,
+    PauseOverBeforeMove,
     /// Clients may run INFO.
     Info,
     /// No server resumes from a snapshot of its memory, as a virtual machine could.
@@ -47,7 +47,7 @@ pub enum Condition {
 impl Condition {
     /// The conditions whose removal breaks mutual exclusion within a few runs.
     pub const ALL: [Self; 10] = [
-        Self::Settling,
+        Self::Pause,
         Self::LongestLease,
         Self::NoForeignClients,
         Self::EvenClocks,
@@ -65,7 +65,7 @@ impl Condition {
 
     /// [`Self::ALL`], [`Self::OF_PROOF`], and the two whose removal rarely has an effect.
     pub fn every() -> impl Iterator<Item = Self> {
-        let rare = [Self::FormerPrimaryHasSynced, Self::SettledBeforeMove];
+        let rare = [Self::FormerPrimaryHasSynced, Self::PauseOverBeforeMove];
         Self::ALL.into_iter().chain(Self::OF_PROOF).chain(rare)
     }
 

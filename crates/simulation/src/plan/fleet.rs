@@ -103,8 +103,8 @@ impl Plan {
     /// How long a server pauses its grants after a possible data loss; `None` if it never does.
     pub(crate) fn longest_lease(&self) -> Option<Duration> {
         let divisor = if self.fleet.has_long_leases { 3 } else { 1 };
-        let settles = self.fault_mix.forgets_grants() && !self.lacks(Condition::Settling);
-        settles.then(|| self.longest_expiry / divisor)
+        let pauses = self.fault_mix.forgets_grants() && !self.lacks(Condition::Pause);
+        pauses.then(|| self.longest_expiry / divisor)
     }
 
     /// The `longest_lease` that a process declares.

@@ -306,7 +306,7 @@ impl Plan {
     #[must_use]
     pub fn without(self, condition: Condition) -> Self {
         let fault_mix = match condition {
-            Condition::SettledBeforeMove => FaultMix::Slots,
+            Condition::PauseOverBeforeMove => FaultMix::Slots,
             _ => FaultMix::Failovers,
         };
         let foreign_clients = usize::from(condition == Condition::NoForeignClients);

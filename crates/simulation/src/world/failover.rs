@@ -6,7 +6,7 @@ use crate::world::process::Process;
 use crate::world::server::Server;
 use crate::world::{Event, World};
 use redismutex_core::engine::Lane;
-use redismutex_core::protocol::settling::ERA;
+use redismutex_core::protocol::failover::ERA;
 
 impl World {
     /// Promotes a replica with its current data. The other replicas follow it.

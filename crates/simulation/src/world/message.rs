@@ -67,7 +67,7 @@ pub(crate) enum Downstream {
 pub(crate) struct ServerInfo {
     pub(crate) run: String,
     /// Whether the server may have forgotten grants, so the client must start the failover pause.
-    pub(crate) settles: bool,
+    pub(crate) may_be_paused: bool,
 }
 
 /// Whether a reply begins with a replication id.

@@ -57,7 +57,7 @@ impl OldScripts {
         }
         let (keys, args) = rest.split_at(std::str::from_utf8(count).ok()?.parse().ok()?);
         let name = match keys.last() {
-            _ if source.starts_with(b"-- settle.lua") => "settle.lua",
+            _ if source.starts_with(b"-- check_era.lua") => "settle.lua",
             _ if source.starts_with(b"-- prove.lua") => "prove.lua",
             // A restore is sent by its digest, so only its keys tell the kind of lock.
             Some(key) if key.ends_with(b":labels") => "share/restore.lua",

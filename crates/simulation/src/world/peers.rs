@@ -141,11 +141,11 @@ impl World {
         let server = self.server();
         let has_no_era = !server.machine.keys().iter().any(|key| is_era(key));
         let pause = self.plan.longest_lease().unwrap_or_default();
-        let settled = self.server().down_until + nanos(pause) * 102 / 100;
-        let moves_too_early = self.plan.without == Some(Condition::SettledBeforeMove);
+        let resumed = self.server().down_until + nanos(pause) * 102 / 100;
+        let moves_too_early = self.plan.without == Some(Condition::PauseOverBeforeMove);
         let server = self.server_mut();
         server.has_no_era = has_no_era;
-        server.keeps_slots_until = if moves_too_early { 0 } else { settled + SECOND };
+        server.keeps_slots_until = if moves_too_early { 0 } else { resumed + SECOND };
         if self.rng.chance(0.5) {
             self.pause_some();
         }

@@ -5,7 +5,7 @@ use crate::plan::{Condition, FaultMix};
 use crate::time::{SECOND, nanos};
 use crate::world::faults::SILENCE;
 use crate::world::{Event, World};
-use redismutex_core::protocol::settling::ERA;
+use redismutex_core::protocol::failover::ERA;
 
 impl World {
     /// Starts a failover of a random kind in `FaultMix::Failovers`, unless one is under way.

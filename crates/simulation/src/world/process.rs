@@ -4,7 +4,7 @@ use crate::time::{Clock, Nanos};
 use crate::world::{Event, World};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Inbox, Lane};
-use redismutex_core::protocol::settling::confirmation::SentinelReading;
+use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::Waker;

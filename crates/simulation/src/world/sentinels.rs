@@ -5,7 +5,7 @@ use crate::time::{Nanos, SECOND, nanos};
 use crate::world::{Event, World};
 use redismutex_core::engine::{ReplySlot, SENTINEL_QUERY_TIMEOUT};
 use redismutex_core::protocol::Value;
-use redismutex_core::protocol::settling::confirmation::SentinelReading;
+use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use std::time::Duration;
 
 const SENTINELS: usize = 3;

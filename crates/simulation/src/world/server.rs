@@ -7,7 +7,7 @@ use crate::world::message::Call;
 use crate::world::old_scripts::OldScripts;
 use redismutex_core::Instant;
 use redismutex_core::engine::CallMode;
-use redismutex_core::protocol::settling::{self, ERA};
+use redismutex_core::protocol::failover::{self, ERA};
 use redismutex_core::protocol::{Batch, Request, Script};
 use redismutex_testkit::{
     LoadedScript, PublishedMessage, Replication, Reply, Rng, SimulatedServer,
@@ -211,13 +211,13 @@ impl Server {
 
     /// Whether the server may have forgotten grants, so that a new client must run the script that
     /// starts the failover pause.
-    pub(crate) fn settles(&self, now: Nanos) -> bool {
+    pub(crate) fn may_be_paused(&self, now: Nanos) -> bool {
         let (record, now_us) = (self.machine.peek(ERA), self.us(now));
         // Round as INFO does, and saturate because the clock may have been set back.
         let uptime = (now_us / 1_000_000).saturating_sub(self.started_us / 1_000_000);
         let history = self.machine.replication().history;
         record.is_some_and(|(record, _)| {
-            settling::may_have_forgotten(&record, now_us, uptime, &history)
+            failover::may_have_forgotten(&record, now_us, uptime, &history)
         })
     }
 

@@ -77,7 +77,7 @@ class HeldMutexBase(CurrentLockMixin[G], Generic[M, G]):
     _mutex: M
     _hold: HeldLock[G]
 
-    def __init__(self, mutex: M, hold: HeldLock[G], unentered: _core.PendingContext) -> None:
+    def __init__(self, mutex: M, hold: HeldLock[G], unentered: _core.UnenteredLock) -> None:
         object.__setattr__(self, "_mutex", mutex)
         object.__setattr__(self, "_hold", hold)
         object.__setattr__(self, "_unentered", unentered)

@@ -94,11 +94,11 @@ class HeldLockStack(Generic[G]):
         self.last_release: tuple[object, float] = (None, 0)
         self.reference: weakref.ref[HeldLockStack[G]] = weakref.ref(self)
 
-    def add(self, hold: HeldLock[G]) -> _core.PendingContext:
+    def add(self, hold: HeldLock[G]) -> _core.UnenteredLock:
         """Pushes `hold`. The `HeldMutex` must keep the returned object for its whole lifetime."""
         reference = weakref.ref(hold)
         self._holds[reference] = None
-        return _core.PendingContext(hold, reference, self._holds)
+        return _core.UnenteredLock(hold, reference, self._holds)
 
     def hold_weakly(self, hold: HeldLock[G]) -> None:
         reference = weakref.ref(hold)

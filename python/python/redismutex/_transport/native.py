@@ -68,7 +68,7 @@ def _connected(server: ServerConfig, owner: Optional[object], settings: NativeSe
     return mutex
 
 
-at_exit(_core.settle)
+at_exit(_core.finish_releases)
 
 
 @after_fork_in_child

@@ -1,7 +1,7 @@
 //! The guardian's event loop: one thread that waits for signals, requests and timers.
 
 use super::job::{CommandSpec, RunningCommand};
-use super::protocol::{self, BootInstant, MessageReader, Notice, Request};
+use super::protocol::{self, BootInstant, GuardianMessage, MessageReader, Request};
 use super::signal_log::{Recipient, SAME_SIGNAL_WINDOW, SignalAction, SignalLog};
 use super::{LossPolicy, SUBCOMMAND};
 use crate::args::OnLost;
@@ -53,7 +53,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
         return Ok(());
     };
     if lease_end.left().is_zero() {
-        protocol::send(supervisor.socket(), &[Notice::LostBeforeStart]);
+        protocol::send(supervisor.socket(), &[GuardianMessage::LostBeforeStart]);
         return Ok(());
     }
     let before = Instant::now();
@@ -64,7 +64,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
     block_uncommon();
     match job {
         Ok(job) => {
-            protocol::send(supervisor.socket(), &[Notice::Started]);
+            protocol::send(supervisor.socket(), &[GuardianMessage::Started]);
             let mut monitor = GuardianLoop {
                 job,
                 began: Instant::now(),
@@ -85,7 +85,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
         }
         Err(error) => {
             let error = error.raw_os_error().unwrap_or_default();
-            protocol::send(supervisor.socket(), &[Notice::NotStarted(error)]);
+            protocol::send(supervisor.socket(), &[GuardianMessage::NotStarted(error)]);
         }
     }
     Ok(())
@@ -172,7 +172,7 @@ impl GuardianLoop {
             self.read_requests();
             self.run_timers();
         }
-        self.emit(Notice::Done);
+        self.emit(GuardianMessage::Done);
     }
 
     fn record_signals(&mut self, when: Instant) {
@@ -266,7 +266,7 @@ impl GuardianLoop {
 
     fn reap(&mut self) {
         let Some(status) = self.job.reap() else { return };
-        self.emit(Notice::Ended(status));
+        self.emit(GuardianMessage::Ended(status));
         let signal = ExitStatus::from_raw(status).signal();
         // After a normal exit, Ctrl-C or Ctrl-\, background processes are allowed to keep running.
         let may_stay = signal.is_none_or(|number| matches!(number, SIGINT | SIGQUIT));
@@ -284,7 +284,7 @@ impl GuardianLoop {
     fn apply(&mut self, verdict: SignalAction) {
         let (number, times) = match verdict {
             SignalAction::Ask(number) if self.is_supervisor_alive => {
-                return self.emit(Notice::CheckSignal(number));
+                return self.emit(GuardianMessage::CheckSignal(number));
             }
             SignalAction::Ask(number) => return self.signal_log.answer(number),
             // The command lives although it has no handler, so the signal did not reach it.
@@ -311,7 +311,7 @@ impl GuardianLoop {
                 if is_ending { self.job.signal_tree(&[number]) } else { self.job.signal(number) };
             if sent.is_err() {
                 self.is_terminating = false;
-                self.emit(Notice::Refused(number));
+                self.emit(GuardianMessage::Refused(number));
             }
         }
     }
@@ -330,7 +330,7 @@ impl GuardianLoop {
             OnLost::Kill => self.kill(),
             OnLost::Warn => Ok(()),
         };
-        self.emit(Notice::Lost(done.is_ok()));
+        self.emit(GuardianMessage::Lost(done.is_ok()));
     }
 
     fn kill(&mut self) -> nix::Result<()> {
@@ -340,7 +340,7 @@ impl GuardianLoop {
         self.job.kill()
     }
 
-    fn emit(&self, notice: Notice) {
+    fn emit(&self, notice: GuardianMessage) {
         protocol::send(self.supervisor.socket(), &[notice]);
     }
 }

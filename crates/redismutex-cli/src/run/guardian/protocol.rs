@@ -42,13 +42,14 @@ pub(crate) enum Request {
     Lost,
     /// The supervisor received this signal.
     Signal(i32),
-    /// Replies to [`Notice::CheckSignal`]. If the supervisor got the signal, `Signal` came first.
+    /// Replies to [`GuardianMessage::CheckSignal`]. If the supervisor got the signal, `Signal` came
+    /// first.
     SignalChecked(i32),
 }
 
 /// A message from the guardian to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Notice {
+pub(crate) enum GuardianMessage {
     /// The command could not be started, with this `errno`.
     NotStarted(i32),
     Started,
@@ -99,7 +100,7 @@ impl WireMessage for Request {
     }
 }
 
-impl WireMessage for Notice {
+impl WireMessage for GuardianMessage {
     fn write(&self) -> (u8, Vec<u8>) {
         match self {
             Self::NotStarted(error) => (b'n', number(error)),
@@ -198,11 +199,12 @@ mod tests {
             ]
         };
         assert!(send(&ours, &requests()));
-        let notices = [Notice::Ended(256), Notice::Refused(15), Notice::Done];
+        let notices =
+            [GuardianMessage::Ended(256), GuardianMessage::Refused(15), GuardianMessage::Done];
         assert!(send(&theirs, &notices));
         let (mut ours, mut theirs) = (MessageReader::new(ours), MessageReader::new(theirs));
-        assert_eq!(ours.read::<Notice>(), Some(notices.to_vec()));
-        assert_eq!(ours.read::<Notice>(), Some(Vec::new()));
+        assert_eq!(ours.read::<GuardianMessage>(), Some(notices.to_vec()));
+        assert_eq!(ours.read::<GuardianMessage>(), Some(Vec::new()));
         drop(ours);
         assert_eq!(theirs.read::<Request>(), Some(requests().into()));
         assert_eq!(theirs.read::<Request>(), None);

@@ -4,13 +4,13 @@ use super::server::{configured, merged};
 use super::{Finding, string_of};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
-use crate::report::wait_status::settling;
+use crate::report::wait_status::pause_text;
 use crate::server::{deployment, summaries};
 use crate::text::span;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::{PauseStatus, Primary, ReplicaSurvey};
-use redismutex_core::protocol::settling::proof::MAX_CLOCK_LEAD;
-use redismutex_core::protocol::settling::{PauseCause, info_field};
+use redismutex_core::protocol::failover::proof::MAX_CLOCK_LEAD;
+use redismutex_core::protocol::failover::{PauseCause, info_field};
 use redismutex_core::{AfterFailover, AfterRestart, Deployment};
 use std::time::Duration;
 
@@ -119,7 +119,7 @@ fn partition(survey: &ReplicaSurvey) -> Option<Finding> {
 /// The warning for a server that grants no locks for `left`, after a restart or a failover.
 pub(super) fn pause(left: Duration) -> Finding {
     let remedy = "`redismutex pause` shows why, and `redismutex pause --end` ends it";
-    Finding::warning(PAUSE, format!("{}; {remedy}", settling(left)))
+    Finding::warning(PAUSE, format!("{}; {remedy}", pause_text(left)))
 }
 
 /// The longest pause that runs or is about to begin, unless the servers are a quorum.

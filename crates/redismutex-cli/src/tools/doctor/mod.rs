@@ -88,8 +88,9 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     };
     let mutex = connect(&args.server)?;
     let mut findings = vec![voters::answering(&args.server, &mutex)?];
-    let settles = LockFinder::new(mutex.clone(), None).locks().ok().and_then(|seen| seen.settles);
-    match failover::time_left(&args.server, &mutex).unwrap_or_default().or(settles) {
+    let pause_left =
+        LockFinder::new(mutex.clone(), None).locks().ok().and_then(|seen| seen.pause_left);
+    match failover::time_left(&args.server, &mutex).unwrap_or_default().or(pause_left) {
         // During the pause after a restart or failover no lock is granted, so none is tried.
         Some(left) => findings.push(failover::pause(left)),
         None => {

@@ -5,9 +5,9 @@ use super::failover::skips_pause;
 use super::server::{examine as examine_each, name_in_cluster};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
-use crate::report::wait_status::settling;
+use crate::report::wait_status::pause_text;
 use crate::server::{acknowledged_by, deployment, voters};
-use crate::tools::locks::settles;
+use crate::tools::locks::pause_left;
 use redismutex::Error;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::Primary;
@@ -38,7 +38,8 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         match named(&voter) {
             Ok(found) => {
                 servers.extend(found);
-                let text = settles(&voter).map(|left| format!("has no vote, {}", settling(left)));
+                let text =
+                    pause_left(&voter).map(|left| format!("has no vote, {}", pause_text(left)));
                 findings
                     .extend(text.map(|text| Finding::warning(QUORUM, text).of(voter.address())));
             }

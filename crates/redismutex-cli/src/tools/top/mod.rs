@@ -88,7 +88,7 @@ fn show(
     // A signal ends the loop, so that the terminal is restored.
     while !state.should_quit && shutdown.signal().is_none() {
         while let Some((seen, detail)) = poller.next_within(Duration::ZERO) {
-            state.settles = seen.as_ref().ok().and_then(|seen| seen.settles);
+            state.pause_left = seen.as_ref().ok().and_then(|seen| seen.pause_left);
             state.is_paced = seen.as_ref().is_ok_and(|seen| seen.is_paced);
             state.update(seen.map(|seen| seen.locks), Instant::now());
             if let Some((key, seen)) = detail {

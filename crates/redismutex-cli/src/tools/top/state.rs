@@ -70,7 +70,7 @@ pub(crate) struct TopState {
     pub(super) help: bool,
     pub(super) error_text: Option<String>,
     /// How much longer the server grants no locks because of a restart or failover.
-    pub(super) settles: Option<Duration>,
+    pub(super) pause_left: Option<Duration>,
     /// Whether the database is so large that new locks may appear late.
     pub(super) is_paced: bool,
     pub(super) detail: Option<DetailView>,
@@ -94,7 +94,7 @@ impl TopState {
             paused: false,
             help: false,
             error_text: None,
-            settles: None,
+            pause_left: None,
             is_paced: false,
             detail: None,
             now: Instant::now(),

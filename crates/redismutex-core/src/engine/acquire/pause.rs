@@ -1,7 +1,7 @@
 //! Explains and reports a failover pause that an acquire has met.
 
 use crate::engine::{Connection as _, Env, Event, EventKind, Lane, Node};
-use crate::protocol::settling::{self, EraReport, PauseOrigin};
+use crate::protocol::failover::{self, EraReport, PauseOrigin};
 use crate::protocol::{Fault, Key, LockKeys};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub(crate) fn met<E: Env>(node: &Node<E>, keys: Option<&LockKeys>, left: Duratio
     let origin = reports.as_ref().map(|(server, slot)| PauseOrigin::of(server, slot.as_deref()));
     let since = reports.filter(|(server, _)| !server.left.is_zero()).map(|it| it.0.since.clone());
     let fault =
-        settling::fault_at(&node.env().address(), left, origin.unwrap_or(PauseOrigin::Unknown));
+        failover::fault_at(&node.env().address(), left, origin.unwrap_or(PauseOrigin::Unknown));
     report(node.env(), since, fault.clone());
     fault
 }
@@ -24,7 +24,7 @@ pub(super) fn report(env: &impl Env, since: Option<String>, fault: Fault) {
     env.report(Event { key: Key::new(b""), label: "".into(), kind });
 }
 
-/// The last replies of `settle.lua` about the server and, in a cluster, about the lock's slot.
+/// The last replies of `check_era.lua` about the server and, in a cluster, about the lock's slot.
 fn last_reports<E: Env>(
     node: &Node<E>,
     keys: Option<&LockKeys>,

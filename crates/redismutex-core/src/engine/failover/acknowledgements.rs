@@ -4,7 +4,7 @@ use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
 use crate::engine::{Connection, Lane};
 use crate::protocol::Fault;
-use crate::protocol::settling::WaitReply;
+use crate::protocol::failover::WaitReply;
 use crate::{ConnectionId, Instant};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

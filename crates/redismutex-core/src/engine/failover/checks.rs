@@ -5,11 +5,11 @@ use crate::engine::failover::attempt::RequestAttempt;
 use crate::engine::failover::eras::Era;
 use crate::engine::failover::history::{self, suspect_eras};
 use crate::engine::failover::phase::{CheckPhase, NextStep, Preflight};
-use crate::engine::failover::restore_permit::RestorePermit;
+use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::failover::{moving, replicas};
 use crate::lease::length_for;
 use crate::machine::Response;
-use crate::protocol::settling::{
+use crate::protocol::failover::{
     self, Grant, Vote, WaitReply, confirmation, unacknowledged, unconfirmed,
 };
 use crate::protocol::{Effect, Fault, FaultKind, Value, Verdict, era_of};
@@ -25,13 +25,13 @@ const MAX_HISTORY_REQUESTS: u32 = 5;
 /// pause, after waiting for a proof, and after a proof that crossed the acquire.
 const MAX_PAUSE_RETRIES: u32 = 3;
 /// How long a slot's pause is trusted. Another client's proof ends only the server's pause, and a
-/// slot learns of that from `settle.lua`.
+/// slot learns of that from `check_era.lua`.
 const SLOT_PAUSE_FRESH_FOR: Duration = Duration::from_secs(1);
 
 /// The state of the checks that guard one request against a server that has forgotten grants.
 #[derive(Default)]
 pub(crate) struct FailoverChecks {
-    pub(crate) holder: Option<RestorePermit>,
+    pub(crate) holder: Option<RestorableLease>,
     /// The index of the server in its quorum, if it is part of one.
     pub(crate) voter: Option<usize>,
     history_requests: u32,
@@ -64,8 +64,8 @@ impl FailoverChecks {
             if let Some(reply) = attempt.complete_slot_map(connection) {
                 return Some(Preflight::SlotMap(reply));
             }
-            let settle = |home| history::settle(attempt, connection, home, None);
-            if let Some(phase) = attempt.home_slot().and_then(settle) {
+            let check_era = |home| history::check_era(attempt, connection, home, None);
+            if let Some(phase) = attempt.home_slot().and_then(check_era) {
                 return Some(Preflight::Check(phase));
             }
         }
@@ -81,12 +81,12 @@ impl FailoverChecks {
             return self.ask_for_history(attempt, connection);
         }
         let lacks_vote = self.voter.is_some() && self.is_missing;
-        let era = era.filter(|era| now < era.settles_until || lacks_vote)?;
+        let era = era.filter(|era| now < era.paused_until || lacks_vote)?;
         self.restore(attempt, connection, &era.report?.history, in_full)
     }
 
-    /// Runs `settle.lua` to read the replication id. In a cluster it runs first for the slot that
-    /// stores the server's failover pause (`home`), then for the lock's slot.
+    /// Runs `check_era.lua` to read the replication id. In a cluster it runs first for the slot
+    /// that stores the server's failover pause (`home`), then for the lock's slot.
     fn ask_for_history<A: RequestAttempt>(
         &mut self,
         attempt: &mut A,
@@ -107,7 +107,7 @@ impl FailoverChecks {
             self.needs_history = false;
             self.history_requests += 1;
         }
-        history::settle(attempt, connection, asked, None).map(Preflight::Check)
+        history::check_era(attempt, connection, asked, None).map(Preflight::Check)
     }
 
     /// Sends `restore.lua` if the request belongs to a valid holder and needs a restore.
@@ -128,7 +128,7 @@ impl FailoverChecks {
         let alone = if attempt.skips_pause() { Vote::Unchecked } else { Vote::Sole };
         let vote = self.voter.map_or(alone, |it| lease.missing_votes.of(it, lease.deadline()));
         let restore = |expiry| {
-            let command = settling::restore(&record, grant, expiry, history, vote, in_full);
+            let command = failover::restore(&record, grant, expiry, history, vote, in_full);
             connection.send(&[command]).pop()
         };
         let expiry = request.lease().map(|(_, expiry)| expiry);
@@ -194,7 +194,7 @@ impl FailoverChecks {
         let now = attempt.now();
         let is_known = history::era(attempt, connection).is_some_and(|era| {
             let is_fresh = !eras.is_by_slot() || era.is_within(SLOT_PAUSE_FRESH_FOR, now);
-            now < era.settles_until && is_fresh
+            now < era.paused_until && is_fresh
         });
         // Reading the pause starts its proof, if one is possible.
         self.needs_history = !is_known && self.history_requests == 0;
@@ -225,7 +225,7 @@ impl FailoverChecks {
         connection: ConnectionId,
         verdict: Verdict,
     ) {
-        if let (Some(voter), Some(RestorePermit { lease, .. })) = (self.voter, &self.holder) {
+        if let (Some(voter), Some(RestorableLease { lease, .. })) = (self.voter, &self.holder) {
             lease.missing_votes.answered(voter, verdict != Verdict::NotOurs, lease.deadline());
         }
         // No lock is granted during a failover pause, so a grant proves that the slot has none.
@@ -264,7 +264,7 @@ impl FailoverChecks {
         cx: &mut Context<'_>,
     ) -> Poll<NextStep> {
         Poll::Ready(match phase {
-            CheckPhase::Settling(reply, slot) => {
+            CheckPhase::CheckingEra(reply, slot) => {
                 let asked = reply.sent;
                 let (reply, read) = (*ready!(reply.poll(cx))).clone();
                 match history::learn(attempt, connection, *slot, asked, reply) {
@@ -300,9 +300,9 @@ impl FailoverChecks {
                 }
                 NextStep::Finish(response.clone())
             }
-            CheckPhase::Verifying(settle_reply, home, reply) => {
-                let settle_reply = ready!(settle_reply.poll(cx)).0.clone();
-                moving::on_verified(attempt, connection, *home, reply, settle_reply)
+            CheckPhase::Verifying(era_reply, home, reply) => {
+                let era_reply = ready!(era_reply.poll(cx)).0.clone();
+                moving::on_verified(attempt, connection, *home, reply, era_reply)
             }
             CheckPhase::Proving => {
                 ready!(attempt.eras().map_or(Poll::Ready(()), |eras| eras.proof.poll_released(cx)));
@@ -328,9 +328,10 @@ impl FailoverChecks {
         let may_ask = self.history_requests <= MAX_HISTORY_REQUESTS;
         let fault = match outcome {
             Ok(it) if replicas::has_enough(attempt, &it) && may_ask => {
-                // `settle.lua` checks that the confirmed replication id is still the current one.
-                let settling = history::settle(attempt, connection, slot, Some(&it.history));
-                return settling.map_or(NextStep::Write, NextStep::Wait);
+                // `check_era.lua` checks that the confirmed replication id is still the current
+                // one.
+                let phase = history::check_era(attempt, connection, slot, Some(&it.history));
+                return phase.map_or(NextStep::Write, NextStep::Wait);
             }
             Ok(it) => unconfirmed(it.replicas, needed),
             Err(fault) => replicas::wait_failed(fault),

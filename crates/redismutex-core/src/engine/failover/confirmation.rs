@@ -3,7 +3,7 @@
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
 use crate::engine::{Connection, Lane};
-use crate::protocol::settling::confirmation::{SentinelReading, replicas_confirm_until};
+use crate::protocol::failover::confirmation::{SentinelReading, replicas_confirm_until};
 use crate::{ConnectionId, Instant};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

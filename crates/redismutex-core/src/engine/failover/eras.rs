@@ -7,8 +7,8 @@ use crate::engine::failover::proof_state::ProofState;
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
 use crate::engine::{Connection, Lane, Promotion, ServerFacts};
+use crate::protocol::failover::{self, EraReport, EraScope, ReplicaConfirmation};
 use crate::protocol::plain::RawCommand;
-use crate::protocol::settling::{self, EraReport, EraScope, ReplicaConfirmation};
 use crate::protocol::{Effect, LockKeys, Request, slot_of};
 use crate::{AfterFailover, ConnectionId, Deployment, Instant};
 use std::collections::{BTreeMap, HashMap};
@@ -50,7 +50,7 @@ pub(crate) struct EraTracker {
     kind: ServerKind,
     histories: ReplicationIds,
     /// Whether the server may be in its failover pause. Set when a restart is detected.
-    may_settle: AtomicBool,
+    may_pause: AtomicBool,
     /// Whether the server accepts writes as a replica. If so, the scripts have to check its role.
     writes_as_replica: AtomicBool,
     has_warned: AtomicBool,
@@ -76,7 +76,7 @@ pub(crate) enum ServerKind {
 struct EraCache {
     /// The server's last `run_id`, if INFO reports one.
     run: Option<Arc<str>>,
-    /// Whether the server has restarted, and `settle.lua` has not replied since.
+    /// Whether the server has restarted, and `check_era.lua` has not replied since.
     has_restarted: bool,
     lanes: [ConnectionEras; 2],
 }
@@ -86,10 +86,10 @@ struct EraCache {
 struct ConnectionEras {
     id: Option<ConnectionId>,
     has_asked: bool,
-    /// The slot that stores the server's own failover pause, and its last `settle.lua` reply.
+    /// The slot that stores the server's own failover pause, and its last `check_era.lua` reply.
     of_server: Option<(u16, Arc<EraReport>)>,
     eras: BTreeMap<u16, Era>,
-    /// The `settle.lua` calls in flight, by slot, with their arguments.
+    /// The `check_era.lua` calls in flight, by slot, with their arguments.
     pending: HashMap<u16, (RawCommand, Arc<SharedReply>)>,
 }
 
@@ -110,22 +110,22 @@ impl EraCache {
 /// The replication id and failover pause of a server or slot, as one connection last read them.
 #[derive(Clone)]
 pub(crate) struct Era {
-    /// The reply of `settle.lua`, if it has run. Its replication id is empty if INFO is denied.
+    /// The reply of `check_era.lua`, if it has run. Its replication id is empty if INFO is denied.
     pub(crate) report: Option<Arc<EraReport>>,
     /// Whether the user is denied access to the era record.
     pub(crate) is_refused: bool,
     /// Whether the server was granting locks (not in its pause) when it replied.
     was_open: bool,
-    pub(crate) settles_until: Instant,
+    pub(crate) paused_until: Instant,
     asked: Instant,
     answered: Instant,
 }
 
 impl Era {
-    /// The state before `settle.lua` has run. A script that needs it to run replies SETTLING.
+    /// The state before `check_era.lua` has run. A script that needs it to run replies SETTLING.
     fn unknown(now: Instant) -> Self {
-        let (asked, answered, settles_until) = (now, now, now);
-        Self { report: None, is_refused: false, was_open: true, settles_until, asked, answered }
+        let (asked, answered, paused_until) = (now, now, now);
+        Self { report: None, is_refused: false, was_open: true, paused_until, asked, answered }
     }
 
     /// Whether the server refuses INFO inside scripts, or access to the era record.
@@ -162,7 +162,7 @@ impl EraTracker {
             proof: ProofState::default(),
             kind,
             histories,
-            may_settle: AtomicBool::new(false),
+            may_pause: AtomicBool::new(false),
             writes_as_replica: AtomicBool::new(false),
             has_warned: AtomicBool::new(false),
             known: Mutex::default(),
@@ -206,7 +206,7 @@ impl EraTracker {
     /// Whether the server may have forgotten grants now.
     pub(crate) fn is_suspect(&self) -> bool {
         self.kind != ServerKind::Standalone
-            || self.may_settle.load(Ordering::Relaxed)
+            || self.may_pause.load(Ordering::Relaxed)
             || self.writes_as_replica.load(Ordering::Relaxed)
     }
 
@@ -225,14 +225,14 @@ impl EraTracker {
             // The failover may be months old, so only a client that opted in pauses for it.
             Promotion::Undated => self.is_longest_declared,
         });
-        self.may_settle.fetch_or(may_lack_grants, Ordering::Relaxed);
+        self.may_pause.fetch_or(may_lack_grants, Ordering::Relaxed);
         let young = outage.map(|outage| outage.min(self.longest.max(DEFAULT_LONGEST_LEASE)));
         let has_started =
             facts.uptime.zip(young).is_some_and(|(uptime, young)| uptime < young + UPTIME_ERROR);
         let mut known = lock(&self.known);
         // If an earlier `run_id` is known, `met` detects the restart by comparing the ids.
         if known.run.is_none() && (has_started || facts.is_loading) {
-            self.may_settle.store(true, Ordering::Relaxed);
+            self.may_pause.store(true, Ordering::Relaxed);
             known.has_restarted = true;
         }
     }
@@ -243,16 +243,16 @@ impl EraTracker {
     }
 
     /// Detects a restart from the `run_id` of a new connection, which is `None` if INFO is refused.
-    /// `settles` is the result of [`Connection::settles`].
-    pub(crate) fn met(&self, run: Option<&str>, settles: bool) {
+    /// `may_be_paused` is the result of [`Connection::may_be_paused`].
+    pub(crate) fn met(&self, run: Option<&str>, may_be_paused: bool) {
         let mut known = lock(&self.known);
         let before = run.and_then(|run| known.run.replace(run.into()));
-        if before.is_none() && settles {
+        if before.is_none() && may_be_paused {
             // A first connection has no `run_id` to compare, so trust what other clients stored.
-            self.may_settle.store(true, Ordering::Relaxed);
+            self.may_pause.store(true, Ordering::Relaxed);
         }
         if before.is_some_and(|before| Some(&*before) != run) {
-            self.may_settle.store(true, Ordering::Relaxed);
+            self.may_pause.store(true, Ordering::Relaxed);
             known.has_restarted = true;
         }
     }
@@ -267,7 +267,7 @@ impl EraTracker {
 
     /// Whether the failover pause of `slot` is known to be over, so that holders send no restore:
     /// this connection has read the state, and neither connection knows of a pause.
-    pub(crate) fn has_settled(
+    pub(crate) fn is_pause_over(
         &self,
         lane: Lane,
         connection: ConnectionId,
@@ -276,12 +276,12 @@ impl EraTracker {
     ) -> bool {
         let known = lock(&self.known);
         let was_read = known.get(lane, connection).is_some_and(|on| on.eras.contains_key(&slot));
-        let settles =
-            |on: &ConnectionEras| on.eras.get(&slot).is_some_and(|it| now < it.settles_until);
-        was_read && !known.lanes.iter().any(settles)
+        let pauses =
+            |on: &ConnectionEras| on.eras.get(&slot).is_some_and(|it| now < it.paused_until);
+        was_read && !known.lanes.iter().any(pauses)
     }
 
-    /// Whether `settle.lua` has replied on this connection, for any slot.
+    /// Whether `check_era.lua` has replied on this connection, for any slot.
     pub(crate) fn has_asked_on(&self, lane: Lane, connection: ConnectionId) -> bool {
         lock(&self.known).get(lane, connection).is_some_and(|on| on.has_asked)
     }
@@ -296,12 +296,12 @@ impl EraTracker {
         expiry.min(self.longest).max(self.restart_pause)
     }
 
-    /// Whether `settle.lua` has to run before this request. Releases, and most acquires in a
+    /// Whether `check_era.lua` has to run before this request. Releases, and most acquires in a
     /// cluster, skip it and rely on the failover check in their own script.
     pub(crate) fn should_ask(&self, era: Option<&Era>, request: &Request, now: Instant) -> bool {
         let is_unknown = match request.effect() {
-            // In a cluster, an acquire needs `settle.lua` only if WAIT needs the replication id, or
-            // if the failover pause has to cover a longer lease than the default.
+            // In a cluster, an acquire needs `check_era.lua` only if WAIT needs the replication id,
+            // or if the failover pause has to cover a longer lease than the default.
             Effect::Takes => {
                 !self.is_by_slot() || self.replicas > 0 || self.longest > DEFAULT_LONGEST_LEASE
             }
@@ -311,7 +311,7 @@ impl EraTracker {
         era.map_or(is_unknown, |era| {
             let is_old = era.asked + HISTORY_CHECK_INTERVAL <= now || self.is_outdated(era);
             let is_over =
-                self.kind == ServerKind::Standalone && !era.was_open && era.settles_until <= now;
+                self.kind == ServerKind::Standalone && !era.was_open && era.paused_until <= now;
             era.longest() < self.longest(request) || is_old || is_over || era.is_unconfirmed()
         })
     }
@@ -343,7 +343,7 @@ impl EraTracker {
         Some(reply)
     }
 
-    /// Tells `settle.lua` whether enough replicas follow the replication id `followed`.
+    /// Tells `check_era.lua` whether enough replicas follow the replication id `followed`.
     pub(crate) fn confirmed<'a>(&self, followed: Option<&'a str>) -> ReplicaConfirmation<'a> {
         match followed {
             _ if self.replicas == 0 => ReplicaConfirmation::NotNeeded,
@@ -352,23 +352,30 @@ impl EraTracker {
         }
     }
 
-    /// The `settle.lua` call for a cluster node that owns no slot, and so cannot store its pause.
-    pub(crate) fn settle_without_record(&self, request: &Request) -> RawCommand {
+    /// The `check_era.lua` call for a cluster node that owns no slot, and so cannot store its
+    /// pause.
+    pub(crate) fn check_era_without_record(&self, request: &Request) -> RawCommand {
         let known = self.last_history(None);
-        settling::settle(b"", self.longest(request), &known, self.confirmed(None), EraScope::Server)
+        failover::check_era(
+            b"",
+            self.longest(request),
+            &known,
+            self.confirmed(None),
+            EraScope::Server,
+        )
     }
 
-    /// What this client last saw of `slot`, as the argument `known` of `settle.lua`.
+    /// What this client last saw of `slot`, as the argument `known` of `check_era.lua`.
     pub(crate) fn last_history(&self, slot: Option<u16>) -> String {
         let history = slot.and_then(|slot| lock(&self.histories).get(&slot).cloned());
         let history = history.as_deref().unwrap_or_default();
         match lock(&self.known).has_restarted {
-            true => settling::known_before_restart(history),
+            true => failover::known_before_restart(history),
             false => history.into(),
         }
     }
 
-    /// The last reply of `settle.lua` that describes the whole server.
+    /// The last reply of `check_era.lua` that describes the whole server.
     pub(crate) fn server_report(&self, lane: Lane, id: ConnectionId) -> Option<Arc<EraReport>> {
         Some(lock(&self.known).get(lane, id)?.of_server.as_ref()?.1.clone())
     }
@@ -386,7 +393,7 @@ impl EraTracker {
         Some(report.clone())
     }
 
-    /// Stores `report`, the reply of `settle.lua`, which is `None` if the script was refused.
+    /// Stores `report`, the reply of `check_era.lua`, which is `None` if the script was refused.
     /// `is_home` is whether the reply describes the whole server instead of one slot.
     pub(crate) fn learn(
         &self,
@@ -405,13 +412,13 @@ impl EraTracker {
         // The pause is counted from the reply, so it seems to end a little late. That can only
         // cause a needless restore, which is harmless.
         let left = report.as_ref().map_or(Duration::ZERO, |report| report.left);
-        let (settles_until, was_open) = (now + left, left.is_zero());
+        let (paused_until, was_open) = (now + left, left.is_zero());
         let is_refused = report.is_none();
         let report = report.map(Arc::new);
         let of_server = report.clone().filter(|report| is_home && !report.history.is_empty());
-        let era = Era { report, is_refused, was_open, settles_until, asked, answered: now };
-        // Only a reply clears `may_settle`, not the clock: another client may lengthen the pause.
-        self.may_settle.store(!was_open, Ordering::Relaxed);
+        let era = Era { report, is_refused, was_open, paused_until, asked, answered: now };
+        // Only a reply clears `may_pause`, not the clock: another client may lengthen the pause.
+        self.may_pause.store(!was_open, Ordering::Relaxed);
         let mut known = lock(&self.known);
         if is_home {
             known.has_restarted = false;

@@ -7,25 +7,25 @@ fn report(left: Duration) -> EraReport {
         left,
         longest: DEFAULT_LONGEST_LEASE,
         since,
-        state: settling::EraState::Paused,
-        lineage: settling::Lineage::default(),
+        state: failover::EraState::Paused,
+        lineage: failover::Lineage::default(),
     }
 }
 
 /// The background lane may just have sent a restore that would undo the release.
 #[test]
-fn server_has_settled_only_once_no_connection_says_otherwise() {
+fn pause_is_over_only_once_no_connection_says_otherwise() {
     let eras = EraTracker::new(Deployment::default(), ServerKind::Replicated, Arc::default());
     let (now, second) = (Instant(5_000_000_000), Duration::from_secs(1));
     let learn = |lane, id, left| {
         eras.learn(lane, ConnectionId(id), (0, true), now, now, Some(report(left)));
     };
-    let has_settled = |id, now| eras.has_settled(Lane::Callers, ConnectionId(id), 0, now);
-    assert!(!has_settled(1, now), "nobody has asked");
+    let is_pause_over = |id, now| eras.is_pause_over(Lane::Callers, ConnectionId(id), 0, now);
+    assert!(!is_pause_over(1, now), "nobody has asked");
     learn(Lane::Callers, 1, Duration::ZERO);
-    assert!(has_settled(1, now));
-    assert!(!has_settled(2, now), "another connection");
+    assert!(is_pause_over(1, now));
+    assert!(!is_pause_over(2, now), "another connection");
     learn(Lane::Background, 3, second);
-    assert!(!has_settled(1, now), "the background knows better");
-    assert!(has_settled(1, now + second));
+    assert!(!is_pause_over(1, now), "the background knows better");
+    assert!(is_pause_over(1, now + second));
 }

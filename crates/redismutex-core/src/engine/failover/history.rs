@@ -1,12 +1,13 @@
-//! Asks a server for its replication id with `settle.lua`, and chooses a script's failover check.
+//! Asks a server for its replication id with `check_era.lua`, and chooses a script's failover
+//! check.
 
 use crate::engine::Connection;
 use crate::engine::failover::attempt::RequestAttempt;
 use crate::engine::failover::eras::{Era, EraTracker};
 use crate::engine::failover::phase::CheckPhase;
 use crate::engine::shared_reply::SharedReply;
-use crate::protocol::settling::proof::ProvableFailover;
-use crate::protocol::settling::{self, EraReport, EraScope, PauseLength};
+use crate::protocol::failover::proof::ProvableFailover;
+use crate::protocol::failover::{self, EraReport, EraScope, PauseLength};
 use crate::protocol::{Effect, Fault, Gate, Value, era_of};
 use crate::{ConnectionId, Instant};
 use std::sync::Arc;
@@ -38,23 +39,23 @@ pub(crate) fn gate(attempt: &impl RequestAttempt, connection: ConnectionId) -> G
 }
 
 /// Whether the pause is known to be over, so that no restore can be in flight.
-pub(crate) fn has_settled(attempt: &impl RequestAttempt, connection: ConnectionId) -> bool {
+pub(crate) fn is_pause_over(attempt: &impl RequestAttempt, connection: ConnectionId) -> bool {
     suspect_eras(attempt).is_some_and(|eras| {
         let slot = eras.slot(&attempt.request().keys);
-        eras.has_settled(attempt.lane(), connection, slot, attempt.sent())
+        eras.is_pause_over(attempt.lane(), connection, slot, attempt.sent())
     })
 }
 
-/// Whether this is the first acquire on a connection to a cluster node, which must run `settle.lua`
-/// first. After a restart without data, the server cannot tell that it has lost grants, so only a
-/// client that knew the earlier replication id can start the failover pause.
+/// Whether this is the first acquire on a connection to a cluster node, which must run
+/// `check_era.lua` first. After a restart without data, the server cannot tell that it has lost
+/// grants, so only a client that knew the earlier replication id can start the failover pause.
 pub(super) fn is_first_acquire(attempt: &impl RequestAttempt, connection: ConnectionId) -> bool {
     attempt.request().effect() == Effect::Takes
         && suspect_eras(attempt)
             .is_some_and(|eras| eras.is_by_slot() && !eras.has_asked_on(attempt.lane(), connection))
 }
 
-pub(super) fn settle(
+pub(super) fn check_era(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
     slot: u16,
@@ -66,11 +67,11 @@ pub(super) fn settle(
         era.and_then(|era| era.report).is_some_and(|report| report.is_unconfirmed())
     };
     let slot = confirmed.and_then(|_| attempt.home_slot()).filter(waits).unwrap_or(slot);
-    Some(CheckPhase::Settling(send_settle(attempt, connection, slot, confirmed)?, slot))
+    Some(CheckPhase::CheckingEra(send_era_check(attempt, connection, slot, confirmed)?, slot))
 }
 
-/// Sends `settle.lua` for `slot`. `confirmed`: the replication id that enough replicas follow.
-pub(super) fn send_settle(
+/// Sends `check_era.lua` for `slot`. `confirmed`: the replication id that enough replicas follow.
+pub(super) fn send_era_check(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
     slot: u16,
@@ -97,11 +98,11 @@ pub(super) fn send_settle(
     let inherited = report.iter().chain(&former).map(|server| server.longest);
     let longest = inherited.fold(eras.longest(attempt.request()), Ord::max);
     let length = PauseLength { longest, client: &attempt.client_name() };
-    let command = settling::settle(&era_of(slot), length, &known, confirmed, scope);
+    let command = failover::check_era(&era_of(slot), length, &known, confirmed, scope);
     eras.ask(lane, connection, slot, command, attempt.sent())
 }
 
-/// Stores the reply of the `settle.lua` for `slot` that was written at `asked`.
+/// Stores the reply of the `check_era.lua` for `slot` that was written at `asked`.
 ///
 /// # Errors
 /// The server gave no reply, or does not grant locks.
@@ -135,7 +136,7 @@ pub(super) fn learn(
         && eras.on(lane, id, slot).is_none()
     {
         // All holders are about to restore their locks: load `restore.lua`. A refusal is harmless.
-        drop(connection.send(&[settling::load()]));
+        drop(connection.send(&[failover::load()]));
     }
     if let Some(report) = report.as_ref().filter(|_| eras.fails_over())
         && let Some(failover) = ProvableFailover::of(slot, report)

@@ -1,6 +1,6 @@
 //! Safety on servers that may have forgotten grants in a failover or a restart.
 //!
-//! A server's *history* is its replication id. In a new history the server *settles*: it pauses all
+//! A server's *history* is its replication id. In a new history the server *pauses*: it stops all
 //! grants of free locks until the longest lease has ended, while valid holders *restore* their
 //! locks. The *era record* on the server stores the history and the pause. In a cluster each slot
 //! has an era record, and the record of a server's *home slot* describes the server itself.
@@ -17,4 +17,4 @@ pub(super) mod phase;
 mod proof_state;
 pub(super) mod prover;
 mod replicas;
-pub(super) mod restore_permit;
+pub(super) mod restorable_lease;

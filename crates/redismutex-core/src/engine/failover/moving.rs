@@ -7,13 +7,13 @@ use crate::engine::failover::attempt::RequestAttempt;
 use crate::engine::failover::phase::{CheckPhase, NextStep};
 use crate::engine::failover::{history, replicas};
 use crate::engine::shared_reply::{SharedReply, SharedResult};
-use crate::protocol::settling::{self, EraReport, PauseOrigin};
+use crate::protocol::failover::{self, EraReport, PauseOrigin};
 use crate::protocol::{Fault, FaultKind, Value, Verdict};
 use std::sync::Arc;
 
-/// Runs `settle.lua` if `reply` (a grant or an ASK redirect) implies that the lock had no holder:
-/// the server may have forgotten one. The check runs after the request, because a failover could
-/// happen between an earlier check and the request.
+/// Runs `check_era.lua` if `reply` (a grant or an ASK redirect) implies that the lock had no
+/// holder: the server may have forgotten one. The check runs after the request, because a failover
+/// could happen between an earlier check and the request.
 pub(crate) fn verify(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
@@ -29,14 +29,14 @@ pub(crate) fn verify(
         return NextStep::Reply(reply, read);
     }
     let home = attempt.home_slot();
-    let settle_reply = match home {
-        Some(home) => history::send_settle(attempt, connection, home, None),
+    let era_reply = match home {
+        Some(home) => history::send_era_check(attempt, connection, home, None),
         None => attempt.eras().and_then(|eras| {
-            let command = eras.settle_without_record(attempt.request());
+            let command = eras.check_era_without_record(attempt.request());
             Some(SharedReply::new(connection.send(&[command]).pop()?, attempt.sent()))
         }),
     };
-    match settle_reply {
+    match era_reply {
         Some(pending) => {
             NextStep::Wait(CheckPhase::Verifying(pending, home, Arc::new((reply, read))))
         }
@@ -44,24 +44,24 @@ pub(crate) fn verify(
     }
 }
 
-/// Accepts `reply` unless `settle_reply` shows that the server is in its pause.
+/// Accepts `reply` unless `era_reply` shows that the server is in its pause.
 pub(super) fn on_verified(
     attempt: &impl RequestAttempt,
     connection: &impl Connection,
     home: Option<u16>,
     reply: &SharedResult,
-    settle_reply: Result<Value, Fault>,
+    era_reply: Result<Value, Fault>,
 ) -> NextStep {
-    let report = settle_reply.as_ref().ok().and_then(EraReport::parse);
+    let report = era_reply.as_ref().ok().and_then(EraReport::parse);
     let left = report.as_ref().map(|report| report.left).filter(|left| !left.is_zero());
-    let outcome = match (home, settle_reply) {
+    let outcome = match (home, era_reply) {
         (_, Err(fault)) if fault.is_redirect() => Err(no_era_record(attempt)),
-        (Some(home), settle_reply) => {
-            history::learn(attempt, connection, home, attempt.sent(), settle_reply)
+        (Some(home), era_reply) => {
+            history::learn(attempt, connection, home, attempt.sent(), era_reply)
         }
         // A server without slots cannot store when its pause began, so the pause may never end.
         (None, _) if left.is_some() => Err(no_era_record(attempt)),
-        (None, settle_reply) => settle_reply.map(drop),
+        (None, era_reply) => era_reply.map(drop),
     };
     if let Err(fault) = outcome {
         return NextStep::Fail(attempt.leave_if_replica(fault));
@@ -69,7 +69,7 @@ pub(super) fn on_verified(
     let Some(left) = left else { return NextStep::Reply(reply.0.clone(), reply.1) };
     let confirming = home.and_then(|home| replicas::confirm(attempt, connection, home));
     let origin = report.map_or(PauseOrigin::Unknown, |report| PauseOrigin::of(&report, None));
-    let paused = || NextStep::Fail(settling::fault_at(&attempt.address(), left, origin));
+    let paused = || NextStep::Fail(failover::fault_at(&attempt.address(), left, origin));
     confirming.map_or_else(paused, NextStep::Wait)
 }
 

@@ -6,12 +6,12 @@ use crate::engine::failover::history::{FORMER_HOME_SLOTS, NO_REPLICATION_ID};
 use crate::engine::failover::prover::{prove, replica_addresses, replica_status, status_of};
 use crate::engine::{Connection, Env, Lane, Node, Route, Servers, within};
 use crate::machine::REPLY_TIMEOUT;
-use crate::protocol::plain::RawCommand;
-use crate::protocol::settling::operator::{Amendment, StoredEra, amend, preview, send_source_once};
-use crate::protocol::settling::proof::ProvableFailover;
-use crate::protocol::settling::{
-    EraReport, EraScope, PauseCause, PauseLength, ReplicaConfirmation, WaitReply, settle,
+use crate::protocol::failover::operator::{Amendment, StoredEra, amend, preview, send_source_once};
+use crate::protocol::failover::proof::ProvableFailover;
+use crate::protocol::failover::{
+    EraReport, EraScope, PauseCause, PauseLength, ReplicaConfirmation, WaitReply, check_era,
 };
+use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, FaultKind, Value, era_of, slot_of};
 use crate::{DEFAULT_EXPIRY, Instant};
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub struct Primary<E: Env> {
 #[derive(Clone, Debug)]
 pub struct PauseStatus {
     history: String,
-    /// Whether `settle.lua` would report a pause, even if clients have no reason to run it.
+    /// Whether `check_era.lua` would report a pause, even if clients have no reason to run it.
     pauses_if_checked: bool,
     /// For how long the server grants no free lock; zero if it does not pause.
     pub left: Duration,
@@ -161,7 +161,7 @@ impl<E: Env> Primary<E> {
         if !self.is_checked() {
             return Ok(());
         }
-        let report = self.settle(longest).await?;
+        let report = self.check_era(longest).await?;
         if let Some(failover) = ProvableFailover::of(self.home()?, &report) {
             prove(self.node.clone(), failover, self.after(PROOF_TIMEOUT)).await;
         }
@@ -174,7 +174,7 @@ impl<E: Env> Primary<E> {
     /// # Errors
     /// As [`status`](Self::status).
     pub async fn end_pause(&self, seen: &PauseStatus) -> Result<bool, Fault> {
-        self.settle(seen.length.unwrap_or(self.declared)).await?;
+        self.check_era(seen.length.unwrap_or(self.declared)).await?;
         let change = Amendment::EndPause;
         if !self.amend_home(seen, change).await? {
             return Ok(false);
@@ -193,9 +193,10 @@ impl<E: Env> Primary<E> {
         }
         let client = format!("{} pause --set-length", self.node.env().client_name());
         let change = Amendment::SetLength(PauseLength { longest, client: &client });
-        // No record gets a greater length from `settle.lua`, which could reopen a finished pause.
+        // No record gets a greater length from `check_era.lua`, which could reopen a finished
+        // pause.
         let lower = seen.length.unwrap_or(longest).min(longest);
-        let before = self.settle(lower).await?;
+        let before = self.check_era(lower).await?;
         // Clients copy a greater length from the server to its slots, so those get it first.
         if longest > before.longest && !self.set_slots(&before, lower, seen, change).await? {
             return Ok(false);
@@ -203,7 +204,7 @@ impl<E: Env> Primary<E> {
         if !self.amend_home(seen, change).await? {
             return Ok(false);
         }
-        self.set_slots(&self.settle(lower).await?, lower, seen, change).await
+        self.set_slots(&self.check_era(lower).await?, lower, seen, change).await
     }
 
     /// Brings each slot's record up to date with `server`, and amends it.
@@ -215,7 +216,7 @@ impl<E: Env> Primary<E> {
         change: Amendment<'_>,
     ) -> Result<bool, Fault> {
         let (slots, scope) = (self.recorded_slots().await?, EraScope::Slot(server));
-        let command = |slot| settle(&era_of(slot), longest, "", self.unconfirmed(), scope);
+        let command = |slot| check_era(&era_of(slot), longest, "", self.unconfirmed(), scope);
         self.for_slots(&slots, command).await?;
         self.amend_slots(&slots, seen, change).await
     }
@@ -270,12 +271,12 @@ impl<E: Env> Primary<E> {
         Ok(survey)
     }
 
-    /// Runs `settle.lua` for the server, and confirms its replicas if the URL asks for that.
-    async fn settle(&self, longest: Duration) -> Result<EraReport, Fault> {
+    /// Runs `check_era.lua` for the server, and confirms its replicas if the URL asks for that.
+    async fn check_era(&self, longest: Duration) -> Result<EraReport, Fault> {
         let (era, client) = (era_of(self.home()?), self.node.env().client_name());
         let length = PauseLength { longest, client: &client };
         let report =
-            self.report(settle(&era, length, "", self.unconfirmed(), self.scope())).await?;
+            self.report(check_era(&era, length, "", self.unconfirmed(), self.scope())).await?;
         if !report.is_unconfirmed() {
             return Ok(report);
         }
@@ -286,7 +287,7 @@ impl<E: Env> Primary<E> {
             return Ok(report);
         }
         let confirmed = ReplicaConfirmation::By(&followed.history);
-        self.report(settle(&era, length, "", confirmed, self.scope())).await
+        self.report(check_era(&era, length, "", confirmed, self.scope())).await
     }
 
     /// Whether a new client checks this server for a pause. It checks a single server only if the

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 /// The reply that a failover check is waiting for. Each `u16` is a slot.
 pub(crate) enum CheckPhase {
-    /// `settle.lua` reads the failover state of this slot, before the request is written.
-    Settling(Arc<SharedReply>, u16),
+    /// `check_era.lua` reads the failover state of this slot, before the request is written.
+    CheckingEra(Arc<SharedReply>, u16),
     /// WAIT checks that replicas follow the new replication id, so that the pause can begin.
     Confirming(Arc<ReplicaCheck>, u16),
     /// WAIT counts the replicas that have received the write, or INFO those that confirm the
@@ -19,7 +19,7 @@ pub(crate) enum CheckPhase {
     Acknowledging(Arc<ReplicaCheck>, Response),
     /// The replicas did not confirm the primary, so a Sentinel has to. The response is held back.
     AskingSentinels(Arc<SharedReply>, Response),
-    /// `settle.lua` checks for a failover pause. The reply from a moving slot is held back.
+    /// `check_era.lua` checks for a failover pause. The reply from a moving slot is held back.
     Verifying(Arc<SharedReply>, Option<u16>, SharedResult),
     /// The acquire met a pause, and waits for the proof that would end it.
     Proving,

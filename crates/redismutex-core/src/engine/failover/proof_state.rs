@@ -2,7 +2,7 @@
 
 use crate::Instant;
 use crate::engine::sync::{Wakers, lock};
-use crate::protocol::settling::proof::ProvableFailover;
+use crate::protocol::failover::proof::ProvableFailover;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake};
 

@@ -5,7 +5,7 @@ use crate::engine::failover::proof_state::ProofState;
 use crate::engine::transport::route::cluster::{replicas_of_slot, slots_command};
 use crate::engine::{ConnectOptions, Connection, Env, Lane, Node, Servers, within};
 use crate::protocol::Fault;
-use crate::protocol::settling::proof::{Evidence, ProvableFailover, ServerStatus, status_commands};
+use crate::protocol::failover::proof::{Evidence, ProvableFailover, ServerStatus, status_commands};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;

@@ -5,7 +5,7 @@ use crate::engine::failover::acknowledgements::ReplicaCheck;
 use crate::engine::failover::attempt::RequestAttempt;
 use crate::engine::failover::eras::EraTracker;
 use crate::engine::failover::phase::CheckPhase;
-use crate::protocol::settling::WaitReply;
+use crate::protocol::failover::WaitReply;
 use crate::protocol::{Effect, Fault, FaultKind, Verdict};
 use std::sync::Arc;
 use std::time::Duration;

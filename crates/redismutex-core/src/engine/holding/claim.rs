@@ -1,7 +1,7 @@
 //! The cleanup guard of an acquisition, created before the first request is sent.
 
 use crate::Instant;
-use crate::engine::failover::restore_permit::RestorePermit;
+use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::{Dispatch, Env, Lane, Lease, Servers};
 use crate::machine::{AFTER_LEASE, Announcement, Doubt, DroppedGuard, PendingRelease, Response};
 use crate::protocol::{LockKeys, Request};
@@ -23,7 +23,7 @@ pub struct Claim<E: Env> {
     has_queue: bool,
     /// The request in flight. Boxed to keep guards small.
     ask: Option<Box<Dispatch<E>>>,
-    pub(crate) restore: Option<RestorePermit>,
+    pub(crate) restore: Option<RestorableLease>,
     /// The guard's lease; `None` once the release or loss of the lock has been reported.
     guard: Option<Arc<Lease>>,
 }

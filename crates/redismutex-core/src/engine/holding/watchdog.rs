@@ -2,7 +2,7 @@
 //!
 //! It is one future with many requests in flight, so that a slow reply delays no other renewal.
 
-use crate::engine::failover::restore_permit::RestorePermit;
+use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::lease::background::Job;
 use crate::engine::servers::dispatch::DetachedRequest;
 use crate::engine::{Dispatch, Env, Event, EventKind, Lane, Lease, Servers};
@@ -103,7 +103,7 @@ impl<E: Env> Watchdog<E> {
                     // If the lock was released or has reached `max_hold`, stop renewing it.
                     return self.servers.inbox().background.cancel(id);
                 };
-                holder = Some(RestorePermit { lease: lease.clone(), releases: false });
+                holder = Some(RestorableLease { lease: lease.clone(), releases: false });
                 let request = lease.request(&extension);
                 let timeout =
                     self.round_trip.renewal_timeout(lease.renewal_validity(), lease.valid_for(now));

@@ -5,7 +5,7 @@
 
 use crate::Instant;
 use crate::engine::sync::lock;
-use crate::protocol::settling::Vote;
+use crate::protocol::failover::Vote;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 

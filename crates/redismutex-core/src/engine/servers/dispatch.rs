@@ -1,6 +1,6 @@
 //! One request to all servers that vote on it.
 
-use crate::engine::failover::restore_permit::RestorePermit;
+use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::quorum::votes::QuorumRequest;
 use crate::engine::sync::lock;
 use crate::engine::transport::exchange::Exchange;
@@ -61,7 +61,7 @@ impl<E: Env> DetachedQueue<E> {
 impl<E: Env> Dispatch<E> {
     /// Allows the request to restore the lock of `holder` on a server that has forgotten it.
     #[must_use]
-    pub(crate) fn made_for(mut self, holder: Option<RestorePermit>) -> Self {
+    pub(crate) fn made_for(mut self, holder: Option<RestorableLease>) -> Self {
         let Some(holder) = holder else { return self };
         match &mut self {
             Self::One(exchange) => exchange.allow_restore(holder),

@@ -5,7 +5,7 @@ mod replied;
 use crate::engine::failover::attempt::RequestAttempt as _;
 use crate::engine::failover::checks::FailoverChecks;
 use crate::engine::failover::phase::{CheckPhase, NextStep, Preflight};
-use crate::engine::failover::restore_permit::RestorePermit;
+use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::failover::{history, moving};
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::transport::node::{Connecting, NodeConnection};
@@ -97,7 +97,7 @@ impl<E: Env> Exchange<E> {
         self
     }
 
-    pub(crate) fn allow_restore(&mut self, holder: RestorePermit) {
+    pub(crate) fn allow_restore(&mut self, holder: RestorableLease) {
         self.failover.holder = Some(holder);
     }
 
@@ -155,7 +155,7 @@ impl<E: Env> Exchange<E> {
             | Phase::Failover(connection, CheckPhase::Restoring(_)) => {
                 Some((connection.id(), self.target.sent))
             }
-            Phase::Failover(connection, CheckPhase::Settling(reply, _)) => {
+            Phase::Failover(connection, CheckPhase::CheckingEra(reply, _)) => {
                 Some((connection.id(), reply.sent))
             }
             // In the other phases, `sent` is not the time at which the command was written.
@@ -312,7 +312,7 @@ impl<E: Env> Exchange<E> {
             return Phase::Sent(connection, replies, Vec::new());
         };
         let (gate, effect) = (history::gate(target, id), target.request.effect());
-        if effect == Effect::Releases && gate != Gate::Off && !history::has_settled(target, id) {
+        if effect == Effect::Releases && gate != Gate::Off && !history::is_pause_over(target, id) {
             target.request.refuse_late_restore();
         }
         let mode = if target.asking {

@@ -108,11 +108,11 @@ impl<E: Env> NodeState<E> {
 impl<E: Env> Node<E> {
     /// Creates a node without failover protection. Connects on first use.
     pub fn new(env: E, inbox: Arc<Inbox>) -> Arc<Self> {
-        Self::settling(env, inbox, None)
+        Self::with_eras(env, inbox, None)
     }
 
     /// Creates a node that pauses grants after a failover or a restart, if `eras` is given.
-    pub(crate) fn settling(env: E, inbox: Arc<Inbox>, eras: Option<EraTracker>) -> Arc<Self> {
+    pub(crate) fn with_eras(env: E, inbox: Arc<Inbox>, eras: Option<EraTracker>) -> Arc<Self> {
         let state = NodeState {
             lanes: Default::default(),
             channels: BTreeSet::new(),

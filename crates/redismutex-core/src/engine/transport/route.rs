@@ -93,7 +93,7 @@ impl<E: Env> Route<E> {
     }
 
     fn protected(env: E, inbox: Arc<Inbox>, deployment: Deployment, kind: ServerKind) -> Self {
-        Self::Server(Node::settling(
+        Self::Server(Node::with_eras(
             env,
             inbox,
             Some(EraTracker::new(deployment, kind, Arc::default())),

@@ -21,7 +21,7 @@ else
   local written = pcall('ZREM', seen, '')
   if type(written) == 'table' then return written end
 end
-if not has_queued then return settles and { now_us, settles, 0, 0, settles } or '-' .. now_us end
+if not has_queued then return pause_left and { now_us, pause_left, 0, 0, pause_left } or '-' .. now_us end
 
 --#include waiters.lua
 --#include place.lua
@@ -30,7 +30,7 @@ if added == 1 and call('ZCARD', queue) == 1 then
 end
 local rank, left, foreign = call('ZRANK', queue, me), holder_left or call('PTTL', lock), 0
 if rank > 1 then rank = bury_dead() end
-if settles then return { now_us, math.max(left, settles), place_of(rank), 0, settles } end
+if pause_left then return { now_us, math.max(left, pause_left), place_of(rank), 0, pause_left } end
 if rank <= 2 then
   local last = pcall('GET', grant)
   local _, _, start = string.match(type(last) == 'string' and last or '', '$GRANT_RECORD()')

@@ -17,8 +17,8 @@ use crate::sys::reactor::EventSource;
 use crate::sys::socket::CLOSED_BY_PEER;
 use crate::sys::wake_pipe::WakePipe;
 use redismutex_core::engine::{self, CallMode, Connection as _, Inbox, Reply, lock};
+use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use redismutex_core::protocol::plain::RawCommand;
-use redismutex_core::protocol::settling::confirmation::SentinelReading;
 use redismutex_core::protocol::{Fault, Request, Script};
 use redismutex_core::{ConnectionId, Instant};
 use rustix::event::PollFlags;
@@ -75,7 +75,7 @@ pub(crate) struct Connection {
     /// The server's run id, if the handshake learned it.
     pub(super) server: OnceLock<String>,
     /// Whether the handshake found that the server may have lost locks in a failover or restart.
-    pub(super) settles: AtomicBool,
+    pub(super) may_be_paused: AtomicBool,
     pub(super) facts: OnceLock<engine::ServerFacts>,
     pub(super) on_notice: OnceLock<NoticeCallback>,
     /// The Sentinels that named this server as their primary.
@@ -107,7 +107,7 @@ impl Connection {
             channels: Mutex::default(),
             takes_messages: AtomicBool::new(false),
             server: OnceLock::new(),
-            settles: AtomicBool::new(false),
+            may_be_paused: AtomicBool::new(false),
             facts: OnceLock::new(),
             on_notice: OnceLock::new(),
             sentinels: OnceLock::new(),
@@ -215,7 +215,8 @@ impl Connection {
             && !matches!(error.kind(), WouldBlock | TimedOut | Interrupted)
         {
             let fault = broke(&error.to_string());
-            let is_rejected = error.get_ref().is_some_and(|it| it.is::<stream::TlsRejection>());
+            let is_rejected =
+                error.get_ref().is_some_and(|it| it.is::<super::rejection::TlsRejection>());
             self.close_with(&if is_rejected { fault.without_outage() } else { fault });
         }
     }
@@ -282,8 +283,8 @@ impl engine::Connection for Connection {
         self.server.get().map(String::as_str)
     }
 
-    fn settles(&self) -> bool {
-        self.settles.load(Ordering::Acquire)
+    fn may_be_paused(&self) -> bool {
+        self.may_be_paused.load(Ordering::Acquire)
     }
 
     fn facts(&self) -> engine::ServerFacts {

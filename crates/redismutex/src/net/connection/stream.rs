@@ -5,12 +5,6 @@ use rustix::fd::{BorrowedFd, OwnedFd};
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
-/// The error inside an `io::Error` if either side has rejected the other in the TLS handshake.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-#[cfg_attr(not(feature = "tls-rustls"), allow(dead_code, reason = "only TLS creates it"))]
-pub(crate) struct TlsRejection(pub(crate) String);
-
 struct SocketReader<'a> {
     socket: &'a Socket,
     may_block: bool,

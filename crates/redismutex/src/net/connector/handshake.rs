@@ -4,7 +4,7 @@ use super::probe::{self, ReadOnlyProbe};
 use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
 use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
-use redismutex_core::protocol::settling::{self, ERA, info_field};
+use redismutex_core::protocol::failover::{self, ERA, info_field};
 use redismutex_core::protocol::{Fault, FaultKind, Gate, Script, Value};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -121,14 +121,14 @@ async fn identify(
         if options.dates_promotion && is_promoted && !record.starts_with(history.as_bytes()) {
             facts.promotion = Some(probe::promotion(connection, login).await?);
         }
-        let settles = match (era, number("server_time_usec:").zip(uptime)) {
+        let may_be_paused = match (era, number("server_time_usec:").zip(uptime)) {
             (Some(Value::Bytes(era)), Some((now_us, uptime))) => {
-                settling::may_have_forgotten(&era, now_us, uptime, history)
+                failover::may_have_forgotten(&era, now_us, uptime, history)
             }
             // If the server's time is unknown, assume lost locks whenever the `ERA` key exists.
             (era, _) => matches!(era, Some(Value::Bytes(_))),
         };
-        connection.settles.store(settles, Ordering::Release);
+        connection.may_be_paused.store(may_be_paused, Ordering::Release);
         facts.writes_as_replica = read_only.writes_as_replica(connection).await?;
     }
     connection.facts.get_or_init(|| facts);

@@ -10,7 +10,7 @@ use crate::sys::clock;
 use redismutex_core::Instant;
 use redismutex_core::engine::{Connection as _, Reply, SENTINEL_QUERY_TIMEOUT, lock};
 use redismutex_core::protocol::Value;
-use redismutex_core::protocol::settling::confirmation::SentinelReading;
+use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Wake as _};

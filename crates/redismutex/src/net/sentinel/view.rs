@@ -3,7 +3,7 @@
 use crate::net::config::HostPort;
 use redismutex_core::Instant;
 use redismutex_core::protocol::Fault;
-use redismutex_core::protocol::settling::confirmation::SentinelReading;
+use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use std::time::Duration;
 
 /// A primary that a Sentinel announced this recently is used without asking again.

@@ -6,7 +6,7 @@ mod verify;
 use self::config::config;
 use self::verify::remedy;
 use crate::net::config::TlsSettings;
-use crate::net::connection::stream::TlsRejection;
+use crate::net::rejection::TlsRejection;
 use redismutex_core::engine::lock;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Error};

@@ -3,26 +3,28 @@
 
 use super::{Case, LONGEST, ScriptFixture};
 use crate::time::{MILLISECOND, SECOND, ms, nanos};
-use redismutex_core::protocol::settling::{ERA, EraReport, EraScope, ReplicaConfirmation, settle};
+use redismutex_core::protocol::failover::{
+    ERA, EraReport, EraScope, ReplicaConfirmation, check_era,
+};
 use redismutex_core::protocol::{Gate, Script, era_of, slot_of};
 use redismutex_testkit::Replication;
 
 pub(super) const CASES: &[(&str, Case)] = &[
-    ("a server settles under the replication id that its client sent", uses_own_replication_id),
+    ("a server pauses under the replication id that its client sent", uses_own_replication_id),
     ("a rounded uptime shortens the pause", rounds_its_uptime_down),
     ("the uptime of a service's primary shortens the pause", ignores_uptime_in_a_service),
     ("the uptime of a server with replicas shortens the pause", ignores_uptime_with_replicas),
-    ("a slot leaves its pause behind when it moves", settles_in_slot_that_moved),
-    ("a first replica hides the pause of a server from a slot", settles_in_slot_under_new_id),
-    ("a server forgets its pause when it gets a slot", settles_in_new_home_slot),
+    ("a slot leaves its pause behind when it moves", pauses_in_slot_that_moved),
+    ("a first replica hides the pause of a server from a slot", pauses_in_slot_under_new_id),
+    ("a server forgets its pause when it gets a slot", pauses_in_new_home_slot),
     ("a longer lease does not lengthen the pause", lengthens_its_pause),
-    ("old data with a shorter lease shortens the pause", settles_for_declared_lease),
+    ("old data with a shorter lease shortens the pause", pauses_for_declared_lease),
 ];
 
 fn uses_own_replication_id(fixture: &mut ScriptFixture) -> bool {
     let (known, _) = fixture.begins();
     fixture.fails_over();
-    fixture.settles(&known);
+    fixture.checks_era(&known);
     fixture.now += 2 * nanos(LONGEST);
     fixture.acquires("next").is_some()
 }
@@ -34,7 +36,7 @@ fn rounds_its_uptime_down(fixture: &mut ScriptFixture) -> bool {
     fixture.forgets();
     fixture.server.set_started(fixture.server.us(fixture.now));
     fixture.now += 100 * MILLISECOND;
-    fixture.settles(&known);
+    fixture.checks_era(&known);
     fixture.now += nanos(LONGEST) - SECOND / 2;
     fixture.acquires("next").is_none()
 }
@@ -44,7 +46,7 @@ fn rounds_its_uptime_down(fixture: &mut ScriptFixture) -> bool {
 fn ignores_uptime_in_a_service(fixture: &mut ScriptFixture) -> bool {
     fixture.now += 10 * nanos(LONGEST);
     let known = "the old primary's";
-    fixture.send(settle(ERA, LONGEST, known, ReplicaConfirmation::NotNeeded, EraScope::Service));
+    fixture.send(check_era(ERA, LONGEST, known, ReplicaConfirmation::NotNeeded, EraScope::Service));
     fixture.acquires("next").is_none()
 }
 
@@ -54,41 +56,47 @@ fn ignores_uptime_with_replicas(fixture: &mut ScriptFixture) -> bool {
     let replicas = vec![(("replica", 1), 0)];
     let masked = Replication { replicas, has_backlog: true, ..Replication::default() };
     fixture.server.machine.set_replication(masked);
-    fixture.settles("the old primary's");
+    fixture.checks_era("the old primary's");
     fixture.acquires("next").is_none()
 }
 
 /// The slot moves from a server in its failover pause to a server with a long uptime. The pause
 /// must go on for that slot.
-fn settles_in_slot_that_moved(fixture: &mut ScriptFixture) -> bool {
+fn pauses_in_slot_that_moved(fixture: &mut ScriptFixture) -> bool {
     fixture.now += 10 * nanos(LONGEST);
     fixture.fails_over();
-    fixture.settles_slot("");
+    fixture.pauses_slot("");
     fixture.server.machine.set_replication(Replication::default());
     fixture.server.set_run("f".repeat(40));
     drop(fixture.server.machine.command(&[b"DEL", ERA]));
-    fixture.settles_slot("");
+    fixture.pauses_slot("");
     fixture.acquires_by(Script::Acquire(Gate::Slot), None, "next").is_none()
 }
 
 /// A server restarts empty and pauses. Its first replica changes its replication id before the
 /// client has passed the pause on to the slot.
-fn settles_in_slot_under_new_id(fixture: &mut ScriptFixture) -> bool {
+fn pauses_in_slot_under_new_id(fixture: &mut ScriptFixture) -> bool {
     let confirmed = ReplicaConfirmation::NotNeeded;
-    let reply = fixture.send(settle(ERA, LONGEST, "its last run", confirmed, EraScope::Server));
+    let reply = fixture.send(check_era(ERA, LONGEST, "its last run", confirmed, EraScope::Server));
     let Some(server) = reply.as_ref().and_then(EraReport::parse) else { return false };
     fixture.server.machine.change_replication(|it| it.reset_backlog("2".repeat(40), true));
     let record = era_of(fixture.keys.slot());
-    fixture.send(settle(&record, LONGEST, "", confirmed, EraScope::Slot(&server)));
+    fixture.send(check_era(&record, LONGEST, "", confirmed, EraScope::Slot(&server)));
     fixture.acquires_by(Script::Acquire(Gate::Slot), None, "next").is_none()
 }
 
 /// A server restarts empty, then moves its failover state to another slot. Its pause must go on.
-fn settles_in_new_home_slot(fixture: &mut ScriptFixture) -> bool {
+fn pauses_in_new_home_slot(fixture: &mut ScriptFixture) -> bool {
     let before = slot_of(ERA) + 1;
     let (record, known) = (era_of(before), "its last run");
-    fixture.send(settle(&record, LONGEST, known, ReplicaConfirmation::NotNeeded, EraScope::Server));
-    fixture.send(settle(
+    fixture.send(check_era(
+        &record,
+        LONGEST,
+        known,
+        ReplicaConfirmation::NotNeeded,
+        EraScope::Server,
+    ));
+    fixture.send(check_era(
         ERA,
         LONGEST,
         "",
@@ -102,15 +110,15 @@ fn settles_in_new_home_slot(fixture: &mut ScriptFixture) -> bool {
 /// a long one, which must win.
 fn lengthens_its_pause(fixture: &mut ScriptFixture) -> bool {
     fixture.fails_over();
-    fixture.settles_for(ms(10), "", ReplicaConfirmation::NotNeeded);
-    fixture.settles("");
+    fixture.pauses_for(ms(10), "", ReplicaConfirmation::NotNeeded);
+    fixture.checks_era("");
     fixture.now += SECOND;
     fixture.acquires("next").is_none()
 }
 
 /// A client raised the longest lease on the old primary, but that write was not replicated.
-fn settles_for_declared_lease(fixture: &mut ScriptFixture) -> bool {
-    fixture.settles_for(ms(10), "", ReplicaConfirmation::NotNeeded);
+fn pauses_for_declared_lease(fixture: &mut ScriptFixture) -> bool {
+    fixture.pauses_for(ms(10), "", ReplicaConfirmation::NotNeeded);
     fixture.fails_over_and_pauses();
     fixture.now += SECOND;
     fixture.acquires("next").is_none()

@@ -14,11 +14,11 @@ use crate::world::message::{Call, value};
 use crate::world::server::Server;
 use redismutex_core::Fence;
 use redismutex_core::engine::CallMode;
-use redismutex_core::protocol::plain::RawCommand;
-use redismutex_core::protocol::settling::{
+use redismutex_core::protocol::failover::{
     ERA, EraReport, EraScope, Grant, ReplicaConfirmation, Vote,
 };
-use redismutex_core::protocol::settling::{restore, settle};
+use redismutex_core::protocol::failover::{check_era, restore};
+use redismutex_core::protocol::plain::RawCommand;
 use redismutex_core::protocol::{
     AcquireReply, Command, Gate, LockKeys, Request, Script, Value, era_of, waiter_entry,
 };
@@ -39,22 +39,22 @@ const CASES: [(&str, Case); 16] = [
     ("a waiter gets the lock that a stale holder releases", hands_nothing_on),
     ("a grant that may have ended is confirmed", grants_no_old_grant),
     ("a late request of a holder brings back what it has released", stays_released),
-    ("a holder comes back to a server that has settled", stays_lost),
+    ("a holder comes back to a server that has resumed", stays_lost),
     ("a holder is enough before replicas confirm the history", waits_for_replicas),
-    ("a promoted server without a record grants at once", settles_without_record),
+    ("a promoted server without a record grants at once", pauses_without_record),
     ("the era record of another replication id counts", checks_replication_id),
     (
         "a server without data grants at once to a client that saw its old data",
-        settles_for_earlier_client,
+        pauses_for_earlier_client,
     ),
-    ("only the first client can report a data loss", settles_for_second_client),
-    ("a slot does not settle with its server", settles_in_slot),
-    ("a server waits for the leases of its last client only", settles_for_longest_lease),
+    ("only the first client can report a data loss", pauses_for_second_client),
+    ("a slot does not pause with its server", pauses_in_slot),
+    ("a server waits for the leases of its last client only", pauses_for_longest_lease),
     ("a holder takes the vote that another has", leaves_votes_alone),
     ("a vote that was taken away by force comes back", leaves_released_votes_alone),
     ("the last server that voted gives its vote no second time", votes_again),
-    ("a lock is taken over while the server settles", waits_before_it_is_adopted),
-    ("a holder is enough for a server that votes", settles_as_voter),
+    ("a lock is taken over while the server pauses", waits_before_it_is_adopted),
+    ("a holder is enough for a server that votes", pauses_as_voter),
 ];
 
 /// Runs all fixed test cases. Returns the description of each failure and the promise that it
@@ -136,28 +136,28 @@ impl ScriptFixture {
 
     /// Runs the script that starts the failover pause if needed, as a client that last saw the
     /// replication id `known`. Returns the current id.
-    fn settles(&mut self, known: &str) -> String {
-        self.settles_for(LONGEST, known, ReplicaConfirmation::NotNeeded)
+    fn checks_era(&mut self, known: &str) -> String {
+        self.pauses_for(LONGEST, known, ReplicaConfirmation::NotNeeded)
     }
 
-    fn settles_for(
+    fn pauses_for(
         &mut self,
         longest: Duration,
         known: &str,
         confirmed: ReplicaConfirmation<'_>,
     ) -> String {
-        let argv = settle(ERA, longest, known, confirmed, EraScope::Server);
+        let argv = check_era(ERA, longest, known, confirmed, EraScope::Server);
         let reply = self.send(argv).and_then(|reply| EraReport::parse(&reply));
         reply.map(|reply| reply.history).unwrap_or_default()
     }
 
-    /// As `settles`, for the server and then for the cluster slot of the lock.
-    fn settles_slot(&mut self, known: &str) {
-        let argv = settle(ERA, LONGEST, known, ReplicaConfirmation::NotNeeded, EraScope::Server);
+    /// As `checks_era`, for the server and then for the cluster slot of the lock.
+    fn pauses_slot(&mut self, known: &str) {
+        let argv = check_era(ERA, LONGEST, known, ReplicaConfirmation::NotNeeded, EraScope::Server);
         let reply = self.send(argv).and_then(|reply| EraReport::parse(&reply));
         let server = reply.expect("it grants locks");
         let record = era_of(self.keys.slot());
-        self.send(settle(
+        self.send(check_era(
             &record,
             LONGEST,
             "",
@@ -192,14 +192,14 @@ impl ScriptFixture {
 
     /// Grants the lock to "first" before any failover. Returns the replication id and the fence.
     fn begins(&mut self) -> (String, Option<Fence>) {
-        let history = self.settles("");
+        let history = self.checks_era("");
         (history, self.acquires("first"))
     }
 
     /// Fails over, and starts the failover pause. Returns the new replication id.
     fn fails_over_and_pauses(&mut self) -> String {
         self.fails_over();
-        self.settles("")
+        self.checks_era("")
     }
 
     /// Promotes a replica that has all data.
@@ -252,13 +252,13 @@ fn stays_lost(fixture: &mut ScriptFixture) -> bool {
 fn waits_for_replicas(fixture: &mut ScriptFixture) -> bool {
     let (_, Some(fence)) = fixture.begins() else { return false };
     fixture.fails_over();
-    let history = fixture.settles_for(LONGEST, "", ReplicaConfirmation::NotYet);
+    let history = fixture.pauses_for(LONGEST, "", ReplicaConfirmation::NotYet);
     let is_back = fixture.restores("first", fence, &history) && fixture.releases("first");
     is_back && fixture.acquires("next").is_none()
 }
 
 /// The replica was promoted before it had received any record.
-fn settles_without_record(fixture: &mut ScriptFixture) -> bool {
+fn pauses_without_record(fixture: &mut ScriptFixture) -> bool {
     fixture.fails_over_and_pauses();
     fixture.acquires("next").is_none()
 }
@@ -271,35 +271,35 @@ fn checks_replication_id(fixture: &mut ScriptFixture) -> bool {
     has_released && fixture.acquires("next").is_none()
 }
 
-fn settles_for_earlier_client(fixture: &mut ScriptFixture) -> bool {
+fn pauses_for_earlier_client(fixture: &mut ScriptFixture) -> bool {
     let (known, _) = fixture.begins();
     fixture.forgets();
-    fixture.settles(&known);
+    fixture.checks_era(&known);
     fixture.acquires("next").is_none()
 }
 
 /// The first client after the restart is new, so only the second one can detect the data loss.
-fn settles_for_second_client(fixture: &mut ScriptFixture) -> bool {
+fn pauses_for_second_client(fixture: &mut ScriptFixture) -> bool {
     let (known, _) = fixture.begins();
     fixture.forgets();
-    fixture.settles("");
-    fixture.settles(&known);
+    fixture.checks_era("");
+    fixture.checks_era(&known);
     fixture.acquires("next").is_none()
 }
 
-fn settles_in_slot(fixture: &mut ScriptFixture) -> bool {
+fn pauses_in_slot(fixture: &mut ScriptFixture) -> bool {
     let (known, _) = fixture.begins();
     fixture.forgets();
-    fixture.settles_slot("");
-    fixture.settles_slot(&known);
+    fixture.pauses_slot("");
+    fixture.pauses_slot(&known);
     fixture.acquires_by(Script::Acquire(Gate::Slot), None, "next").is_none()
 }
 
-fn settles_for_longest_lease(fixture: &mut ScriptFixture) -> bool {
+fn pauses_for_longest_lease(fixture: &mut ScriptFixture) -> bool {
     fixture.begins();
     let has_released = fixture.releases("first");
     fixture.fails_over();
-    fixture.settles_for(ms(10), "", ReplicaConfirmation::NotNeeded);
+    fixture.pauses_for(ms(10), "", ReplicaConfirmation::NotNeeded);
     fixture.now += 2 * SECOND;
     has_released && fixture.acquires("next").is_none()
 }
@@ -319,7 +319,7 @@ fn leaves_released_votes_alone(fixture: &mut ScriptFixture) -> bool {
 
 /// A restore must not end the failover pause of a quorum's server, because another holder may rely
 /// on a vote that the server has forgotten.
-fn settles_as_voter(fixture: &mut ScriptFixture) -> bool {
+fn pauses_as_voter(fixture: &mut ScriptFixture) -> bool {
     let history = fixture.fails_over_and_pauses();
     fixture.restores_as("holder", Fence(1), &history, Vote::OneOfSeveral)
         && fixture.releases("holder")

@@ -126,7 +126,7 @@ fn hints_at_shorter_group(fixture: &mut ScriptFixture) -> bool {
 
 /// The old primary may have granted the third permit, or the whole lock to a writer.
 fn joins_no_stale_group(fixture: &mut ScriptFixture) -> bool {
-    fixture.settles("");
+    fixture.checks_era("");
     let is_group = ["a", "b"].iter().all(|name| fixture.acquires_share(&permit(3, name)).is_some());
     fixture.fails_over_and_pauses();
     is_group && fixture.acquires_share(&permit(3, "third")).is_none()

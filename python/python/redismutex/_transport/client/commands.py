@@ -124,10 +124,10 @@ class Dialect:
             error.args = (f"{error}. fakeredis runs scripts only with Lua: pip install 'fakeredis[lua]'",)
         return error
 
-    def ask(self, request: _core.Request, propagate: bool = True) -> Generator[Action, Any, _core.Exchange]:
-        """Executes a request and returns the finished `Exchange`. An exception unrelated to the
+    def ask(self, request: _core.Request, propagate: bool = True) -> Generator[Action, Any, _core.RequestRunner]:
+        """Executes a request and returns the finished `RequestRunner`. An exception unrelated to the
         server is raised if `propagate`, and otherwise becomes a fault."""
-        exchange, was_refused = _core.Exchange(self._known, request), False
+        exchange, was_refused = _core.RequestRunner(self._known, request), False
         while (task := exchange.step()) is not None:
             try:
                 if was_refused:
@@ -156,7 +156,7 @@ class Dialect:
 
     def raise_busy(self, key: Name, token: str, waited: float) -> Generator[Action, Any, NoReturn]:
         """Raises `BlockTimeExceedError` with the holder of `key`. `token` is the caller's."""
-        reply: Union[_core.Fault, _core.Exchange] = _core.Fault.unknown("a mocked client may have no server")
+        reply: Union[_core.Fault, _core.RequestRunner] = _core.Fault.unknown("a mocked client may have no server")
         if not (self._is_mocked or self._replaced):
             reply = yield from self.ask(_core.inspect(key), propagate=False)
         raise _core.busy_error(key, token, waited, reply) from None

@@ -99,7 +99,7 @@ impl<E: Env> Cluster<E> {
 
     pub(super) fn known(&self, state: &mut ClusterState<E>, env: E) -> Arc<Node<E>> {
         let eras = || EraTracker::new(self.deployment, ServerKind::Cluster, self.histories.clone());
-        let new = || Node::settling(env.clone(), self.inbox.clone(), Some(eras()));
+        let new = || Node::with_eras(env.clone(), self.inbox.clone(), Some(eras()));
         state.nodes.entry(env.address()).or_insert_with(new).clone()
     }
 

@@ -30,11 +30,11 @@ if holder and type(holder) == 'table' then return holder end
 local has_queue, has_queued = found > (holder and 1 or 0), ticket ~= '0'
 
 -- It is a grant if the lock is free, or if this token already has it (the reply was lost).
-local is_grant, settles = not holder or holder == token, nil
+local is_grant, pause_left = not holder or holder == token, nil
 if is_grant then
   --#include gate.lua
 end
-if is_grant and not settles then
+if is_grant and not pause_left then
   if not (holder or has_queue or has_queued) then
     local taken = pcall('SET', lock, token, 'PX', expiry)
     if taken.err then return taken end

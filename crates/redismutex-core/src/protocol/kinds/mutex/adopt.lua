@@ -25,9 +25,9 @@ local is_given = holder == ARGV[5] or holder == ARGV[1]
 if not is_given then return '-' .. now_us end
 
 -- During a failover pause the giver may not be the holder: the server may have lost a later grant.
-local settles = nil
+local pause_left = nil
 --#include gate.lua
-if settles then return { now_us, 0, 0, 0, settles } end
+if pause_left then return { now_us, 0, 0, 0, pause_left } end
 
 local before, expiry = call('PTTL', lock), ARGV[2]
 -- If this is a repeated request that arrives after an extension, keep the longer lease.

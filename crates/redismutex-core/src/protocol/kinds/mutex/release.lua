@@ -17,7 +17,7 @@ local waiting = is_ours and not me and pcall('ZCARD', queue)
 if waiting == 0 then return call('DEL', lock) end
 local not_ours = not is_ours and type(holder) == 'table' and holder or 0
 
-local settles, rank = nil, false
+local pause_left, rank = nil, false
 --#include clock.lua
 --#include gate.lua
 if me and me ~= '' then
@@ -26,7 +26,7 @@ if me and me ~= '' then
   call('ZREM', seen, me)
 end
 
-if is_ours and not settles then
+if is_ours and not pause_left then
   -- After this long in the queue, a waiter has read the holder's TTL and sleeps until it ends.
   local SLOW_US = 250000
   -- If `queue` holds another type, `head` is an error, which counts as an empty queue.
@@ -54,7 +54,7 @@ end
 
 --#include waiters.lua
 --#include hint_first.lua
-if settles then
+if pause_left then
   -- In the failover pause there is no hand-off, because the server may have forgotten a grant.
   if is_ours then
     call('DEL', lock)

@@ -3,7 +3,7 @@
 use crate::Fence;
 use crate::protocol::value::nonsense;
 use crate::protocol::{
-    Fault, GrantRecord, LastRun, Share, ShareHolder, Shares, Value, Verdict, Waiter, settling,
+    Fault, GrantRecord, LastRun, Share, ShareHolder, Shares, Value, Verdict, Waiter, failover,
 };
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub struct BusyReply {
     /// The waiter's position in the queue. The reply to its first attempt has none.
     pub place: Option<QueuePosition>,
     /// The rest of the failover pause, during which the server grants no free lock.
-    pub settles: Option<Duration>,
+    pub pause_left: Option<Duration>,
 }
 
 /// A waiter's position in the queue, and the state of the holder.
@@ -50,15 +50,15 @@ impl AcquireReply {
     pub(crate) fn verdict(value: &Value) -> Verdict {
         match Self::read(value) {
             Some(Self::Granted(_)) => Verdict::Granted,
-            Some(Self::Busy(BusyReply { settles: Some(_), .. })) => Verdict::Paused,
+            Some(Self::Busy(BusyReply { pause_left: Some(_), .. })) => Verdict::Paused,
             Some(Self::Busy(_)) => Verdict::Busy,
             None => Verdict::Unexpected,
         }
     }
 
     fn read(value: &Value) -> Option<Self> {
-        if let Some([server_us, left, ahead, foreign, settles @ ..]) = value.list() {
-            let settles = match settles {
+        if let Some([server_us, left, ahead, foreign, pause_left @ ..]) = value.list() {
+            let pause_left = match pause_left {
                 [] => None,
                 [left] => Some(Duration::from_millis(left.count()?)),
                 _ => return None,
@@ -69,11 +69,11 @@ impl AcquireReply {
                 foreign: foreign.int()? == 1,
             };
             let server_us = server_us.count()?;
-            return Some(Self::Busy(BusyReply { server_us, place: Some(place), settles }));
+            return Some(Self::Busy(BusyReply { server_us, place: Some(place), pause_left }));
         }
         if let Some(negated) = value.int().and_then(i64::checked_neg).filter(|it| *it > 0) {
             let server_us = negated.unsigned_abs();
-            return Some(Self::Busy(BusyReply { server_us, place: None, settles: None }));
+            return Some(Self::Busy(BusyReply { server_us, place: None, pause_left: None }));
         }
         // Without scripts there is no fence, only an OK.
         let fence = value.count().map(Fence);
@@ -130,7 +130,7 @@ pub struct Inspection {
     /// The last run of `once`, if any.
     pub last_run: Option<LastRun>,
     /// The rest of the failover pause, during which the server grants no free lock.
-    pub settles: Option<Duration>,
+    pub pause_left: Option<Duration>,
     /// The holders, if they are shares instead of a mutex.
     pub shares: Option<Shares>,
 }
@@ -155,7 +155,7 @@ impl Inspection {
             .chunks_exact(2)
             .filter_map(|pair| Some((Waiter::parse(pair[0].bytes()?)?, pair[1].count()?)));
         let server_us = time.count()?;
-        let settles = rest.get(1).and_then(|era| settling::left(era.bytes()?, server_us));
+        let pause_left = rest.get(1).and_then(|era| failover::left(era.bytes()?, server_us));
         let left = left.count().map(Duration::from_millis);
         let sole_share = || {
             let token = String::from_utf8(token.clone()?).ok()?;
@@ -177,7 +177,7 @@ impl Inspection {
             waiting: waiting.count()?,
             waiters: waiters.collect(),
             last_run: rest.first().and_then(LastRun::parse),
-            settles,
+            pause_left,
             token,
         })
     }

@@ -16,9 +16,9 @@ if holder and type(holder) == 'table' then return holder end
 local has_queue, has_queued = found > (holder and 1 or 0), ticket ~= '0'
 
 -- Joining a group needs the failover check too: the server may have forgotten other holders.
-local settles = nil
+local pause_left = nil
 --#include gate.lua
-if not (holder or has_queue or has_queued or settles) then
+if not (holder or has_queue or has_queued or pause_left) then
   local taken = pcall('SET', lock, token, 'PX', expiry)
   if taken.err then return taken end
   local record = now_us .. owner
@@ -27,7 +27,7 @@ if not (holder or has_queue or has_queued or settles) then
 end
 
 --#include group.lua
-if not settles then
+if not pause_left then
   --#include admit.lua
   local is_ours = holds(token)
   -- A waiter that was taken for dead, or forgotten in a failover, returns to its old position.

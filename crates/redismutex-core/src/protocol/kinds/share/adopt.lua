@@ -15,9 +15,9 @@ local written = pcall('PEXPIRE', grant, ARGV[4])
 if type(written) == 'table' then return written end
 local holder = pcall('GET', lock)
 if type(holder) == 'table' then return holder end
-local has_queue, settles = call('EXISTS', queue) == 1, nil
+local has_queue, pause_left = call('EXISTS', queue) == 1, nil
 --#include gate.lua
-if settles then return { now_us, 0, 0, 0, settles } end
+if pause_left then return { now_us, 0, 0, 0, pause_left } end
 
 --#include group.lua
 local fence = '-' .. now_us

@@ -13,7 +13,7 @@ local has_queue = call('EXISTS', queue) == 1
 if holder == token and not (has_queue or me) then return call('DEL', lock) end
 if type(holder) == 'table' then return holder end
 
-local settles = nil
+local pause_left = nil
 --#include clock.lua
 if has_queue then
   --#include gate.lua
@@ -27,7 +27,7 @@ if me or not was_ours then
   -- The waiter that leaves may be the one that watches the holders' leases.
   needs_hint = call('ZREM', queue, me or '') == 1
 end
-if has_queue and not settles then
+if has_queue and not pause_left then
   --#include admit.lua
   admit()
 end

@@ -18,7 +18,7 @@ if type(written) == 'table' then return written end
 --#include role.lua
 local holder = pcall('GET', lock)
 if type(holder) == 'table' then return holder end
-local has_queue, settles = call('EXISTS', queue) == 1, nil
+local has_queue, pause_left = call('EXISTS', queue) == 1, nil
 if has_queue then
   --#include gate.lua
 end
@@ -30,7 +30,7 @@ if is_ours and not ARGV[4] then
 elseif is_ours then
   replace_lease(token, expiry)
 end
-if has_queue and not settles then
+if has_queue and not pause_left then
   --#include admit.lua
   admit()
 end

@@ -1,0 +1,83 @@
+//! A server that may have forgotten grants: every command that looks says so.
+
+use crate::common::{Logged, call, until};
+use redismutex::blocking::RedisMutex;
+use redismutex_testkit::{Sentinels, Server};
+use std::time::Duration;
+
+/// Lets the servers at `url` forget, which a client notices; then looks. They pause for a minute.
+fn every_command_says_so(url: &str, forget: impl FnOnce()) {
+    let builder = RedisMutex::builder(url).expiry(Duration::from_secs(60));
+    let mutex = builder.connect().unwrap();
+    mutex.acquire("free").unwrap().release().unwrap();
+    forget();
+    until("it pauses", || {
+        let _ = mutex.try_acquire("free");
+        mutex.inspect("free").is_ok_and(|seen| seen.settles.is_some())
+    });
+    for args in [&["ls"][..], &["ls", "*"], &["inspect", "free"], &["doctor"]] {
+        let came = call(url, args);
+        assert!(came.code == 0 && came.out.contains("paused for"), "{args:?}: {came:?}");
+    }
+    assert_eq!(crate::json::told(&call(url, &["ls", "--json"]).out), ["settling"]);
+    // A holder that was forgotten may be at work.
+    Logged::start(url, &["wait", "free"]).says("paused for");
+    let came = call(url, &["wait", "-w", "0", "free"]);
+    assert_eq!(came.code, 1, "{came:?}");
+}
+
+#[test]
+fn server_that_lost_its_data_is_shown_to_pause() {
+    let server = Server::start();
+    every_command_says_so(&server.url(), || server.restart_empty());
+}
+
+#[test]
+fn doctor_tells_how_to_end_a_long_pause() {
+    let server = Server::start();
+    let url = server.url();
+    let day = Duration::from_secs(24 * 3600);
+    let mutex = RedisMutex::builder(&*url).expiry(day).longest_lease(day).connect().unwrap();
+    mutex.acquire("old").unwrap().release().unwrap();
+    server.restart_empty();
+    until("it pauses", || {
+        let _ = mutex.try_acquire("old");
+        mutex.inspect("old").is_ok_and(|seen| seen.settles.is_some())
+    });
+    drop(mutex);
+    assert_eq!(call(&url, &["run", "-n", "new", "true"]).code, 69);
+    let came = call(&url, &["doctor"]);
+    assert!(came.out.contains("redismutex pause --end"), "{came:?}");
+    assert_eq!(call(&url, &["pause", "--end", "--yes"]).code, 0);
+    let came = call(&url, &["run", "-n", "new", "true"]);
+    assert_eq!(came.code, 0, "{came:?}");
+}
+
+#[test]
+fn new_primary_is_shown_to_pause() {
+    let sentinels = Sentinels::start();
+    every_command_says_so(&sentinels.url(), || {
+        let old = sentinels.primary();
+        sentinels.replicas()[0].wait_until_linked(old);
+        old.kill9();
+        let _ = sentinels.replacement_of(old);
+    });
+}
+
+/// An operator has to know when the next server may be restarted.
+#[test]
+fn doctor_names_the_server_of_a_quorum_that_pauses() {
+    let servers = [(); 3].map(|()| Server::start());
+    let [first, second, third] = servers.each_ref().map(Server::url);
+    let mutex = RedisMutex::builder(&first).node(&second).node(&third).connect().unwrap();
+    let has_era = || {
+        let _ = mutex.try_acquire("key");
+        servers[1].admin().exists("redismutex:{0}:era")
+    };
+    until("the client knows the server", has_era);
+    servers[1].restart_empty();
+    until("it pauses", has_era);
+    let came = call(&first, &["doctor", "--url", &first, "--url", &second, "--url", &third]);
+    let line = came.out.lines().find(|line| line.contains("has no vote"));
+    assert!(line.is_some_and(|it| it.contains(&servers[1].address().to_string())), "{came:?}");
+}

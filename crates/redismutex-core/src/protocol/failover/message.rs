@@ -1,0 +1,123 @@
+//! The errors of an acquire during a failover pause: which server pauses, why, and what helps.
+
+use super::{EraReport, PauseCause};
+use crate::protocol::{Fault, FaultKind};
+use std::time::Duration;
+
+const REMEDY: &str = " (see `redismutex pause`; longest_lease sets the length of a pause, and \
+                      after_failover=grant_at_once skips it)";
+
+/// Where the pause that an acquire has met comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PauseOrigin {
+    Server(PauseCause),
+    /// The lock's slot has brought the pause from another node of the cluster.
+    SlotMove,
+    Unknown,
+}
+
+impl PauseOrigin {
+    /// Compares the last reports about the server and, in a cluster, about the lock's slot.
+    pub(crate) fn of(server: &EraReport, slot: Option<&EraReport>) -> Self {
+        if slot.is_some_and(|slot| !slot.left.is_zero() && slot.since != server.since) {
+            return Self::SlotMove;
+        }
+        // A report without a pause has the cause of an earlier one.
+        server.lineage.cause.filter(|_| !server.left.is_zero()).map_or(Self::Unknown, Self::Server)
+    }
+
+    fn text(self) -> &'static str {
+        match self {
+            Self::Server(PauseCause::Failover) => "a failover",
+            Self::Server(PauseCause::Restart) => "a restart",
+            Self::Server(PauseCause::Flush) => "a loss of data, as by FLUSHALL",
+            Self::Server(PauseCause::Eviction) => {
+                "an eviction of keys, which maxmemory-policy noeviction prevents"
+            }
+            Self::Server(PauseCause::FirstAcknowledgement) => "the first use of acknowledged_by",
+            Self::SlotMove => "a slot move from a paused server",
+            Self::Unknown => "a failover or a restart",
+        }
+    }
+}
+
+/// The fault for an acquire during a pause of which only the rest is known.
+pub fn fault(left: Duration) -> Fault {
+    explained(left, PauseOrigin::Unknown)
+}
+
+/// The fault for an acquire during a pause of the server at `address`.
+pub(crate) fn fault_at(address: &str, left: Duration, origin: PauseOrigin) -> Fault {
+    explained(left, origin).at(address)
+}
+
+fn explained(left: Duration, origin: PauseOrigin) -> Fault {
+    let (seconds, origin) = (left.as_secs_f64(), origin.text());
+    let message = format!(
+        "paused for {seconds:.1} s more: after {origin}, the server may have forgotten \
+         grants{REMEDY}"
+    );
+    Fault::with_code(FaultKind::Refusing, "SETTLING", message).in_pause(left)
+}
+
+/// The fault for a quorum that lacks a majority because of `faults`. `None` if no server pauses.
+pub(crate) fn quorum_fault(kind: FaultKind, voters: usize, faults: &[&Fault]) -> Option<Fault> {
+    let paused = faults.iter().filter(|fault| &*fault.code == "SETTLING").count();
+    if paused == 0 {
+        return None;
+    }
+    let needed = voters / 2 + 1;
+    let causes: Vec<_> = faults.iter().map(|it| it.message.trim_end_matches(REMEDY)).collect();
+    let message = format!(
+        "{paused} of {voters} servers have no vote during their pause, and {needed} votes are \
+         needed: {}{REMEDY}",
+        causes.join("; ")
+    );
+    let fault = Fault::with_code(kind, "SETTLING", message);
+    // A retry can succeed once enough pauses have ended. If too many servers are down for that,
+    // this is an outage.
+    let mut ends: Vec<_> = faults.iter().filter_map(|fault| fault.pause_left()).collect();
+    ends.sort();
+    let lacking = needed.saturating_sub(voters - faults.len()).max(1);
+    Some(match ends.get(lacking - 1) {
+        Some(left) => fault.in_pause(*left),
+        None => fault,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::failover::{EraState, Lineage};
+
+    #[test]
+    fn quorum_is_paused_until_a_majority_can_vote() {
+        let [short, long] = [5, 9].map(|seconds| fault(Duration::from_secs(seconds)));
+        let down = Fault::not_sent("refused");
+        let left = |faults: &[&Fault]| {
+            let fault = quorum_fault(FaultKind::Refusing, 3, faults).unwrap();
+            assert_eq!(fault.message.matches(REMEDY).count(), 1, "{fault}");
+            fault.pause_left().map(|left| left.as_secs())
+        };
+        assert_eq!(left(&[&long, &short]), Some(5));
+        assert_eq!(left(&[&long, &short, &down]), Some(9));
+        assert_eq!(left(&[&short, &down, &down]), None);
+    }
+
+    #[test]
+    fn pause_of_a_slot_that_is_not_its_servers_came_with_a_move() {
+        let report = |since: &str, left| EraReport {
+            history: "id".into(),
+            left: Duration::from_secs(left),
+            longest: Duration::from_secs(60),
+            since: since.into(),
+            state: EraState::Paused,
+            lineage: Lineage { cause: Some(PauseCause::Failover), ..Lineage::default() },
+        };
+        let origin = |server, slot| PauseOrigin::of(&server, Some(&slot));
+        assert_eq!(origin(report("1", 0), report("2", 9)), PauseOrigin::SlotMove);
+        assert_eq!(origin(report("1", 0), report("1", 0)), PauseOrigin::Unknown);
+        let failover = PauseOrigin::Server(PauseCause::Failover);
+        assert_eq!(origin(report("1", 9), report("1", 9)), failover);
+    }
+}

@@ -1,0 +1,295 @@
+//! The blocking API. It needs no async runtime, and the calling thread reads the socket itself.
+//!
+//! Threads that wait share one connection and take turns at reading it.
+//!
+//! ```no_run
+//! use redismutex::blocking::RedisMutex;
+//!
+//! let mutex = RedisMutex::connect("redis://localhost:6379/1")?;
+//! let guard = mutex.acquire("YOUR-MUTEX-KEY")?;
+//! println!("{} {:?}", guard.key(), guard.fence());
+//! guard.release()?;
+//! # Ok::<(), redismutex::Error>(())
+//! ```
+
+mod flight;
+mod guard;
+mod multi_guard;
+mod server;
+
+pub use guard::{Guard, Turn};
+pub use multi_guard::MultiGuard;
+pub use server::Server;
+
+use crate::inspect::all::inspect_all;
+use crate::mutex::acquire_all::{acquire_all, copied, try_acquire_all};
+use crate::mutex::builder::{BuilderConfig, builder_settings};
+use crate::mutex::inner::MutexInner;
+use crate::mutex::mutex_settings;
+use crate::once::once;
+use crate::runtime::block_on;
+use crate::runtime::client::Client;
+use crate::runtime::os::ReaderChoice;
+use crate::{Cause, Error, Holder, Inspection, Once, Schedule};
+use std::fmt;
+use std::time::Duration;
+
+/// Runs `work`, and calls `interrupt` every 50 ms while `work` waits for a server. If `interrupt`
+/// returns `true`, the wait ends.
+///
+/// The interrupted call returns [`Error::Interrupted`]. An interrupted acquisition leaves no lock
+/// behind; an interrupted release goes on in the background.
+///
+/// ```no_run
+/// # fn run(mutex: redismutex::blocking::RedisMutex) -> Result<(), redismutex::Error> {
+/// use redismutex::blocking::interruptible;
+/// use std::sync::Arc;
+/// use std::sync::atomic::{AtomicBool, Ordering};
+///
+/// let stop = Arc::new(AtomicBool::new(false)); // set by a signal handler or another thread
+/// let is_over = { let stop = stop.clone(); move || stop.load(Ordering::Relaxed) };
+/// let guard = interruptible(is_over, || mutex.acquire("import"))?;
+/// # Ok(())
+/// # }
+/// ```
+pub fn interruptible<T>(interrupt: impl FnMut() -> bool + 'static, work: impl FnOnce() -> T) -> T {
+    block_on::interruptible(Box::new(interrupt), work)
+}
+
+fn wait<T>(client: &Client, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    block_on::block_on(client, future).unwrap_or(Err(Error::Interrupted))
+}
+
+/// Builds a blocking [`RedisMutex`].
+///
+/// ```no_run
+/// use redismutex::blocking::RedisMutex;
+/// use std::time::Duration;
+///
+/// let mutex = RedisMutex::builder("redis://localhost:6379/1")
+///     .expiry(Duration::from_secs(12))
+///     .connect()?;
+/// # Ok::<(), redismutex::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "a builder does nothing until it connects"]
+pub struct Builder(BuilderConfig);
+
+impl crate::Builder {
+    /// A builder of the blocking mutex with the same settings, for the Python package.
+    #[doc(hidden)]
+    pub fn into_blocking(self) -> Builder {
+        Builder(self.0)
+    }
+}
+
+impl Builder {
+    builder_settings!();
+
+    /// Connects.
+    ///
+    /// # Errors
+    /// As [`crate::Builder::connect`].
+    pub fn connect(self) -> Result<RedisMutex, Error> {
+        let mutex = self.build()?;
+        mutex.wait(mutex.0.client.connect())?;
+        Ok(mutex)
+    }
+
+    /// Checks the settings without connecting. The first acquisition connects.
+    ///
+    /// # Errors
+    /// As [`crate::Builder::build`].
+    pub fn build(self) -> Result<RedisMutex, Error> {
+        Ok(RedisMutex(self.0.build(ReaderChoice::Waiters)?))
+    }
+}
+
+/// A distributed mutex for threads: a connection and settings. Cheap to clone; it holds no locks
+/// itself.
+///
+/// The methods are blocking versions of [`crate::RedisMutex`]'s, with the same guarantees. Do not
+/// call them in async code: they would block the executor's other tasks, possibly including the
+/// lock's holder.
+///
+/// ```no_run
+/// use redismutex::blocking::RedisMutex;
+///
+/// let mutex = RedisMutex::connect("redis://localhost:6379/1")?;
+/// if let Some(guard) = mutex.try_acquire("nightly")? {
+///     println!("the first one tonight");
+///     guard.release()?;
+/// }
+/// # Ok::<(), redismutex::Error>(())
+/// ```
+#[derive(Clone)]
+pub struct RedisMutex(pub(crate) MutexInner);
+
+impl RedisMutex {
+    mutex_settings!();
+
+    /// Connects with the default settings: `block_time` 5 s, `delay` 0.5 s, `expiry` 7 s, renewal
+    /// on.
+    ///
+    /// # Errors
+    /// As [`crate::Builder::connect`].
+    pub fn connect(url: impl Into<String>) -> Result<Self, Error> {
+        Self::builder(url).connect()
+    }
+
+    /// Returns a builder with the default settings.
+    pub fn builder(url: impl Into<String>) -> Builder {
+        Builder(BuilderConfig::new(url.into()))
+    }
+
+    /// Acquires the lock of `key`, queueing for up to `block_time`.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::acquire`].
+    pub fn acquire(&self, key: impl AsRef<[u8]>) -> Result<Guard, Error> {
+        self.wait(self.0.acquire(key.as_ref())).map(Guard)
+    }
+
+    /// Acquires the lock of `key` if it is free: `None` if it is busy.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::try_acquire`].
+    pub fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<Option<Guard>, Error> {
+        Ok(self.wait(self.0.try_acquire(key.as_ref()))?.map(Guard))
+    }
+
+    /// Acquires the locks of all `keys` or of none, waiting for up to `block_time` in total.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::acquire_all`].
+    pub fn acquire_all(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<MultiGuard, Error> {
+        self.wait(acquire_all(&self.0, &copied(keys))).map(MultiGuard::new)
+    }
+
+    /// Acquires the locks of all `keys` if all are free: `None` if any is busy.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::try_acquire_all`].
+    pub fn try_acquire_all(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Option<MultiGuard>, Error> {
+        Ok(self.wait(try_acquire_all(&self.0, &copied(keys)))?.map(MultiGuard::new))
+    }
+
+    /// Takes over the lock that another process holds and handed over by [`Guard::into_value`].
+    /// Does not acquire a free lock.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::adopt`].
+    pub fn adopt(&self, key: impl AsRef<[u8]>, value: impl AsRef<str>) -> Result<Guard, Error> {
+        self.wait(self.0.adopt(key.as_ref(), value.as_ref())).map(Guard)
+    }
+
+    /// Acquires the lock, runs `work`, and releases the lock. Losing the lock cannot stop `work`,
+    /// so it should check [`Guard::is_valid`] before each critical step.
+    ///
+    /// # Errors
+    /// As for [`acquire`](Self::acquire). [`Error::Lost`] if the lock was no longer ours when
+    /// `work` ended; then its value is dropped. If the server does not answer the release, the
+    /// value is returned anyway.
+    pub fn with<T>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl FnOnce(&Guard) -> T,
+    ) -> Result<T, Error> {
+        self.try_with(key, |guard| Ok(work(guard)))
+    }
+
+    /// [`with`](Self::with) for work that can fail. An error of the work takes precedence over one
+    /// of the release.
+    ///
+    /// # Errors
+    /// The error of `work`. Otherwise as for [`with`](Self::with).
+    pub fn try_with<T, E: From<Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let guard = self.acquire(key)?;
+        let outcome = work(&guard);
+        guard.finish_work(outcome)
+    }
+
+    /// Lets only one caller run in each period, however many hosts call this. Periods follow the
+    /// server's clock.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::once`].
+    pub fn once(
+        &self,
+        key: impl AsRef<[u8]>,
+        schedule: impl Into<Schedule>,
+    ) -> Result<Once<Turn>, Error> {
+        self.wait(once(&self.0, key.as_ref(), &schedule.into(), Turn::new))
+    }
+
+    /// Like [`crate::RedisMutex::wait_trouble`]. Call it from a thread other than the waiting one.
+    pub fn wait_trouble(&self, key: impl AsRef<[u8]>) -> Option<Cause> {
+        self.0.wait_trouble(key.as_ref())
+    }
+
+    /// The current holder of `key`, for diagnostics.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::holder`].
+    pub fn holder(&self, key: impl AsRef<[u8]>) -> Result<Option<Holder>, Error> {
+        Ok(self.inspect(key)?.holder)
+    }
+
+    /// The current holder and waiters of `key`, for diagnostics.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::holder`].
+    pub fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, Error> {
+        self.wait(self.0.inspect(key.as_ref()))
+    }
+
+    /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.
+    /// The results are in the order of `keys`. Pass up to a few hundred keys at a time.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::inspect_all`].
+    pub fn inspect_all(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+    ) -> Result<Vec<Result<Inspection, Error>>, Error> {
+        self.wait(inspect_all(&self.0, keys))
+    }
+
+    /// Releases the lock of `key`, whoever holds it. Returns whether the lock was held.
+    ///
+    /// # Errors
+    /// As [`crate::RedisMutex::release_by_force`].
+    pub fn release_by_force(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
+        self.wait(self.0.release_by_force(key.as_ref()))
+    }
+
+    /// The servers that store the locks, such as the primaries of a cluster, for tools that send
+    /// other commands.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if they cannot be reached within seconds, however long `block_time`
+    /// is.
+    pub fn servers(&self) -> Result<Vec<Server>, Error> {
+        Server::all_of(self)
+    }
+
+    fn wait<T>(&self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        wait(&self.0.client, future)
+    }
+}
+
+impl fmt::Debug for RedisMutex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "RedisMutex({})", self.address())
+    }
+}

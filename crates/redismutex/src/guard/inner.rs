@@ -1,0 +1,193 @@
+//! The implementation that the async and the blocking `Guard` share.
+
+use crate::mutex::detached::is_exiting;
+use crate::runtime::client::Client;
+use crate::runtime::os::OsEnv;
+use crate::runtime::telemetry::HoldMetrics;
+use crate::{Error, Lease};
+use redismutex_core::Settings;
+use redismutex_core::engine::{
+    self, DowngradeFailure, Env as _, ExtendOutcome, HeldLock, downgrade, extend, leak, release,
+};
+use redismutex_core::machine::ONCE_RETRY_PAUSE;
+use redismutex_core::protocol::{Command, Key, OwnerReply};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A held lock, which is released on drop.
+pub(crate) struct GuardInner {
+    /// `None` only during a drop or release. The metrics are dropped after the lock, so that a slow
+    /// recorder cannot delay the release. Boxed because guards are moved often.
+    held: Option<Box<(HeldLock<OsEnv>, HoldMetrics)>>,
+    pub(crate) client: Arc<Client>,
+    waits_for_release: bool,
+}
+
+impl GuardInner {
+    pub(crate) fn new(held: HeldLock<OsEnv>, client: Arc<Client>, waits_for_release: bool) -> Self {
+        let holding = HoldMetrics::new(&held.lease().label);
+        Self { held: Some(Box::new((held, holding))), client, waits_for_release }
+    }
+
+    pub(crate) fn engine_lease(&self) -> &Arc<engine::Lease> {
+        self.held.as_ref().expect("it is held until it is consumed").0.lease()
+    }
+
+    pub(crate) fn lease(&self) -> Lease {
+        Lease::new(self.engine_lease().clone(), self.client.env().origin())
+    }
+
+    pub(crate) fn key(&self) -> &Key {
+        &self.engine_lease().keys.lock
+    }
+
+    pub(crate) fn value(&self) -> &str {
+        &self.engine_lease().token
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        self.lease().is_valid()
+    }
+
+    /// Takes the lock out of the guard. `None` in a forked child, because the parent holds it.
+    fn consume(mut self) -> Option<(HeldLock<OsEnv>, HoldMetrics)> {
+        let held = self.held.take();
+        if self.client.env().is_of_this_process() {
+            return held.map(|held| *held);
+        }
+        std::mem::forget(held);
+        None
+    }
+
+    pub(crate) async fn release(self) -> Result<(), Error> {
+        self.release_or_ignore(false).await
+    }
+
+    /// Releases the lock. A failed release is not an error if the work ended within the lease.
+    pub(crate) async fn release_after_work(self) -> Result<(), Error> {
+        let was_valid = self.is_valid();
+        self.release_or_ignore(was_valid).await
+    }
+
+    /// With `ignore_failure`, the only errors are a fork and a key that was deleted or overwritten.
+    async fn release_or_ignore(self, ignore_failure: bool) -> Result<(), Error> {
+        // Keep the client alive, because its watchdog has to retry a release that fails.
+        let (key, client) = (self.key().clone(), self.client.clone());
+        // The release of a lost lock takes the usual path, which reports the loss.
+        let is_detached = !self.waits_for_release && !is_exiting() && self.is_valid();
+        let (held, _holding) = self.consume().ok_or_else(|| Error::lost(&key, None))?;
+        if is_detached {
+            client.release_detached(held);
+            return Ok(());
+        }
+        match release(held).await {
+            outcome if ignore_failure && outcome.work_is_valid() => Ok(()),
+            outcome => Error::of_release(&key, outcome),
+        }
+    }
+
+    /// Records the end of a `once` run and releases the lock. `None` declines the run.
+    pub(crate) async fn finish_run(self, exit_code: Option<u8>) -> Result<(), Error> {
+        let record = self.note_end(exit_code).await;
+        self.release_after_work().await.and(record)
+    }
+
+    /// Records the end of a `once` run, retrying while the lease is valid.
+    pub(crate) async fn note_end(&self, exit_code: Option<u8>) -> Result<(), Error> {
+        let command = Command::OnceEnd { token: self.value().into(), exit_code };
+        let env = self.client.env();
+        let reply = loop {
+            match self.client.ask(&self.engine_lease().keys, command.clone()).await {
+                Err(error) if self.may_retry(&error) => {
+                    env.sleep_until(env.now() + ONCE_RETRY_PAUSE).await;
+                }
+                reply => break reply?,
+            }
+        };
+        // Ignore a reply that says the lock was lost, because the release reports the loss.
+        OwnerReply::parse(&reply)
+            .map(drop)
+            .map_err(|fault| Error::of_fault(Some(self.key()), fault))
+    }
+
+    /// Whether a request that records the start or the end of a run is sent again after `error`.
+    pub(crate) fn may_retry(&self, error: &Error) -> bool {
+        matches!(error, Error::Unavailable { .. }) && self.is_valid()
+    }
+
+    /// Releases the lock. An error in `work` takes precedence over an error of the release.
+    pub(crate) async fn finish_work<T, E: From<Error>>(self, work: Result<T, E>) -> Result<T, E> {
+        let released = self.release_after_work().await;
+        work.and_then(|value| released.map(|()| value).map_err(E::from))
+    }
+
+    pub(crate) async fn extend(&mut self, expiry: Duration) -> Result<(), Error> {
+        check_expiry(expiry)?;
+        let lease = self.lease();
+        let held = self.held.as_deref_mut().filter(|_| self.client.env().is_of_this_process());
+        let Some((held, _)) = held else { return Err(Error::lost(self.key(), None)) };
+        match extend(held, expiry).await {
+            ExtendOutcome::Extended => Ok(()),
+            ExtendOutcome::Lost => Err(lease.error()),
+            ExtendOutcome::Refused(fault) => Err(Error::of_fault(Some(self.key()), fault)),
+        }
+    }
+
+    pub(crate) fn set_renewal(&mut self, renews: bool) {
+        let held = self.held.as_deref_mut().filter(|_| self.client.env().is_of_this_process());
+        held.into_iter().for_each(|(held, _)| held.set_renewal(renews));
+    }
+
+    /// Turns the lock into a read lock. The error of a refusal comes with the unchanged guard.
+    pub(crate) async fn downgrade(self) -> Result<Self, (Error, Option<Self>)> {
+        let (key, client) = (self.key().clone(), self.client.clone());
+        let waits_for_release = self.waits_for_release;
+        let Some((writer, holding)) = self.consume() else {
+            return Err((Error::lost(&key, None), None));
+        };
+        match downgrade(writer).await {
+            Ok(reader) => Ok(Self::new(reader, client, waits_for_release)),
+            Err(DowngradeFailure::Refused(writer, why)) => {
+                let held = Some(Box::new((*writer, holding)));
+                let unchanged = Self { held, client, waits_for_release };
+                Err((Error::Config { key: Some(key), message: why.into() }, Some(unchanged)))
+            }
+            Err(DowngradeFailure::Lost(reason)) => Err((Error::lost(&key, Some(reason)), None)),
+            Err(DowngradeFailure::Fault(fault)) => Err((Error::of_fault(Some(&key), fault), None)),
+        }
+    }
+
+    /// Stops renewal without releasing, so that the lease expires.
+    pub(crate) fn leak(self) {
+        self.consume().into_iter().for_each(|(held, _holding)| leak(held));
+    }
+
+    /// Queues the release for the watchdog, so this thread does no I/O.
+    pub(crate) fn release_later(self) {
+        // Keep the client alive until the release has been queued for its watchdog.
+        let _client = self.client.clone();
+        self.consume().into_iter().for_each(|(held, _holding)| held.release_later());
+    }
+}
+
+/// Checks that `expiry` is neither too short nor too long for a lease.
+pub(crate) fn check_expiry(expiry: Duration) -> Result<(), Error> {
+    Settings { expiry, ..Settings::default() }.check_values().map_err(Error::config)
+}
+
+impl fmt::Debug for GuardInner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = f.debug_struct("Guard");
+        shown.field("key", self.key()).field("fence", &self.engine_lease().fence);
+        shown.field("remaining", &self.lease().remaining()).finish_non_exhaustive()
+    }
+}
+
+impl Drop for GuardInner {
+    fn drop(&mut self) {
+        if self.held.is_some() && !self.client.env().is_of_this_process() {
+            std::mem::forget(self.held.take());
+        }
+    }
+}

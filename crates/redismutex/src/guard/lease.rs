@@ -1,0 +1,225 @@
+//! A read-only view of a lease, for threads and tasks that do not own the guard.
+
+use crate::error::Cause;
+use crate::sys::clock;
+use crate::sys::process::OwnerProcess;
+use crate::{Error, Key, Loss};
+use redismutex_core::Instant;
+use redismutex_core::engine::{Lease as EngineLease, Lost};
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+/// A read-only handle on a guard's lease, for other threads and tasks. Cheap to clone; it neither
+/// renews nor releases the lock.
+///
+/// The lease of a [`MultiGuard`](crate::MultiGuard) covers all its keys: it is as short as the
+/// shortest, and lost when any is.
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # fn run(mutex: redismutex::blocking::RedisMutex) -> Result<(), redismutex::Error> {
+/// let guard = mutex.acquire("import")?;
+/// let lease = guard.lease();
+/// std::thread::spawn(move || {
+///     while lease.is_valid() {
+///         println!("ours for another {:?}", lease.remaining());
+///         std::thread::sleep(Duration::from_secs(1));
+///     }
+/// });
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Lease {
+    lease: Arc<EngineLease>,
+    others: Option<Arc<MultiKeyLeases>>,
+    origin: OwnerProcess,
+}
+
+/// The leases of a guard's keys after the first.
+struct MultiKeyLeases {
+    leases: Vec<Arc<EngineLease>>,
+    /// The parent of the cancellation tokens for all keys together.
+    #[cfg(feature = "tokio-util")]
+    token: std::sync::OnceLock<tokio_util::sync::CancellationToken>,
+}
+
+impl Lease {
+    pub(crate) fn new(lease: Arc<EngineLease>, origin: OwnerProcess) -> Self {
+        Self { lease, others: None, origin }
+    }
+
+    /// This lease of one key, joined with the `leases` of other keys.
+    pub(crate) fn and(self, leases: Vec<Arc<EngineLease>>) -> Self {
+        let others = MultiKeyLeases {
+            leases,
+            #[cfg(feature = "tokio-util")]
+            token: std::sync::OnceLock::new(),
+        };
+        Self { others: Some(Arc::new(others)), ..self }
+    }
+
+    fn others(&self) -> &[Arc<EngineLease>] {
+        self.others.as_ref().map_or(&[], |others| &others.leases)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Arc<EngineLease>> {
+        std::iter::once(&self.lease).chain(self.others())
+    }
+
+    /// The least `time` of any key; zero in a forked child.
+    fn shortest(&self, time: fn(&EngineLease, Instant) -> Duration) -> Duration {
+        let here = self.all().filter(|_| self.origin.is_here());
+        here.map(|lease| time(lease, clock::now())).min().unwrap_or_default()
+    }
+
+    /// The first key that is lost, and why.
+    fn first_loss(&self) -> Option<(&Key, Loss)> {
+        // A forked child must not lock a `Mutex` that another thread may have held during the fork.
+        if !self.origin.is_here() {
+            return Some((&self.lease.keys.lock, Loss::TakenAway));
+        }
+        self.all().find_map(|it| Some((&it.keys.lock, Loss::of(it.loss_at(clock::now())?))))
+    }
+
+    /// Whether the lock is guaranteed to be held now; see
+    /// [`Guard::is_valid`](crate::Guard::is_valid).
+    pub fn is_valid(&self) -> bool {
+        self.origin.is_here() && self.all().all(|lease| lease.is_valid(clock::now()))
+    }
+
+    /// How long the lock is guaranteed even if the server never answers again. This is
+    /// [`remaining`](Self::remaining), but at most
+    /// [`longest_lease`](crate::Builder::longest_lease) since the last reply.
+    pub fn valid_for(&self) -> Duration {
+        self.shortest(EngineLease::valid_for)
+    }
+
+    /// The time until the lease ends; see [`Guard::remaining`](crate::Guard::remaining).
+    pub fn remaining(&self) -> Duration {
+        self.shortest(EngineLease::remaining)
+    }
+
+    /// Why the lock was lost; `None` while it is ours, and after it was released or leaked in time.
+    pub fn loss(&self) -> Option<Loss> {
+        self.first_loss().map(|(_, loss)| loss)
+    }
+
+    /// The key that [`loss`](Self::loss) is about.
+    pub fn lost_key(&self) -> Option<&Key> {
+        self.first_loss().map(|(key, _)| key)
+    }
+
+    /// Why the last renewal failed; `None` after one that succeeded. The lock is ours until the
+    /// lease ends.
+    pub fn renewal_fault(&self) -> Option<Cause> {
+        self.all().filter(|_| self.origin.is_here()).find_map(|it| it.renewal_fault()).map(Cause)
+    }
+
+    /// Completes when the lock is lost, or at once in a forked child. Never completes after a
+    /// release.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (mut first, origin) = (Lost::of(&self.lease), self.origin);
+        let mut others: Vec<_> = self.others().iter().map(Lost::of).collect();
+        poll_fn(move |cx| {
+            let mut all = std::iter::once(&mut first).chain(&mut others);
+            let is_lost = !origin.is_here() || all.any(|lost| Pin::new(lost).poll(cx).is_ready());
+            if is_lost { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
+    /// A token that is cancelled when the lock is lost, or at once in a forked child, but not by a
+    /// release. Needs no task or runtime. Cancelling the token affects neither the lock nor other
+    /// tokens.
+    #[cfg(feature = "tokio-util")]
+    pub fn cancellation_token(&self) -> tokio_util::sync::CancellationToken {
+        use tokio_util::sync::CancellationToken;
+        struct CancelOnWake(CancellationToken);
+        impl std::task::Wake for CancelOnWake {
+            fn wake(self: Arc<Self>) {
+                self.0.cancel();
+            }
+        }
+        let token = CancellationToken::new();
+        if !self.origin.is_here() {
+            token.cancel();
+            return token;
+        }
+        // Only one parent token is registered with the lease. Each caller gets a child token.
+        let register = || {
+            let waker = std::task::Waker::from(Arc::new(CancelOnWake(token.clone())));
+            self.all().for_each(|lease| lease.wake_at_loss(waker.clone()));
+            token.clone()
+        };
+        match &self.others {
+            Some(others) => others.token.get_or_init(register).child_token(),
+            None => self.lease.attached(register).map_or(token, |parent| parent.child_token()),
+        }
+    }
+
+    /// Blocks this thread for up to `timeout`, and returns whether the lock was lost.
+    #[cfg(feature = "blocking")]
+    pub fn lost_within(&self, timeout: Duration) -> bool {
+        crate::runtime::block_on::park_until(clock::now() + timeout, self.lost()).is_some()
+    }
+
+    pub(crate) fn error(&self) -> Error {
+        if let Some((key, loss)) = self.first_loss() {
+            return Error::of_loss(key.as_bytes(), loss);
+        }
+        // Pass the deadline as the time, because the timer may not have recorded the loss yet.
+        Error::lost(&self.lease.keys.lock, self.lease.loss_at(self.lease.deadline()))
+    }
+}
+
+impl fmt::Debug for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shown = f.debug_struct("Lease");
+        match self.others() {
+            [] => shown.field("key", &self.lease.keys.lock),
+            _ => shown.field("keys", &self.all().map(|it| &it.keys.lock).collect::<Vec<_>>()),
+        };
+        shown.field("remaining", &self.remaining()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use redismutex_core::machine::LeaseState;
+    use redismutex_core::protocol::LockKeys;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    /// The lease of a guard that was acquired in `origin`.
+    fn lease(origin: OwnerProcess, expiry: Duration) -> Lease {
+        let keys = LockKeys::of(b"key").unwrap().into();
+        let state = LeaseState::new(clock::now() + expiry, expiry, None);
+        Lease::new(Arc::new(EngineLease::new(keys, "token".into(), "".into(), None, state)), origin)
+    }
+
+    #[test]
+    fn lease_that_expired_before_its_timer_ran_was_not_taken_away() {
+        let error = lease(OwnerProcess::here(), Duration::ZERO).error();
+        assert!(matches!(error, Error::Lost { loss: Loss::Expired { .. }, .. }), "{error:?}");
+    }
+
+    #[test]
+    fn forked_child_learns_at_once_that_the_lock_is_not_its_own() {
+        for (origin, is_lost) in [(OwnerProcess::here(), false), (OwnerProcess::parent(), true)] {
+            let lease = lease(origin, Duration::from_secs(60));
+            let lost = pin!(lease.lost()).poll(&mut Context::from_waker(Waker::noop()));
+            assert_eq!((lost.is_ready(), lease.is_valid()), (is_lost, !is_lost));
+            assert_eq!((lease.loss().is_some(), lease.remaining().is_zero()), (is_lost, is_lost));
+            #[cfg(feature = "blocking")]
+            assert_eq!(lease.lost_within(Duration::from_millis(1)), is_lost);
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The guard of the async API.
+
+pub(crate) mod downgrade;
+pub(crate) mod inner;
+pub(crate) mod lease;
+pub(crate) mod multi;
+
+use self::downgrade::DowngradeError;
+use crate::guard::inner::GuardInner;
+use crate::{Error, Fence, Key, Lease};
+use std::fmt;
+use std::time::Duration;
+
+/// The methods that the async and the blocking guard share. None sends a request.
+macro_rules! guard_getters {
+    () => {
+        /// The key that is locked.
+        pub fn key(&self) -> &Key {
+            self.0.key()
+        }
+
+        /// The owner token stored under the key. It proves ownership, so do not log it.
+        pub fn value(&self) -> &str {
+            self.0.value()
+        }
+
+        /// The fencing token of this grant; `None` if the server does not allow scripts.
+        pub fn fence(&self) -> Option<Fence> {
+            self.0.engine_lease().fence
+        }
+
+        /// The time until the lease ends; zero once it has ended or the lock is lost.
+        ///
+        /// It is measured from before the request was sent, less one percent for clock drift, so
+        /// the server does not end the lease earlier. A lease that is longer than `longest_lease`
+        /// (60 s unless set) is lost sooner if the server stops answering; see
+        /// [`Lease::valid_for`].
+        pub fn remaining(&self) -> Duration {
+            self.lease().remaining()
+        }
+
+        /// Whether the lock is guaranteed to be ours now. It compares the deadline with the clock,
+        /// so it is right even just after the process was paused. `false` in a forked child.
+        ///
+        /// The process may be paused right after this check. If a late write would do harm, pass
+        /// [`fence`](Self::fence) to the store that you write to.
+        pub fn is_valid(&self) -> bool {
+            self.0.is_valid()
+        }
+
+        /// The lease, for another thread or task that watches it.
+        pub fn lease(&self) -> Lease {
+            self.0.lease()
+        }
+
+        /// A [`CancellationToken`] that is cancelled when the lock is lost, but not when it is
+        /// released.
+        ///
+        /// [`CancellationToken`]: tokio_util::sync::CancellationToken
+        #[cfg(feature = "tokio-util")]
+        pub fn cancellation_token(&self) -> tokio_util::sync::CancellationToken {
+            self.0.lease().cancellation_token()
+        }
+
+        /// Forgets the guard: the lock stays taken until its expiry, without renewal.
+        pub fn leak(self) {
+            self.0.leak();
+        }
+
+        /// Forgets the guard and returns its owner token. Another process takes over the lock by
+        /// passing that token to `adopt` before the lease ends.
+        pub fn into_value(self) -> String {
+            let value = self.value().to_owned();
+            self.leak();
+            value
+        }
+    };
+}
+#[cfg(feature = "blocking")]
+pub(crate) use guard_getters;
+
+/// A lock that is yours until you release it, drop this, or lose it.
+///
+/// Dropping a guard sends the release and does not wait for the reply. If the request fails, it is
+/// retried in the background until the lease has ended. Call [`release`](Self::release) to learn
+/// whether the lock was still yours.
+///
+/// ```no_run
+/// # async fn run(mutex: redismutex::RedisMutex, work: impl Future<Output = ()>) -> Result<(), redismutex::Error> {
+/// let guard = mutex.acquire("import").await?;
+/// tokio::select! {
+///     () = work => guard.release().await?,
+///     () = guard.lost() => eprintln!("lost the lock: stopped"),
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "if unused the lock is released at once"]
+pub struct Guard(pub(crate) GuardInner);
+
+impl Guard {
+    guard_getters!();
+
+    /// Completes when the lock is lost, before the server can grant it to another client: at the
+    /// deadline if renewal cannot reach the server, or as soon as a renewal finds the key deleted
+    /// or overwritten.
+    ///
+    /// The future does not borrow the guard. After a release it never completes.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
+        self.0.lease().lost()
+    }
+
+    /// Resets the lease to `expiry` from now. Renewal continues with the new expiry. `max_hold`
+    /// still limits the lease; see [`remaining`](Self::remaining).
+    ///
+    /// # Errors
+    /// [`Error::Lost`] if it was no longer ours; it is not acquired again. [`Error::Config`] for an
+    /// expiry under 10 ms or beyond ten years. A server that does not answer is asked again until
+    /// the lease ends.
+    ///
+    /// # Cancel safety
+    /// If cancelled, either the new or the old expiry applies, and [`remaining`](Self::remaining)
+    /// reports the shorter.
+    pub async fn extend(&mut self, expiry: Duration) -> Result<(), Error> {
+        self.0.extend(expiry).await
+    }
+
+    /// Turns this write lock into a read lock, with no moment at which the key is free. The readers
+    /// at the head of the queue enter too.
+    ///
+    /// Renewal goes on, and `max_hold` still counts from the acquisition. The read guard has a new
+    /// owner token, fence and [`Lease`]. The old lease ends as on a release, so take
+    /// [`lost`](Self::lost) and cancellation tokens from the new guard.
+    ///
+    /// ```no_run
+    /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
+    /// let writer = mutex.acquire("index").await?;
+    /// println!("rebuild the index");
+    /// let reader = writer.downgrade().await?;
+    /// println!("read it, beside other readers");
+    /// reader.release().await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Config`] for a read lock or a permit, on a quorum, and without scripts: the lock is
+    /// still held, and [`DowngradeError::into_guard`] returns its guard. After [`Error::Lost`],
+    /// [`Error::Unavailable`] or [`Error::Denied`] the lock is not held any more.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the lock is released.
+    pub async fn downgrade(self) -> Result<Self, DowngradeError> {
+        let downgraded = self.0.downgrade().await;
+        downgraded.map(Self).map_err(|(error, kept)| DowngradeError::new(error, kept.map(Self)))
+    }
+
+    /// Records the exit code of the run that [`once`](crate::RedisMutex::once) began under this
+    /// lock (0 is success), and keeps the lock.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the server did not answer until the lease ended: then the run
+    /// counts as crashed.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the exit code may or may not be recorded.
+    pub async fn note_end(&self, exit_code: u8) -> Result<(), Error> {
+        self.0.note_end(Some(exit_code)).await
+    }
+
+    /// Releases the lock; the next waiter has it when this returns, unless
+    /// [`wait_for_release`](crate::Builder::wait_for_release) is off.
+    ///
+    /// # Errors
+    /// [`Error::Lost`] if it was no longer ours. [`Error::Unavailable`] if the server did not
+    /// answer for two seconds, [`Error::Denied`] if it does not let this user release; the release
+    /// is then retried in the background until the lease has ended.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the release continues in the background.
+    pub async fn release(self) -> Result<(), Error> {
+        self.0.release().await
+    }
+}
+
+impl fmt::Debug for Guard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}

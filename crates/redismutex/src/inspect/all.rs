@@ -1,0 +1,39 @@
+//! Inspects many locks in one round trip.
+
+use crate::mutex::inner::{MutexInner, keys_of};
+use crate::runtime::join::{connections, join_all};
+use crate::{Error, Inspection};
+use redismutex_core::engine::{Env as _, Lane};
+use redismutex_core::machine::REPLY_TIMEOUT;
+use redismutex_core::protocol::{
+    Command, Gate, Inspection as InspectReply, LockKeys, Request, Script,
+};
+use std::sync::Arc;
+
+const LISTED_WAITERS: usize = 1;
+
+/// Returns the results in the order of `keys`. An error of one lock does not affect the others.
+pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
+    mutex: &MutexInner,
+    keys: &[K],
+) -> Result<Vec<Result<Inspection, Error>>, Error> {
+    let servers = &mutex.client.servers;
+    mutex.client.ready()?;
+    if connections(&mutex.client).is_empty() {
+        mutex.client.connect().await?;
+    }
+    for connection in connections(&mutex.client) {
+        // Preloading avoids sending the script with every request. A refusal is harmless.
+        drop(connection.command(&["SCRIPT", "LOAD", Script::Inspect(Gate::Off).source()]));
+    }
+    let until = servers.env().now() + REPLY_TIMEOUT;
+    let inspect = |keys: Result<Arc<LockKeys>, Error>| async move {
+        let (keys, command) = (keys?, Command::Inspect { most: LISTED_WAITERS });
+        let request = Request { keys: keys.clone(), command };
+        let reply = servers.ask(Lane::Callers, request, until).await.reply;
+        let seen = reply.and_then(|value| InspectReply::parse(&value));
+        seen.map(Inspection::from).map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
+    };
+    let inspections = keys.iter().map(|key| inspect(keys_of(key.as_ref()))).collect();
+    Ok(join_all(&mutex.client, inspections).await)
+}

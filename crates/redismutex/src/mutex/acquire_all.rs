@@ -1,0 +1,131 @@
+//! Acquires, extends and releases the locks of several keys together.
+
+use crate::guard::inner::GuardInner;
+use crate::mutex::inner::{MutexInner, keys_of, until_lost};
+use crate::runtime::join::join_all;
+use crate::{Error, Lease};
+use redismutex_core::Instant;
+use redismutex_core::engine::Env as _;
+use redismutex_core::machine::{AcquireAll, AcquireAllStep};
+use std::pin::pin;
+use std::time::Duration;
+
+pub(crate) fn copied(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Vec<u8>> {
+    keys.into_iter().map(|key| key.as_ref().to_vec()).collect()
+}
+
+/// Acquires all `keys` or none. The result is sorted by key, and not empty.
+pub(crate) async fn acquire_all(
+    mutex: &MutexInner,
+    keys: &[Vec<u8>],
+) -> Result<Vec<GuardInner>, Error> {
+    let env = mutex.client.env();
+    let mut machine = AcquireAll::new(keys, &mutex.settings, env.now()).map_err(Error::config)?;
+    keys.iter().try_for_each(|key| keys_of(key).map(drop))?;
+    mutex.settings.check_values().map_err(Error::config)?;
+    mutex.client.ready()?;
+    let chosen = mutex.take_value();
+    if chosen.is_some() {
+        machine = machine.one_by_one();
+    }
+    let (mut guards, mut outcome) = (Vec::with_capacity(keys.len()), Ok(()));
+    loop {
+        let mut result = Ok(());
+        match machine.step(env.now(), guards.len()) {
+            AcquireAllStep::TryAll => {
+                let tries = machine.order().iter().map(|at| mutex.acquire_if_free(&keys[*at]));
+                let tries = tries.collect();
+                guards.extend(join_all(&mutex.client, tries).await.into_iter().map_while(|it| it));
+            }
+            AcquireAllStep::Acquire { index, block_time, renew, watch_at } => {
+                let mut next =
+                    mutex.clone().changed(|it| (it.block_time, it.renew) = (block_time, renew));
+                if let Some(value) = &chosen {
+                    next = next.with_value(value.clone());
+                }
+                result = acquire_next(&mut guards, &next, &keys[index], watch_at).await;
+            }
+            AcquireAllStep::SetRenewal { count, renew } => {
+                guards[..count].iter_mut().for_each(|guard| guard.set_renewal(renew));
+            }
+            AcquireAllStep::Extend { count, expiry } => {
+                result = extend_all(guards[..count].iter_mut().collect(), expiry).await;
+            }
+            AcquireAllStep::Verify => {
+                let lost = lease_of(&guards).filter(|held| !held.is_valid());
+                result = lost.map_or(Ok(()), |held| Err(held.error()));
+            }
+            AcquireAllStep::Release => drop(release_all(std::mem::take(&mut guards)).await),
+            AcquireAllStep::Done => return outcome.map(|()| guards),
+        }
+        if let Err(mut error) = result {
+            if let Error::BlockTimeExceeded { waited, .. } = &mut error {
+                *waited = machine.waited(env.now());
+            }
+            machine.failed(!matches!(error, Error::Unavailable { .. }));
+            outcome = Err(error);
+        }
+    }
+}
+
+/// [`acquire_all`] without waiting; `None` if a key is busy.
+pub(crate) async fn try_acquire_all(
+    mutex: &MutexInner,
+    keys: &[Vec<u8>],
+) -> Result<Option<Vec<GuardInner>>, Error> {
+    let once = mutex.clone().changed(|settings| settings.block_time = Duration::ZERO);
+    match acquire_all(&once, keys).await {
+        Ok(guards) => Ok(Some(guards)),
+        Err(Error::BlockTimeExceeded { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Adds the guard of `key` to `guards`. From `watch_at`, the loss of one of them ends the wait.
+async fn acquire_next(
+    guards: &mut Vec<GuardInner>,
+    mutex: &MutexInner,
+    key: &[u8],
+    watch_at: Instant,
+) -> Result<(), Error> {
+    let mut acquiring = pin!(mutex.acquire(key));
+    let prompt = match guards.is_empty() {
+        true => None,
+        false => until_lost(mutex.client.env().sleep_until(watch_at), acquiring.as_mut()).await,
+    };
+    let acquired = match prompt {
+        Some(acquired) => acquired,
+        None => match lease_of(guards) {
+            Some(held) => until_lost(held.lost(), acquiring).await.ok_or_else(|| held.error())?,
+            None => acquiring.await,
+        },
+    };
+    acquired.map(|guard| guards.push(guard))
+}
+
+/// One lease for all `guards`; `None` if there are none.
+pub(crate) fn lease_of(guards: &[GuardInner]) -> Option<Lease> {
+    let (first, others) = guards.split_first()?;
+    Some(first.lease().and(others.iter().map(|guard| guard.engine_lease().clone()).collect()))
+}
+
+pub(crate) async fn extend_all(
+    guards: Vec<&mut GuardInner>,
+    expiry: Duration,
+) -> Result<(), Error> {
+    let Some(client) = guards.first().map(|guard| guard.client.clone()) else { return Ok(()) };
+    let extensions = guards.into_iter().map(|guard| guard.extend(expiry)).collect();
+    worst(join_all(&client, extensions).await)
+}
+
+pub(crate) async fn release_all(guards: Vec<GuardInner>) -> Result<(), Error> {
+    let Some(client) = guards.first().map(|guard| guard.client.clone()) else { return Ok(()) };
+    let releases = guards.into_iter().map(GuardInner::release).collect();
+    worst(join_all(&client, releases).await)
+}
+
+/// The first loss, because it means that work was not protected, or else the first error.
+fn worst(results: Vec<Result<(), Error>>) -> Result<(), Error> {
+    let errors = results.into_iter().filter_map(Result::err);
+    errors.min_by_key(|error| !matches!(error, Error::Lost { .. })).map_or(Ok(()), Err)
+}

@@ -1,0 +1,232 @@
+//! The implementation that the async and the blocking `RedisMutex` share.
+
+use crate::error::Cause;
+use crate::guard::inner::GuardInner;
+use crate::runtime::client::Client;
+use crate::runtime::os::OsEnv;
+use crate::runtime::telemetry::WaitMetrics;
+use crate::{Error, Inspection};
+use redismutex_core::engine::{
+    AcquireError, Env as _, HeldLock, acquire, acquire_if_free, adopt, lock, within,
+};
+use redismutex_core::external::{ForcedRelease, Step};
+use redismutex_core::protocol::{
+    Command, Fault, GrantRecord, Inspection as InspectReply, Key, LockKeys, Share,
+};
+use redismutex_core::{Settings, check_in_quorum};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The implementation behind both the async and the blocking `RedisMutex`.
+#[derive(Clone)]
+pub(crate) struct MutexInner {
+    pub(crate) client: Arc<Client>,
+    pub(crate) settings: Arc<Settings>,
+    /// The expiry that `with_expiry(None)` restores.
+    default_expiry: Duration,
+    /// The owner token that the caller has chosen for the next acquisition.
+    value: Option<Arc<Mutex<Option<Arc<str>>>>>,
+}
+
+/// Whether a failed acquire asks the server who holds the lock.
+enum HolderQuery {
+    Sent,
+    Omitted,
+}
+
+const LISTED_WAITERS: usize = 100;
+const HOLDER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl MutexInner {
+    pub(crate) fn new(client: Arc<Client>, settings: Settings, default_expiry: Duration) -> Self {
+        Self { client, settings: Arc::new(settings), default_expiry, value: None }
+    }
+
+    pub(crate) fn changed(mut self, change: impl FnOnce(&mut Settings)) -> Self {
+        change(Arc::make_mut(&mut self.settings));
+        self
+    }
+
+    pub(crate) fn with_expiry(self, expiry: Option<Duration>) -> Self {
+        let expiry = expiry.unwrap_or(self.default_expiry);
+        self.changed(|settings| settings.expiry = expiry)
+    }
+
+    pub(crate) fn with_value(self, value: Arc<str>) -> Self {
+        Self { value: Some(Arc::new(Mutex::new(Some(value)))), ..self }
+    }
+
+    pub(crate) fn guard(&self, held: HeldLock<OsEnv>) -> GuardInner {
+        // A chosen owner token may be used again, and a late release would undo that acquisition.
+        let waits_for_release = self.settings.wait_for_release || self.value.is_some();
+        GuardInner::new(held, self.client.clone(), waits_for_release)
+    }
+
+    pub(crate) fn acquire(&self, key: &[u8]) -> impl Future<Output = Result<GuardInner, Error>> {
+        self.acquire_or(key, HolderQuery::Sent)
+    }
+
+    /// Asks the server for the holder, if `error` is that of a busy lock. `token` is the caller's.
+    pub(crate) async fn with_holder(&self, error: Error, token: &str) -> Error {
+        let Error::BlockTimeExceeded { key, .. } = &error else { return error };
+        let (env, inspection) = (self.client.env(), self.inspect(key.as_bytes()));
+        match within(env, env.now() + HOLDER_QUERY_TIMEOUT, inspection).await {
+            Some(Ok(inspection)) => error.with_holder(inspection, token),
+            _ => error,
+        }
+    }
+
+    async fn acquire_or(&self, key: &[u8], query: HolderQuery) -> Result<GuardInner, Error> {
+        // The future is boxed so that it does not enlarge every acquisition.
+        if self.client.may_overtake_release(key, self.settings.block_time)
+            && let Some(guard) = Box::pin(self.acquire_behind_release(key)).await
+        {
+            return Ok(guard);
+        }
+        let (keys, token) = self.begin(key, None)?;
+        let servers = self.client.servers.clone();
+        let waiting = WaitMetrics::new(&keys.lock, &self.settings.label);
+        // Pin the future here, because it is large and passing it by value would store it twice.
+        let acquired = pin!(acquire(servers, &self.settings, keys.clone(), token.clone()));
+        let acquired = waiting.until(self.client.env(), acquired, || self.last_grant(&keys)).await;
+        match (acquired.map_err(|failure| Error::of_acquire(&keys.lock, failure)), query) {
+            (Ok(held), _) => Ok(self.guard(held)),
+            (Err(error), HolderQuery::Sent) => Err(Box::pin(self.with_holder(error, &token)).await),
+            (Err(error), HolderQuery::Omitted) => Err(error),
+        }
+    }
+
+    /// Tries to acquire `key`, which succeeds if its detached release has run first. Otherwise
+    /// waits for that release, and returns `None`.
+    async fn acquire_behind_release(&self, key: &[u8]) -> Option<GuardInner> {
+        // A chosen owner token is good for one try only.
+        if self.value.is_none()
+            && let Some(guard) = self.acquire_if_free(key).await
+        {
+            return Some(guard);
+        }
+        self.client.wait_for_releases(key).await;
+        None
+    }
+
+    /// Validates an acquisition. Returns its keys and its owner token. `giver` is the token
+    /// of a lock that is to be adopted.
+    pub(crate) fn begin(
+        &self,
+        key: &[u8],
+        giver: Option<&str>,
+    ) -> Result<(Arc<LockKeys>, Arc<str>), Error> {
+        self.settings.check_values().map_err(Error::config)?;
+        let keys = keys_of(key)?;
+        // Call `ready` first: it fails in a forked child, where `token` would repeat the parent's
+        // buffered tokens.
+        self.client.ready()?;
+        let token = self.settings.share.token(self.token()?, giver).map_err(Error::config)?;
+        if self.client.servers.is_quorum() {
+            check_in_quorum(Share::of_token(&token)).map_err(Error::config)?;
+        }
+        Ok((keys, token))
+    }
+
+    pub(crate) async fn try_acquire(&self, key: &[u8]) -> Result<Option<GuardInner>, Error> {
+        let once = self.clone().changed(|settings| settings.block_time = Duration::ZERO);
+        match once.acquire_or(key, HolderQuery::Omitted).await {
+            Ok(hold) => Ok(Some(hold)),
+            Err(Error::BlockTimeExceeded { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Acquires the lock if that needs no waiting. `None` after any failure, which is not reported.
+    pub(crate) async fn acquire_if_free(&self, key: &[u8]) -> Option<GuardInner> {
+        let (keys, token) = self.begin(key, None).ok()?;
+        let held =
+            acquire_if_free(self.client.servers.clone(), &self.settings, keys, token).await?;
+        Some(self.guard(held))
+    }
+
+    /// Takes the owner token that the caller has chosen for the next acquisition.
+    pub(crate) fn take_value(&self) -> Option<Arc<str>> {
+        self.value.as_ref().and_then(|value| lock(value).take())
+    }
+
+    fn token(&self) -> Result<Arc<str>, Error> {
+        match self.take_value() {
+            Some(value) if value.is_empty() => Err(Error::config("the owner token is empty")),
+            Some(value) => Ok(value),
+            None => self.client.tokens.token().map_err(|error| {
+                let why = format!("cannot get random bytes: {error}");
+                Error::of_fault(None, Fault::not_sent(why))
+            }),
+        }
+    }
+
+    /// Takes over the lock that is held under the owner token `value`, and replaces that token.
+    pub(crate) async fn adopt(&self, key: &[u8], value: &str) -> Result<GuardInner, Error> {
+        if value.is_empty() {
+            return Err(Error::config("the owner token is empty"));
+        }
+        let (keys, token) = self.begin(key, Some(value))?;
+        let (lock, servers) = (keys.lock.clone(), self.client.servers.clone());
+        match adopt(servers, &self.settings, keys, value.into(), token).await {
+            Ok(held) => Ok(self.guard(held)),
+            Err(AcquireError::Busy { .. }) => Err(Error::lost(&lock, None)),
+            Err(failure) => Err(Error::of_acquire(&lock, failure)),
+        }
+    }
+
+    pub(crate) fn wait_trouble(&self, key: &[u8]) -> Option<Cause> {
+        // A forked child must not lock a `Mutex` that another thread may have held during the fork.
+        let is_ours = self.client.env().is_of_this_process();
+        let fault = is_ours.then(|| self.client.servers.wait_faults().of(&Key::new(key)));
+        fault.flatten().map(Cause)
+    }
+
+    pub(crate) async fn inspect(&self, key: &[u8]) -> Result<Inspection, Error> {
+        let keys = keys_of(key)?;
+        let reply = self.client.ask(&keys, Command::Inspect { most: LISTED_WAITERS }).await?;
+        let inspection = InspectReply::parse(&reply);
+        inspection.map(Inspection::from).map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
+    }
+
+    async fn last_grant(&self, keys: &Arc<LockKeys>) -> Option<GrantRecord> {
+        let reply = self.client.ask(keys, Command::Inspect { most: 0 }).await.ok()?;
+        InspectReply::parse(&reply).ok()?.grant
+    }
+
+    pub(crate) async fn release_by_force(&self, key: &[u8]) -> Result<bool, Error> {
+        let mut release = ForcedRelease::new(key)?;
+        loop {
+            match release.step()? {
+                Step::Ask(request) => release.answered(self.client.reply(request).await?),
+                Step::Wait(pause) => {
+                    self.client.env().sleep_until(self.client.env().now() + pause).await;
+                }
+                Step::Done(was_held) => return Ok(was_held),
+            }
+        }
+    }
+}
+
+/// Runs `work`. Returns `None` if `lost` completes first.
+pub(crate) async fn until_lost<T>(
+    lost: impl Future<Output = ()>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let (mut lost, mut work) = (pin!(lost), pin!(work));
+    std::future::poll_fn(|cx| {
+        // Poll `lost` first, because work that continues after a loss may do harm.
+        if lost.as_mut().poll(cx).is_ready() {
+            return std::task::Poll::Ready(None);
+        }
+        work.as_mut().poll(cx).map(Some)
+    })
+    .await
+}
+
+pub(crate) fn keys_of(key: &[u8]) -> Result<Arc<LockKeys>, Error> {
+    // The error includes the key only if it is short enough to print.
+    let shown = || (1..=200).contains(&key.len()).then(|| Key::new(key));
+    LockKeys::of(key).map(Arc::new).map_err(|message| Error::Config { key: shown(), message })
+}

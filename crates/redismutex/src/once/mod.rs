@@ -1,0 +1,206 @@
+//! Runs a job once in each period, on any number of hosts.
+
+#[cfg(feature = "cron")]
+pub(crate) mod calendar;
+pub(crate) mod schedule;
+
+use crate::guard::inner::GuardInner;
+use crate::inspect::{LastRun, at_ms};
+use crate::mutex::inner::{MutexInner, keys_of, until_lost};
+use crate::{Error, Guard, Schedule};
+use redismutex_core::engine::Env as _;
+use redismutex_core::machine::{self, OnceStep};
+use redismutex_core::protocol::{BeginReply, Command, LockKeys, ShareSettings};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// The result of [`once`](crate::RedisMutex::once).
+///
+/// ```no_run
+/// # use redismutex::Once;
+/// # use std::time::Duration;
+/// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
+/// match mutex.once("report", Duration::from_secs(3600)).await? {
+///     Once::Run(turn) => {
+///         println!("the report of this hour");
+///         turn.finish(0).await?;
+///     }
+///     Once::Done { last, .. } => println!("{:?} has done it: {:?}", last.label, last.exit_code),
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub enum Once<T = Turn> {
+    /// This host must do the run, then call [`finish`](Turn::finish).
+    Run(T),
+    /// A host has already started the run, or the run [`is_missed`](LastRun::is_missed).
+    #[non_exhaustive]
+    Done {
+        /// The server's record of the run.
+        last: LastRun,
+        /// When the next run is due, by the server's clock.
+        next: SystemTime,
+    },
+}
+
+/// A run that this host must do, with its lock; see [`Once`] for an example.
+///
+/// Dropping a `Turn` without [`finish`](Self::finish) releases the lock, and the run counts as
+/// crashed.
+#[derive(Debug)]
+#[must_use = "dropping a `Turn` releases the lock, and the run counts as crashed"]
+pub struct Turn {
+    guard: Guard,
+    due: SystemTime,
+}
+
+impl Turn {
+    pub(crate) fn new(hold: GuardInner, due: SystemTime) -> Self {
+        Self { guard: Guard(hold), due }
+    }
+
+    /// The lock of the run.
+    pub fn guard(&self) -> &Guard {
+        &self.guard
+    }
+
+    /// When the run became due, by the server's clock. Equal on all hosts, so it identifies the
+    /// run.
+    pub fn due(&self) -> SystemTime {
+        self.due
+    }
+
+    /// Returns the lock. Use [`Guard::note_end`] to record the exit code.
+    pub fn into_guard(self) -> Guard {
+        self.guard
+    }
+
+    /// Records the exit code of the run (0 is success) and releases the lock.
+    ///
+    /// # Errors
+    /// [`Error::Lost`] if the lock had been lost. [`Error::Unavailable`] if the server did not
+    /// reply before the lease ended; the run then counts as crashed.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the lock is released, and the exit code may not be recorded.
+    pub async fn finish(self, exit_code: u8) -> Result<(), Error> {
+        self.guard.0.finish_run(Some(exit_code)).await
+    }
+
+    /// Releases the lock without doing the run, so that another host may do it in the same period.
+    ///
+    /// # Errors
+    /// As [`finish`](Self::finish). The run is declined even after [`Error::Lost`].
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the lock is released, and the run may count as crashed.
+    pub async fn decline(self) -> Result<(), Error> {
+        self.guard.0.finish_run(None).await
+    }
+}
+
+/// Starts the run of the current period, unless a host already has. `new_turn` builds the async or
+/// the blocking `Turn` from the lock and the time at which the run became due.
+pub(crate) async fn once<T>(
+    mutex: &MutexInner,
+    key: &[u8],
+    schedule: &Schedule,
+    new_turn: fn(GuardInner, SystemTime) -> T,
+) -> Result<Once<T>, Error> {
+    schedule.check()?;
+    if mutex.client.servers.is_quorum() {
+        return Err(Error::config(
+            "`once` needs one server that records the last run: it does not work with a quorum",
+        ));
+    }
+    // Only the reply to the release tells whether the end of the run was recorded under the lock.
+    let mutex = mutex.clone().changed(|settings| settings.wait_for_release = true);
+    // The record of a run names one holder, so a run takes the whole lock of a semaphore too.
+    let mutex = &mutex.changed(|settings| settings.share = ShareSettings::default());
+    let machine = machine::Once::new(mutex.settings.label.clone(), schedule.tries());
+    let machine = machine.max_late(schedule.max_late);
+    let mut driver = OnceDriver { mutex, keys: keys_of(key)?, schedule, machine };
+    loop {
+        if let OnceStep::Done { last, is_running, due } = driver.advance(None).await? {
+            return Ok(Once::Done {
+                last: LastRun::of(last, is_running),
+                next: at_ms(due.next_ms),
+            });
+        }
+        match until_lost(driver.until_done(), mutex.acquire(key)).await {
+            Some(Ok(hold)) => {
+                driver.machine.acquired(hold.value().into());
+                match driver.advance(Some(&hold)).await? {
+                    OnceStep::Run(due) => {
+                        return Ok(Once::Run(new_turn(hold, at_ms(due.since_ms))));
+                    }
+                    OnceStep::Release { retries: true } => drop(hold.release().await),
+                    _ => hold.release_later(),
+                }
+                driver.machine.released(mutex.client.env().now());
+            }
+            Some(Err(busy @ Error::BlockTimeExceeded { .. })) => {
+                driver.machine.busy();
+                if let OnceStep::Busy = driver.advance(None).await? {
+                    return Err(busy);
+                }
+            }
+            Some(Err(error)) => return Err(error),
+            None => {}
+        }
+    }
+}
+
+/// Does the I/O for a [`machine::Once`].
+struct OnceDriver<'a> {
+    mutex: &'a MutexInner,
+    keys: Arc<LockKeys>,
+    schedule: &'a Schedule,
+    machine: machine::Once,
+}
+
+impl OnceDriver<'_> {
+    /// Performs the machine's `Send` and `Wait` steps, and returns the first step of another kind.
+    async fn advance(&mut self, hold: Option<&GuardInner>) -> Result<OnceStep, Error> {
+        let env = self.mutex.client.env();
+        loop {
+            match self.machine.step(env.now()) {
+                OnceStep::Send(command) => match self.send(command).await {
+                    Ok(reply) => {
+                        self.machine.on_reply(env.now(), reply, |ms| self.schedule.due_at(ms))?;
+                    }
+                    Err(error) => {
+                        let may_retry = hold.is_some_and(|hold| hold.may_retry(&error));
+                        if !self.machine.on_fault(env.now(), may_retry) {
+                            return Err(error);
+                        }
+                    }
+                },
+                OnceStep::Wait(until) => env.sleep_until(until).await,
+                step => return Ok(step),
+            }
+        }
+    }
+
+    async fn send(&self, command: Command) -> Result<BeginReply, Error> {
+        let reply = self.mutex.client.ask(&self.keys, command).await?;
+        BeginReply::parse(&reply).map_err(|fault| Error::of_fault(Some(&self.keys.lock), fault))
+    }
+
+    /// Polls the record of the run while `once` waits for the lock. Returns when the lock is no
+    /// longer needed.
+    async fn until_done(&mut self) {
+        loop {
+            match self.advance(None).await {
+                Ok(OnceStep::Acquire { check_at }) => {
+                    self.mutex.client.env().sleep_until(check_at).await;
+                }
+                Ok(_) => return,
+                // An error of the schedule can be ignored here, because it occurs again once the
+                // lock is acquired.
+                Err(_) => {}
+            }
+        }
+    }
+}

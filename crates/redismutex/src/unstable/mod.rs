@@ -1,0 +1,47 @@
+//! Internals that the command line and the Python package share with this crate. Not part of the
+//! API: they may change with every release.
+
+use crate::net::config::Topology;
+use redismutex_core::Deployment;
+
+pub use crate::mutex::detached::flush_releases;
+pub use crate::net::config::pem::Pem;
+pub use crate::net::config::text_file::{describe_file, read_text};
+pub use crate::net::url::{split_urls, unquote_url};
+pub use crate::runtime::telemetry::pauses::take_pause_warnings;
+pub use crate::runtime::token::new_token;
+
+#[cfg(all(unix, feature = "unstable-local"))]
+pub mod local;
+#[cfg(feature = "blocking")]
+pub mod pause;
+
+/// A parsed URL without its secrets.
+#[derive(Clone, Debug)]
+pub struct UrlSummary {
+    /// The URL without logins and parameters.
+    pub address: String,
+    /// Whether it has a password, for the servers or for Sentinels.
+    pub has_password: bool,
+    /// Whether any connection uses TLS.
+    pub is_encrypted: bool,
+    /// The parameters about restarts and failovers.
+    pub deployment: Deployment,
+}
+
+impl UrlSummary {
+    /// Parses a URL, and reads none of the files that it names.
+    ///
+    /// # Errors
+    /// A message that repeats nothing of the URL.
+    pub fn parse(url: &str) -> Result<Self, String> {
+        let mut topology = Topology::parse(url)?;
+        let address = topology.to_string();
+        let for_sentinels =
+            matches!(&topology, Topology::Sentinel { login, .. } if login.password.is_some());
+        let access = topology.access_mut();
+        let has_password = for_sentinels || access.login.password.is_some();
+        let is_encrypted = access.tls_settings().next().is_some();
+        Ok(Self { address, has_password, is_encrypted, deployment: access.deployment })
+    }
+}

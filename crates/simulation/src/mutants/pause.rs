@@ -1,0 +1,260 @@
+//! Mistakes in the scripts of servers that may have forgotten grants.
+
+use crate::mutant::{Mutant, script};
+use crate::plan::FaultMix::{Failovers, Quorum, Restarts, Slots};
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    script(
+        "server grants while it pauses",
+        Failovers,
+        "if is_grant and not pause_left then",
+        "if is_grant then",
+    ),
+    script(
+        "own token is granted while the server pauses",
+        Failovers,
+        "if is_grant then",
+        "if not holder then",
+    ),
+    script(
+        "lock is handed on while the server pauses",
+        Failovers,
+        "if is_ours and not pause_left then",
+        "if is_ours then",
+    ),
+    script(
+        "era record of another history counts",
+        Failovers,
+        "and string.find(info, 'master_replid:' .. history, 1, true)",
+        "",
+    ),
+    script(
+        "server pauses for its own client's longest lease only",
+        Failovers,
+        "longest = math.max(tonumber(longest or 0), tonumber(ARGV[1]))",
+        "longest = tonumber(ARGV[1])",
+    ),
+    script(
+        "new history goes on with the old pause",
+        Failovers,
+        "since, state = start, may_forget",
+        "since, state = since or now_us, may_forget",
+    ),
+    script(
+        "client that knew the server before is not heeded",
+        Failovers,
+        "known or ARGV[2] ~= '' or string.find",
+        "known or string.find",
+    ),
+    script(
+        "promoted server without any record grants at once",
+        Failovers,
+        "or string.find(before, '[^0]')",
+        "",
+    ),
+    script(
+        "holder that has shown itself counts in later histories",
+        Failovers,
+        "pause and pcall('GET', KEYS[6]) == pause) then",
+        "pause and pcall('GET', KEYS[6])) then",
+    ),
+    script(
+        "forgotten holder comes back after the server has resumed",
+        Failovers,
+        "local pause_left = left and left > 0 and history == ARGV[6]",
+        "local pause_left = true",
+    ),
+    script(
+        "holder comes back after it has released",
+        Failovers,
+        "call('SET', grant, fence .. ' 0 ', 'PX', '600000')",
+        "",
+    ),
+    script(
+        "forgotten holder gives way to an earlier one",
+        Failovers,
+        "if holder and (votes or not (fence < tonumber(ARGV[5]) and (names(holder) or is_kept()))) then return 0 end",
+        "if holder then return 0 end",
+    ),
+    script(
+        "holder shows itself before replicas confirm the history",
+        Failovers,
+        "left, pause = tonumber(longest), nil",
+        "left = tonumber(longest)",
+    ),
+    script(
+        "pause begins before replicas confirm the history",
+        Failovers,
+        "since, state = now_us, UNCONFIRMED",
+        "since, state = now_us, PAUSED",
+    ),
+    script(
+        "holder is not restored",
+        Failovers,
+        "elseif not (pause_left or lacks_vote) or (has_shown and not holder) then",
+        "elseif true then",
+    ),
+    // Scripts of servers that vote.
+    script(
+        "holder takes away a vote that was given to another",
+        Quorum,
+        "if holder and (votes or not",
+        "if holder and (not",
+    ),
+    script(
+        "holder that has shown itself to a voter is enough",
+        Quorum,
+        "if pause_left and pause and ARGV[7] == '0' then",
+        "if pause_left and pause then",
+    ),
+    script(
+        "server that was out of reach for a whole lease gets no vote back",
+        Quorum,
+        "(is_owed or not names(ARGV[1]))",
+        "not names(ARGV[1])",
+    ),
+    script(
+        "vote that was taken away by force comes back",
+        Quorum,
+        "not holder and (is_owed or not names(ARGV[1]))",
+        "not holder",
+    ),
+    script(
+        "lock is taken over while the server pauses",
+        Failovers,
+        "if pause_left then return { now_us, 0, 0, 0, pause_left } end",
+        "",
+    ),
+    // Scripts of a single server and of a cluster's slots.
+    script(
+        "single server that has restarted without data grants at once",
+        Restarts,
+        "known or ARGV[2] ~= '' or string.find",
+        "known or string.find",
+    ),
+    script(
+        "slot without a record has forgotten nothing",
+        Slots,
+        "inherit(server_since, server_state)",
+        "inherit(server_since, PRISTINE)",
+    ),
+    script(
+        "server heeds only those who come first",
+        Restarts,
+        "elseif is_open and ARGV[2] ~= '' and ARGV[2] ~= history and not is_ancestor(seen) then",
+        "elseif false then",
+    ),
+    script(
+        "slot does not pause with its server",
+        Slots,
+        "if is_open and is_slot and server_state == PAUSED and since <= server_since then",
+        "if false then",
+    ),
+    script("slot grants at once under an id that its client missed", Slots, "is_outdated or ", ""),
+    script("server forgets its pause when it gets a slot", Slots, "scope == 'shard'", "false"),
+    // Failovers that cost no pause.
+    script(
+        "client that knew another heir is not heeded (H9)",
+        Failovers,
+        "if seen ~= '' and seen ~= history and not is_ancestor(seen) then",
+        "if false then",
+    ),
+    script(
+        "proof ends the own pause of a slot (H10)",
+        Slots,
+        "local is_later = own_state ~= PRISTINE",
+        "local is_later = false",
+    ),
+    script(
+        "primary that was a replica counts as never replaced (H12)",
+        Failovers,
+        "lineage.run == run and before == NO_HISTORY",
+        "lineage.run == run",
+    ),
+    script(
+        "restarted primary counts as the same process (H12)",
+        Failovers,
+        "lineage.run == run and before == NO_HISTORY",
+        "lineage.run and before == NO_HISTORY",
+    ),
+    script(
+        "proof has no byte count of the former primary",
+        Failovers,
+        "string.match(ancestors, '#' .. string.sub(before, -16) .. '=%d+;')",
+        "nil",
+    ),
+    script(
+        "proof does not end the pause",
+        Failovers,
+        "since, state = carried_over(lineage.former_since, lineage.former_state, longest)",
+        "",
+    ),
+    // The length of the pause, and the records of holders.
+    script(
+        "server pauses in the history that its client names",
+        Failovers,
+        "local history = string.match(type(info)",
+        "local history = ARGV[2] ~= '' and ARGV[2] or string.match(type(info)",
+    ),
+    script("uptime is rounded up", Restarts, "(seconds or 0) - 1", "seconds or 0"),
+    script(
+        "uptime counts for a replica that restarted as a primary",
+        Failovers,
+        "if scope == 'service' then return false end",
+        "",
+    ),
+    script(
+        "uptime counts where a replica masks the promotion",
+        Failovers,
+        "'connected_slaves:0\\r', 'repl_backlog_active:0\\r', ",
+        "",
+    ),
+    script(
+        "slot leaves its pause behind when it moves",
+        Slots,
+        " and (state == PRISTINE or now_us - since > 2000 * longest)",
+        "",
+    ),
+    script(
+        "longer lease does not lengthen the pause",
+        Failovers,
+        "longest = math.max(tonumber(longest or 0), tonumber(ARGV[1]))",
+        "longest = math.max(longest or 0, known == history and 0 or ARGV[1])",
+    ),
+    script(
+        "new primary relies on the longest lease in its record",
+        Failovers,
+        "longest = math.max(tonumber(longest or 0), tonumber(ARGV[1]))",
+        "longest = math.max(longest or 0, known and known ~= history and 0 or ARGV[1])",
+    ),
+    script(
+        "renewal of a longer lease writes nothing",
+        Failovers,
+        "local kept = redis.pcall(",
+        "if redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PTTL', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end\nlocal kept = redis.pcall(",
+    ),
+    script(
+        "holder is restored without comparing fences",
+        Failovers,
+        "not (fence < tonumber(ARGV[5]) and (names",
+        "not ((names",
+    ),
+    script(
+        "release leaves its fence plus one",
+        Failovers,
+        "fence .. ' 0 '",
+        "string.format('%.0f 0 ', fence + 1)",
+    ),
+    script(
+        "release leaves its mark over another holder's record",
+        Failovers,
+        "  if is_ours then\n    call('DEL', lock)",
+        "  if holder then\n    if is_ours then call('DEL', lock) end",
+    ),
+    script(
+        "own record is refused after the server has resumed",
+        Failovers,
+        "if holder == ARGV[1] then\n  if call('PTTL'",
+        "if holder == ARGV[1] and pause_left then\n  if call('PTTL'",
+    ),
+];

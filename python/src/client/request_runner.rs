@@ -1,0 +1,168 @@
+//! One request through the user's client, and its reply.
+
+use super::step::Request;
+use pyo3::exceptions::PyTypeError;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyInt, PyList, PyString};
+use redismutex_core::engine::lock;
+use redismutex_core::external::{self, KnownDialect, Reply, Task};
+use redismutex_core::protocol::{self, Arg, Value};
+use std::sync::{Arc, Mutex};
+
+type CommandArgs<'py> = Vec<Bound<'py, PyBytes>>;
+
+/// Which scripts and commands the server accepts, as learned from its refusals. All requests of one
+/// client share this object.
+#[pyclass(frozen, module = "redismutex._core")]
+pub(crate) struct Dialect(Arc<KnownDialect>);
+
+#[pymethods]
+impl Dialect {
+    #[new]
+    fn new(has_scripts: bool) -> Self {
+        let without = KnownDialect::without_scripts;
+        Self(Arc::new(if has_scripts { KnownDialect::default() } else { without() }))
+    }
+
+    #[getter]
+    fn has_queue(&self) -> bool {
+        self.0.has_queue()
+    }
+
+    /// Returns a warning if a refusal has forced a fallback to simpler commands. Each warning is
+    /// returned only once.
+    fn take_warning(&self) -> Option<String> {
+        self.0.take_warning().map(|warning| warning.to_string())
+    }
+}
+
+/// A Lua script call for Python to send.
+#[pyclass(frozen, get_all, module = "redismutex._core")]
+pub(crate) struct Run {
+    source: &'static str,
+    /// The SHA-1 digest of `source`.
+    digest: &'static str,
+    /// Whether to send `EVAL` instead of `EVALSHA`.
+    in_full: bool,
+    /// Whether the reply must not be decoded as text.
+    is_binary: bool,
+    /// The first key is the lock.
+    keys: Vec<Py<PyBytes>>,
+    args: Vec<Py<PyBytes>>,
+}
+
+/// A command to send only if the lock's key holds `token`, checked atomically.
+#[pyclass(frozen, get_all, module = "redismutex._core")]
+pub(crate) struct Change {
+    lock: Py<PyBytes>,
+    token: Py<PyBytes>,
+    words: Vec<Py<PyBytes>>,
+    /// Skip the command if the key's PTTL is at least this.
+    unless_lasting: Option<u64>,
+}
+
+/// What the user's client must send next: a script, a plain command or a compare-and-set.
+#[derive(IntoPyObject)]
+pub(crate) enum ClientAction<'py> {
+    Run(Run),
+    Send(CommandArgs<'py>),
+    Change(Change),
+}
+
+/// One request, which is repeated with simpler commands if the server refuses a script.
+#[pyclass(frozen, module = "redismutex._core")]
+pub(crate) struct RequestRunner(Mutex<external::ClientRequest>);
+
+#[pymethods]
+impl RequestRunner {
+    #[new]
+    fn new(dialect: &Dialect, request: &Request) -> Self {
+        Self(Mutex::new(external::ClientRequest::new(request.0.clone(), dialect.0.clone())))
+    }
+
+    /// The next command to send. `None` means that the exchange is finished, and can be passed as
+    /// the reply to the operation's `answered`.
+    fn step<'py>(&self, py: Python<'py>) -> Option<ClientAction<'py>> {
+        let exchange = lock(&self.0);
+        let request = exchange.request();
+        let bytes = |text: &[u8]| PyBytes::new(py, text).unbind();
+        Some(match exchange.step()? {
+            Task::Run { script, in_full } => ClientAction::Run(Run {
+                source: script.source(),
+                digest: script.digest(),
+                in_full: *in_full,
+                is_binary: script.has_binary_reply(),
+                keys: request.keys_of(*script).map(bytes).collect(),
+                args: request.args_of(*script).map(|arg: Arg<'_>| bytes(&arg.to_bytes())).collect(),
+            }),
+            Task::Send(words) => {
+                ClientAction::Send(words.iter().map(|it| PyBytes::new(py, it)).collect())
+            }
+            Task::Change { token, command, unless_lasting } => ClientAction::Change(Change {
+                lock: bytes(request.keys.lock.as_bytes()),
+                token: bytes(token.as_bytes()),
+                words: command.iter().map(|it| bytes(it)).collect(),
+                unless_lasting: unless_lasting.map(|left| left.as_millis() as u64),
+            }),
+        })
+    }
+
+    fn answered(&self, reply: ClientReply) {
+        lock(&self.0).answered(reply.0);
+    }
+}
+
+/// An error, passed to `answered` instead of a reply.
+#[pyclass(frozen, module = "redismutex._core")]
+pub(crate) struct Fault(protocol::Fault);
+
+#[pymethods]
+impl Fault {
+    #[staticmethod]
+    fn of_server(error: &str) -> Self {
+        Self(protocol::Fault::of_server(error))
+    }
+
+    /// A fault such as a timeout, after which the server may or may not have run the request.
+    #[staticmethod]
+    fn unknown(why: &str) -> Self {
+        Self(protocol::Fault::unknown(why))
+    }
+}
+
+/// The argument of `answered`. Python passes a Redis reply, a `Fault`, or a finished
+/// `RequestRunner`.
+pub(crate) struct ClientReply(pub(crate) Reply);
+
+impl<'py> FromPyObject<'_, 'py> for ClientReply {
+    type Error = PyErr;
+
+    fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        if let Ok(exchange) = object.cast::<RequestRunner>() {
+            return Ok(Self(lock(&exchange.get().0).reply()));
+        }
+        match object.cast::<Fault>() {
+            Ok(fault) => Ok(Self(Err(fault.get().0.clone()))),
+            Err(_) => value(&object).map(Ok).map(Self),
+        }
+    }
+}
+
+fn value(reply: &Bound<'_, PyAny>) -> PyResult<Value> {
+    if reply.is_none() {
+        return Ok(Value::Nil);
+    }
+    if let Ok(bytes) = reply.cast::<PyBytes>() {
+        return Ok(Value::Bytes(bytes.as_bytes().to_vec()));
+    }
+    if let Ok(text) = reply.cast::<PyString>() {
+        return Ok(Value::Bytes(text.to_cow()?.into_owned().into_bytes()));
+    }
+    if reply.cast::<PyInt>().is_ok() {
+        return Ok(Value::Int(reply.extract()?));
+    }
+    if let Ok(list) = reply.cast::<PyList>() {
+        return list.iter().map(|item| value(&item)).collect::<PyResult<_>>().map(Value::List);
+    }
+    Err(PyTypeError::new_err(format!("a Redis reply cannot be a {}", reply.get_type().name()?)))
+}
