@@ -4,9 +4,9 @@
 use crate::support::{RENEWED_LEASE, acquire_requests, await_renewal, ms, renewals};
 use redismutex::{Error, RedisMutex};
 use redismutex_testkit::proxy::{Action, Rule};
-use redismutex_testkit::{PATIENCE, Proxy, Server};
-use std::sync::Arc;
+use redismutex_testkit::{PATIENCE, Proxy, Server, eventually};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Instant;
 
@@ -32,21 +32,28 @@ fn runtime() -> tokio::runtime::Runtime {
 fn hanging_credentials_call_loses_no_renewed_lock() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
-    let (mutex, calls) = mutex(proxy.url(), |call| {
+    let vault = Arc::new(Mutex::new(()));
+    let (asked, sealed) = (vault.clone(), vault.lock().unwrap());
+    let (mutex, calls) = mutex(proxy.url(), move |call| {
         // The third is the first after the cut.
         if call == 2 {
-            thread::sleep(PATIENCE);
+            drop(asked.lock());
         }
         Ok(())
     });
     runtime().block_on(async {
         let guard = mutex.clone().with_expiry(ms(7000)).acquire("k").await.unwrap();
+        // A renewal does not show that the second connection is open: it may go over the first.
+        eventually(|| proxy.open_connections() == 2);
         await_renewal(|| guard.remaining());
         assert_eq!(calls.load(Ordering::SeqCst), 2, "one for each connection");
         proxy.close_all();
 
         // One call hangs, and the others would have done.
+        eventually(|| calls.load(Ordering::SeqCst) > 2);
         await_renewal(|| guard.remaining());
+        // The call that hangs may be that of the callers' connection, which the release needs.
+        drop(sealed);
         guard.release().await.unwrap();
     });
 }
