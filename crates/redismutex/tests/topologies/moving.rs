@@ -26,6 +26,18 @@ fn other_than<'a>(cluster: &'a Cluster, server: &Server) -> &'a Server {
     cluster.servers().iter().find(|other| other.port() != server.port()).unwrap()
 }
 
+/// The requests that locks have sent, redirected ones too. `total_commands_processed` would leave
+/// those out, and count the commands inside scripts instead.
+fn lock_requests(server: &Server) -> u64 {
+    let stats = server.admin().cmd(&["INFO", "commandstats"]).text().unwrap();
+    let is_request = |line: &&str| {
+        ["cmdstat_eval", "cmdstat_asking", "cmdstat_cluster"].iter().any(|it| line.starts_with(it))
+    };
+    let fields = stats.lines().filter(is_request).flat_map(|line| line.split([':', ',']));
+    let calls = fields.filter_map(|it| it.trim_start_matches("rejected_").strip_prefix("calls="));
+    calls.map(|count| count.parse::<u64>().unwrap()).sum()
+}
+
 async fn release(held: Vec<Held>) {
     for (guard, is_inside) in held {
         assert!(guard.is_valid(), "{} was lost", guard.key());
@@ -72,7 +84,7 @@ async fn moves_key_by_key(flavor: Flavor) {
     let slot = cluster.slot("{tag}");
     let from = cluster.owner(slot);
     let to = other_than(&cluster, from);
-    let requests = || from.admin().commands_processed() + to.admin().commands_processed();
+    let requests = || lock_requests(from) + lock_requests(to);
     let moving = cluster.begin_move(slot, to);
     for number in 0..KEYS {
         let (key, companion) = (format!("{{tag}}:{number}"), "redismutex:{tag}:{tag}:");
@@ -84,13 +96,14 @@ async fn moves_key_by_key(flavor: Flavor) {
             _ => {}
         }
     }
-    let before = requests();
+    let (begun, before) = (Instant::now(), requests());
     tokio::time::sleep(MOVE_LASTS).await;
+    let asked = requests() - before;
     // Each waiter polls every `DELAY` and each holder renews, with three requests each time at
     // most.
-    let most = KEYS as u64 * 3 * (MOVE_LASTS.as_millis() / DELAY.as_millis() + 10) as u64;
-    let asked = requests() - before;
-    assert!(asked < most * 2, "{asked} requests");
+    let most = KEYS as u64 * 3 * (begun.elapsed().as_millis() / DELAY.as_millis() + 10) as u64;
+    println!("{asked} requests of at most {most}");
+    assert!((1..most).contains(&asked));
     let rest = held.split_off(KEYS / 2);
     release(held).await;
     block_in_place(|| moving.end());
