@@ -99,10 +99,7 @@ fn sentinels_that_refuse_their_state_stop_no_lock() {
 fn confirmation_costs_about_one_command_a_second() {
     let sentinels = start(Sentinels::builder());
     let (mutex, admin) = (connect(&sentinels), sentinels.primary().admin());
-    let infos = || {
-        let stats = admin.info("commandstats", "cmdstat_info").unwrap();
-        stats["calls=".len()..].split(',').next().unwrap().parse::<u64>().unwrap()
-    };
+    let infos = || admin.calls("info").unwrap();
     mutex.acquire("key").unwrap().release().unwrap();
     let (before, started, mut locks) = (infos(), Instant::now(), 0);
     while started.elapsed() < CONFIRMATION || locks < 1000 {

@@ -17,9 +17,7 @@ pub(crate) fn scripts_run(admin: &Admin) -> u64 {
 
 /// How often a server was sent a command.
 pub(crate) fn calls_of(admin: &Admin, command: &str) -> u64 {
-    let stats = admin.info("commandstats", &format!("cmdstat_{command}")).unwrap_or_default();
-    let calls = stats.strip_prefix("calls=").and_then(|it| it.split(',').next()?.parse().ok());
-    calls.unwrap_or(0)
+    admin.calls(command).unwrap_or(0)
 }
 
 /// When the lock was last given back, and for how long it was free each time.

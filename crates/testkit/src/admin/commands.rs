@@ -89,6 +89,12 @@ impl Admin {
         self.info_number("stats", "total_commands_processed")
     }
 
+    /// How often the server has run `command`, by `INFO commandstats`. `None` if it is not listed.
+    pub fn calls(&self, command: &str) -> Option<u64> {
+        let stats = self.info("commandstats", &format!("cmdstat_{command}"))?;
+        stats.strip_prefix("calls=")?.split(',').next()?.parse().ok()
+    }
+
     /// `used_memory`, in bytes.
     pub fn used_memory(&self) -> u64 {
         self.info_number("memory", "used_memory")

@@ -53,8 +53,7 @@ fn start_waiting(mutex: &RedisMutex, key: &'static str) -> JoinHandle<Outcome> {
 }
 
 fn script_calls(server: &Server) -> u64 {
-    let stats = server.admin().info("commandstats", "cmdstat_evalsha").unwrap();
-    stats.trim_start_matches("calls=").split(',').next().unwrap().parse().unwrap()
+    server.admin().calls("evalsha").unwrap()
 }
 
 /// The waiters get the result while a plain mutex, which queued among them, holds the lock.
