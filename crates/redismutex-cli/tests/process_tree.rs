@@ -93,7 +93,7 @@ fn loss_leaves_no_descendant_of_wide_trees_and_relays() {
 }
 
 /// In a private /proc, the `stat` of an unrelated process is a pipe without a writer. That stands
-/// for a host of any size: whoever reads all of /proc before the first signal never sends it.
+/// for a host of any size: a program that reads all of /proc before its first signal blocks there.
 fn assert_signalled_without_a_search(holder: &str) {
     if !nix::unistd::Uid::effective().is_root() {
         return;

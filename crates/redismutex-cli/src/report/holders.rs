@@ -5,8 +5,8 @@ use redismutex::{Holder, Inspection, Shares, Waiter};
 use redismutex_core::protocol::Share;
 use std::time::{Duration, SystemTime};
 
-/// What may be shown of a holder. The key's value is not part of it, because an owner token proves
-/// ownership and another program's value may be a secret.
+/// The fields of a [`Holder`] that commands may print. `value` is left out, because an owner token
+/// proves ownership and another program's value may be a secret.
 #[derive(Clone, Debug)]
 pub(crate) struct HolderView {
     pub(crate) label: Option<String>,
@@ -45,7 +45,7 @@ impl HolderView {
     }
 }
 
-/// Who holds the lock, as part of a sentence. `None` if it is free.
+/// The holder's name, as part of a sentence. `None` if the lock is free.
 pub(crate) fn held_by(inspection: &Inspection) -> Option<String> {
     Some(match &inspection.shares {
         Some(it) => format!("{} ({})", names(it), usage(it)),

@@ -161,7 +161,7 @@ impl Running {
     }
 }
 
-/// What is in a pipe whose writer still runs.
+/// The text in a pipe whose writer still runs.
 fn so_far(pipe: Option<impl std::io::Read + std::os::fd::AsFd>) -> String {
     let mut bytes = Vec::new();
     if let Some(mut pipe) = pipe {

@@ -70,7 +70,7 @@ fn client_that_never_asked_for_the_slots_waits_too() {
     mutex.acquire(&key).unwrap().leak();
     old.kill9();
     let new = cluster.failover(old, Failover::Takeover);
-    // Somebody has met the new primary, and made it pause.
+    // The first request to the new primary starts its pause.
     eventually(|| {
         let tried = mutex.try_until_answered(cluster.key_at(new));
         tried.is_err_and(|error| error.to_string().contains("paused for"))

@@ -365,7 +365,7 @@ impl EraTracker {
         )
     }
 
-    /// What this client last saw of `slot`, as the argument `known` of `check_era.lua`.
+    /// The last history seen for `slot`, as the argument `known` of `check_era.lua`.
     pub(crate) fn last_history(&self, slot: Option<u16>) -> String {
         let history = slot.and_then(|slot| lock(&self.histories).get(&slot).cloned());
         let history = history.as_deref().unwrap_or_default();
