@@ -4,6 +4,7 @@ mod client;
 mod context_manager;
 mod convert;
 mod errors;
+mod events;
 mod native;
 #[cfg(unix)]
 mod private_server;
@@ -35,6 +36,8 @@ mod _core {
     use super::context_manager::{Block, Finalizer, UnenteredLock};
     #[pymodule_export]
     use super::convert::share_of;
+    #[pymodule_export]
+    use super::events::EventQueue;
     #[pymodule_export]
     use super::native::asyncio::operation::Operation;
     #[pymodule_export]

@@ -22,8 +22,7 @@ import redis
 import redismutex
 from conftest import PATIENCE, PATIENT, Server, eventually, leftovers
 from redismutex import RedisMutex
-from redismutex._runtime import scheduler
-from redismutex._runtime.lease_monitor import LeaseMonitor
+from redismutex._runtime import lease_log, scheduler
 from redismutex._runtime.scheduler import Scheduler
 
 OURS = (str(Path(redismutex.__file__).parent), __file__)
@@ -121,12 +120,12 @@ def test_background_outlasts_an_interrupted_beginning(monkeypatch: pytest.Monkey
         raise TimeLimit
 
     done = threading.Event()
-    for begin in (Scheduler, LeaseMonitor):
-        worker: Any = begin()
+    log = lease_log.LeaseLog()
+    monkeypatch.setattr(log, "_run", done.set)
+    for module, add, args in (scheduler, Scheduler().add, (0.0, done.set)), (lease_log, log.add, (mock.Mock(),)):
         with monkeypatch.context() as patched, pytest.raises(TimeLimit):
-            patched.setattr(scheduler, "start", interrupted)
-            worker.add(*((0.0, done.set) if begin is Scheduler else (mock.Mock(expiry=1.0),)))
+            patched.setattr(module, "start", interrupted)
+            add(*args)
         done.clear()
-        lease = mock.Mock(expiry=1.0, check=lambda: done.set())
-        worker.add(*((0.0, done.set) if begin is Scheduler else (lease,)))
+        add(*args)
         assert done.wait(PATIENCE)

@@ -60,7 +60,7 @@ def test_the_log_tells_of_renewals_that_fail_before_the_loss(
 ) -> None:
     caplog.set_level(logging.INFO, "redismutex")
     server = own_server()
-    client = server.client(socket_timeout=0.3)
+    client = server.client(socket_timeout=None)
     mutex = RedisMutex(client, expiry=SHORT_LEASE, block_time=PATIENCE, renew=True, transport=transport)  # type: ignore[arg-type]
     guard = mutex.acquire(key)
 

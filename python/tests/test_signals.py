@@ -139,7 +139,7 @@ ANYWHERE = (
     + """
 import faulthandler, signal, sys
 from redismutex import RedisMutex, _core
-from redismutex._runtime import lease_monitor
+from redismutex._runtime import lease_log
 faulthandler.dump_traceback_later(PATIENCE - 5, exit=True)
 url, key, where = sys.argv[1:]
 def interrupt():
@@ -155,11 +155,8 @@ if where == "connecting":
     connect = _core.Mutex
     _core.Mutex = lambda *args: interrupt() or connect(*args)
 else:
-    class Leases(set):
-        def add(self, lease):
-            interrupt()
-            super().add(lease)
-    lease_monitor._monitor()._leases = Leases()
+    start = lease_log.start
+    lease_log.start = lambda *args: interrupt() or start(*args)
 with RedisMutex(url, renew=True, **PATIENT).acquire_lock(key + "2"):
     print("acquired")
 """

@@ -116,6 +116,11 @@ class Finalizer:
 
     def cancel(self) -> None: ...
 
+@final
+class EventQueue:
+    def next(self, timeout: float) -> dict[str, Any] | None:
+        """The next event of an observed lease; `None` if there is none within `timeout`."""
+
 # --- Members that several classes share. These bases exist only in this stub.
 
 @type_check_only
@@ -130,8 +135,8 @@ class _Lease:
     def valid_for(self) -> float:
         """Seconds until the lock is lost unless the server answers again."""
 
-    def renewal_fault(self) -> str | None:
-        """Why the last renewal failed, if it did."""
+    def observe(self, events: EventQueue, lease: int) -> None:
+        """Sends the events of the current lease to `events`."""
 
     def is_valid(self) -> bool: ...
     def is_lost(self) -> bool: ...
@@ -384,6 +389,9 @@ class Grant(_Lease):
 
     @property
     def token(self) -> str: ...
+    def on_timer(self) -> float | None:
+        """Reports an overdue renewal or the loss. Returns the seconds until the next call."""
+
     def renewal_due(self) -> float:
         """Seconds until the next renewal."""
 

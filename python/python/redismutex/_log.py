@@ -56,16 +56,6 @@ def acquired(guard: Holding, since: float) -> None:
         logger.debug("acquired %r in %.1f ms (fence %s)", guard.key, waited * 1000, guard.fence)
 
 
-def renewing(guard: Holding, fails: bool, left: float) -> None:
-    if fails:
-        why = guard._grant.renewal_fault() or "no answer"
-        logger.warning(
-            "renewing %r fails (%s): the lock is lost in %.1f s unless a renewal succeeds", guard.key, why, left
-        )
-    else:
-        logger.info("renewing %r works again", guard.key)
-
-
 def lost(guard: Holding) -> None:
     """Logs the loss once per guard."""
     if not guard._loss_logged:

@@ -414,7 +414,7 @@ class Settings:
             "delay": min(delay, longest) if longest >= _core.SHORTEST_DELAY else delay,
             "expiry": None if isinstance(lasts, UnsetInt) else seconds("expiry", lasts, is_lease=True),
             "renew": self._renew,
-            "max_hold": self._longest_hold(),
+            "max_hold": _lease("max_hold", self._max_hold),
             "label": self._label or _default_label(os.getpid()),
             "share": self._share if share is None else share,
             "wait_for_release": self._wait_for_release,
@@ -422,9 +422,6 @@ class Settings:
 
     def _longest_lease(self) -> Optional[float]:
         return self._failover["longest_lease"]
-
-    def _longest_hold(self) -> Optional[float]:
-        return _lease("max_hold", self._max_hold)
 
 
 #: The name, type and default of every setting: the constructor's parameters after `redis_conn`.

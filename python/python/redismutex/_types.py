@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, NamedTuple, Optional, Protocol, TypedDict, Union
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Protocol, TypedDict, Union
+
+if TYPE_CHECKING:
+    from ._core import EventQueue
 
 # The fields of a `Holder`, `Done` or `LastRun` by name. Times are Unix times.
 Record = dict[str, Any]
@@ -90,7 +93,9 @@ class BaseGrant(Protocol):
     def valid_for(self) -> float:
         """Seconds until the lock is lost unless the server answers again."""
 
-    def renewal_fault(self) -> Optional[str]: ...
+    def observe(self, events: EventQueue, lease: int) -> None:
+        """Sends the events of the current lease to `events`."""
+
     def is_valid(self) -> bool: ...
     def is_lost(self) -> bool: ...
     def leak(self) -> None: ...

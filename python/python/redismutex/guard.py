@@ -12,14 +12,14 @@ from . import _core, _log
 from ._blocks import enter_block, handle_release_error
 from ._calls import NO_GRANT
 from ._keys import Key, is_prefixed, mark_key
-from ._runtime.lease_monitor import MonitoredLease
+from ._runtime.lease_log import lease_log
 from ._settings import OnLost, Seconds, seconds
 from ._types import BaseGrant, Grant, Record
 from .errors import LockLost, MutexConfigError, MutexError, MutexLockError, MutexUnlockError
 
 # How often `Lost.wait` checks whether the lock was released.
 _POLL_SECONDS = 0.05
-GUARD_SLOTS = ("_done", "_entered", "_grant", "_lease", "_loss_logged", "_on_lost", "key")
+GUARD_SLOTS = ("_done", "_entered", "_grant", "_is_renewed", "_loss_logged", "_on_lost", "key")
 
 _G = TypeVar("_G", bound="Holding")
 
@@ -72,8 +72,7 @@ class Holding:
     # Whether a `with` block has been entered for this guard.
     _entered: bool
     _on_lost: OnLost
-    # The state for logging failed renewals; `None` if the lease is not renewed.
-    _lease: Optional[MonitoredLease]
+    _is_renewed: bool
 
     @property
     def value(self) -> str:
@@ -99,8 +98,6 @@ class Holding:
         if self._done:
             # A signal handler, thread or task released the lock during the extension.
             self._raise_released()
-        if self._lease is not None:
-            self._lease.expiry = self._grant.valid_for()
 
     @contextmanager
     def _downgrading(self) -> Iterator[None]:
@@ -119,8 +116,8 @@ class Holding:
                 _log.lost(self)
             raise
         self._extended()
-        if self._lease is not None:
-            self._lease.resume()
+        if self._is_renewed:
+            lease_log().add(self)
 
     def _enter(self) -> None:
         """Begins a `with` block. Raises if the block's body would run without the lock."""
@@ -200,8 +197,7 @@ class Guard(_core.Block, Holding):
         self.key: Key = key
         self._grant: Grant = grant
         self._on_lost = on_lost
-        self._done = self._loss_logged = self._entered = False
-        self._lease = None
+        self._done = self._loss_logged = self._entered = self._is_renewed = False
 
     @property
     def lost(self) -> Lost:

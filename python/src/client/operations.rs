@@ -4,6 +4,7 @@ use super::request_runner::ClientReply;
 use super::step::{Request, map, step_error, step_object};
 use crate::convert::{HolderRecord, KeyBytes, Seconds};
 use crate::errors::to_exception;
+use crate::events::EventQueue;
 use crate::settings::Settings;
 use crate::signals::OwnerProcess;
 use pyo3::prelude::*;
@@ -141,8 +142,12 @@ impl Grant {
         self.remaining()
     }
 
-    fn renewal_fault(&self) -> Option<String> {
-        self.grant.renewal_fault().map(|fault| fault.to_string())
+    fn observe(&self, events: &EventQueue, lease: u64) {
+        self.grant.observe(events.observer(lease));
+    }
+
+    fn on_timer(&self) -> Option<f64> {
+        self.grant.on_timer(clock::now()).map(|pause| pause.as_secs_f64())
     }
 
     fn is_valid(&self) -> bool {

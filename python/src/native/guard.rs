@@ -71,8 +71,8 @@ macro_rules! guard_class {
                 self.lease().valid_for().as_secs_f64()
             }
 
-            fn renewal_fault(&self) -> Option<String> {
-                self.lease().renewal_fault().map(|cause| cause.to_string())
+            fn observe(&self, events: &$crate::events::EventQueue, lease: u64) {
+                self.lease().observe(events.observer(lease));
             }
 
             fn is_valid(&self) -> bool {

@@ -131,9 +131,9 @@ pub(super) async fn send_extension<E: Env>(
     let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + timeout));
     let ask = ask.made_for(Some(RestorableLease { lease: lease.clone(), releases: false }));
     let in_flight = ExtensionInFlight { env, lease, extension: Some(extension), ask };
-    let (extended, new_loss) = in_flight.result(timeout).await;
-    if let Some(reason) = new_loss {
-        env.report(lease.event(EventKind::Lost { reason, fence: lease.fence }));
+    let (extended, kind) = in_flight.result(timeout).await;
+    if let Some(lost @ EventKind::Lost { .. }) = kind {
+        env.report(lease.event(lost));
     }
     extended
 }
@@ -147,7 +147,7 @@ struct ExtensionInFlight<'a, E: Env> {
 }
 
 impl<E: Env> ExtensionInFlight<'_, E> {
-    async fn result(mut self, timeout: Duration) -> (ExtensionResult, Option<LossReason>) {
+    async fn result(mut self, timeout: Duration) -> (ExtensionResult, Option<EventKind>) {
         let response = (&mut self.ask).await;
         if response.reply.is_err() {
             self.ask.suspect(timeout);

@@ -1,7 +1,7 @@
 //! A held lock, its renewals and its release.
 
 use super::{Acquisition, Cleanup, Error, NoteEnd, Reply, Step, response};
-use crate::engine::Lease;
+use crate::engine::{EventKind, Lease, Observer};
 use crate::machine::ReleaseOutcome::{Denied, Lost, Released, Unknown};
 use crate::machine::{self, AFTER_LEASE, ExtensionResult, LossReason, PendingRelease, ReleaseStep};
 use crate::protocol::Fault;
@@ -9,6 +9,9 @@ use crate::{Fence, Instant, Settings};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// An extension may shorten the lease at any time, and does not move the driver's timer.
+const LONGEST_TIMER: Duration = Duration::from_secs(1);
 
 /// A held lock. The driver must renew and release it.
 pub struct Grant(pub(super) Arc<Lease>);
@@ -44,9 +47,23 @@ impl Grant {
         self.0.loss_at(now)
     }
 
-    /// Why the last renewal failed; `None` after one that succeeded.
-    pub fn renewal_fault(&self) -> Option<Fault> {
-        self.0.renewal_fault()
+    /// See [`Lease::observe`]. The driver must also call [`on_timer`](Self::on_timer).
+    pub fn observe(&self, observer: Observer) {
+        self.0.observe(observer);
+    }
+
+    /// Reports the loss at the deadline, and a renewal that is overdue, because the user's client
+    /// may never time out. Returns the time until the next call; `None` once the lease has ended.
+    pub fn on_timer(&self, now: Instant) -> Option<Duration> {
+        let left = now.until(self.0.expire(now).err()?);
+        let overdue_below = self.0.expiry() / 2;
+        if left > overdue_below {
+            return Some((left - overdue_below).min(LONGEST_TIMER));
+        }
+        if !self.0.ends_at_max_hold(now) {
+            self.0.notify(&EventKind::RenewalFailed { fault: Fault::unknown("no answer"), left });
+        }
+        Some(left.min(LONGEST_TIMER))
     }
 
     /// The time until the next renewal.

@@ -170,6 +170,12 @@ impl Lease {
         crate::runtime::block_on::park_until(clock::now() + timeout, self.lost()).is_some()
     }
 
+    /// Sends the events of the first key's lease to `observer`, for the Python package.
+    #[doc(hidden)]
+    pub fn observe(&self, observer: redismutex_core::engine::Observer) {
+        self.lease.observe(observer);
+    }
+
     pub(crate) fn error(&self) -> Error {
         if let Some((key, loss)) = self.first_loss() {
             return Error::of_loss(key.as_bytes(), loss);

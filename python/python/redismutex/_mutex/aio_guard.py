@@ -58,8 +58,7 @@ class Guard(Holding):
         self.key: Key = key
         self._grant: AsyncGrant = grant
         self._on_lost = on_lost
-        self._done = self._loss_logged = self._entered = False
-        self._lease = None
+        self._done = self._loss_logged = self._entered = self._is_renewed = False
         self._waiters: set[asyncio.Future[None]] = set()
 
     @property

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, cast
 from .. import _core, _log
 from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_name, prefixed, warn_if_collection
 from .._redis_py import detection, patches
-from .._runtime.lease_monitor import monitor
+from .._runtime.lease_log import lease_log
 from .._settings import (
     MUTEX_DEFAULT,
     NO_FAILOVER,
@@ -150,11 +150,12 @@ class BaseMutex(Settings):
         return waits, self._native_settings(block_time, expiry, share) if own else None
 
     def _track(self, guard: G, since: float, renews: bool = False, owner: object = None) -> G:
-        """Logs the acquisition that began at `since`, and monitors the lease if it is renewed.
+        """Logs the acquisition that began at `since`, and the later events of a renewed lease.
         `owner`: who may re-enter the lock, if not the running thread or task."""
         _log.acquired(guard, since)
         if self._renew or renews:
-            guard._lease = monitor(guard, self._longest_hold())
+            guard._is_renewed = True
+            lease_log().add(guard)
         if self._reentrant:
             reentrancy.register(self, guard, owner)
         return guard

@@ -39,7 +39,7 @@ class ReentrantLock:
         # Keeps the client alive, because its `id` may be part of the lock's identity.
         self.client = client
         self.grant: Any = guard._grant
-        self.lease = guard._lease
+        self.is_renewed = guard._is_renewed
         self.process = os.getpid()
         # Weak references, so that a dropped guard no longer counts.
         self.acquisitions: dict[weakref.ref[CountedGrant], None] = {}
@@ -138,9 +138,6 @@ class _EndedGrant:
     def remaining(self) -> float:
         return 0.0
 
-    def renewal_fault(self) -> None:
-        return None
-
     def give_back(self) -> None:
         """Does nothing, because the lock belongs to the remaining acquisitions."""
 
@@ -182,7 +179,7 @@ def reenter(
             _check_nested(key, lock.grant, share)
             grant = _count(lock, key, kind is Guard)
         guard = kind(key, grant, mutex._on_lost)
-        guard._lease = lock.lease
+        guard._is_renewed = lock.is_renewed
         return wrap(guard)
     except BaseException:
         # The traceback would keep the acquisition, or the whole lock, alive.

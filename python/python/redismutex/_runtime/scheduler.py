@@ -6,7 +6,6 @@ import contextlib
 import heapq
 import itertools
 import queue
-import sys
 import threading
 import time
 from functools import partial
@@ -66,9 +65,7 @@ class Scheduler:
         job = Job(work, server, self)
         self._live.add(job)
         self.reschedule(job, pause)
-        # Start no thread during interpreter shutdown: it would never run, and up to Python 3.11
-        # `start` would hang.
-        if not self._started and not sys.is_finalizing():
+        if not self._started:
             # `start` raises during interpreter shutdown; the lease is then left to expire.
             with contextlib.suppress(RuntimeError):
                 start(self._run, "redismutex-background")

@@ -38,6 +38,11 @@ def _greenlet_library() -> Optional[str]:
     return library if alone else None
 
 
+def starts_greenlets() -> bool:
+    """Whether `start` makes a greenlet instead of a thread."""
+    return _greenlet_library() is not None or not isinstance(threading.get_ident, BuiltinFunctionType)
+
+
 def after_fork_in_child(hook: Callable[[], None]) -> None:
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=hook)
@@ -51,7 +56,10 @@ def thread_id() -> int:
 
 
 def start(work: Callable[[], None], name: str) -> None:
-    """Runs `work` on a new daemon thread or greenlet."""
+    """Runs `work` on a new daemon thread or greenlet. Raises `RuntimeError` during shutdown."""
+    if sys.is_finalizing():
+        # The thread would never run, and up to Python 3.11 `Thread.start` would hang.
+        raise RuntimeError("the interpreter is shutting down")
     library = _greenlet_library()
     if library:
         import_module(library).spawn(work)

@@ -44,7 +44,7 @@ class NativeGrant:
         self.value: str = guard.value
         self.fence: Optional[int] = guard.fence
         self.due: Optional[float] = guard.due
-        self.renewal_fault: Callable[[], Optional[str]] = guard.renewal_fault
+        self.observe: Callable[[_core.EventQueue, int], None] = guard.observe
         self.remaining: Callable[[], float] = guard.remaining
         self.valid_for: Callable[[], float] = guard.valid_for
         self.is_valid: Callable[[], bool] = guard.is_valid

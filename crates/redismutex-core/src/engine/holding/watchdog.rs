@@ -197,25 +197,16 @@ impl<E: Env> Watchdog<E> {
         extension: &Extension,
         response: Response,
     ) {
-        let fault = response.reply.as_ref().err().cloned();
-        let (extended, new_loss) = lease.on_response(now, extension, response);
+        let (extended, kind) = lease.on_response(now, extension, response);
         let background = &self.servers.inbox().background;
-        let kind = match (extended, fault) {
-            (ExtensionResult::Extended(next), _) => {
-                background.reschedule(id, Job::Renew(lease.clone()), next);
-                Some(EventKind::Renewed)
-            }
+        match extended {
             // If `when` is the deadline, the retry finds the lease expired and cancels the job,
             // unless another request has renewed the lease.
-            (ExtensionResult::RetryAt(when), Some(fault)) => {
+            ExtensionResult::Extended(when) | ExtensionResult::RetryAt(when) => {
                 background.reschedule(id, Job::Renew(lease.clone()), when);
-                Some(EventKind::RenewalFailed { fault, left: lease.valid_for(now) })
             }
-            _ => {
-                background.cancel(id);
-                new_loss.map(|reason| EventKind::Lost { reason, fence: lease.fence })
-            }
-        };
+            _ => background.cancel(id),
+        }
         if let Some(kind) = kind {
             self.servers.env().report(lease.event(kind));
         }

@@ -29,7 +29,12 @@ pub struct Lease {
     pub(crate) missing_votes: MissingVotes,
     state: Mutex<ObservedLease>,
     attached: OnceLock<Arc<dyn Any + Send + Sync>>,
+    observer: OnceLock<Observer>,
 }
+
+/// Receives the renewals and the loss of one lease. It runs on the threads that keep time, so it
+/// must only pass the event on.
+pub type Observer = Box<dyn Fn(&EventKind) + Send + Sync>;
 
 /// The state of a lease, and the wakers (by listener id) of those who wait for its loss.
 struct ObservedLease {
@@ -48,8 +53,17 @@ impl Lease {
         lease: LeaseState,
     ) -> Self {
         let state = Mutex::new(ObservedLease { lease, listeners: Vec::new(), last_id: 0 });
-        let (missing_votes, attached) = Default::default();
-        Self { keys, token, label, fence, missing_votes, state, attached }
+        let (missing_votes, attached, observer) = Default::default();
+        Self { keys, token, label, fence, missing_votes, state, attached, observer }
+    }
+
+    /// Sends the events of this lease to `observer`, unless it already has one.
+    pub fn observe(&self, observer: Observer) {
+        self.observer.get_or_init(|| observer);
+    }
+
+    pub(crate) fn notify(&self, kind: &EventKind) {
+        self.observer.get().into_iter().for_each(|observer| observer(kind));
     }
 
     /// Returns a value that lives as long as the lease. The first call creates it with `make`.
@@ -87,6 +101,11 @@ impl Lease {
     /// How long the holder relies on the reply to a renewal.
     pub(crate) fn renewal_validity(&self) -> Duration {
         self.read(LeaseState::renewal_validity)
+    }
+
+    /// Whether `max_hold` ends before a renewal at `now` would.
+    pub(crate) fn ends_at_max_hold(&self, now: Instant) -> bool {
+        self.read(|lease| lease.hold_until().is_some_and(|until| until < now + lease.expiry()))
     }
 
     /// Whether the lease is held at `now`.
@@ -152,8 +171,9 @@ impl Lease {
             _ => std::mem::take(&mut state.listeners),
         };
         drop(state);
-        if new_loss.is_some() {
+        if let Some(reason) = &new_loss {
             listeners.into_iter().for_each(|(_, waker)| wake(waker));
+            self.notify(&EventKind::Lost { reason: reason.clone(), fence: self.fence });
         }
         (value, new_loss)
     }
@@ -182,14 +202,27 @@ impl Lease {
         self.change(|lease| lease.abandoned(now, extension));
     }
 
-    /// See [`LeaseState::on_response`]. Also returns the reason if this call lost the lock.
+    /// See [`LeaseState::on_response`]. Also returns the event that the response amounts to.
     pub fn on_response(
         &self,
         now: Instant,
         extension: &Extension,
         response: Response,
-    ) -> (ExtensionResult, Option<LossReason>) {
-        self.change(|lease| lease.on_response(now, extension, response))
+    ) -> (ExtensionResult, Option<EventKind>) {
+        let fault = response.reply.as_ref().err().cloned();
+        let (result, new_loss) = self.change(|lease| lease.on_response(now, extension, response));
+        let kind = match (&result, fault) {
+            (ExtensionResult::Extended(_), _) => EventKind::Renewed,
+            (ExtensionResult::RetryAt(_), Some(fault)) => {
+                EventKind::RenewalFailed { fault, left: self.valid_for(now) }
+            }
+            _ => {
+                let lost = new_loss.map(|reason| EventKind::Lost { reason, fence: self.fence });
+                return (result, lost);
+            }
+        };
+        self.notify(&kind);
+        (result, Some(kind))
     }
 
     /// Marks the lock as lost if its deadline has passed. Returns the reason unless it was already

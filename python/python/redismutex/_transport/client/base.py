@@ -12,6 +12,7 @@ from typing import Any, Callable, Optional, Protocol, Union
 
 from ... import _calls, _core
 from ..._keys import Name
+from ..._runtime.scheduler import renewals
 from ..._types import NativeSettings
 from ...errors import LockLost, MutexConfigError, MutexUnlockError
 from . import commands
@@ -138,11 +139,14 @@ class BaseClientGrant:
         self.value: str = grant.token
         self.fence: Optional[int] = grant.fence
         self.due: Optional[float] = grant.due
-        self.renewal_fault: Callable[[], Optional[str]] = grant.renewal_fault
         self.remaining: Callable[[], float] = grant.remaining
         self.valid_for: Callable[[], float] = grant.valid_for
         self.is_valid: Callable[[], bool] = grant.is_valid
         self.is_lost: Callable[[], bool] = grant.is_lost
+
+    def observe(self, events: _core.EventQueue, lease: int) -> None:
+        self._grant.observe(events, lease)
+        renewals().add(self._grant.on_timer() or 0.0, self._grant.on_timer)
 
     def extend(self, expiry: float) -> Any:
         return self._drive(self._extend(expiry))

@@ -1,0 +1,58 @@
+//! Carries the core's events about leases to the thread that logs them.
+
+use crate::convert::Seconds;
+use pyo3::prelude::*;
+use redismutex_core::engine::{EventKind, Observer, lock};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+/// A change in the state of the lease with this number.
+#[derive(IntoPyObject)]
+struct EventRecord {
+    lease: u64,
+    /// `failing`, `recovered` or `lost`.
+    kind: &'static str,
+    /// For `failing`: the cause, and the seconds until the lock is lost.
+    fault: String,
+    left: f64,
+}
+
+/// The events of all observed leases of a process, in order.
+#[pyclass(frozen, module = "redismutex._core")]
+pub(crate) struct EventQueue(&'static (Sender<EventRecord>, Mutex<Receiver<EventRecord>>));
+
+#[pymethods]
+impl EventQueue {
+    #[new]
+    fn new() -> Self {
+        let (sender, receiver) = channel();
+        // Leaked, because dropping a channel takes a lock that a forked child may find held.
+        Self(Box::leak(Box::new((sender, Mutex::new(receiver)))))
+    }
+
+    /// The next event; `None` if there is none within `timeout`.
+    fn next(&self, py: Python<'_>, timeout: Seconds) -> Option<EventRecord> {
+        py.detach(|| lock(&self.0.1).recv_timeout(timeout.0).ok())
+    }
+}
+
+impl EventQueue {
+    /// An observer that queues the changes of a lease, but not each renewal or repeated failure.
+    pub(crate) fn observer(&self, lease: u64) -> Observer {
+        let (sender, is_failing) = (&self.0.0, AtomicBool::new(false));
+        Box::new(move |event| {
+            let changes_to = |failing| is_failing.swap(failing, Ordering::Relaxed) != failing;
+            let (kind, fault, left) = match event {
+                EventKind::RenewalFailed { fault, left } if !left.is_zero() && changes_to(true) => {
+                    ("failing", fault.to_string(), left.as_secs_f64())
+                }
+                EventKind::Renewed if changes_to(false) => ("recovered", String::new(), 0.0),
+                EventKind::Lost { .. } => ("lost", String::new(), 0.0),
+                _ => return,
+            };
+            // The receiver is never dropped.
+            let _ = sender.send(EventRecord { lease, kind, fault, left });
+        })
+    }
+}
