@@ -20,7 +20,7 @@ mod _core {
     #[pymodule_export]
     use super::client::acquire_all::AcquireAll;
     #[pymodule_export]
-    use super::client::flight::StoreResult;
+    use super::client::flight::{ResultWrite, flight_block_time};
     #[pymodule_export]
     use super::client::once::Once;
     #[pymodule_export]

@@ -6,7 +6,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::intern;
 use pyo3::prelude::*;
 use redismutex::unstable::{self, UrlSummary};
-use redismutex::{AfterFailover, AfterRestart, Builder, RedisMutex};
+use redismutex::{AfterFailover, AfterRestart, Builder, OnUnavailable, RedisMutex};
 use redismutex_core::protocol::ShareSettings;
 use redismutex_core::{
     DEFAULT_EXPIRY, Deployment, LONGEST, SHORTEST_EXPIRY, check_in_quorum, check_range,
@@ -108,6 +108,7 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
         let expiry = item!(dict["expiry"] as Option<Seconds>).map(|it| it.0);
         let values = redismutex_core::Settings {
             block_time: item!(dict["block_time"] as Seconds).0,
+            has_block_time: true,
             delay: Some(item!(dict["delay"] as Seconds).0),
             expiry: expiry.unwrap_or(DEFAULT_EXPIRY),
             renew: item!(dict["renew"] as bool),
@@ -115,6 +116,10 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             label: item!(dict["label"] as String).into(),
             share: share(item!(dict["share"] as ShareOptions)),
             wait_for_release: item!(dict["wait_for_release"] as bool),
+            on_unavailable: match item!(dict["on_unavailable"] as String).as_str() {
+                "compute" => OnUnavailable::Compute,
+                _ => OnUnavailable::Fail,
+            },
         };
         Ok(Self { values, expiry })
     }

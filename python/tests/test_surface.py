@@ -16,7 +16,7 @@ import redis
 import redismutex
 from conftest import PATIENT, ROOT, Server, run_script
 from redismutex import MutexConfigError, RedisMutex, aio
-from redismutex._settings import LockOptions, RunOptions
+from redismutex._settings import FlightOptions, LockOptions
 from redismutex.decorators import once, single_flight, with_redismutex
 
 SETTINGS = {
@@ -41,8 +41,9 @@ def test_the_settings_are_in_the_signature(kind: Any) -> None:
 def test_decorator_takes_every_setting_of_the_mutex_with_its_type():
     ours = inspect.signature(with_redismutex).parameters
     settings = list(inspect.signature(RedisMutex).parameters.values())[1:]
+    settings = [one for one in settings if one.name != "on_unavailable"]
     assert [ours.get(one.name) for one in settings] == settings
-    for options in (LockOptions, RunOptions):
+    for options in (LockOptions, FlightOptions):
         assert get_type_hints(options).items() <= get_type_hints(RedisMutex.__init__).items()
 
 

@@ -125,6 +125,7 @@ async def decorated(order: UUID) -> None:
     assert_type(await once(URL, "key", cron="5 3 * * *", tz="UTC")(fetch)(1), Optional[int])
     assert_type(single_flight(URL, lambda user: f"profile:{user}", serializer=json)(count)(1), int)
     assert_type(await single_flight(URL, "key", ttl=5, serializer=pickle)(fetch)(1), int)
+    single_flight(URL, "key", ttl=lambda result: result, on_unavailable="compute")(count).invalidate(1)
     assert_type(with_cache_lock("key", using="locks", expiry=30)(count)(1), int)
     assert_type(with_cache_lock("key", on_busy="skip")(count)(1), Optional[int])
 

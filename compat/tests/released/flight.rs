@@ -43,3 +43,19 @@ fn a_released_waiter_gets_the_result_of_a_current_client() {
         assert_eq!((seen.holder, seen.waiting), (None, 0));
     }
 }
+
+#[test]
+fn a_released_client_takes_an_overtaken_computation_for_no_result() {
+    for release in Release::since(Release::V1fc203ca) {
+        let server = Server::start();
+        let released = ReleasedClient::connect(release, &server, "~flight:old");
+        let current = current_client(&server);
+        let overtaken = || current.invalidate(KEY).map(|()| "overtaken");
+        current.try_get_or_compute(KEY, LONG_LEASE, overtaken).unwrap();
+
+        released.acquire(None).unwrap();
+        assert!(released.store("old client's result") && released.release());
+        let result = current.get_or_compute(KEY, LONG_LEASE, || "computed twice");
+        assert_eq!(result.unwrap(), b"old client's result");
+    }
+}

@@ -22,6 +22,7 @@ pages! {
     once: "once.md",
     recipes: "recipes.md",
     shares: "shares.md",
+    single_flight: "single-flight.md",
     topologies: "topologies.md",
 }
 

@@ -21,11 +21,24 @@ pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// Limits the label, because it is sent with every acquire and stored for each waiter.
 const LONGEST_LABEL_BYTES: usize = 1024;
 
+/// What `get_or_compute` does if the server is down, full or paused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OnUnavailable {
+    /// Retry for the block time, and then fail.
+    #[default]
+    Fail,
+    /// Compute without the lock. The callers in one process still share one computation.
+    Compute,
+}
+
 /// How one mutex behaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Longest time that an acquisition waits; zero tries once.
     pub block_time: Duration,
+    /// Whether the user has set `block_time`. If not, a single flight waits longer.
+    pub has_block_time: bool,
     /// The poll interval without Pub/Sub. `None`: the default, or `block_time` if shorter.
     pub delay: Option<Duration>,
     /// How long a grant lasts on the server.
@@ -41,12 +54,15 @@ pub struct Settings {
     /// Whether a guard's release waits for the server's reply. [`external`](crate::external)
     /// drivers always wait.
     pub wait_for_release: bool,
+    /// What a single flight does without its server.
+    pub on_unavailable: OnUnavailable,
 }
 
 impl Default for Settings {
     fn default() -> Self {
         Self {
             block_time: DEFAULT_BLOCK_TIME,
+            has_block_time: false,
             delay: None,
             expiry: DEFAULT_EXPIRY,
             renew: true,
@@ -54,6 +70,7 @@ impl Default for Settings {
             label: "".into(),
             share: ShareSettings::default(),
             wait_for_release: true,
+            on_unavailable: OnUnavailable::Fail,
         }
     }
 }

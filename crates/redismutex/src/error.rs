@@ -4,9 +4,12 @@ use crate::{Inspection, Key};
 use redismutex_core::engine::AcquireError;
 use redismutex_core::external;
 use redismutex_core::machine::{LossReason, ReleaseOutcome};
-use redismutex_core::protocol::{Fault, FaultKind};
+use redismutex_core::protocol::{Fault, FaultKind, flight};
 use std::fmt;
 use std::time::Duration;
+
+const WAS_COMPUTING: &str = "has no result: a computation was running";
+const WAIT_LONGER: &str = ". It is slow, or keeps failing: raise block_time to wait longer";
 
 /// Why a lock could not be acquired, kept or released.
 ///
@@ -32,8 +35,10 @@ pub enum Error {
     /// The holder is read just after the wait. Its fields are `None` if it has gone by then, or if
     /// the server does not answer.
     #[error(
-        "{key:?} was held by someone else for the whole wait of {waited:.1?}{}",
-        describe_holder(holder.as_deref(), *held_for, *waiting)
+        "{key:?} {} for the whole wait of {waited:.1?}{}{}",
+        if *is_computing { WAS_COMPUTING } else { "was held by someone else" },
+        describe_holder(holder.as_deref(), *held_for, *waiting),
+        if *is_computing { WAIT_LONGER } else { "" }
     )]
     #[non_exhaustive]
     BlockTimeExceeded {
@@ -47,6 +52,9 @@ pub enum Error {
         held_for: Option<Duration>,
         /// How many other clients wait for the lock.
         waiting: Option<u64>,
+        /// Whether `get_or_compute` waited for other callers' computations, and not for a plain
+        /// holder of the lock.
+        is_computing: bool,
     },
 
     /// The lease expired or the key was removed. Work done since then was not protected.
@@ -270,7 +278,13 @@ impl Error {
     /// ```
     pub fn of_busy(key: impl AsRef<[u8]>, waited: Duration) -> Self {
         let key = Key::new(key.as_ref());
-        Self::BlockTimeExceeded { key, waited, holder: None, held_for: None, waiting: None }
+        let (holder, held_for, waiting, is_computing) = Default::default();
+        Self::BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing }
+    }
+
+    pub(crate) fn of_computation(key: &Key, waited: Duration) -> Self {
+        let (key, (holder, held_for, waiting)) = (key.clone(), Default::default());
+        Self::BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing: true }
     }
 
     /// Fills in the holder of [`Error::BlockTimeExceeded`]. The caller's own owner `token` is
@@ -278,9 +292,13 @@ impl Error {
     #[doc(hidden)]
     #[must_use]
     pub fn with_holder(mut self, lock: Inspection, token: &str) -> Self {
-        if let Self::BlockTimeExceeded { holder, held_for, waiting, .. } = &mut self
-            && let Some(whole) = lock.holder.filter(|holder| holder.value != token)
-        {
+        let Self::BlockTimeExceeded { holder, held_for, waiting, is_computing, .. } = &mut self
+        else {
+            return self;
+        };
+        *is_computing = flight::is_token(token)
+            && lock.holder.as_ref().is_none_or(|holder| flight::is_token(&holder.value));
+        if let Some(whole) = lock.holder.filter(|holder| holder.value != token) {
             let shares = lock.shares.into_iter().flat_map(|shares| shares.holders);
             let oldest = shares.min_by_key(|share| (share.since.is_none(), share.since));
             *holder = oldest.map_or(whole.label, |share| share.label);

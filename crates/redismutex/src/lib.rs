@@ -17,7 +17,7 @@ pub use mutex::flight::MAX_RESULT_BYTES;
 pub use once::schedule::Schedule;
 pub use once::{Once, Turn};
 pub use redismutex_core::protocol::{Key, Value};
-pub use redismutex_core::{AfterFailover, AfterRestart, Fence};
+pub use redismutex_core::{AfterFailover, AfterRestart, Fence, OnUnavailable};
 pub use sys::clock;
 
 #[cfg(feature = "macros")]

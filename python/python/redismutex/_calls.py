@@ -55,11 +55,13 @@ class JoinFlight(NamedTuple):
     key: Name
 
 
-class StoreResult(NamedTuple):
-    """`None`."""
+class WriteResult(NamedTuple):
+    """`None`. Without a `computed` result, invalidates the stored one."""
 
     key: Name
-    computed: ComputedResult
+    computed: Optional[ComputedResult]
+    #: For how many seconds to retry while the server is unavailable.
+    timeout: float
 
 
 class Inspect(NamedTuple):
@@ -74,7 +76,7 @@ class ReleaseByForce(NamedTuple):
     key: Name
 
 
-Call = Union[Acquire, TryAcquire, AcquireAll, Adopt, Once, JoinFlight, StoreResult, Inspect, ReleaseByForce]
+Call = Union[Acquire, TryAcquire, AcquireAll, Adopt, Once, JoinFlight, WriteResult, Inspect, ReleaseByForce]
 #: The types of the outcomes with which an acquisition ends without a lock.
 NO_GRANT = (type(None), dict, bytes)
 

@@ -28,6 +28,7 @@ __all__ = [
     "Cleanup",
     "Dialect",
     "Done",
+    "EventQueue",
     "Extension",
     "Fault",
     "Finalizer",
@@ -43,14 +44,15 @@ __all__ = [
     "Release",
     "Request",
     "RequestRunner",
+    "ResultWrite",
     "Run",
-    "StoreResult",
     "UnenteredLock",
     "__version__",
     "busy_error",
     "check_seconds",
     "check_share",
     "finish_releases",
+    "flight_block_time",
     "inspect",
     "inspected",
     "new_token",
@@ -465,12 +467,13 @@ class ForcedRelease(_StateMachine):
         """The result is whether the lock was held."""
 
 @final
-class StoreResult(_StateMachine):
-    """The state machine that stores a result of `get_or_compute`."""
+class ResultWrite(_StateMachine):
+    """The state machine that stores a result of `get_or_compute`, or without one invalidates."""
 
-    def __new__(cls, key: Name, computed: ComputedResult) -> StoreResult: ...
+    def __new__(cls, key: Name, computed: ComputedResult | None, timeout: float) -> ResultWrite: ...
     def step(self) -> _Step: ...
 
+def flight_block_time(expiry: float) -> float: ...
 def busy_error(key: Name, token: str, waited: float, reply: Any) -> Exception: ...
 def inspect(key: Name) -> Request: ...
 def inspected(key: Name, reply: Any) -> Record | None: ...

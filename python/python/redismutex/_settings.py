@@ -25,6 +25,8 @@ from .errors import MutexConfigError
 Seconds = Union[SupportsFloat, timedelta]
 #: The action at the end of a `with` block whose lock was lost.
 OnLost = Literal["raise", "log"]
+#: The action of `get_or_compute` if the server is down, full or paused.
+OnUnavailable = Literal["raise", "compute"]
 #: The action of a decorated function or task whose lock is busy.
 OnBusy = Literal["raise", "skip", "retry"]
 #: Whether a restarted server waits for earlier leases to end before granting locks.
@@ -135,9 +137,10 @@ def _text(name: str, value: Any) -> str:
     return value
 
 
-def _loss_action(name: str, value: Any) -> Any:
-    if value not in get_args(OnLost):
-        raise MutexConfigError(f"{name} is 'raise' or 'log', not {value!r}")
+def choice(choices: Any, name: str, value: Any) -> Any:
+    """Checks that `value` is one of the `Literal` type `choices`."""
+    if value not in get_args(choices):
+        raise MutexConfigError(f"{name} is {' or '.join(map(repr, get_args(choices)))}, not {value!r}")
     return value
 
 
@@ -198,6 +201,12 @@ class RunOptions(_KeywordOptions, total=False):
     expiry: Seconds
 
 
+class FlightOptions(RunOptions, total=False):
+    """The settings of `single_flight`."""
+
+    on_unavailable: OnUnavailable
+
+
 class Settings:
     """The settings as validated attributes. An assignment takes effect at the next acquisition."""
 
@@ -215,6 +224,7 @@ class Settings:
     _share: ShareOptions = WHOLE_LOCK
     _reentrant: bool = False
     _wait_for_release: bool = True
+    _on_unavailable: OnUnavailable = "raise"
 
     def __init__(
         self,
@@ -239,6 +249,7 @@ class Settings:
         shared: bool = False,
         reentrant: bool = False,
         wait_for_release: bool = True,
+        on_unavailable: OnUnavailable = "raise",
     ) -> None:
         """Connects at the first acquisition. Durations are seconds (`int` or `float`) or
         `timedelta`s.
@@ -290,6 +301,9 @@ class Settings:
         round trip instead of two. A loss that only the server's reply would show is then not
         raised. The client transport, `once` and `get_or_compute` always wait.
 
+        `on_unavailable`: what `get_or_compute` does if the server is down, full or paused:
+        `"raise"`, or `"compute"` without the lock. No other method is affected.
+
         The next four settings concern failovers and restarts of the server, and may also be given
         in the URL. Use the same values in all clients, except for `after_failover`.
 
@@ -314,6 +328,7 @@ class Settings:
         self._share = share_options(limit, permits, shared)
         self._reentrant = switch("reentrant", reentrant)
         self._wait_for_release = switch("wait_for_release", wait_for_release)
+        self._on_unavailable = choice(OnUnavailable, "on_unavailable", on_unavailable)
         self._attach(redis_conn)
         self.blocking, self.block_time, self.delay = blocking, block_time, delay
         self.expiry, self.renew, self.max_hold = expiry, renew, max_hold
@@ -378,7 +393,7 @@ class Settings:
     )
     on_lost: OnLost = _assignable(
         "on_lost",
-        _loss_action,
+        partial(choice, OnLost),
         'At the end of a `with` block whose lock was lost: `"raise"` a `LockLost`, or `"log"`.',
     )
 
@@ -418,6 +433,7 @@ class Settings:
             "label": self._label or _default_label(os.getpid()),
             "share": self._share if share is None else share,
             "wait_for_release": self._wait_for_release,
+            "on_unavailable": self._on_unavailable,
         }
 
     def _longest_lease(self) -> Optional[float]:

@@ -29,8 +29,6 @@ class ComputedResult(NamedTuple):
     token: str
     result: bytes
     ttl: float
-    #: How long to retry while the server is unavailable.
-    timeout: float
 
 
 class NativeSettings(TypedDict):
@@ -45,6 +43,7 @@ class NativeSettings(TypedDict):
     label: str
     share: ShareOptions
     wait_for_release: bool
+    on_unavailable: str
 
 
 class FailoverSettings(TypedDict):

@@ -19,13 +19,14 @@ from ._keys import Key, KeyLike, Name, mark_key
 from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
 from ._mutex.aio_several_keys import MultiGuard
 from ._mutex.base import BaseMutex, checked_value
-from ._mutex.flight import FlightCall
+from ._mutex.flight import FlightCall, Ttl, invalidation
 from ._mutex.reentrancy import reenter
 from ._mutex.several_keys import KeyRequest
 from ._redis_py import patches
 from ._runtime.flow import lock_owner
-from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, Seconds, count
+from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Seconds, count
 from ._transport import aio_native, event_loop
+from ._transport.client.aio import TaskWaiter
 from ._types import AsyncGrant, NativeSettings, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexError, _ForkError
 from .guard import Holder
@@ -223,27 +224,45 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         self,
         key: KeyLike,
         f: Callable[[], Union[Awaitable[bytes], bytes]],
-        ttl: Seconds = 5,
+        ttl: Ttl = 5,
         *,
         block_time: Union[Seconds, MutexDefault, None] = MUTEX_DEFAULT,
         expiry: Union[Seconds, MutexDefault] = MUTEX_DEFAULT,
+        on_unavailable: Union[OnUnavailable, MutexDefault] = MUTEX_DEFAULT,
     ) -> bytes:
         """Returns the result that is stored for `key`, or that one caller among all processes
         computes with `await f()`; see `redismutex.RedisMutex.get_or_compute`.
 
-        If the computing task is cancelled, one waiter computes instead."""
-        call, since = FlightCall(self, key, f, ttl, block_time, expiry), _log.now()
-        with call.joining(await self._is_inside_block_of(call.name)) as settings:
-            joined = await self._request_grant(_calls.JoinFlight(call.name), settings)
+        If the computing task is cancelled, the newest waiter computes instead."""
+        call = FlightCall(self, key, f, ttl, block_time, expiry, on_unavailable)
+
+        async def compute() -> bytes:
+            result = f()
+            return call.checked(await result if inspect.isawaitable(result) else result)
+
+        joined = None
+        if not call.skips_server():
+            with call.joining(await self._is_inside_block_of(call.name)) as settings:
+                joined = await self._request_grant(_calls.JoinFlight(call.name), settings)
         if isinstance(joined, bytes):
             return joined
-        async with self._track(Guard(call.key, joined, self._on_lost), since, renews=True) as guard:
-            result = f()
-            computed = call.computed(guard, await result if inspect.isawaitable(result) else result)
-            # The release reports a lost lock, as `on_lost` says.
-            with contextlib.suppress(LockLost):
-                await self._call(_calls.StoreResult(call.name, computed))
-        return computed.result
+        if joined is None:
+            with call.without_lock(TaskWaiter) as caller:
+                while caller.has_to_wait():
+                    await caller.waiter.wait(call.time_left())
+                if caller.result is None:
+                    caller.result = await compute()
+                return caller.result
+        async with self._track(Guard(call.key, joined, call.on_lost), call.since, renews=True) as guard:
+            result = await compute()
+            with call.storing(guard, result) as store:
+                if store is not None:
+                    await self._call(store)
+        return result
+
+    async def invalidate(self, key: KeyLike) -> None:
+        """Deletes the result that is stored for `key`; see `redismutex.RedisMutex.invalidate`."""
+        await self._call(invalidation(self, key))
 
     def adopt(self, key: KeyLike, value: str) -> Acquisition[Guard]:
         """Takes over a held lock by its owner token; see `redismutex.RedisMutex.adopt`. Use the

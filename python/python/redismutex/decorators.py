@@ -6,7 +6,19 @@ import contextlib
 import functools
 import json
 from collections.abc import Coroutine, Iterable
-from typing import TYPE_CHECKING, Any, Callable, Generic, Literal, Optional, Protocol, TypeVar, Union, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Callable,
+    Generic,
+    Literal,
+    Optional,
+    Protocol,
+    TypeVar,
+    Union,
+    cast,
+    overload,
+)
 
 from ._frameworks.celery_task import acquire_if_repeated
 from ._frameworks.common import connect, log_skip, without_frames
@@ -14,15 +26,19 @@ from ._frameworks.deferred import deferred_function, deferred_result, is_corouti
 from ._frameworks.templates import parameter_names, warn_if_template
 from ._keys import KeyLike, key_list
 from ._log import logger
+from ._mutex.flight import Ttl
 from ._settings import (
     DEFAULT_BLOCK_TIME,
     DEFAULT_DELAY,
     DEFAULT_EXPIRY,
+    FlightOptions,
     LockOptions,
     OnBusy,
+    OnUnavailable,
     RunOptions,
     Seconds,
     check_settings,
+    choice,
     count,
     seconds,
     takes,
@@ -40,6 +56,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
     P = typing_extensions.ParamSpec("P")
+    R_co = TypeVar("R_co", covariant=True)
     # The value of `on_busy`, on which the type of the decorated function depends.
     _Busy = typing_extensions.TypeVar("_Busy", bound=OnBusy, default=OnBusy, covariant=True)
 else:
@@ -270,7 +287,18 @@ class Serializer(Protocol):
     def loads(self, data: bytes, /) -> Any: ...
 
 
-@takes(RunOptions)
+if TYPE_CHECKING:
+
+    class SharedFunction(Protocol[P, R_co]):
+        """A function that `single_flight` has decorated."""
+
+        def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+        def __get__(self, instance: Any, owner: Any = None) -> Any: ...
+        def invalidate(self, *args: P.args, **kwargs: P.kwargs) -> Any:
+            """Invalidates the result for these arguments. Awaitable for an `async def`."""
+
+
+@takes(FlightOptions)
 class single_flight(with_redismutex):
     """Lets one call among all processes run the decorated function, and gives its result to all
     calls with the same key that wait for it or come within `ttl` seconds.
@@ -278,25 +306,39 @@ class single_flight(with_redismutex):
         @single_flight(conn, lambda user_id: f"profile:{user_id}", ttl=5)
         def profile(user_id): ...
 
-    `key` must include every argument on which the result depends. `serializer` has `dumps` and
-    `loads`; the default is JSON. Every call returns the deserialized result, even the call that
-    ran the function. The other settings are those of `with_redismutex`; see also
-    `RedisMutex.get_or_compute`."""
+        profile.invalidate(user_id)
+
+    `key` must include every argument on which the result depends. `ttl` may be a function of the
+    result. `invalidate` takes the function's arguments, including `self`, and is awaited for an
+    `async def`. `serializer` has `dumps` and `loads`; the default is JSON. Every call returns the
+    deserialized result, even the call that ran the function. The other settings are those of
+    `RedisMutex`; see also `RedisMutex.get_or_compute`."""
 
     def __init__(
         self,
         conn: Any,
         key: Union[KeyLike, Callable[..., KeyLike], None] = None,
         *,
-        ttl: Seconds = 5,
+        ttl: Ttl = 5,
         serializer: Serializer = json,
-        **settings: Unpack[RunOptions],
+        **settings: Unpack[FlightOptions],
     ) -> None:
-        super().__init__(conn, key, renew=True, **settings)
+        self._on_unavailable = choice(OnUnavailable, "on_unavailable", settings.pop("on_unavailable", "raise"))
+        super().__init__(conn, key, renew=True, **cast(RunOptions, settings))
         if not all(callable(getattr(serializer, name, None)) for name in ("dumps", "loads")):
             raise TypeError(f"serializer needs dumps and loads, like the module json; not {serializer!r}")
-        self.ttl: float = seconds("ttl", ttl)
+        self.ttl: Ttl = ttl if callable(ttl) else seconds("ttl", ttl)
         self.serializer = serializer
+
+    if TYPE_CHECKING:
+
+        def __call__(self, function: Callable[P, R]) -> SharedFunction[P, R]:  # type: ignore[override]
+            """The decorated function has the method `invalidate`."""
+
+    def _get_or_compute(self, mutex: Any, key: KeyLike, compute: Callable[[], Any]) -> Any:
+        ttl = self.ttl
+        of_stored = (lambda data: ttl(self.serializer.loads(data))) if callable(ttl) else ttl
+        return mutex.get_or_compute(key, compute, of_stored, on_unavailable=self._on_unavailable)
 
     def _around_function(self, function: Callable[..., Any]) -> Callable[..., Any]:
         current = _MutexCache(self, RedisMutex)
@@ -312,7 +354,7 @@ class single_flight(with_redismutex):
 
             mutex, key = current.locate(args, kwargs)
             try:
-                result = mutex.get_or_compute(key, compute, self.ttl)
+                result = self._get_or_compute(mutex, key, compute)
             except MutexError as error:
                 if has_run:
                     # The error may be the function's own, whose frames the user needs.
@@ -320,6 +362,7 @@ class single_flight(with_redismutex):
                 raise without_frames(error) from error.__cause__
             return self.serializer.loads(result)
 
+        vars(shared)["invalidate"] = current.invalidate
         return shared
 
     def _around_coroutine(self, function: Callable[..., Any]) -> Callable[..., Any]:
@@ -338,7 +381,7 @@ class single_flight(with_redismutex):
 
             mutex, key = current.locate(args, kwargs)
             try:
-                result = await mutex.get_or_compute(key, compute, self.ttl)
+                result = await self._get_or_compute(mutex, key, compute)
             except MutexError as error:
                 if has_run:
                     # The error may be the function's own, whose frames the user needs.
@@ -346,6 +389,7 @@ class single_flight(with_redismutex):
                 raise without_frames(error) from error.__cause__
             return self.serializer.loads(result)
 
+        vars(shared)["invalidate"] = current.invalidate
         return shared
 
     def _dump(self, function: Callable[..., Any], result: Any) -> bytes:
@@ -385,6 +429,11 @@ class _MutexCache:
         if made[0] is not conn or made[1] is None:
             made = self._made = (conn, connect(self._kind, conn, self._decorator._settings))
         return made[1], keys[0] if self._decorator._lock_keys is None else keys
+
+    def invalidate(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Invalidates the result of a call with these arguments. Awaitable for an `async def`."""
+        mutex, key = self.locate(args, kwargs)
+        return mutex.invalidate(key)
 
 
 def _name(function: Any) -> str:

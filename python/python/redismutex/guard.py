@@ -133,6 +133,11 @@ class Holding:
         self._entered = True  # type: ignore[misc]  # a slot of the subclasses
         enter_block(self)
 
+    def _give_back(self) -> None:
+        """Releases the lock in the background, as if the guard were dropped."""
+        self._done = True  # type: ignore[misc]  # a slot of the subclasses
+        self._grant.give_back()
+
     def _raise_released(self) -> NoReturn:
         if self._loss_logged:
             raise LockLost(f"{self.key!r} is no longer ours", self.key)
@@ -264,11 +269,6 @@ class Guard(_core.Block, Holding):
 
     def _release_after(self, error: Optional[BaseException]) -> None:
         self.release()
-
-    def _give_back(self) -> None:
-        """Releases the lock in the background, as if the guard were dropped."""
-        self._done = True
-        self._grant.give_back()
 
 
 def give_back(found: Any) -> None:

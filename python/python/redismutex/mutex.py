@@ -15,7 +15,7 @@ from ._compat.held_mutex import BlockingLockMixin, HeldMutex
 from ._compat.stack import HeldLock, ThreadStacks
 from ._keys import Key, KeyLike, Name, mark_key
 from ._mutex.base import BaseMutex, checked_value
-from ._mutex.flight import FlightCall
+from ._mutex.flight import FlightCall, Ttl, invalidation
 from ._mutex.reentrancy import reenter
 from ._mutex.several_keys import KeyRequest, MultiGuard
 from ._redis_py import detection, patches
@@ -27,12 +27,14 @@ from ._settings import (
     MUTEX_DEFAULT,
     WHOLE_LOCK,
     MutexDefault,
+    OnUnavailable,
     Seconds,
     count,
 )
 from ._transport import native
 from ._transport.adapters import through_client
 from ._transport.client.blocking import ClientTransport
+from ._transport.client.waiters import ThreadWaiter
 from ._types import Grant, NativeSettings, Record, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexLockError, _ForkError
 from .guard import Guard, Holder, give_back
@@ -297,10 +299,11 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         self,
         key: KeyLike,
         f: Callable[[], bytes],
-        ttl: Seconds = 5,
+        ttl: Ttl = 5,
         *,
         block_time: Union[Seconds, MutexDefault, None] = MUTEX_DEFAULT,
         expiry: Union[Seconds, MutexDefault] = MUTEX_DEFAULT,
+        on_unavailable: Union[OnUnavailable, MutexDefault] = MUTEX_DEFAULT,
     ) -> bytes:
         """Returns the result that is stored for `key`. If there is none, one caller among all
         processes runs `f`, and the others wait for its result.
@@ -309,35 +312,55 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
 
         `f` returns at most 1 MiB of bytes; the decorator `single_flight` serializes other values.
         It runs under the whole lock of `key`, which is renewed, whatever `limit`, `shared` and
-        `renew` say. If it raises or its process dies, exactly one waiter computes instead. `ttl`:
-        for how many seconds later callers get the result. `block_time` and `expiry` are those of
-        `acquire`.
+        `renew` say. If it raises or its process dies, the newest waiter computes instead. `ttl`:
+        for how many seconds later callers get the result, or a function of the result that returns
+        this. `block_time` and `expiry` are those of `acquire`, but unless `block_time` is set, a
+        caller waits for `expiry` plus 5 s. `on_unavailable="compute"` runs `f` without the lock if
+        the server is down, full or paused.
 
         Raises `BlockTimeExceedError` if another caller computes for all of `block_time`, and
-        `LockLost` if the lock was lost, in which case nothing is stored. Raises `MutexConfigError`
-        for a larger result, on a server without scripts, and on a quorum of servers."""
-        call, since = FlightCall(self, key, f, ttl, block_time, expiry), _log.now()
+        `LockLost` if the lock was lost, in which case nothing is stored. With `on_lost="log"`, a
+        result that cannot be stored is returned. Raises `MutexConfigError` for a larger result, on
+        a server without scripts, and on a quorum of servers."""
+        call = FlightCall(self, key, f, ttl, block_time, expiry, on_unavailable)
 
         def track(joined: Union[Grant, bytes]) -> Union[Guard, bytes]:
             if isinstance(joined, bytes):
                 return joined
-            return self._track(Guard(call.key, joined, self._on_lost), since, renews=True)
+            return self._track(Guard(call.key, joined, call.on_lost), call.since, renews=True)
 
-        with call.joining(self._is_inside_block_of(call.name)) as settings:
-            guard = self._request_grant(_calls.JoinFlight(call.name), settings, track)
+        guard = None
+        if not call.skips_server():
+            with call.joining(self._is_inside_block_of(call.name)) as settings:
+                guard = self._request_grant(_calls.JoinFlight(call.name), settings, track)
         if isinstance(guard, bytes):
             return guard
+        if guard is None:
+            with call.without_lock(ThreadWaiter) as caller:
+                while caller.has_to_wait():
+                    caller.waiter.wait(call.time_left())
+                if caller.result is None:
+                    caller.result = call.checked(f())
+                return caller.result
         try:
             with guard:
-                computed = call.computed(guard, f())
-                # The release reports a lost lock, as `on_lost` says.
-                with contextlib.suppress(LockLost):
-                    self._call(_calls.StoreResult(call.name, computed))
-            return computed.result
+                result = call.checked(f())
+                with call.storing(guard, result) as store:
+                    if store is not None:
+                        self._call(store)
+            return result
         finally:
             # If a signal handler raises just before the `with` block, the traceback must not keep
             # the guard alive.
             del guard
+
+    def invalidate(self, key: KeyLike) -> None:
+        """Deletes the result that `get_or_compute` has stored for `key`. A computation that is
+        running keeps its lock, and its caller gets the result, which is not stored.
+
+        So a call that begins after this one has returned gets no result whose computation began
+        before. Raises `MutexUnavailableError` if the server does not answer within `block_time`."""
+        self._call(invalidation(self, key))
 
     def adopt(self, key: KeyLike, value: str) -> Guard:
         """Takes over a held lock by its owner token, so that one process can acquire a lock and

@@ -10,7 +10,7 @@ macro_rules! mutex_methods {
             use pyo3::{IntoPyObjectExt as _, exceptions::PyTypeError};
             use redismutex::Once;
             use redismutex_core::engine::Flight;
-            use $crate::client::flight::ComputedResult;
+            use $crate::client::flight::result_write;
             use std::{collections::HashMap, time::Duration};
             use $crate::convert::{self, DoneRecord, HolderRecord, KeyBytes, ScheduleArgs};
             use $crate::settings::Settings;
@@ -108,11 +108,11 @@ macro_rules! mutex_methods {
                                 }
                             })
                         }
-                        "StoreResult" => {
-                            let (key, computed): (KeyBytes, ComputedResult) = call.extract()?;
+                        "WriteResult" => {
+                            let (key, computed, timeout) = call.extract()?;
                             let mutex = self.handle(py, None)?;
-                            let store = computed.store(py, &key)?;
-                            $run!(py, self.context, mutex.store_result(store), |py, ()| {
+                            let write = result_write(py, &key, computed, timeout)?;
+                            $run!(py, self.context, mutex.write_result(write), |py, ()| {
                                 Ok(py.None())
                             })
                         }

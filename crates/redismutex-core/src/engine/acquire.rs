@@ -86,7 +86,30 @@ struct AcquireCall<'a, E: Env> {
     servers: &'a Arc<Servers<E>>,
     keys: &'a Arc<LockKeys>,
     started: Instant,
+    /// How many requests were made, and when the last one was.
+    requests: u32,
+    asked_at: Instant,
     faults: FaultReporter<'a, E>,
+}
+
+impl<'a, E: Env> AcquireCall<'a, E> {
+    fn new(
+        servers: &'a Arc<Servers<E>>,
+        keys: &'a Arc<LockKeys>,
+        settings: &Settings,
+        started: Instant,
+    ) -> Self {
+        let faults = FaultReporter::new(servers, keys.clone(), settings.label.clone());
+        Self {
+            previous_token: None,
+            servers,
+            keys,
+            started,
+            requests: 0,
+            asked_at: started,
+            faults,
+        }
+    }
 }
 
 pub(super) async fn acquire_from<E: Env>(
@@ -99,8 +122,8 @@ pub(super) async fn acquire_from<E: Env>(
 ) -> Result<HeldLock<E>, AcquireError> {
     let env = servers.env();
     let started = env.now();
-    let faults = FaultReporter::new(&servers, keys.clone(), settings.label.clone());
-    let mut call = AcquireCall { previous_token, servers: &servers, keys: &keys, started, faults };
+    let mut call = AcquireCall::new(&servers, &keys, settings, started);
+    call.previous_token = previous_token;
     let outcome = match servers.is_quorum() {
         false => acquire_in_one_round(&mut call, settings, token).await,
         // Boxed to keep the future small for a single server.
@@ -218,6 +241,7 @@ async fn acquire_in_one_round<E: Env>(
                     mailbox
                         .get_or_insert_with(|| servers.inbox().mailboxes.register(id, &keys.lock));
                 }
+                (call.requests, call.asked_at) = (call.requests + 1, now);
                 claim.arm(entry, acquisition.longest_lease());
                 let response = claim.ask(request, until).await;
                 let (connection, now) = (response.connection, env.now());

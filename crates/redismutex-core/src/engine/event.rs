@@ -54,6 +54,8 @@ pub enum EventKind {
     WaitFault(Fault),
     /// An acquisition failed because the server was unavailable or refused the request.
     Unavailable(Fault),
+    /// Single flights compute without their locks. Reported once for each outage.
+    ComputesWithoutLock(Fault),
     /// The lock was released.
     Released,
     /// A release was refused or got no reply. The watchdog retries.

@@ -48,5 +48,6 @@ pub use transport::exchange::Exchange;
 pub use transport::node::Node;
 pub use transport::route::Route;
 pub use waiting::faults::WaitFaults;
+pub use waiting::flights::{LocalCaller, LocalFlights, Role};
 pub use waiting::inbox::Inbox;
 pub use waiting::mailboxes::{Mail, MailboxGuard, Mailboxes};

@@ -5,7 +5,7 @@ use super::holding::claim::after_first_poll;
 use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease, Servers};
 use crate::Instant;
 use crate::machine::{
-    Extension, ExtensionResult, LossReason, REPLY_TIMEOUT, Release, ReleaseOutcome, ReleaseStep,
+    Extension, ExtensionResult, REPLY_TIMEOUT, Release, ReleaseOutcome, ReleaseStep,
 };
 use crate::protocol::Fault;
 use std::sync::Arc;

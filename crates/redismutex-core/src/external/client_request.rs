@@ -224,6 +224,7 @@ impl ClientRequest {
 fn feature(request: &Request) -> &'static str {
     match request.command {
         _ if request.joins_flight() => "get_or_compute",
+        Command::Invalidate => "invalidate",
         Command::OnceBegin { .. } | Command::OnceEnd { .. } => "`once`",
         Command::Acquire { .. }
         | Command::Renew { .. }
@@ -265,9 +266,10 @@ fn commands(request: &Request) -> VecDeque<Task> {
         Command::Inspect { .. } => {
             [Task::Send(words(&[b"GET", lock])), Task::Send(words(&[b"PTTL", lock]))].into()
         }
-        Command::OnceBegin { .. } | Command::OnceEnd { .. } | Command::StoreResult { .. } => {
-            VecDeque::new()
-        }
+        Command::OnceBegin { .. }
+        | Command::OnceEnd { .. }
+        | Command::StoreResult { .. }
+        | Command::Invalidate => VecDeque::new(),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::protocol::{
     AcquireReply, BusyReply, Command, Fault, FaultKind, QueuePosition, Request, Share, entry_id,
     failover, flight, waiter_entry,
 };
-use crate::{ConnectionId, Fence, Instant, LONGEST, Settings};
+use crate::{ConnectionId, Fence, Instant, LONGEST, OnUnavailable, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +37,11 @@ const RECHECK_AS_FIRST: Duration = Duration::from_millis(100);
 /// The bounds of the back-off after faults.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// Until when to wait for the reply to a request sent at `now`, in a call that ends at `timeout_at`.
+pub(crate) fn reply_deadline(now: Instant, timeout_at: Instant) -> Instant {
+    timeout_at.max(now + LAST_REPLY_TIMEOUT).min(now + REPLY_TIMEOUT)
+}
 
 /// How a waiter learns of a grant.
 #[derive(Clone, Debug)]
@@ -66,6 +71,8 @@ pub struct Acquisition {
     delay: Duration,
     block_time: Duration,
     timeout_at: Instant,
+    /// Until when faults and a failover pause are waited out.
+    retries_until: Instant,
     queued: WaitMode,
     needs_subscription: bool,
     /// The local time and the server's time of the first reply that confirmed the queue entry.
@@ -97,6 +104,8 @@ impl Acquisition {
     ) -> Self {
         let waits = !settings.block_time.is_zero();
         let random = Jitter::new(&requester.token, requester.id.0);
+        let fails_fast =
+            settings.on_unavailable == OnUnavailable::Compute && flight::is_token(&requester.token);
         let mut this = Self {
             requester,
             expiry: settings.expiry,
@@ -104,6 +113,7 @@ impl Acquisition {
             delay: settings.delay(),
             block_time: settings.block_time,
             timeout_at: now + settings.block_time,
+            retries_until: if fails_fast { now } else { now + settings.block_time },
             queued: WaitMode::NotQueued,
             needs_subscription: false,
             queued_at: None,
@@ -146,16 +156,14 @@ impl Acquisition {
             Some(Ok(granted)) => Step::Granted(*granted),
             Some(Err(failure)) => Step::Failed(failure.clone()),
             None if now < self.send_at => Step::Wait(self.send_at),
-            None if self.needs_subscription => Step::Subscribe(self.reply_deadline(now)),
+            None if self.needs_subscription => {
+                Step::Subscribe(reply_deadline(now, self.retries_until))
+            }
             None => {
                 self.requests += 1;
-                Step::Ask(self.request(), self.reply_deadline(now))
+                Step::Ask(self.request(), reply_deadline(now, self.retries_until))
             }
         }
-    }
-
-    fn reply_deadline(&self, now: Instant) -> Instant {
-        self.timeout_at.max(now + LAST_REPLY_TIMEOUT).min(now + REPLY_TIMEOUT)
     }
 
     /// The rest of the server's failover pause, if the last reply reported one.
@@ -310,9 +318,10 @@ impl Acquisition {
         self.faults = 0;
         self.last_fault = None;
         self.paused_until = busy.pause_left.map(|left| now + left);
-        if sent >= self.timeout_at {
-            let paused = busy.pause_left.map(|left| Failure::Unavailable(failover::fault(left)));
-            self.end = Some(Err(paused.unwrap_or(Failure::Busy)));
+        if let Some(left) = busy.pause_left.filter(|_| sent >= self.retries_until) {
+            self.end = Some(Err(Failure::Unavailable(failover::fault(left))));
+        } else if sent >= self.timeout_at {
+            self.end = Some(Err(Failure::Busy));
         } else if matches!(self.queued, WaitMode::NotQueued) {
             self.needs_subscription = true;
             self.send_at = now;
@@ -341,10 +350,10 @@ impl Acquisition {
         let first = self.faults == 1 && fault.code.is_empty();
         if !fault.may_pass() {
             self.end = Some(Err(Failure::Permanent(fault)));
-        } else if first && now < self.timeout_at.max(sent + LAST_REPLY_TIMEOUT) {
+        } else if first && now < self.retries_until.max(sent + LAST_REPLY_TIMEOUT) {
             // A pooled connection may have died since its last use, so retry once without a pause.
             self.send_at = now;
-        } else if sent >= self.timeout_at || now >= self.timeout_at {
+        } else if sent.max(now) >= self.retries_until {
             self.end = Some(Err(Failure::Unavailable(fault)));
         } else {
             self.last_fault = Some(fault);

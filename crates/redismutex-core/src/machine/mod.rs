@@ -11,6 +11,7 @@ mod once;
 mod release;
 mod round_trip;
 
+pub(crate) use acquire::reply_deadline;
 pub use acquire::{
     Acquisition, Failure, GrantedLease, Message, REPLY_TIMEOUT, Requester, Step, Subscription,
     WaiterId,

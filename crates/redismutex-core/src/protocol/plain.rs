@@ -96,9 +96,10 @@ impl Dialect {
             }
             Command::Release { token, .. } => vec![self.delete(request, token)],
             Command::Inspect { .. } => vec![words(&[b"GET", lock]), words(&[b"PTTL", lock])],
-            Command::OnceBegin { .. } | Command::OnceEnd { .. } | Command::StoreResult { .. } => {
-                Vec::new()
-            }
+            Command::OnceBegin { .. }
+            | Command::OnceEnd { .. }
+            | Command::StoreResult { .. }
+            | Command::Invalidate => Vec::new(),
         }
     }
 
@@ -135,7 +136,8 @@ impl Dialect {
             Command::Release { .. }
             | Command::OnceBegin { .. }
             | Command::OnceEnd { .. }
-            | Command::StoreResult { .. } => next(),
+            | Command::StoreResult { .. }
+            | Command::Invalidate => next(),
             Command::Inspect { .. } => {
                 let (token, left) = (next()?, next()?);
                 let none = Value::List(Vec::new());

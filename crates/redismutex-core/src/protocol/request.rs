@@ -96,6 +96,8 @@ pub enum Command {
         /// How long new callers get the result.
         ttl: Duration,
     },
+    /// Delete the result of a single flight, and keep a running computation from storing one.
+    Invalidate,
 }
 
 impl Request {
@@ -109,7 +111,8 @@ impl Request {
             Command::Inspect { .. }
             | Command::OnceBegin { .. }
             | Command::OnceEnd { .. }
-            | Command::StoreResult { .. } => false,
+            | Command::StoreResult { .. }
+            | Command::Invalidate => false,
         }
     }
 
@@ -124,7 +127,7 @@ impl Request {
         match self.command {
             _ if self.is_for_share() => share::KIND,
             _ if self.joins_flight() => flight::KIND,
-            Command::StoreResult { .. } => flight::KIND,
+            Command::StoreResult { .. } | Command::Invalidate => flight::KIND,
             Command::Acquire { .. }
             | Command::Renew { .. }
             | Command::Extend { .. }
@@ -139,6 +142,7 @@ impl Request {
         match (&self.command, self.is_for_share()) {
             _ if self.joins_flight() => Script::AcquireFlight(Gate::Off),
             (Command::StoreResult { .. }, _) => Script::StoreResult,
+            (Command::Invalidate, _) => Script::Invalidate,
             (Command::Acquire { giver: Some(_), .. }, false) => Script::Adopt(Gate::Off),
             (Command::Acquire { giver: Some(_), .. }, true) => Script::AdoptShare(Gate::Off),
             (Command::Acquire { .. }, false) => Script::Acquire(Gate::Off),
@@ -169,9 +173,10 @@ impl Request {
             Command::Extend { .. } => Effect::Replaces,
             Command::Release { .. } => Effect::Releases,
             Command::Inspect { .. } => Effect::Reads,
-            Command::OnceBegin { .. } | Command::OnceEnd { .. } | Command::StoreResult { .. } => {
-                Effect::Records
-            }
+            Command::OnceBegin { .. }
+            | Command::OnceEnd { .. }
+            | Command::StoreResult { .. }
+            | Command::Invalidate => Effect::Records,
         }
     }
 
@@ -184,7 +189,8 @@ impl Request {
             | Command::Extend { .. }
             | Command::Release { .. }
             | Command::OnceEnd { .. }
-            | Command::StoreResult { .. } => OwnerReply::verdict(reply),
+            | Command::StoreResult { .. }
+            | Command::Invalidate => OwnerReply::verdict(reply),
             Command::Inspect { .. } => Verdict::Data,
             Command::OnceBegin { .. } => once::begin_verdict(reply),
         }
@@ -200,7 +206,8 @@ impl Request {
             | Command::Inspect { .. }
             | Command::OnceBegin { .. }
             | Command::OnceEnd { .. }
-            | Command::StoreResult { .. } => None,
+            | Command::StoreResult { .. }
+            | Command::Invalidate => None,
         }
     }
 
@@ -248,7 +255,9 @@ impl Request {
         let count = match script {
             Script::LockOnly | Script::ShareOnly => 1,
             Script::Renew => set(1, &[grant]),
-            Script::AcquireFlight(_) | Script::StoreResult => set(gated, &[keys.result()]),
+            Script::AcquireFlight(_) | Script::StoreResult | Script::Invalidate => {
+                set(gated, &[keys.result()])
+            }
             Script::OnceBegin | Script::OnceEnd => set(1, &[last]),
             Script::Inspect(_) => {
                 set(1, &[queue, seen, grant, last, era.unwrap_or_default()])
@@ -317,6 +326,7 @@ impl Request {
             Command::StoreResult { token, result, ttl } => {
                 Args::new(&[Arg::text(token), Arg::Millis(*ttl), Arg::Bytes(result)])
             }
+            Command::Invalidate => Args::new(&[Arg::Millis(flight::INVALIDATION_RETENTION)]),
         }
     }
 
@@ -330,7 +340,8 @@ impl Request {
             Command::Inspect { .. }
             | Command::OnceBegin { .. }
             | Command::OnceEnd { .. }
-            | Command::StoreResult { .. } => ("inspect", "", ""),
+            | Command::StoreResult { .. }
+            | Command::Invalidate => ("inspect", "", ""),
         };
         let expiry = self.lease().map_or(Duration::ZERO, |(_, expiry)| expiry);
         Args::new(&[Arg::text(verb), Arg::text(token), Arg::Millis(expiry), Arg::text(giver)])

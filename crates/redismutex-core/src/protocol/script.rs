@@ -83,6 +83,8 @@ scripts! {
         OnceEnd: once::END,
         /// Stores the result of a single flight, and wakes its waiters.
         StoreResult: flight::STORE,
+        /// Deletes the result of a single flight, and overtakes a running computation.
+        Invalidate: flight::INVALIDATE,
     }
 }
 

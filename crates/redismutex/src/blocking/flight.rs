@@ -1,9 +1,9 @@
 //! Single flight for the blocking API.
 
 use super::{Guard, RedisMutex};
-use crate::Error;
+use crate::{Error, Key};
 use redismutex_core::engine::Flight;
-use redismutex_core::external::StoreResult;
+use redismutex_core::external::ResultWrite;
 use redismutex_core::protocol::flight;
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ impl RedisMutex {
     /// As [`get_or_compute`](Self::get_or_compute), for a computation that may fail.
     ///
     /// # Errors
-    /// Also the error of `compute`. Only this caller gets it, and the next waiter computes.
+    /// Also the error of `compute`. Only this caller gets it, and a waiter computes.
     pub fn try_get_or_compute<T: Into<Vec<u8>>, E: From<Error>>(
         &self,
         key: impl AsRef<[u8]>,
@@ -43,13 +43,41 @@ impl RedisMutex {
         compute: impl FnOnce() -> Result<T, E>,
     ) -> Result<Vec<u8>, E> {
         flight::check_ttl(ttl).map_err(Error::config)?;
-        match self.join_flight(key.as_ref())? {
-            Flight::Ready(result) => Ok(result.to_vec()),
-            Flight::Compute(guard) => match compute() {
-                Ok(result) => Ok(self.wait(self.0.finish_flight(guard.0, result.into(), ttl))?),
-                Err(error) => guard.finish_work(Err(error)),
-            },
+        self.try_get_or_compute_with_ttl(key, |_| ttl, compute)
+    }
+
+    /// As [`try_get_or_compute`](Self::try_get_or_compute), where `ttl` is a function of the
+    /// result, as for an access token.
+    ///
+    /// # Errors
+    /// As [`try_get_or_compute`](Self::try_get_or_compute).
+    pub fn try_get_or_compute_with_ttl<T: Into<Vec<u8>>, E: From<Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        ttl: impl FnOnce(&[u8]) -> Duration,
+        compute: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Vec<u8>, E> {
+        let key = Key::new(key.as_ref());
+        let computation = match self.wait(self.0.begin_flight(&key))? {
+            Flight::Ready(result) => return Ok(result.to_vec()),
+            Flight::Compute(computation) => computation,
+        };
+        match compute().map(Into::into) {
+            Ok(result) => Ok(self.wait(self.0.finish_flight(computation, ttl(&result), result))?),
+            Err(error) => {
+                // The error of the computation takes precedence over that of the release.
+                let _ = self.wait(computation.abandon());
+                Err(error)
+            }
         }
+    }
+
+    /// Deletes the result that is stored for `key`; see [`crate::RedisMutex::invalidate`].
+    ///
+    /// # Errors
+    /// As in the async API.
+    pub fn invalidate(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.wait(self.0.invalidate(key.as_ref()))
     }
 
     /// The first half of `get_or_compute`, for the Python package.
@@ -60,7 +88,7 @@ impl RedisMutex {
 
     /// The second half of `get_or_compute` without the release, for the Python package.
     #[doc(hidden)]
-    pub fn store_result(&self, store: StoreResult) -> Result<(), Error> {
-        self.wait(self.0.store_result(store))
+    pub fn write_result(&self, write: ResultWrite) -> Result<(), Error> {
+        self.wait(self.0.write_result(write))
     }
 }

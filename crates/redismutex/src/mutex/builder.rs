@@ -88,11 +88,13 @@ impl BuilderConfig {
 }
 
 /// The settings that go unchanged into the field of `Settings` that has their name. Each row gives
-/// the builders one method, and the mutexes its `with_…` twin.
+/// the builders one method, and the mutexes its `with_…` twin. A second field records that the
+/// setting was made.
 macro_rules! plain_settings {
     ($side:ident) => { $crate::mutex::builder::plain_settings! { @$side
         /// The longest time that `acquire` waits; 5 s unless set. With zero, it tries once.
-        block_time, with_block_time(block_time: Duration) => block_time;
+        /// Unless this is set, `get_or_compute` waits for `expiry` plus 5 s.
+        block_time, with_block_time(block_time: Duration) => block_time, has_block_time;
 
         /// The poll interval of a waiter if the server cannot push messages; 0.5 s unless set, or
         /// `block_time` if that is shorter. Must not exceed `block_time`.
@@ -115,22 +117,33 @@ macro_rules! plain_settings {
         /// from `with_value` always wait for the reply.
         wait_for_release, with_wait_for_release(wait: bool) => wait;
 
+        /// What `get_or_compute` does if the server is down, full or paused; it fails unless set.
+        /// With [`Compute`](crate::OnUnavailable::Compute) it computes without the lock, and
+        /// returns a result that it cannot store. No other call is affected.
+        on_unavailable, with_on_unavailable(action: $crate::OnUnavailable) => action;
+
         /// Describes the holder in diagnostics, for example by host, process and purpose. Empty
         /// unless set.
         label, with_label(label: impl Into<String>) => label.into().into();
     }};
-    (@builder $($(#[$doc:meta])* $name:ident, $with:ident($arg:ident: $t:ty) => $value:expr;)*) => {
+    (@builder $($(#[$doc:meta])* $name:ident, $with:ident($arg:ident: $t:ty)
+        => $value:expr $(, $is_set:ident)?;)*) => {
         $($(#[$doc])*
         pub fn $name(mut self, $arg: $t) -> Self {
             self.0.settings.$name = $value;
+            $(self.0.settings.$is_set = true;)?
             self
         })*
     };
-    (@mutex $($(#[$doc:meta])* $name:ident, $with:ident($arg:ident: $t:ty) => $value:expr;)*) => {
+    (@mutex $($(#[$doc:meta])* $name:ident, $with:ident($arg:ident: $t:ty)
+        => $value:expr $(, $is_set:ident)?;)*) => {
         $(#[doc = concat!("This mutex with another [`Builder::", stringify!($name), "`]. No I/O.")]
         #[must_use]
         pub fn $with(self, $arg: $t) -> Self {
-            Self(self.0.changed(|settings| settings.$name = $value))
+            Self(self.0.changed(|settings| {
+                settings.$name = $value;
+                $(settings.$is_set = true;)?
+            }))
         })*
     };
 }

@@ -1,13 +1,20 @@
 //! Single flight: one caller computes a result, and all other callers get it.
 
 use crate::guard::inner::GuardInner;
-use crate::mutex::inner::{MutexInner, until_lost};
+use crate::mutex::inner::{MutexInner, keys_of, until_lost};
 use crate::runtime::telemetry::WaitMetrics;
-use crate::{Error, Guard, RedisMutex};
-use redismutex_core::engine::{Env as _, Flight, join_flight};
-use redismutex_core::external::{Step, StoreResult};
+use crate::{Error, Guard, Key, OnUnavailable, RedisMutex};
+use redismutex_core::engine::{
+    Env as _, Event, EventKind, Flight, Lane, LocalCaller, Role, join_flight, lock, within,
+};
+use redismutex_core::external::{ResultWrite, Step};
 use redismutex_core::protocol::{ShareSettings, flight};
+use redismutex_core::{Instant, Settings};
+use std::convert::Infallible;
 use std::time::Duration;
+
+/// Computations without the lock belong to one outage unless they are this far apart.
+const OUTAGE_GAP: Duration = Duration::from_secs(60);
 
 /// The largest result of [`RedisMutex::get_or_compute`]: 1 MiB.
 pub const MAX_RESULT_BYTES: usize = flight::MAX_RESULT_BYTES;
@@ -17,7 +24,7 @@ impl RedisMutex {
     /// processes runs `compute`, and the others wait for its result.
     ///
     /// `compute` runs under the whole lock of `key`, which is renewed, whatever `limit`, `shared`
-    /// and `renew` say. If that caller fails, is cancelled or dies, exactly one waiter computes
+    /// and `renew` say. If that caller fails, is cancelled or dies, the newest waiter computes
     /// instead. The result is stored beside the lock for `ttl`, during which a call costs one round
     /// trip. Callers that are already in the server's queue get it even if `ttl` is zero.
     ///
@@ -33,7 +40,9 @@ impl RedisMutex {
     ///
     /// # Errors
     /// Those of [`acquire`](Self::acquire); `block_time` limits the wait for another caller's
-    /// result. [`Error::Lost`] if the lock is lost: `compute` is dropped, and nothing is stored.
+    /// result, and is `expiry` plus 5 s unless set. [`Error::Lost`] if the lock is lost: `compute`
+    /// is dropped, and nothing is stored. [`on_unavailable`](crate::Builder::on_unavailable) can
+    /// prevent that error and [`Error::Unavailable`].
     /// [`Error::Config`] for a result above [`MAX_RESULT_BYTES`], and on a quorum.
     /// [`Error::Denied`] if the server refuses scripts.
     ///
@@ -51,7 +60,7 @@ impl RedisMutex {
     /// As [`get_or_compute`](Self::get_or_compute), for a computation that may fail.
     ///
     /// # Errors
-    /// Also the error of `compute`. Only this caller gets it, and the next waiter computes.
+    /// Also the error of `compute`. Only this caller gets it, and a waiter computes.
     ///
     /// # Cancel safety
     /// As [`get_or_compute`](Self::get_or_compute).
@@ -62,16 +71,59 @@ impl RedisMutex {
         compute: impl AsyncFnOnce() -> Result<T, E>,
     ) -> Result<Vec<u8>, E> {
         flight::check_ttl(ttl).map_err(Error::config)?;
-        let guard = match self.join_flight(key.as_ref()).await? {
+        self.try_get_or_compute_with_ttl(key, |_| ttl, compute).await
+    }
+
+    /// As [`try_get_or_compute`](Self::try_get_or_compute), where `ttl` is a function of the
+    /// result, as for an access token.
+    ///
+    /// # Errors
+    /// As [`try_get_or_compute`](Self::try_get_or_compute).
+    ///
+    /// # Cancel safety
+    /// As [`get_or_compute`](Self::get_or_compute).
+    pub async fn try_get_or_compute_with_ttl<T: Into<Vec<u8>>, E: From<Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        ttl: impl FnOnce(&[u8]) -> Duration,
+        compute: impl AsyncFnOnce() -> Result<T, E>,
+    ) -> Result<Vec<u8>, E> {
+        let key = Key::new(key.as_ref());
+        let computation = match self.0.begin_flight(&key).await? {
             Flight::Ready(result) => return Ok(result.to_vec()),
-            Flight::Compute(guard) => guard,
+            Flight::Compute(computation) => computation,
         };
-        let computed = until_lost(guard.lost(), async { compute().await.map(Into::into) }).await;
-        let result = match computed.ok_or_else(|| guard.lease().error())? {
-            Ok(result) => result,
-            Err(error) => return guard.0.finish_work(Err(error)).await,
+        let work = async { compute().await.map(Into::into) };
+        let computed = match &computation {
+            Computation::Locked(guard) if !self.0.may_skip_lock() => {
+                until_lost(guard.lease().lost(), work).await.ok_or_else(|| guard.lease().error())?
+            }
+            _ => work.await,
         };
-        Ok(self.0.finish_flight(guard.0, result, ttl).await?)
+        match computed {
+            Ok(result) => Ok(self.0.finish_flight(computation, ttl(&result), result).await?),
+            Err(error) => {
+                // The error of the computation takes precedence over that of the release.
+                let _ = computation.abandon().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Deletes the result that is stored for `key`. A computation that is running keeps its lock,
+    /// and its caller gets the result, which is not stored.
+    ///
+    /// So a call that begins after this one has returned gets no result whose computation began
+    /// before, provided that the server keeps its data.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the server did not answer within `block_time`: call it again.
+    /// Otherwise as [`get_or_compute`](Self::get_or_compute).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the result may or may not be deleted.
+    pub async fn invalidate(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.0.invalidate(key.as_ref()).await
     }
 
     /// The first half of `get_or_compute`, for the Python package.
@@ -82,26 +134,77 @@ impl RedisMutex {
 
     /// The second half of `get_or_compute` without the release, for the Python package.
     #[doc(hidden)]
-    pub async fn store_result(&self, store: StoreResult) -> Result<(), Error> {
-        self.0.store_result(store).await
+    pub async fn write_result(&self, write: ResultWrite) -> Result<(), Error> {
+        self.0.write_result(write).await
+    }
+}
+
+/// What entitles a caller to compute.
+pub(crate) enum Computation<'a> {
+    Locked(GuardInner),
+    /// The server is unavailable, and this caller computes for those of its process.
+    Lockless(LocalCaller<'a, Infallible>),
+}
+
+impl Computation<'_> {
+    /// Lets another caller compute.
+    pub(crate) async fn abandon(self) -> Result<(), Error> {
+        match self {
+            Self::Locked(guard) => guard.release_after_work().await,
+            Self::Lockless(_) => Ok(()),
+        }
     }
 }
 
 impl MutexInner {
+    fn may_skip_lock(&self) -> bool {
+        self.settings.on_unavailable == OnUnavailable::Compute
+    }
+
+    fn refuse_quorum(&self) -> Result<(), Error> {
+        let why = "get_or_compute needs one server that stores the result: it does not work with a \
+                   quorum. Use one server, Sentinel or a cluster";
+        if self.client.servers.is_quorum() { Err(Error::config(why)) } else { Ok(()) }
+    }
+
+    fn flight_block_time(&self) -> Duration {
+        let Settings { block_time, has_block_time, expiry, .. } = *self.settings;
+        if has_block_time { block_time } else { flight::default_block_time(expiry) }
+    }
+
+    /// Waits for the result, or until this caller is to compute it.
+    pub(crate) async fn begin_flight<'a>(
+        &'a self,
+        key: &'a Key,
+    ) -> Result<Flight<Computation<'a>>, Error> {
+        let (env, (flights, last_begun)) = (self.client.env(), &self.client.lockless);
+        let started = env.now();
+        let error = match self.join_flight(key.as_bytes(), Computation::Locked).await {
+            Err(error) if self.may_skip_lock() => error,
+            joined => return joined,
+        };
+        let Error::Unavailable { cause, .. } = &error else { return Err(error) };
+        if lock(last_begun).replace(started).is_none_or(|last| last + OUTAGE_GAP < started) {
+            let kind = EventKind::ComputesWithoutLock(cause.0.clone());
+            env.report(Event { key: key.clone(), label: self.settings.label.clone(), kind });
+        }
+        let caller = flights.join(key, started, &self.settings);
+        match within(env, started + self.flight_block_time(), caller.role()).await {
+            Some(Role::Leader) => Ok(Flight::Compute(Computation::Lockless(caller))),
+            Some(Role::Served(result)) => Ok(Flight::Ready(result)),
+            None => Err(Error::of_computation(key, started.until(env.now()))),
+        }
+    }
+
     /// Waits for the result or the lock. `new_guard` builds the async or the blocking guard.
     pub(crate) async fn join_flight<G>(
         &self,
         key: &[u8],
         new_guard: fn(GuardInner) -> G,
     ) -> Result<Flight<G>, Error> {
-        let servers = &self.client.servers;
-        if servers.is_quorum() {
-            return Err(Error::config(
-                "get_or_compute needs one server that stores the result: it does not work with a \
-                 quorum. Use one server, Sentinel or a cluster",
-            ));
-        }
+        self.refuse_quorum()?;
         let mutex = self.clone().changed(|settings| {
+            settings.block_time = self.flight_block_time();
             // Only the reply to the release tells whether a result that was not stored is valid.
             settings.wait_for_release = true;
             settings.renew = true;
@@ -111,9 +214,9 @@ impl MutexInner {
         if self.client.may_overtake_release(key, mutex.settings.block_time) {
             self.client.wait_for_releases(key).await;
         }
-        let (settings, token) = (&mutex.settings, flight::token(&unique));
+        let (settings, mut token) = (&mutex.settings, flight::token(&unique));
         let _waiting = WaitMetrics::new(&keys.lock, &settings.label);
-        match join_flight(servers, settings, &keys, token.clone()).await {
+        match join_flight(&self.client.servers, settings, &keys, &mut token).await {
             Ok(Flight::Ready(result)) => Ok(Flight::Ready(result)),
             Ok(Flight::Compute(held)) => Ok(Flight::Compute(new_guard(mutex.guard(held)))),
             Err(failure) => {
@@ -125,14 +228,31 @@ impl MutexInner {
     /// Stores `result` and releases the lock.
     pub(crate) async fn finish_flight(
         &self,
-        guard: GuardInner,
-        result: Vec<u8>,
+        computation: Computation<'_>,
         ttl: Duration,
+        result: Vec<u8>,
     ) -> Result<Vec<u8>, Error> {
-        let timeout_at = self.client.env().now() + guard.lease().valid_for();
-        let store =
-            StoreResult::new(guard.key().as_bytes(), guard.value(), &result, ttl, timeout_at);
-        let stored = async { self.store_result(store?).await }.await;
+        let guard = match computation {
+            Computation::Locked(guard) => guard,
+            Computation::Lockless(caller) => {
+                caller.serve(&result.as_slice().into(), Instant::NEVER);
+                return Ok(result);
+            }
+        };
+        let retries_for =
+            if self.may_skip_lock() { Duration::ZERO } else { guard.lease().valid_for() };
+        let (key, timeout_at) = (guard.key().as_bytes(), self.client.env().now() + retries_for);
+        let write = ResultWrite::store(key, guard.value(), &result, ttl, timeout_at);
+        let stored = match guard.is_valid() {
+            true => async { self.write_result(write?).await }.await,
+            false => Err(guard.lease().error()),
+        };
+        if self.may_skip_lock()
+            && matches!(stored, Err(Error::Lost { .. } | Error::Unavailable { .. }))
+        {
+            // Dropping the guard releases the lock without waiting for the server.
+            return Ok(result);
+        }
         let released = guard.release().await;
         match stored {
             // A new primary may not know a valid lock yet. The release tells whether it was lost.
@@ -142,13 +262,23 @@ impl MutexInner {
         }
     }
 
-    pub(crate) async fn store_result(&self, mut store: StoreResult) -> Result<(), Error> {
-        let env = self.client.env();
+    pub(crate) async fn invalidate(&self, key: &[u8]) -> Result<(), Error> {
+        let (keys, now) = (keys_of(key)?, self.client.env().now());
+        self.client.ready()?;
+        self.client.lockless.0.invalidate(&keys.lock, now);
+        self.write_result(ResultWrite::invalidate(key, now + self.settings.block_time)?).await
+    }
+
+    pub(crate) async fn write_result(&self, mut write: ResultWrite) -> Result<(), Error> {
+        self.refuse_quorum()?;
+        self.client.ready()?;
+        let (env, servers) = (self.client.env(), &self.client.servers);
         loop {
-            match store.step(env.now())? {
+            match write.step(env.now())? {
                 Step::Ask(request) => {
-                    let reply = self.client.reply(request).await?;
-                    store.answered(env.now(), reply);
+                    let until = write.reply_deadline(env.now());
+                    let response = servers.ask(Lane::Callers, request, until).await;
+                    write.answered(env.now(), response.reply);
                 }
                 Step::Wait(pause) => env.sleep_until(env.now() + pause).await,
                 Step::Done(()) => return Ok(()),

@@ -9,10 +9,11 @@ use crate::net::dial::DialTarget;
 use crate::net::sentinel::SentinelClient;
 use crate::sys::reactor::TaskHandle;
 use crate::sys::threads::Threads;
-use redismutex_core::AfterRestart;
 use redismutex_core::engine::{
-    Env as _, Inbox, Lane, Node, Route, Servers, Watchdog, lock, prove_failovers,
+    Env as _, Inbox, Lane, LocalFlights, Node, Route, Servers, Watchdog, lock, prove_failovers,
 };
+use redismutex_core::{AfterRestart, Instant};
+use std::convert::Infallible;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -29,6 +30,8 @@ const LAST_RELEASES_POLL_INTERVAL: Duration = Duration::from_micros(200);
 pub(crate) struct Client {
     pub(crate) servers: Arc<Servers<OsEnv>>,
     pub(crate) tokens: TokenGenerator,
+    /// The single flights that compute without their locks, and when the last of them began.
+    pub(crate) lockless: (LocalFlights<Infallible>, Mutex<Option<Instant>>),
     /// For each primary that is found through Sentinels: the client for those Sentinels, and the
     /// primary's node.
     sentinels: Vec<(Arc<SentinelClient>, Arc<Node<OsEnv>>)>,
@@ -90,7 +93,8 @@ impl Client {
         let env = voters[0].env().clone();
         let servers = Arc::new(Servers::new(env, inbox, process, voters));
         let (background, was_in_runtime) = (Mutex::default(), AtomicBool::new(false));
-        Ok(Self { servers, tokens, sentinels, address, background, was_in_runtime })
+        let lockless = Default::default();
+        Ok(Self { servers, tokens, lockless, sentinels, address, background, was_in_runtime })
     }
 
     pub(crate) fn env(&self) -> &OsEnv {

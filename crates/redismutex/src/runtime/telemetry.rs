@@ -121,6 +121,9 @@ mod sinks {
             EventKind::Unavailable(fault) => {
                 log!(warn, "not acquired", fault = fault.message.as_str());
             }
+            EventKind::ComputesWithoutLock(fault) => {
+                log!(warn, "computing without the lock", fault = fault.message.as_str());
+            }
             EventKind::Released => log!(debug, "released"),
             EventKind::NotReleased(fault) => {
                 log!(

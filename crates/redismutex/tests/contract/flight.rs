@@ -23,9 +23,9 @@ pub(crate) async fn one_caller_computes_for_all(setting: &Setting) {
     }
     guard.release().await.unwrap();
     for caller in callers {
-        assert_eq!(caller.await.unwrap().unwrap(), [1]);
+        assert_eq!(caller.await.unwrap().unwrap(), [3], "the newest caller computes");
     }
-    assert_eq!(mutex.get_or_compute(key.clone(), 4).await.unwrap(), [1], "the result is kept");
+    assert_eq!(mutex.get_or_compute(key.clone(), 4).await.unwrap(), [3], "the result is kept");
     let seen = setting.at(&key);
     assert_eq!(seen.get(&key), None);
     for name in seen.keys_matching(&format!("*{key}*")) {

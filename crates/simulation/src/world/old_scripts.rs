@@ -39,6 +39,7 @@ impl OldScripts {
             Script::ShareOnly => ("share/share_only.lua", Gate::Off),
             Script::AcquireFlight(gate) => ("flight/acquire.lua", gate),
             Script::StoreResult => ("flight/store.lua", Gate::Off),
+            Script::Invalidate => unreachable!("no release has this script"),
         };
         self.load(machine, release, name, gate != Gate::Off)
     }

@@ -49,6 +49,7 @@ pub(crate) fn describe(call: &Call, reply: &Reply, published: &[PublishedMessage
                     format!("release {lock} {token}, queued {}", entry.is_some())
                 }
                 Command::StoreResult { token, .. } => format!("store {lock} as {token}"),
+                Command::Invalidate => format!("invalidate {lock}"),
                 Command::Inspect { .. } => format!("inspect {lock}"),
                 Command::OnceBegin { token, .. } => {
                     format!("begin the run of {lock} as {token}")

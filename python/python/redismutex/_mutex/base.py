@@ -127,6 +127,12 @@ class BaseMutex(Settings):
             return key_name(key)
         return self._prefixed_name(key)
 
+    def _lock_id(self, name: Name) -> tuple[object, bytes]:
+        """The server and the key of a lock, equal for all mutexes of this process."""
+        place, names = detection.lock_place(self.redis, self._server)
+        # A client may add a prefix that differs from call to call, for example by tenant.
+        return place, as_bytes(name) if names is None else names(name)
+
     def _adoption_names(self, key: KeyLike) -> list[Name]:
         """The names that `adopt` tries in order, since `key` may already include the prefix. At
         most one of these keys holds the owner token."""

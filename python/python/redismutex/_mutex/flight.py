@@ -5,15 +5,34 @@ from __future__ import annotations
 import contextlib
 import inspect
 from collections.abc import Iterator
-from typing import Callable, Union
+from datetime import timedelta
+from typing import Any, Callable, Optional, Union
 
+from .. import _core, _log
 from .._blocks import refusal
+from .._calls import WriteResult
 from .._keys import KeyLike, mark_key
-from .._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, Seconds, seconds
+from .._settings import (
+    MUTEX_DEFAULT,
+    WHOLE_LOCK,
+    MutexDefault,
+    OnLost,
+    OnUnavailable,
+    Seconds,
+    UnsetInt,
+    choice,
+    seconds,
+    waiting,
+)
+from .._transport.client.waiters import Waiter
 from .._types import ComputedResult, NativeSettings
-from ..errors import BlockTimeExceedError, MutexError
+from ..errors import BlockTimeExceedError, LockLost, MutexError, MutexUnavailableError
 from ..guard import Holding
+from . import lockless
 from .base import BaseMutex
+
+#: For how long a result is kept: a duration, or a function of the result that returns one.
+Ttl = Union[Seconds, Callable[[Any], Seconds]]
 
 
 class FlightCall:
@@ -24,35 +43,71 @@ class FlightCall:
         mutex: BaseMutex,
         key: KeyLike,
         compute: Callable[[], object],
-        ttl: Seconds,
+        ttl: Ttl,
         block_time: Union[Seconds, MutexDefault, None],
         expiry: Union[Seconds, MutexDefault],
+        on_unavailable: Union[OnUnavailable, MutexDefault],
     ) -> None:
         if not callable(compute):
             raise TypeError(f"f must be a function that returns bytes, not {type(compute).__name__}")
         self.name = mutex._prefixed_name(key)
         self.key = mutex._display_key(key, self.name)
-        self._ttl = seconds("ttl", ttl)
-        self._has_prefix = bool(mutex.prefix)
+        self.since = _log.now()
+        self._mutex = mutex
+        self._ttl = ttl if callable(ttl) else seconds("ttl", ttl)
         self._waits, _ = mutex._call_settings(block_time, expiry, MUTEX_DEFAULT, WHOLE_LOCK)
-        self._settings = mutex._native_settings(block_time, expiry, WHOLE_LOCK)
+        self._settings = settings = mutex._native_settings(block_time, expiry, WHOLE_LOCK)
+        if block_time is MUTEX_DEFAULT and isinstance(mutex.block_time, UnsetInt):
+            settings["block_time"] = _core.flight_block_time(settings["expiry"] or seconds("expiry", mutex.expiry))
+        if on_unavailable is not MUTEX_DEFAULT:
+            settings["on_unavailable"] = choice(OnUnavailable, "on_unavailable", on_unavailable)
+        self._may_skip_lock = settings["on_unavailable"] == "compute"
+        self.on_lost: OnLost = "log" if self._may_skip_lock else mutex._on_lost
+
+    def skips_server(self) -> bool:
+        """Whether the client transport is not to ask a server that is known to be down."""
+        outage = self._outage()
+        return outage is not None and self._mutex.transport == "client" and not outage.admits_call()
+
+    def _outage(self) -> Optional[lockless.Outage]:
+        outages = self._may_skip_lock and lockless.outages()
+        return outages.get(self._mutex._lock_id(self.name)[0]) if outages else None
 
     @contextlib.contextmanager
     def joining(self, is_nested: bool) -> Iterator[NativeSettings]:
-        """Yields the settings with which to wait for the result, and explains a busy lock.
+        """Yields the settings with which to wait for the result, and explains a busy lock. Swallows
+        the error of an unavailable server if the caller is to compute without the lock.
 
         `is_nested`: the caller holds the lock, so it may read a stored result but must not wait."""
-        block_time = self._settings["block_time"] if self._waits and not is_nested else 0.0
+        if is_nested or not self._waits:
+            self._settings["block_time"] = 0.0
         try:
-            yield {**self._settings, "renew": True, "block_time": block_time}
+            yield {**self._settings, "renew": True}
         except MutexError as error:
-            mark_key(error, self._has_prefix)
+            mark_key(error, bool(self._mutex.prefix))
             if isinstance(error, BlockTimeExceedError):
                 raise refusal(error, self.key, self._waits, is_nested) from None
-            raise
+            if not (self._may_skip_lock and isinstance(error, MutexUnavailableError)):
+                raise
+            place, _ = self._mutex._lock_id(self.name)
+            lockless.outages().setdefault(place, lockless.Outage()).note(error, self.since)
+        else:
+            if outage := self._outage():
+                outage.end()
 
-    def computed(self, guard: Holding, result: object) -> ComputedResult:
-        """Validates the result that was computed under `guard`."""
+    def without_lock(self, kind: type[Waiter]) -> lockless.LocklessCaller:
+        return lockless.LocklessCaller(self._mutex._lock_id(self.name), kind(None, self.name, ""))
+
+    def time_left(self) -> float:
+        """The rest of the block time of a caller that shares a computation without the lock."""
+        left = self.since + self._settings["block_time"] - _log.now()
+        if left <= 0:
+            why = f"{self.key!r} has no result: a computation was running without the lock; raise block_time"
+            raise refusal(BlockTimeExceedError(why, self.key), self.key, self._waits)
+        return left
+
+    def checked(self, result: object) -> bytes:
+        """Validates what the computation returned."""
         if inspect.iscoroutine(result):
             result.close()
             raise TypeError(
@@ -63,4 +118,35 @@ class FlightCall:
                 f"the result for {self.key!r} must be bytes, not {type(result).__name__}: encode it, or use "
                 "the decorator single_flight, which serializes it"
             )
-        return ComputedResult(guard.value, bytes(result), self._ttl, guard._grant.valid_for())
+        return bytes(result)
+
+    @contextlib.contextmanager
+    def storing(self, guard: Holding, result: bytes) -> Iterator[Optional[WriteResult]]:
+        """Yields the call that stores `result`, or `None` if `guard` has lost its lock. With
+        `on_lost="log"`, the caller waits for no server that is unavailable."""
+        ttl: Any = self._ttl(result) if callable(self._ttl) else self._ttl
+        # A function may find that the result, such as a token, has expired already.
+        is_past = ttl < timedelta() if isinstance(ttl, timedelta) else isinstance(ttl, (int, float)) and ttl < 0
+        computed = ComputedResult(guard.value, result, 0.0 if is_past else seconds("ttl", ttl))
+        is_optional, valid_for = self.on_lost == "log", guard._grant.valid_for()
+        try:
+            yield WriteResult(self.name, computed, 0.0 if is_optional else valid_for) if valid_for else None
+        except LockLost:
+            # The release reports a lost lock, as `on_lost` says.
+            pass
+        except MutexUnavailableError as error:
+            if not is_optional:
+                raise
+            _log.logger.warning("the result for %r was not stored: %s", self.key, error)
+            guard._give_back()
+        if is_optional and not valid_for:
+            _log.lost(guard)
+            guard._give_back()
+
+
+def invalidation(mutex: BaseMutex, key: KeyLike) -> WriteResult:
+    """The call that invalidates the result of `key`, which this process has then forgotten."""
+    name = mutex._prefixed_name(key)
+    if lockless.flights():
+        lockless.invalidate(mutex._lock_id(name))
+    return WriteResult(name, None, waiting(mutex.block_time))

@@ -13,8 +13,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, NoReturn, Optional, TypeVar
 
 from .. import _core
-from .._keys import Key, as_bytes, key_name
-from .._redis_py import detection, proxies
+from .._keys import Key, key_name
+from .._redis_py import proxies
 from .._runtime.flow import lock_owner
 from .._settings import WHOLE_LOCK
 from .._types import BaseGrant, ShareOptions
@@ -203,10 +203,7 @@ def _find(identity: object) -> Optional[ReentrantLock]:
 
 def _identity(mutex: BaseMutex, key: Key, is_blocking: bool, owner: object) -> object:
     """Names a lock and its owner."""
-    name = key_name(key)
-    place, names = detection.lock_place(mutex.redis, mutex._server)
-    # A client may add a prefix that differs from call to call, for example by tenant.
-    return os.getpid(), owner or lock_owner(), is_blocking, place, as_bytes(name) if names is None else names(name)
+    return os.getpid(), owner or lock_owner(), is_blocking, mutex._lock_id(key_name(key))
 
 
 def _check_nested(key: Key, grant: Any, wanted: ShareOptions) -> None:

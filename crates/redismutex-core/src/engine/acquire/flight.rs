@@ -1,12 +1,11 @@
 //! Drives the acquisition of a single flight, which ends with the lock or with the result.
 
-use super::fault_reporter::FaultReporter;
 use super::{AcquireCall, AcquireError, FailureEvent, acquire_error, acquire_in_one_round};
-use crate::Settings;
-use crate::engine::waiting::flights::Role;
-use crate::engine::{Env, HeldLock, Servers, within};
+use crate::engine::servers::dispatch::DetachedRequest;
+use crate::engine::{Env, HeldLock, Lane, Role, Servers, within};
 use crate::machine::Failure;
-use crate::protocol::LockKeys;
+use crate::protocol::{Command, Fault, LockKeys, Request};
+use crate::{Instant, OnUnavailable, Settings};
 use std::sync::Arc;
 
 /// How a single flight continues for one caller.
@@ -19,7 +18,8 @@ pub enum Flight<G> {
 }
 
 /// Waits for the result of `keys`, or for its lock. `token` comes from
-/// [`flight::token`](crate::protocol::flight::token), and `servers` must not be a quorum.
+/// [`flight::token`](crate::protocol::flight::token), and `servers` must not be a quorum. If this
+/// caller passes the lock to a newer one, it goes on under another `token`.
 ///
 /// # Errors
 /// [`AcquireError`]. Any lock or queue entry is released.
@@ -30,41 +30,67 @@ pub async fn join_flight<E: Env>(
     servers: &Arc<Servers<E>>,
     settings: &Settings,
     keys: &Arc<LockKeys>,
-    token: Arc<str>,
+    token: &mut Arc<str>,
 ) -> Result<Flight<HeldLock<E>>, AcquireError> {
     let env = servers.env();
     let started = env.now();
-    let leader = loop {
-        match servers.inbox().flights.join(&keys.lock) {
-            Role::Leader(leader) => break Some(leader),
-            Role::Follower(flight) => {
-                match within(env, started + settings.block_time, flight.result()).await {
-                    Some(Some(result)) => return Ok(Flight::Ready(result)),
-                    Some(None) => {}
-                    // The block time is over. One request of its own gives this caller the reason.
-                    None => break None,
-                }
-            }
+    let caller = servers.flights.join(&keys.lock, started, settings);
+    let leader = match within(env, started + settings.block_time, caller.role()).await {
+        Some(Role::Served(result)) => return Ok(Flight::Ready(result)),
+        Some(Role::Computing(held)) => return Ok(Flight::Compute(held)),
+        Some(Role::Leader) => Some(caller),
+        // The block time is over. One request of its own gives this caller the reason.
+        None => {
+            drop(caller);
+            None
         }
     };
-    let faults = FaultReporter::new(servers, keys.clone(), settings.label.clone());
-    let mut call = AcquireCall { previous_token: None, servers, keys, started, faults };
-    let outcome = acquire_in_one_round(&mut call, settings, token).await;
-    drop(call);
-    let fail =
-        |failure| acquire_error(env, keys, settings, started, failure, FailureEvent::Reported);
-    match outcome {
-        Ok(held) => Ok(Flight::Compute(held)),
-        Err(Failure::Computed(result)) => {
-            if let Some(mut leader) = leader {
-                leader.result = Some(result.clone());
+    let skips_outage = settings.on_unavailable == OnUnavailable::Compute;
+    let mut call = AcquireCall::new(servers, keys, settings, started);
+    let failure = loop {
+        if skips_outage && let Some(fault) = known_outage(servers, keys) {
+            break Failure::Unavailable(fault);
+        }
+        match (acquire_in_one_round(&mut call, settings, token.clone()).await, &leader) {
+            // A caller that has waited has less time left to compute than a newer one.
+            (Ok(held), Some(leader)) if leader.has_followed || call.requests > 1 => {
+                match leader.pass(held, settings) {
+                    Some(held) => return Ok(Flight::Compute(held)),
+                    None => *token = format!("{token}+").into(),
+                }
             }
-            Ok(Flight::Ready(result))
+            (Ok(held), _) => return Ok(Flight::Compute(held)),
+            (Err(Failure::Computed(result)), _) => {
+                leader.iter().for_each(|leader| leader.serve(&result, call.asked_at));
+                return Ok(Flight::Ready(result));
+            }
+            (Err(Failure::Permanent(fault)), _) if fault.is_command_refusal() => {
+                let why = "get_or_compute needs scripts and the keys beside the lock";
+                break Failure::Permanent(fault.at(why));
+            }
+            // A fault with a code is a reply, for which no caller has to wait.
+            (Err(Failure::Unavailable(fault)), _) if skips_outage && fault.code.is_empty() => {
+                servers.node(keys).outage.begin(fault.clone(), env.now());
+                break Failure::Unavailable(fault);
+            }
+            (Err(failure), _) => break failure,
         }
-        Err(Failure::Permanent(fault)) if fault.is_command_refusal() => {
-            let fault = fault.at("get_or_compute needs scripts and the keys beside the lock");
-            Err(fail(Failure::Permanent(fault)))
-        }
-        Err(failure) => Err(fail(failure)),
+    };
+    drop(call);
+    let is_expected = skips_outage && matches!(failure, Failure::Unavailable(_));
+    let event = if is_expected { FailureEvent::Omitted } else { FailureEvent::Reported };
+    Err(acquire_error(env, keys, settings, started, failure, event))
+}
+
+/// The fault of the lock's server, if that is known to be down. The watchdog then probes it, so
+/// that no caller waits to learn of its return.
+fn known_outage<E: Env>(servers: &Servers<E>, keys: &Arc<LockKeys>) -> Option<Fault> {
+    let now = servers.env().now();
+    let (fault, needs_probe) = servers.node(keys).outage.check(now)?;
+    if needs_probe {
+        let request = Request { keys: keys.clone(), command: Command::Inspect { most: 0 } };
+        let ask = servers.ask(Lane::Background, request, Instant::NEVER);
+        servers.detached.push(DetachedRequest { ask, release: None }, now);
     }
+    Some(fault)
 }

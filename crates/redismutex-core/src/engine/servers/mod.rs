@@ -8,7 +8,7 @@ use crate::engine::quorum::votes::QuorumRequest;
 use crate::engine::quorum::waiting::ReleaseChannel;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::route::Route;
-use crate::engine::{Env, Exchange, Inbox, Lane, WaitFaults};
+use crate::engine::{Env, Exchange, HeldLock, Inbox, Lane, LocalFlights, WaitFaults};
 use crate::machine::Subscription;
 use crate::protocol::{Fault, LockKeys, Request};
 use crate::{ConnectionId, Instant, LONGEST};
@@ -24,13 +24,15 @@ pub struct Servers<E: Env> {
     voters: Vec<Route<E>>,
     pub(crate) detached: Arc<DetachedQueue<E>>,
     wait_faults: WaitFaults,
+    pub(crate) flights: LocalFlights<HeldLock<E>>,
 }
 
 impl<E: Env> Servers<E> {
     /// `voters` must not be empty. `process` must be unique among all client processes.
     pub fn new(env: E, inbox: Arc<Inbox>, process: Arc<str>, voters: Vec<Route<E>>) -> Self {
         let detached = Arc::new(DetachedQueue::new(inbox.background.clone()));
-        Self { env, inbox, process, voters, detached, wait_faults: WaitFaults::default() }
+        let (wait_faults, flights) = Default::default();
+        Self { env, inbox, process, voters, detached, wait_faults, flights }
     }
 
     /// The environment, for its clock and timers.

@@ -3,5 +3,6 @@
 pub(super) mod exchange;
 mod late_extensions;
 pub(super) mod node;
+pub(super) mod outage;
 pub(super) mod route;
 mod target;

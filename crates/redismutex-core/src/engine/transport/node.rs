@@ -2,6 +2,7 @@
 
 mod connecting;
 
+use super::outage::Outage;
 use crate::engine::failover::eras::EraTracker;
 use crate::engine::sync::{Wakers, lock};
 use crate::engine::transport::late_extensions::LateExtensions;
@@ -38,6 +39,7 @@ pub struct Node<E: Env> {
     /// The server's failover state; `None` if failover protection is off.
     eras: Option<EraTracker>,
     pub(crate) outvoted: LateExtensions,
+    pub(crate) outage: Outage,
 }
 
 struct NodeState<E: Env> {
@@ -125,8 +127,8 @@ impl<E: Env> Node<E> {
             takes_messages: false,
         };
         let (dials, outvoted) = (AtomicU32::new(0), LateExtensions::default());
-        let needs_source = AtomicBool::new(false);
-        Arc::new(Self { env, inbox, state: Mutex::new(state), dials, needs_source, eras, outvoted })
+        let (state, needs_source, outage) = (Mutex::new(state), false.into(), Outage::default());
+        Arc::new(Self { env, inbox, state, dials, needs_source, eras, outvoted, outage })
     }
 
     /// The environment for this server.
@@ -231,8 +233,9 @@ impl<E: Env> Node<E> {
         self.env.report(Event { key: key.clone(), label: "".into(), kind });
     }
 
-    /// Resets the reconnect backoff.
+    /// Resets the reconnect backoff, and ends an outage.
     pub(crate) fn request_succeeded(&self) {
+        self.outage.end();
         if self.dials.load(Ordering::Relaxed) != 0 {
             self.dials.store(0, Ordering::Relaxed);
         }

@@ -1,66 +1,165 @@
-//! Lets one caller ask the server for a result on behalf of all local callers with the same key.
+//! Lets one caller act for all callers of a process that want the result of the same key.
 //!
 //! Otherwise each caller would fetch its own copy, and a server closes a subscribed connection
 //! whose unsent replies exceed its output buffer limit.
 
-use crate::engine::sync::{Wakers, lock};
+use crate::engine::sync::{lock, wake};
 use crate::protocol::Key;
+use crate::{Instant, Settings};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, OnceLock};
-use std::task::{Poll, Wake as _};
+use std::sync::{Arc, Mutex};
+use std::task::{Poll, Waker};
 
-/// The keys for which a caller of this mutex is asking the server.
-#[derive(Default)]
-pub(crate) struct LocalFlights(Mutex<BTreeMap<Key, Arc<LocalFlight>>>);
+/// The callers of each key. `L` is the lock that a leader may pass to a follower.
+pub struct LocalFlights<L>(Mutex<BTreeMap<Key, LocalFlight<L>>>);
 
-/// The outcome of a leader's acquisition, for which its followers wait.
-#[derive(Default)]
-pub(crate) struct LocalFlight {
-    result: OnceLock<Option<Arc<[u8]>>>,
-    followers: Arc<Wakers>,
+/// The callers of one key, by order of arrival.
+struct LocalFlight<L> {
+    callers: BTreeMap<u64, CallerState<L>>,
+    leader: Option<u64>,
+    /// The first invalidation since the leader began to lead.
+    invalidated_at: Instant,
 }
 
-/// The part that a caller plays among the local callers with its key.
-pub(crate) enum Role<'a> {
-    Leader(Leader<'a>),
-    Follower(Arc<LocalFlight>),
+struct CallerState<L> {
+    started: Instant,
+    settings: Settings,
+    /// Whether no role has been assigned yet.
+    follows: bool,
+    /// The role, until the caller has taken it.
+    role: Option<Role<L>>,
+    waker: Option<Waker>,
 }
 
-/// The caller that asks the server. Dropping it wakes the followers.
-pub(crate) struct Leader<'a> {
-    flights: &'a LocalFlights,
+/// What a local caller has been waiting for.
+pub enum Role<L> {
+    /// This caller must get the result for all.
+    Leader,
+    /// The leader got this result.
+    Served(Arc<[u8]>),
+    /// The leader got the lock, and this caller must compute.
+    Computing(L),
+}
+
+/// One caller's place among the local callers. If the leader is dropped, the newest caller leads.
+pub struct LocalCaller<'a, L> {
+    flights: &'a LocalFlights<L>,
     key: &'a Key,
-    /// What the followers get. Without a result, one of them becomes the next leader.
-    pub(crate) result: Option<Arc<[u8]>>,
+    id: u64,
+    /// Whether another caller was the leader when this one came.
+    pub(crate) has_followed: bool,
 }
 
-impl LocalFlights {
-    pub(crate) fn join<'a>(&'a self, key: &'a Key) -> Role<'a> {
-        let mut flights = lock(&self.0);
-        if let Some(flight) = flights.get(key) {
-            return Role::Follower(flight.clone());
-        }
-        flights.insert(key.clone(), Arc::default());
-        Role::Leader(Leader { flights: self, key, result: None })
+impl<L> Default for LocalFlights<L> {
+    fn default() -> Self {
+        Self(Mutex::default())
     }
 }
 
-impl LocalFlight {
-    /// Waits until the leader is gone. `None` if it got the lock, failed or was cancelled.
-    pub(crate) async fn result(&self) -> Option<Arc<[u8]>> {
+impl<L> LocalFlights<L> {
+    /// Adds a caller whose call began at `started`.
+    pub fn join<'a>(
+        &'a self,
+        key: &'a Key,
+        started: Instant,
+        settings: &Settings,
+    ) -> LocalCaller<'a, L> {
+        let mut flights = lock(&self.0);
+        let flight = flights.entry(key.clone()).or_insert_with(|| LocalFlight {
+            callers: BTreeMap::new(),
+            leader: None,
+            invalidated_at: Instant::NEVER,
+        });
+        let id = flight.callers.last_key_value().map_or(0, |(id, _)| id + 1);
+        let role = (*flight.leader.get_or_insert(id) == id).then_some(Role::Leader);
+        let (settings, follows) = (settings.clone(), role.is_none());
+        flight.callers.insert(id, CallerState { started, settings, follows, role, waker: None });
+        LocalCaller { flights: self, key, id, has_followed: follows }
+    }
+
+    /// Keeps the current leader's result from the callers that begin after `now`.
+    pub fn invalidate(&self, key: &Key, now: Instant) {
+        if let Some(flight) = lock(&self.0).get_mut(key) {
+            flight.invalidated_at = flight.invalidated_at.min(now);
+        }
+    }
+}
+
+impl<L> LocalFlight<L> {
+    /// The callers that have no role yet, newest first.
+    fn followers(&mut self) -> impl Iterator<Item = (&u64, &mut CallerState<L>)> {
+        self.callers.iter_mut().rev().filter(|(_, it)| it.follows)
+    }
+}
+
+impl<L> CallerState<L> {
+    fn assign(&mut self, role: Role<L>) -> Option<Waker> {
+        (self.role, self.follows) = (Some(role), false);
+        self.waker.take()
+    }
+}
+
+impl<L> LocalCaller<'_, L> {
+    fn with_flight<T>(&self, change: impl FnOnce(&mut LocalFlight<L>) -> T) -> T {
+        change(lock(&self.flights.0).get_mut(self.key).expect("a flight outlives its callers"))
+    }
+
+    /// Waits until this caller has a role. Call it once.
+    pub async fn role(&self) -> Role<L> {
         poll_fn(|cx| {
-            self.followers.add(cx.waker());
-            self.result.get().cloned().map_or(Poll::Pending, Poll::Ready)
+            self.with_flight(|flight| {
+                let caller = flight.callers.get_mut(&self.id).expect("it is removed on drop");
+                caller.waker = caller.role.is_none().then(|| cx.waker().clone());
+                caller.role.take().map_or(Poll::Pending, Poll::Ready)
+            })
         })
         .await
     }
+
+    /// Gives `result` to the followers that began before `read_at`, when it was still current. A
+    /// later caller may have invalidated it first.
+    pub fn serve(&self, result: &Arc<[u8]>, read_at: Instant) {
+        let wakers: Vec<_> = self.with_flight(|flight| {
+            let current_until = read_at.min(flight.invalidated_at);
+            let earlier = flight.followers().filter(|(_, it)| it.started < current_until);
+            earlier.filter_map(|(_, it)| it.assign(Role::Served(result.clone()))).collect()
+        });
+        wakers.into_iter().for_each(wake);
+    }
+
+    /// Passes `held` to the newest follower, which has the most time left to compute. Returns it if
+    /// no newer caller wants the lease that `settings` asked for.
+    pub(crate) fn pass(&self, held: L, settings: &Settings) -> Option<L> {
+        let terms = |it: &Settings| (it.expiry, it.max_hold, it.label.clone());
+        let passed = self.with_flight(|flight| {
+            let mut newer = flight.followers().take_while(|(id, _)| **id > self.id);
+            match newer.find(|(_, it)| terms(&it.settings) == terms(settings)) {
+                Some((_, newest)) => Ok(newest.assign(Role::Computing(held))),
+                None => Err(held),
+            }
+        });
+        passed.map(|waker| waker.into_iter().for_each(wake)).err()
+    }
 }
 
-impl Drop for Leader<'_> {
+impl<L> Drop for LocalCaller<'_, L> {
     fn drop(&mut self) {
-        let Some(flight) = lock(&self.flights.0).remove(self.key) else { return };
-        flight.result.get_or_init(|| self.result.take());
-        flight.followers.wake_by_ref();
+        let mut flights = lock(&self.flights.0);
+        let Some(flight) = flights.get_mut(self.key) else { return };
+        // The state may own a lock, whose release must not run while `flights` is locked.
+        let state = flight.callers.remove(&self.id);
+        let mut waker = None;
+        if flight.leader == Some(self.id) {
+            let next = flight.followers().next().map(|(id, it)| (*id, it.assign(Role::Leader)));
+            (flight.leader, waker) = next.map_or((None, None), |(id, waker)| (Some(id), waker));
+            flight.invalidated_at = Instant::NEVER;
+        }
+        if flight.callers.is_empty() {
+            flights.remove(self.key);
+        }
+        drop(flights);
+        drop(state);
+        waker.into_iter().for_each(wake);
     }
 }

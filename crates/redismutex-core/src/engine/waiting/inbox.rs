@@ -1,6 +1,5 @@
 //! Routes messages and disconnects from the connections to waiters and leases.
 
-use super::flights::LocalFlights;
 use super::local_queue::{LocalQueues, ReleaseNotice};
 use super::mailboxes::Mailboxes;
 use crate::engine::JobSchedule;
@@ -17,7 +16,6 @@ pub struct Inbox {
     /// The mailboxes of the waiters that have joined a queue on a server.
     pub mailboxes: Arc<Mailboxes>,
     pub(crate) local_queues: Arc<LocalQueues>,
-    pub(crate) flights: LocalFlights,
     /// The scheduled renewals and retries of releases.
     pub background: Arc<JobSchedule>,
     /// Wakes the task that proves failovers lossless.

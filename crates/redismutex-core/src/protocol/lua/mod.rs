@@ -102,6 +102,7 @@ fn part(name: &str) -> &'static str {
         "release.lua" => include_str!("../kinds/mutex/release.lua"),
         "take_over.lua" => include_str!("../kinds/mutex/take_over.lua"),
         "lock_only.lua" => include_str!("../kinds/mutex/lock_only.lua"),
+        "newest.lua" => include_str!("../kinds/flight/newest.lua"),
         "admit.lua" => include_str!("../kinds/share/admit.lua"),
         "group.lua" => include_str!("../kinds/share/group.lua"),
         "list_holders.lua" => include_str!("../kinds/share/list_holders.lua"),

@@ -10,27 +10,27 @@ use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-const TTL: Duration = Duration::from_secs(600);
+pub(super) const TTL: Duration = Duration::from_secs(600);
 
 type Outcome = Result<Vec<u8>, Error>;
 
-fn await_waiters(mutex: &RedisMutex, key: &str, count: u64) {
+pub(super) fn await_waiters(mutex: &RedisMutex, key: &str, count: u64) {
     eventually(|| mutex.inspect(key).unwrap().waiting == count);
 }
 
-fn join<T>(thread: JoinHandle<T>) -> T {
+pub(super) fn join<T>(thread: JoinHandle<T>) -> T {
     let begun = Instant::now();
     eventually(|| thread.is_finished());
     assert!(begun.elapsed() < LONG_LEASE / 2, "without a message, it slept until the lease ended");
     thread.join().unwrap()
 }
 
-fn never() -> Vec<u8> {
+pub(super) fn never() -> Vec<u8> {
     panic!("this caller must not compute")
 }
 
 /// Starts a caller that holds the lock until it is sent its outcome.
-fn start_computing(
+pub(super) fn start_computing(
     mutex: &RedisMutex,
     key: &'static str,
     ttl: Duration,

@@ -4,6 +4,7 @@
 
 mod downgrade;
 mod flight;
+mod flight_faults;
 mod several_keys;
 
 use redismutex::blocking::RedisMutex;

@@ -53,8 +53,8 @@ class BaseClientTransport:
         if isinstance(call, _calls.JoinFlight):
             acquisition = _core.Acquisition.join_flight(call.key, _core.new_token(), settings)
             return self._run(call.key, acquisition.token, acquisition, settings)
-        if isinstance(call, _calls.StoreResult):
-            return self._drive(commands.run(self._dialect, _core.StoreResult(call.key, call.computed)))
+        if isinstance(call, _calls.WriteResult):
+            return self._drive(commands.run(self._dialect, _core.ResultWrite(*call)))
         if isinstance(call, _calls.ReleaseByForce):
             return self._drive(commands.release_by_force(self._dialect, call.key))
         # Annotated, so that mypy reports a call that has no branch above.

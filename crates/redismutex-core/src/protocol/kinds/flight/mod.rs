@@ -3,9 +3,9 @@
 //! The computing caller holds an ordinary mutex. Only its acquire differs, which returns the stored
 //! result if there is one. A prefix of the owner token selects that script.
 
-use crate::LONGEST;
 use crate::protocol::lua::LuaFile;
 use crate::protocol::{LockKind, Value};
+use crate::{DEFAULT_BLOCK_TIME, LONGEST};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,11 +14,16 @@ pub(crate) const KIND: LockKind =
 
 pub(crate) static ACQUIRE: LuaFile = LuaFile::new(include_str!("acquire.lua"));
 pub(crate) static STORE: LuaFile = LuaFile::new(include_str!("store.lua"));
+pub(crate) static INVALIDATE: LuaFile = LuaFile::new(include_str!("invalidate.lua"));
+
+/// How long an invalidation keeps a running computation from storing its result. Renewals do not
+/// lengthen that record, so it must outlast any computation.
+pub(crate) const INVALIDATION_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// The largest result. Results share a connection with lock requests, which they must not delay.
 pub const MAX_RESULT_BYTES: usize = 1024 * 1024;
 
-/// The beginning of the owner token of a caller that wants the result. `store.lua` repeats it.
+/// The beginning of the owner token of a caller that wants the result. The scripts repeat it.
 pub(crate) const TOKEN_PREFIX: &str = "~flight:";
 
 /// The owner token of a caller that wants the result. `unique` is what a mutex would use.
@@ -27,7 +32,7 @@ pub fn token(unique: &str) -> Arc<str> {
 }
 
 /// Whether `token` belongs to a caller that wants the result.
-pub(crate) fn is_token(token: &str) -> bool {
+pub fn is_token(token: &str) -> bool {
     token.starts_with(TOKEN_PREFIX)
 }
 
@@ -35,6 +40,12 @@ pub(crate) fn is_token(token: &str) -> bool {
 pub(crate) fn result_in(reply: &Value) -> Option<&[u8]> {
     let [tag, result] = reply.list()? else { return None };
     result.bytes().filter(|_| *tag == Value::Int(0))
+}
+
+/// How long a caller waits unless `block_time` is set: for the lease of a caller that died, and
+/// then for one computation.
+pub fn default_block_time(expiry: Duration) -> Duration {
+    expiry.saturating_add(DEFAULT_BLOCK_TIME).min(LONGEST)
 }
 
 /// Checks how long a result is to be kept.

@@ -31,11 +31,17 @@ if is_ours and not pause_left then
   local SLOW_US = 250000
   -- If `queue` holds another type, `head` is an error, which counts as an empty queue.
   local head = pcall('ZPOPMIN', queue)
-  local was_first, deserted = true, nil
+  local was_first, deserted, flights = true, nil, nil
   while head[1] do
     local waiter, ticket = head[1], head[2]
     -- `known` is the rest of the old lease, if the waiters behind may be sleeping until it ends.
     local known = waiting ~= 1 and now_us - ticket > SLOW_US and call('PTTL', lock)
+    if waiting ~= 1 and string.find(waiter, '$QUEUE_ENTRY~flight:') and type(pcall('ZCARD', queue)) == 'number' then
+      call('ZADD', queue, ticket, waiter)
+      --#include newest.lua
+      call('ZREM', queue, waiter)
+      was_first = was_first and waiter == head[1]
+    end
     --#include hand_to.lua
     if handed then
       if not known then return 1 end

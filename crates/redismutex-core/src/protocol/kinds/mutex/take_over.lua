@@ -25,10 +25,11 @@ if holder then
 end
 
 -- The lock is free without a hand-off (the holder died), so this request does the hand-off.
-local deserted
+local deserted, flights
 while not holder do
   local head = call('ZRANGE', queue, '0', '0', 'WITHSCORES')
   local waiter, ticket = head[1], head[2]
+  --#include newest.lua
   if not waiter or waiter == me then
     local set = pcall('SET', lock, token, 'PX', expiry)
     if set.err then return set end

@@ -1,0 +1,101 @@
+"""`on_unavailable="compute"`: single flight within one process, while the server is unavailable."""
+
+from __future__ import annotations
+
+import threading
+from typing import Optional
+
+from .. import _log
+from .._runtime.threads import ProcessLocal
+from .._transport.client.waiters import Waiter
+from ..errors import MutexError
+
+# Computations without the lock belong to one outage unless they are this far apart.
+_OUTAGE_GAP_SECONDS = 60.0
+# After a failed call, the client transport skips the server for this many times as long as the call
+# took, within a limit. It cannot probe in the background, as the native transport does.
+_SKIP_FACTOR, _LONGEST_SKIP_SECONDS = 10, 10.0
+
+
+class Outage:
+    """What this process knows of one unavailable server."""
+
+    def __init__(self) -> None:
+        self._failed_at = -_OUTAGE_GAP_SECONDS
+        self._skip_until = self._skip_for = 0.0
+
+    def note(self, error: MutexError, asked_at: float) -> None:
+        """Records the failure of a call that began at `asked_at`."""
+        with _lock():
+            now, previous = _log.now(), self._failed_at
+            self._failed_at = now
+        self._skip_for = min((now - asked_at) * _SKIP_FACTOR, _LONGEST_SKIP_SECONDS)
+        self._skip_until = now + self._skip_for
+        if now - previous > _OUTAGE_GAP_SECONDS:
+            _log.logger.warning("computing without the lock until the server is back: %s", error)
+
+    def admits_call(self) -> bool:
+        """Whether this call asks the server. Others then do not, until it has its reply."""
+        is_due = _log.now() >= self._skip_until
+        if is_due:
+            self._skip_until = _log.now() + self._skip_for
+        return is_due
+
+    def end(self) -> None:
+        self._skip_until = self._skip_for = 0.0
+
+
+#: The outages by `detection.lock_place`.
+outages: ProcessLocal[dict[object, Outage]] = ProcessLocal(dict)
+#: The callers by lock and by kind of waiter, in order of arrival. Threads and tasks are apart,
+#: because a thread that waited for a task of its own event loop would block it.
+flights: ProcessLocal[dict[tuple[object, type[Waiter]], list[LocklessCaller]]] = ProcessLocal(dict)
+# Reentrant, because a signal handler or a finalizer may end a call while its thread holds this.
+_lock = ProcessLocal(threading.RLock)
+
+
+class LocklessCaller:
+    """One of the callers that share a computation. If the one that computes leaves its `with`
+    block without a `result`, the newest caller computes, which has the most time left."""
+
+    def __init__(self, lock: object, waiter: Waiter) -> None:
+        self.waiter = waiter
+        self.result: Optional[bytes] = None
+        self._computes = False
+        self._flight = lock, type(waiter)
+        waiter.prepare()
+
+    def __enter__(self) -> LocklessCaller:
+        with _lock():
+            self._callers = flights().setdefault(self._flight, [])
+            self._computes = not self._callers
+            self._callers.append(self)
+        return self
+
+    def has_to_wait(self) -> bool:
+        return self.result is None and not self._computes
+
+    def __exit__(self, *_: object) -> None:
+        with _lock():
+            callers = self._callers
+            if self in callers:
+                callers.remove(self)
+            while self._computes and callers:
+                if self.result is not None:
+                    caller = callers.pop()
+                    caller.result = self.result
+                    caller.waiter.wake()
+                    continue
+                callers[-1]._computes = True
+                if callers[-1].waiter.wake():
+                    break
+                callers.pop()
+            if not callers and flights().get(self._flight) is callers:
+                del flights()[self._flight]
+
+
+def invalidate(lock: object) -> None:
+    """Keeps later callers from joining a computation that is running."""
+    with _lock():
+        for flight in [flight for flight in flights() if flight[0] == lock]:
+            del flights()[flight]
