@@ -57,7 +57,7 @@ class LeaseLog:
 
     def _write(self, lease: int, kind: str, fault: str, left: float) -> None:
         reference = self._guards.get(lease)
-        guard = reference and reference()
+        guard = None if reference is None else reference()
         if guard is None or guard._done:
             return
         if kind == "lost":
