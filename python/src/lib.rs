@@ -20,8 +20,6 @@ mod _core {
     #[pymodule_export]
     use super::client::acquire_all::AcquireAll;
     #[pymodule_export]
-    use super::client::flight::{ResultWrite, flight_block_time};
-    #[pymodule_export]
     use super::client::once::Once;
     #[pymodule_export]
     use super::client::operations::{
@@ -32,6 +30,8 @@ mod _core {
     use super::client::request_runner::{Change, Dialect, Fault, RequestRunner, Run};
     #[pymodule_export]
     use super::client::step::{Done, Request};
+    #[pymodule_export]
+    use super::client::write::RetriedWrite;
     #[pymodule_export]
     use super::context_manager::{Block, Finalizer, UnenteredLock};
     #[pymodule_export]
@@ -53,7 +53,7 @@ mod _core {
     use super::private_server::PrivateServer;
     #[pymodule_export]
     use super::settings::{
-        check_seconds, check_share, unquote_url, url_address, url_longest_lease,
+        check_seconds, check_share, flight_block_time, unquote_url, url_address, url_longest_lease,
     };
 
     /// A new owner token: a version 4 UUID.

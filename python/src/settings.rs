@@ -7,7 +7,7 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use redismutex::unstable::{self, UrlSummary};
 use redismutex::{AfterFailover, AfterRestart, Builder, OnUnavailable, RedisMutex};
-use redismutex_core::protocol::ShareSettings;
+use redismutex_core::protocol::{ShareSettings, flight};
 use redismutex_core::{
     DEFAULT_EXPIRY, Deployment, LONGEST, SHORTEST_EXPIRY, check_in_quorum, check_range,
 };
@@ -23,6 +23,12 @@ pub(crate) fn url_address(url: &str) -> PyResult<String> {
 #[pyfunction]
 pub(crate) fn url_longest_lease(url: &str) -> Option<f64> {
     Some(UrlSummary::parse(url).ok()?.deployment.longest_lease?.as_secs_f64())
+}
+
+/// How long a single flight with this `expiry` waits, unless `block_time` is set.
+#[pyfunction]
+pub(crate) fn flight_block_time(expiry: Seconds) -> f64 {
+    flight::default_block_time(expiry.0).as_secs_f64()
 }
 
 /// A URL without the white space and quotes around it.
@@ -113,6 +119,7 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             expiry: expiry.unwrap_or(DEFAULT_EXPIRY),
             renew: item!(dict["renew"] as bool),
             max_hold: item!(dict["max_hold"] as Option<Seconds>).map(|it| it.0),
+            min_hold: item!(dict["min_hold"] as Seconds).0,
             label: item!(dict["label"] as String).into(),
             share: share(item!(dict["share"] as ShareOptions)),
             wait_for_release: item!(dict["wait_for_release"] as bool),

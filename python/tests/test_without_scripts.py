@@ -19,7 +19,7 @@ from redismutex._types import NativeSettings, ShareOptions
 TOKEN = "ours"
 SETTINGS: NativeSettings = {
     "block_time": 0.0, "delay": 0.5, "expiry": 200.0, "renew": False, "max_hold": None, "label": "",
-    "share": ShareOptions(), "wait_for_release": True, "on_unavailable": "raise",
+    "share": ShareOptions(), "wait_for_release": True, "min_hold": 0.0, "on_unavailable": "raise",
 }  # fmt: skip
 
 

@@ -18,6 +18,8 @@ pub const SHORTEST_EXPIRY: Duration = Duration::from_millis(10);
 /// The upper limit of every duration setting: far above any sensible lease, and far below an
 /// overflow on the server.
 pub const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+/// The time that a grant may take to reach its caller, who then begins to count `min_hold`.
+const MIN_HOLD_MARGIN: Duration = Duration::from_secs(1);
 /// Limits the label, because it is sent with every acquire and stored for each waiter.
 const LONGEST_LABEL_BYTES: usize = 1024;
 
@@ -47,6 +49,8 @@ pub struct Settings {
     pub renew: bool,
     /// Longest time that a lock is held in spite of renewal.
     pub max_hold: Option<Duration>,
+    /// Shortest time that a lock is held after its caller got the guard, whenever it is released.
+    pub min_hold: Duration,
     /// Describes the holder in inspections and logs.
     pub label: Arc<str>,
     /// Whether an acquisition takes only a share of the lock.
@@ -67,6 +71,7 @@ impl Default for Settings {
             expiry: DEFAULT_EXPIRY,
             renew: true,
             max_hold: None,
+            min_hold: Duration::ZERO,
             label: "".into(),
             share: ShareSettings::default(),
             wait_for_release: true,
@@ -107,6 +112,7 @@ impl Settings {
         if let Some(delay) = self.delay {
             check_range("delay", delay, SHORTEST_DELAY)?;
         }
+        check_range("min_hold", self.min_hold, Duration::ZERO)?;
         self.share.share()?;
         if self.label.len() > LONGEST_LABEL_BYTES {
             let length = self.label.len();
@@ -116,6 +122,12 @@ impl Settings {
         }
         let Some(max_hold) = self.max_hold else { return Ok(()) };
         check_range("max_hold", max_hold, SHORTEST_EXPIRY)?;
+        if self.min_hold > max_hold {
+            return Err(format!(
+                "min_hold ({:?}) is longer than max_hold ({max_hold:?}): lower it, or raise max_hold",
+                self.min_hold
+            ));
+        }
         if !self.renew && max_hold < self.expiry {
             return Err(format!(
                 "max_hold ({max_hold:?}) is shorter than expiry ({:?}): without renewal set the expiry itself",
@@ -123,6 +135,14 @@ impl Settings {
             ));
         }
         Ok(())
+    }
+
+    /// The lease that an acquisition asks for. It covers `min_hold`, in case the holder is killed.
+    pub fn first_lease(&self) -> Duration {
+        match self.min_hold.is_zero() {
+            true => self.expiry,
+            false => self.expiry.max(self.min_hold + MIN_HOLD_MARGIN),
+        }
     }
 
     /// The effective poll interval without Pub/Sub.

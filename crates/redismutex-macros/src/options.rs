@@ -13,6 +13,7 @@ const SETTINGS: &[&str] = &[
     "delay",
     "expiry",
     "renew",
+    "min_hold",
     "max_hold",
     "label",
     "limit",

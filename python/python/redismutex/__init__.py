@@ -28,6 +28,7 @@ from .errors import (
     MutexUnlockError,
 )
 from .guard import Guard, Holder, Lost
+from .lock import Lock
 from .mutex import HeldMutex, RedisMutex
 from .periods import Done, LastRun, Turn
 
@@ -43,6 +44,7 @@ __all__ = [
     "HeldMutex",
     "Holder",
     "LastRun",
+    "Lock",
     "LockLost",
     "Lost",
     "MultiGuard",

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple, Optional, Protocol, Union
 
 from ._keys import Name
-from ._types import ComputedResult, NativeSettings, Schedule
+from ._types import ComputedResult, NativeSettings, NewLease, Schedule
 
 
 class Acquire(NamedTuple):
@@ -55,11 +55,12 @@ class JoinFlight(NamedTuple):
     key: Name
 
 
-class WriteResult(NamedTuple):
-    """`None`. Without a `computed` result, invalidates the stored one."""
+class Write(NamedTuple):
+    """`None`, or `LockLost` if the token of `change` does not hold the lock."""
 
     key: Name
-    computed: Optional[ComputedResult]
+    #: `None` invalidates the stored result.
+    change: Union[ComputedResult, NewLease, None]
     #: For how many seconds to retry while the server is unavailable.
     timeout: float
 
@@ -76,7 +77,7 @@ class ReleaseByForce(NamedTuple):
     key: Name
 
 
-Call = Union[Acquire, TryAcquire, AcquireAll, Adopt, Once, JoinFlight, WriteResult, Inspect, ReleaseByForce]
+Call = Union[Acquire, TryAcquire, AcquireAll, Adopt, Once, JoinFlight, Write, Inspect, ReleaseByForce]
 #: The types of the outcomes with which an acquisition ends without a lock.
 NO_GRANT = (type(None), dict, bytes)
 

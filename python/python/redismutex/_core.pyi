@@ -7,9 +7,9 @@ from typing import Any, ClassVar, final, type_check_only
 
 from typing_extensions import Self, TypeAlias
 
-from ._calls import Call
+from ._calls import Call, Write
 from ._keys import Name
-from ._types import ComputedResult, NativeSettings, Record, Schedule, ServerConfig, ShareOptions
+from ._types import NativeSettings, Record, Schedule, ServerConfig, ShareOptions
 
 __version__: str
 __all__ = [
@@ -44,7 +44,7 @@ __all__ = [
     "Release",
     "Request",
     "RequestRunner",
-    "ResultWrite",
+    "RetriedWrite",
     "Run",
     "UnenteredLock",
     "__version__",
@@ -139,6 +139,9 @@ class _Lease:
 
     def observe(self, events: EventQueue, lease: int) -> None:
         """Sends the events of the current lease to `events`."""
+
+    def keep_for(self, min_hold: float) -> None:
+        """Keeps the key for `min_hold` from now, even if the lock is released before."""
 
     def is_valid(self) -> bool: ...
     def is_lost(self) -> bool: ...
@@ -467,10 +470,10 @@ class ForcedRelease(_StateMachine):
         """The result is whether the lock was held."""
 
 @final
-class ResultWrite(_StateMachine):
-    """The state machine that stores a result of `get_or_compute`, or without one invalidates."""
+class RetriedWrite(_StateMachine):
+    """The state machine that sends a `Write` through the user's client."""
 
-    def __new__(cls, key: Name, computed: ComputedResult | None, timeout: float) -> ResultWrite: ...
+    def __new__(cls, call: Write) -> RetriedWrite: ...
     def step(self) -> _Step: ...
 
 def flight_block_time(expiry: float) -> float: ...

@@ -168,34 +168,45 @@ def _assignable(
     return property(get or attrgetter(stored), assign, doc=doc)
 
 
-class _KeywordOptions(TypedDict, total=False):
-    """For type checkers: the settings that all decorators take, and only by keyword."""
+class _CommonOptions(TypedDict, total=False):
+    """For type checkers: the settings that all decorators and `Lock` take, and only by keyword."""
 
     max_hold: Optional[Seconds]
     transport: TransportChoice
     prefix: str
     label: str
-    on_lost: OnLost
     longest_lease: Optional[Seconds]
     after_restart: Optional[AfterRestart]
     acknowledged_by: Optional[int]
     after_failover: Optional[AfterFailover]
 
 
-class LockOptions(_KeywordOptions, total=False):
-    """The keyword-only settings of `with_redismutex`."""
-
-    renew: bool
+class _LimitOptions(_CommonOptions, total=False):
     limit: Optional[int]
     permits: int
     shared: bool
+    min_hold: Seconds
+
+
+class LockOptions(_LimitOptions, total=False):
+    """The keyword-only settings of `with_redismutex`."""
+
+    on_lost: OnLost
+    renew: bool
     reentrant: bool
     wait_for_release: bool
 
 
-class RunOptions(_KeywordOptions, total=False):
+class NamedLockOptions(_LimitOptions, total=False):
+    """The settings that `Lock` has beyond those of redis-py."""
+
+    expiry: Seconds
+
+
+class RunOptions(_CommonOptions, total=False):
     """The settings of `once` and `single_flight`, which always renew and take the whole lock."""
 
+    on_lost: OnLost
     block_time: Optional[Seconds]
     delay: Seconds
     expiry: Seconds
@@ -224,6 +235,7 @@ class Settings:
     _share: ShareOptions = WHOLE_LOCK
     _reentrant: bool = False
     _wait_for_release: bool = True
+    _min_hold: float = 0.0
     _on_unavailable: OnUnavailable = "raise"
 
     def __init__(
@@ -249,6 +261,7 @@ class Settings:
         shared: bool = False,
         reentrant: bool = False,
         wait_for_release: bool = True,
+        min_hold: Seconds = 0,
         on_unavailable: OnUnavailable = "raise",
     ) -> None:
         """Connects at the first acquisition. Durations are seconds (`int` or `float`) or
@@ -301,6 +314,10 @@ class Settings:
         round trip instead of two. A loss that only the server's reply would show is then not
         raised. The client transport, `once` and `get_or_compute` always wait.
 
+        `min_hold`: the lock ends no sooner than this many seconds after the caller got it, although
+        an earlier release returns at once. With `limit=5, min_hold=1`, at most five calls start in
+        any second. `get_or_compute` ignores it.
+
         `on_unavailable`: what `get_or_compute` does if the server is down, full or paused:
         `"raise"`, or `"compute"` without the lock. No other method is affected.
 
@@ -328,6 +345,7 @@ class Settings:
         self._share = share_options(limit, permits, shared)
         self._reentrant = switch("reentrant", reentrant)
         self._wait_for_release = switch("wait_for_release", wait_for_release)
+        self._min_hold = seconds("min_hold", min_hold)
         self._on_unavailable = choice(OnUnavailable, "on_unavailable", on_unavailable)
         self._attach(redis_conn)
         self.blocking, self.block_time, self.delay = blocking, block_time, delay
@@ -430,6 +448,7 @@ class Settings:
             "expiry": None if isinstance(lasts, UnsetInt) else seconds("expiry", lasts, is_lease=True),
             "renew": self._renew,
             "max_hold": _lease("max_hold", self._max_hold),
+            "min_hold": self._min_hold,
             "label": self._label or _default_label(os.getpid()),
             "share": self._share if share is None else share,
             "wait_for_release": self._wait_for_release,

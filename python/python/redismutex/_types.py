@@ -31,6 +31,14 @@ class ComputedResult(NamedTuple):
     ttl: float
 
 
+class NewLease(NamedTuple):
+    """A change of the lock that is held under the owner token `token`."""
+
+    token: str
+    #: The new lease in seconds; `None` releases the lock.
+    expiry: Optional[float]
+
+
 class NativeSettings(TypedDict):
     """The lock settings in the form that `_core` reads, for either transport."""
 
@@ -40,6 +48,7 @@ class NativeSettings(TypedDict):
     expiry: Optional[float]
     renew: bool
     max_hold: Optional[float]
+    min_hold: float
     label: str
     share: ShareOptions
     wait_for_release: bool
@@ -94,6 +103,9 @@ class BaseGrant(Protocol):
 
     def observe(self, events: EventQueue, lease: int) -> None:
         """Sends the events of the current lease to `events`."""
+
+    def keep_for(self, min_hold: float) -> None:
+        """Keeps the key for `min_hold` from now, even if the lock is released before."""
 
     def is_valid(self) -> bool: ...
     def is_lost(self) -> bool: ...

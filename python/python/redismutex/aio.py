@@ -8,12 +8,13 @@ import inspect
 import weakref
 from collections.abc import Awaitable, Iterable
 from types import TracebackType
-from typing import Any, Callable, Optional, Union
+from typing import Any, Callable, Literal, Optional, Union
 
 from . import _calls, _log
 from ._blocks import enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
 from ._calls import Call, Transport
 from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
+from ._compat.redis_py_lock import BaseLock, Token
 from ._compat.stack import HeldLock, HeldLockStack
 from ._keys import Key, KeyLike, Name, mark_key
 from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
@@ -26,13 +27,13 @@ from ._redis_py import patches
 from ._runtime.flow import lock_owner
 from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Seconds, count
 from ._transport import aio_native, event_loop
-from ._transport.client.aio import TaskWaiter
+from ._transport.client.aio import TaskWaiter, drive
 from ._types import AsyncGrant, NativeSettings, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexError, _ForkError
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
 
-__all__ = ["Acquisition", "Guard", "HeldMutex", "Lost", "MultiGuard", "RedisMutex", "Turn"]
+__all__ = ["Acquisition", "Guard", "HeldMutex", "Lock", "Lost", "MultiGuard", "RedisMutex", "Turn"]
 
 # Each task has its own `HeldLockStack`, so this constant can stand for the task that holds a lock.
 _TASK = object()
@@ -253,7 +254,9 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
                 if caller.result is None:
                     caller.result = await compute()
                 return caller.result
-        async with self._track(Guard(call.key, joined, call.on_lost), call.since, renews=True) as guard:
+        async with self._track(
+            Guard(call.key, joined, call.on_lost), call.since, renews=True, keeps=False
+        ) as guard:
             result = await compute()
             with call.storing(guard, result) as store:
                 if store is not None:
@@ -396,6 +399,50 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         if stack is None:
             stack = self._stacks[task] = HeldLockStack()
         return stack
+
+
+class Lock(BaseLock):
+    """A lock on one key that stands in for that of `redis.asyncio`; see `redismutex.Lock`."""
+
+    _mutex_class = RedisMutex
+    _module = "asyncio.lock"
+
+    async def acquire(
+        self,
+        blocking: Optional[bool] = None,
+        blocking_timeout: Optional[Seconds] = None,
+        token: Optional[Token] = None,
+    ) -> bool:
+        """Returns whether the lock was acquired; see `redismutex.Lock.acquire`."""
+        return await drive(self._acquire(None, blocking, blocking_timeout, token))
+
+    async def release(self) -> None:
+        """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
+        await drive(self._release())
+
+    async def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
+        """Adds `additional_time` to the rest of the lease, or with `replace_ttl` replaces it."""
+        return await drive(self._extend("extend", additional_time, replace_ttl))
+
+    async def reacquire(self) -> Literal[True]:
+        """Sets the lease to `timeout` again."""
+        return await drive(self._extend("reacquire", self.timeout, replaces=True))
+
+    async def locked(self) -> bool:
+        """Whether any client holds the lock."""
+        return await self._inspect() is not None
+
+    async def owned(self) -> bool:
+        """Whether the server has the lock under `local.token`."""
+        return await drive(self._owned())
+
+    async def __aenter__(self) -> Lock:
+        if not await self.acquire():
+            raise self._not_acquired()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await drive(self._exit())
 
 
 def _task() -> Optional[asyncio.Task[Any]]:

@@ -327,7 +327,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         def track(joined: Union[Grant, bytes]) -> Union[Guard, bytes]:
             if isinstance(joined, bytes):
                 return joined
-            return self._track(Guard(call.key, joined, call.on_lost), call.since, renews=True)
+            return self._track(Guard(call.key, joined, call.on_lost), call.since, renews=True, keeps=False)
 
         guard = None
         if not call.skips_server():

@@ -2,8 +2,8 @@
 //! requests to send.
 
 pub(crate) mod acquire_all;
-pub(crate) mod flight;
 pub(crate) mod once;
 pub(crate) mod operations;
 pub(crate) mod request_runner;
 pub(crate) mod step;
+pub(crate) mod write;

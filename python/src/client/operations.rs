@@ -146,6 +146,10 @@ impl Grant {
         self.grant.observe(events.observer(lease));
     }
 
+    fn keep_for(&self, min_hold: Seconds) {
+        self.grant.keep_for(clock::now(), min_hold.0);
+    }
+
     fn on_timer(&self) -> Option<f64> {
         self.grant.on_timer(clock::now()).map(|pause| pause.as_secs_f64())
     }

@@ -1,4 +1,4 @@
-//! Stores and invalidates the result of a single flight.
+//! The writes that need no guard.
 
 use super::request_runner::ClientReply;
 use super::step::{map, step_error, step_object};
@@ -8,50 +8,42 @@ use pyo3::pybacked::PyBackedBytes;
 use redismutex::clock;
 use redismutex_core::engine::lock;
 use redismutex_core::external;
-use redismutex_core::protocol::flight;
 use std::sync::Mutex;
 
-/// Python's `ComputedResult`: the owner token, the result and its ttl.
+/// The `change` of Python's `Write` record, told apart by its length.
 #[derive(FromPyObject)]
-pub(crate) struct ComputedResult(String, PyBackedBytes, Seconds);
+enum Change {
+    /// A `ComputedResult`: the owner token, the result and its ttl.
+    Result(String, PyBackedBytes, Seconds),
+    /// A `NewLease`: the owner token and the expiry.
+    Lease(String, Option<Seconds>),
+}
 
-/// The state machine that stores a result, or without one invalidates, for either transport.
-pub(crate) fn result_write(
-    py: Python<'_>,
-    key: &KeyBytes,
-    computed: Option<ComputedResult>,
-    timeout: Seconds,
-) -> PyResult<external::ResultWrite> {
-    let timeout_at = clock::now() + timeout.0;
-    let write = match computed {
-        Some(ComputedResult(token, result, ttl)) => {
-            external::ResultWrite::store(&key.0, &token, &result, ttl.0, timeout_at)
+/// The state machine for Python's `Write` record, for either transport.
+pub(crate) fn retried_write(call: &Bound<'_, PyAny>) -> PyResult<external::RetriedWrite> {
+    let (KeyBytes(key), change, Seconds(timeout)) = call.extract()?;
+    let timeout_at = clock::now() + timeout;
+    let write = match change {
+        Some(Change::Result(token, result, ttl)) => {
+            external::RetriedWrite::store(&key, &token, &result, ttl.0, timeout_at)
         }
-        None => external::ResultWrite::invalidate(&key.0, timeout_at),
+        Some(Change::Lease(token, expiry)) => {
+            external::RetriedWrite::set_lease(&key, &token, expiry.map(|it| it.0), timeout_at)
+        }
+        None => external::RetriedWrite::invalidate(&key, timeout_at),
     };
-    write.map_err(|error| step_error(py, error))
+    write.map_err(|error| step_error(call.py(), error))
 }
 
-/// How long a single flight with this `expiry` waits, unless `block_time` is set.
-#[pyfunction]
-pub(crate) fn flight_block_time(expiry: Seconds) -> f64 {
-    flight::default_block_time(expiry.0).as_secs_f64()
-}
-
-/// The state machine that changes a stored result through the user's client.
+/// The state machine that sends a `Write` through the user's client.
 #[pyclass(frozen, module = "redismutex._core")]
-pub(crate) struct ResultWrite(Mutex<external::ResultWrite>);
+pub(crate) struct RetriedWrite(Mutex<external::RetriedWrite>);
 
 #[pymethods]
-impl ResultWrite {
+impl RetriedWrite {
     #[new]
-    fn new(
-        py: Python<'_>,
-        key: KeyBytes,
-        computed: Option<ComputedResult>,
-        timeout: Seconds,
-    ) -> PyResult<Self> {
-        result_write(py, &key, computed, timeout).map(Mutex::new).map(Self)
+    fn new(call: &Bound<'_, PyAny>) -> PyResult<Self> {
+        retried_write(call).map(Mutex::new).map(Self)
     }
 
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {

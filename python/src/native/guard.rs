@@ -75,6 +75,10 @@ macro_rules! guard_class {
                 self.lease().observe(events.observer(lease));
             }
 
+            fn keep_for(&self, min_hold: $crate::convert::Seconds) {
+                self.lease().keep_for(min_hold.0);
+            }
+
             fn is_valid(&self) -> bool {
                 self.lease().is_valid()
             }

@@ -10,7 +10,7 @@ macro_rules! mutex_methods {
             use pyo3::{IntoPyObjectExt as _, exceptions::PyTypeError};
             use redismutex::Once;
             use redismutex_core::engine::Flight;
-            use $crate::client::flight::result_write;
+            use $crate::client::write::retried_write;
             use std::{collections::HashMap, time::Duration};
             use $crate::convert::{self, DoneRecord, HolderRecord, KeyBytes, ScheduleArgs};
             use $crate::settings::Settings;
@@ -108,11 +108,9 @@ macro_rules! mutex_methods {
                                 }
                             })
                         }
-                        "WriteResult" => {
-                            let (key, computed, timeout) = call.extract()?;
-                            let mutex = self.handle(py, None)?;
-                            let write = result_write(py, &key, computed, timeout)?;
-                            $run!(py, self.context, mutex.write_result(write), |py, ()| {
+                        "Write" => {
+                            let (mutex, write) = (self.handle(py, None)?, retried_write(call)?);
+                            $run!(py, self.context, mutex.write(write), |py, ()| {
                                 Ok(py.None())
                             })
                         }

@@ -18,6 +18,7 @@ pub(super) fn builder(args: &RunArgs, program: &OsStr) -> Result<Builder, Failur
     let label = args.label.clone().unwrap_or_else(|| identity::label(program));
     let builder =
         server::builder(&args.server, args.expiry)?.block_time(args.busy.timeout()).label(label);
+    let builder = builder.min_hold(args.min_hold.unwrap_or_default());
     Ok(match args.max_hold {
         Some(max_hold) => builder.max_hold(max_hold),
         None => builder,

@@ -3,7 +3,7 @@
 use redismutex::blocking::{Guard, MultiGuard, Turn};
 use redismutex::{Error, Lease};
 use std::slice;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// The guard of a run, in the form in which the library granted it.
 pub(crate) enum HeldLock {
@@ -43,6 +43,7 @@ impl HeldLock {
 
     /// Releases the lock without having run the command, so another host can take a scheduled run.
     pub(crate) fn decline(self) {
+        self.lease().keep_for(Duration::ZERO);
         // If the release fails, the lease expires.
         let _ = match self {
             Self::Turn(turn) => turn.decline(),
@@ -55,14 +56,6 @@ impl HeldLock {
             Self::Plain(guard) => guard.release(),
             Self::Several(guard) => guard.release(),
             Self::Turn(turn) => turn.into_guard().release(),
-        }
-    }
-
-    pub(crate) fn into_guards(self) -> Vec<Guard> {
-        match self {
-            Self::Plain(guard) => vec![guard],
-            Self::Several(guard) => guard.into_guards(),
-            Self::Turn(turn) => vec![turn.into_guard()],
         }
     }
 }

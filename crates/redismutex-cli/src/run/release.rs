@@ -7,14 +7,11 @@ use super::loss::LossContext;
 use crate::report::{Event, Reporter};
 use crate::signals::{self, Signals};
 use redismutex::Error;
-use redismutex::blocking::{Guard, Turn, interruptible};
-use redismutex_core::SHORTEST_EXPIRY;
+use redismutex::blocking::{Turn, interruptible};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// The timeout for setting the lease to `--min-hold`. The library uses the same for a release.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A signal interrupts the release only after this time, which is enough for a healthy server.
 /// Otherwise the Ctrl-C that ended the command would also cancel the release.
 const SIGNAL_GRACE: Duration = Duration::from_millis(200);
@@ -30,7 +27,7 @@ pub(super) enum ReleaseOutcome {
     Interrupted,
 }
 
-/// Releases the lock. If `rest` of `--min-hold` remains, lets the lock expire after that instead.
+/// Releases the lock. The library keeps the key for the `rest` of `--min-hold`.
 pub(super) fn release(
     lock: HeldLock,
     rest: Duration,
@@ -38,20 +35,10 @@ pub(super) fn release(
     loss: &LossContext<'_>,
     report: &Reporter,
 ) -> ReleaseOutcome {
-    let limit = if rest < SHORTEST_EXPIRY { Duration::MAX } else { RELEASE_TIMEOUT };
-    let wait = InterruptibleWait::new(signals, limit);
+    let wait = InterruptibleWait::new(signals);
     let was_valid = lock.lease().is_valid();
     let lease_end = BootInstant::now().after(lock.lease().valid_for());
-    let outcome = match rest < SHORTEST_EXPIRY {
-        true => wait.during(|| lock.release()),
-        false => {
-            // Every key is kept, even after an error. A loss is the error that matters most.
-            let kept = lock.into_guards().into_iter().map(|guard| keep(guard, rest, &wait));
-            let errors = kept.filter_map(Result::err);
-            errors.min_by_key(|error| !matches!(error, Error::Lost { .. })).map_or(Ok(()), Err)
-        }
-    };
-    let message = match outcome {
+    let message = match wait.during(|| lock.release()) {
         Ok(()) => {
             report.emit(&Event::Released { kept: rest });
             return ReleaseOutcome::Released;
@@ -69,10 +56,6 @@ pub(super) fn release(
         Err(Error::Lost { .. } | Error::Interrupted) => wait.why(),
         Err(error) => error.to_string(),
     };
-    let message = match rest < SHORTEST_EXPIRY {
-        true => message,
-        false => format!("{message}; that may be before --min-hold is over"),
-    };
     // The work was done under the lock. A failed release only delays the next waiter until the
     // lease ends.
     report.emit(&Event::NotReleased { message: &message });
@@ -81,7 +64,7 @@ pub(super) fn release(
 
 /// Stores the exit code of a scheduled run. Without it, the run counts as one whose host died.
 pub(super) fn record_exit(turn: &Turn, exit_code: u8, signals: &Rc<Signals>, report: &Reporter) {
-    let wait = InterruptibleWait::new(signals, Duration::MAX);
+    let wait = InterruptibleWait::new(signals);
     let message = match wait.during(|| turn.guard().note_end(exit_code)) {
         Ok(()) => return,
         Err(Error::Interrupted) => wait.why(),
@@ -90,27 +73,17 @@ pub(super) fn record_exit(turn: &Turn, exit_code: u8, signals: &Rc<Signals>, rep
     report.emit(&Event::NotRecorded { message: &message });
 }
 
-/// Sets the lease to end after `rest`, and stops renewing it.
-fn keep(mut guard: Guard, rest: Duration, wait: &InterruptibleWait) -> Result<(), Error> {
-    // Extend twice, because a renewal in flight may reach the server after the first request.
-    let outcome = (0..2).try_for_each(|_| wait.during(|| guard.extend(rest)));
-    // Leak the guard even after an error, because dropping it would release the lock too early.
-    guard.leak();
-    outcome
-}
-
-/// Limits the wait for the server's responses by a timeout and by signals.
+/// Limits the wait for the server's responses by signals.
 #[derive(Clone)]
 struct InterruptibleWait {
     signals: Rc<Signals>,
     began: Instant,
-    limit: Duration,
     signal: Rc<Cell<Option<i32>>>,
 }
 
 impl InterruptibleWait {
-    fn new(signals: &Rc<Signals>, limit: Duration) -> Self {
-        Self { signals: signals.clone(), began: Instant::now(), limit, signal: Rc::default() }
+    fn new(signals: &Rc<Signals>) -> Self {
+        Self { signals: signals.clone(), began: Instant::now(), signal: Rc::default() }
     }
 
     /// Runs `request`, and interrupts it when the wait is over.
@@ -121,8 +94,7 @@ impl InterruptibleWait {
 
     fn is_over(&self) -> bool {
         self.signal.set(self.signal.get().or_else(|| interrupting_signal(&self.signals)));
-        let waited = self.began.elapsed();
-        waited >= self.limit || self.signal.get().is_some() && waited >= SIGNAL_GRACE
+        self.signal.get().is_some() && self.began.elapsed() >= SIGNAL_GRACE
     }
 
     fn why(&self) -> String {

@@ -193,6 +193,13 @@ fn silent_at_the_end(name: &str, options: &[&str]) -> (Bench, Proxy, Logged) {
 }
 
 #[test]
+fn min_hold_is_in_the_first_lease_in_case_of_kill_9() {
+    let (bench, _proxy, _run) =
+        silent_at_the_end("killed", &["--expiry", "2s", "--min-hold", "1h"]);
+    assert!(bench.server.admin().pttl(&bench.key) > 3_000_000);
+}
+
+#[test]
 fn min_hold_without_server_ends_at_once_and_is_no_loss() {
     let options = ["--expiry", ENDLESS, "--min-hold", ENDLESS];
     let (_bench, _proxy, mut run) = silent_at_the_end("silent", &options);
@@ -201,7 +208,7 @@ fn min_hold_without_server_ends_at_once_and_is_no_loss() {
 
 #[test]
 fn a_lease_that_ends_while_it_is_given_back_was_not_lost() {
-    for options in [&["--expiry", "1500ms"][..], &["--expiry", "1500ms", "--min-hold", "1m"]] {
+    for options in [&["--expiry", "1500ms"][..], &["--expiry", "1500ms", "--min-hold", "1s"]] {
         let (bench, proxy, mut run) = silent_at_the_end("late", options);
         assert!(eventually(|| !bench.server.admin().exists(&bench.key)));
         proxy.heal();

@@ -197,7 +197,7 @@ async fn acquire_on_quorum<E: Env>(
             }
             Ok(held) => {
                 if has_to_wait {
-                    channel.announce_grant(keys, settings.expiry);
+                    channel.announce_grant(keys, settings.first_lease());
                 }
                 waiter.into_iter().for_each(|waiter| waiter.position.leave_with_lock());
                 return Ok(held);

@@ -40,8 +40,8 @@ impl Lease {
         }
     }
 
-    /// The settings of the read lock that this lease becomes at `now`. `max_hold` does not start
-    /// again, and neither does a lease without renewal.
+    /// The settings of the read lock that this lease becomes at `now`. `min_hold` and `max_hold` do
+    /// not start again, and neither does a lease without renewal.
     pub(crate) fn reader_settings(&self, now: Instant, renew: bool) -> Settings {
         let usable = |left: Duration| left.max(crate::settings::SHORTEST_EXPIRY);
         let rest = usable(crate::lease::length_for(self.remaining(now)));
@@ -51,6 +51,7 @@ impl Lease {
             expiry: if renew { self.expiry() } else { rest.min(max_hold.unwrap_or(rest)) },
             renew,
             max_hold,
+            min_hold: now.until(self.kept_until()).min(max_hold.unwrap_or(Duration::MAX)),
             label: self.label.clone(),
             share: ShareSettings { is_shared: true, ..ShareSettings::default() },
             ..Settings::default()
@@ -114,6 +115,7 @@ pub async fn downgrade<E: Env>(writer: HeldLock<E>) -> Result<HeldLock<E>, Downg
     match acquire_from(giver, servers.clone(), &settings, keys, token, FailureEvent::Omitted).await
     {
         Ok(reader) => {
+            reader.lease().keep_for(env.now(), env.now().until(lease.kept_until()));
             claim.hand_over();
             env.report(lease.event(EventKind::Released));
             Ok(reader)

@@ -35,9 +35,9 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
     claim.restore = is_valid.then(|| RestorableLease { lease: lease.clone(), releases: true });
     let mut renewal = Some(renewal);
     let mut release = Release::new(now, deadline, loss);
-    let request = claim.pending().request();
+    let pending = claim.pending();
     let outcome = loop {
-        let asked = claim.ask(request.clone(), release.timeout_at());
+        let asked = claim.ask(pending.request(env.now()), release.timeout_at());
         let response = after_first_poll(asked, || drop(renewal.take())).await;
         if response.reply.as_ref().is_err_and(Fault::may_have_run) {
             // The release may have run and another client may hold the lock, so a retry must not

@@ -57,6 +57,8 @@ pub struct Acquisition {
     granted: Option<Grant>,
     /// Whether a reply was lost. With a connection pool, its request may still run at any time.
     is_in_doubt: bool,
+    /// For a downgrade, the end of the write lock's `min_hold`.
+    pub(super) kept_until: Instant,
 }
 
 impl Acquisition {
@@ -143,6 +145,7 @@ impl Acquisition {
             previous_expires_at: None,
             granted: None,
             is_in_doubt: false,
+            kept_until: Instant(0),
         };
         acquisition.look(now);
         Ok(acquisition)
@@ -179,7 +182,7 @@ impl Acquisition {
                 machine::Step::Subscribe(_) => self.look(now),
                 machine::Step::Ask(request, _) => {
                     self.is_in_doubt |= self.sent_at.replace(now).is_some();
-                    let expires_at = now + self.settings.expiry + AFTER_LEASE;
+                    let expires_at = now + self.settings.first_lease() + AFTER_LEASE;
                     self.previous_expires_at = self.expires_at.replace(expires_at);
                     return Ok(Step::Ask(request));
                 }
@@ -265,7 +268,8 @@ impl Acquisition {
         let hold_until = self.settings.max_hold.map(|longest| now + longest);
         // This driver cannot restore a lock or confirm it in the background, so the reply counts
         // for the whole lease.
-        let state = LeaseState::new(granted.end, self.settings.expiry, hold_until);
+        let mut state = LeaseState::new(granted.end, self.settings.expiry, hold_until);
+        state.keep_until(self.kept_until);
         let Requester { keys, token, label, .. } = self.requester.clone();
         Grant(Arc::new(Lease::new(keys, token, label, granted.fence, state)))
     }

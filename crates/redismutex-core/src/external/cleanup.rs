@@ -31,7 +31,7 @@ impl Cleanup {
             Some(at) if now < at => Step::Wait(now.until(at)),
             Some(_) => {
                 self.sent_at = Some(now);
-                Step::Ask(self.pending.request())
+                Step::Ask(self.pending.request(now))
             }
         }
     }

@@ -66,6 +66,11 @@ impl Grant {
         Some(left.min(LONGEST_TIMER))
     }
 
+    /// See [`Lease::keep_for`].
+    pub fn keep_for(&self, now: Instant, min_hold: Duration) {
+        self.0.keep_for(now, min_hold);
+    }
+
     /// The time until the next renewal.
     pub fn renewal_due(&self, now: Instant) -> Duration {
         now.until(self.0.renewal_due(now))
@@ -109,7 +114,8 @@ impl Grant {
         let settings = self.0.reader_settings(now, renews);
         // The acquisition makes the reader's token by putting the share's prefix before this one.
         let token = self.token();
-        let reader = Acquisition::adopt(key.as_bytes(), token, token, &settings, true, now)?;
+        let mut reader = Acquisition::adopt(key.as_bytes(), token, token, &settings, true, now)?;
+        reader.kept_until = self.0.kept_until();
         self.0.end();
         Ok(reader)
     }
@@ -223,7 +229,7 @@ impl Release {
     pub fn step(&mut self, now: Instant) -> Result<Step<()>, Error> {
         match &self.state {
             Progress::SendAt(at) if now < *at => Ok(Step::Wait(now.until(*at))),
-            Progress::SendAt(_) => Ok(Step::Ask(self.pending().request())),
+            Progress::SendAt(_) => Ok(Step::Ask(self.pending().request(now))),
             Progress::Finished(outcome) => outcome.clone().map(Step::Done),
         }
     }
@@ -249,6 +255,7 @@ impl Release {
     fn pending(&self) -> PendingRelease {
         let (keys, token) = (self.lease.keys.clone(), self.lease.token.clone());
         let until = self.lease.deadline() + AFTER_LEASE + self.lease.expiry() / 10;
-        PendingRelease::new(keys, token, until)
+        let kept_until = self.lease.kept_until();
+        PendingRelease { kept_until, ..PendingRelease::new(keys, token, until) }
     }
 }

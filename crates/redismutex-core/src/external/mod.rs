@@ -43,7 +43,7 @@ mod forced_release;
 mod grant;
 mod note_end;
 mod once;
-mod result_write;
+mod retried_write;
 
 pub use acquisition::Acquisition;
 pub use cleanup::Cleanup;
@@ -53,7 +53,7 @@ pub use forced_release::ForcedRelease;
 pub use grant::{Extension, Grant, Release};
 pub use note_end::NoteEnd;
 pub use once::{DueAt, Once, OnceOutcome};
-pub use result_write::ResultWrite;
+pub use retried_write::RetriedWrite;
 
 use crate::Instant;
 use crate::machine::Response;

@@ -1,24 +1,26 @@
-//! Stores or invalidates the result of a single flight.
+//! The writes that need no guard: to the result of a single flight, and to a lock by its token.
 
 use super::{Error, Reply, Step, keys_of};
 use crate::Instant;
 use crate::machine::reply_deadline;
 use crate::protocol::flight::{MAX_RESULT_BYTES, check_ttl};
-use crate::protocol::{Command, OwnerReply, Request};
+use crate::protocol::{Command, Effect, Fault, OwnerReply, Request};
 use std::time::Duration;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A change of the stored result in progress.
+/// An idempotent write in progress.
 #[derive(Debug)]
-pub struct ResultWrite {
+pub struct RetriedWrite {
     request: Request,
     send_at: Instant,
     timeout_at: Instant,
+    /// Whether an attempt got no reply, and so may have been executed.
+    may_have_run: bool,
     outcome: Option<Result<(), Error>>,
 }
 
-impl ResultWrite {
+impl RetriedWrite {
     /// Stores a result while `token` holds the lock of `key`, and wakes the callers that wait for
     /// it. Transient faults are retried only until `timeout_at`, because a lock that is renewed
     /// would otherwise be held for as long as the server refuses the result.
@@ -55,8 +57,26 @@ impl ResultWrite {
         Ok(Self::new(Request { keys: keys_of(key)?, command: Command::Invalidate }, timeout_at))
     }
 
+    /// Sets the lease of the lock that `token` holds to `expiry`, or releases the lock if that is
+    /// `None`. Transient faults are retried until `timeout_at`.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for an invalid key.
+    pub fn set_lease(
+        key: &[u8],
+        token: &str,
+        expiry: Option<Duration>,
+        timeout_at: Instant,
+    ) -> Result<Self, Error> {
+        let command = match expiry {
+            Some(expiry) => Command::Extend { token: token.into(), expiry },
+            None => Command::Release { token: token.into(), entry: None },
+        };
+        Ok(Self::new(Request { keys: keys_of(key)?, command }, timeout_at))
+    }
+
     fn new(request: Request, timeout_at: Instant) -> Self {
-        Self { request, send_at: Instant(0), timeout_at, outcome: None }
+        Self { request, send_at: Instant(0), timeout_at, may_have_run: false, outcome: None }
     }
 
     /// Until when to wait for the reply to a request that is sent at `now`.
@@ -67,7 +87,7 @@ impl ResultWrite {
     /// Returns the next action.
     ///
     /// # Errors
-    /// [`Error::Lost`] if the token does not hold the lock, so that nothing was stored.
+    /// [`Error::Lost`] if the token does not hold the lock, so that nothing was written.
     /// [`Error::Fault`] if the server was unavailable or refused the request.
     pub fn step(&self, now: Instant) -> Result<Step<()>, Error> {
         match &self.outcome {
@@ -80,8 +100,13 @@ impl ResultWrite {
     /// Handles the reply to the last request.
     pub fn answered(&mut self, now: Instant, reply: Reply) {
         let key = self.request.keys.lock.clone();
+        let is_release = self.request.effect() == Effect::Releases;
+        self.may_have_run |= reply.as_ref().is_err_and(Fault::may_have_run);
         match reply.and_then(|value| OwnerReply::parse(&value)) {
             Ok(OwnerReply::Done) => self.outcome = Some(Ok(())),
+            Ok(OwnerReply::NotOurs) if self.may_have_run && is_release => {
+                self.outcome = Some(Ok(()));
+            }
             Ok(OwnerReply::NotOurs) => self.outcome = Some(Err(Error::Lost { key, reason: None })),
             Err(fault) if fault.may_pass() && now < self.timeout_at => {
                 self.send_at = now + RETRY_PAUSE;

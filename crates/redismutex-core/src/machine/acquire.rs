@@ -108,7 +108,7 @@ impl Acquisition {
             settings.on_unavailable == OnUnavailable::Compute && flight::is_token(&requester.token);
         let mut this = Self {
             requester,
-            expiry: settings.expiry,
+            expiry: settings.first_lease(),
             reply_validity: LONGEST,
             delay: settings.delay(),
             block_time: settings.block_time,

@@ -91,7 +91,8 @@ impl AcquireAll {
         let mut order: Vec<_> = (0..keys.len()).collect();
         order.sort_by_key(|index| keys[*index].as_ref());
         order.dedup_by_key(|index| keys[*index].as_ref());
-        let Settings { block_time, expiry, renew, .. } = *settings;
+        let (block_time, expiry, renew) =
+            (settings.block_time, settings.first_lease(), settings.renew);
         let state = if order.len() > 1 { State::Starting } else { State::Acquiring(None) };
         Ok(Self { order, started: now, block_time, expiry, renew, has_aged: false, state })
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 /// A key may expire this much later than its TTL.
 pub(crate) const AFTER_LEASE: Duration = Duration::from_millis(500);
+const MILLISECOND: Duration = Duration::from_millis(1);
 /// The pause after the first failed attempt. Doubles with each attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -77,6 +78,8 @@ pub struct PendingRelease {
     pub entry: Option<Arc<[u8]>>,
     /// When the lock and the queue entry have expired on the server.
     pub until: Instant,
+    /// The end of `min_hold`. Until then the lease is shortened instead of released.
+    pub kept_until: Instant,
     /// Whether an unanswered request may take the lock after a release.
     pub doubt: Doubt,
     /// How many attempts were answered or failed.
@@ -94,14 +97,30 @@ impl PendingRelease {
     pub fn new(keys: Arc<LockKeys>, token: Arc<str>, until: Instant) -> Self {
         let (doubt, announcement) = (Doubt::default(), Announcement::default());
         let (entry, guard, unanswered) = (None, None, None);
-        Self { keys, token, entry, until, doubt, tries: 0, guard, announcement, unanswered }
+        let (kept_until, tries) = (Instant(0), 0);
+        Self {
+            keys,
+            token,
+            entry,
+            until,
+            kept_until,
+            doubt,
+            tries,
+            guard,
+            announcement,
+            unanswered,
+        }
     }
 
-    /// The request to send.
-    pub fn request(&self) -> Request {
-        let Self { keys, token, entry, .. } = self;
-        let command = Command::Release { token: token.clone(), entry: entry.clone() };
-        Request { keys: keys.clone(), command }
+    /// The request to send at `now`.
+    pub fn request(&self, now: Instant) -> Request {
+        let token = self.token.clone();
+        let command = match now < self.kept_until {
+            // The server counts whole milliseconds, so round up.
+            true => Command::Extend { token, expiry: now.until(self.kept_until) + MILLISECOND },
+            false => Command::Release { token, entry: self.entry.clone() },
+        };
+        Request { keys: self.keys.clone(), command }
     }
 
     /// Whether the first response shows that `guard` had lost the lock. Always `false` if an

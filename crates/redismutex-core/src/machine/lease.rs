@@ -82,6 +82,8 @@ pub struct LeaseState {
     /// The longest time for which the holder relies on one reply.
     reply_validity: Duration,
     hold_until: Option<Instant>,
+    /// The end of `min_hold`, before which no request lets the key expire.
+    kept_until: Instant,
     renews: bool,
     /// Whether the last renewal before `hold_until` has succeeded.
     is_last: bool,
@@ -103,6 +105,7 @@ impl LeaseState {
             expiry,
             reply_validity: LONGEST,
             hold_until,
+            kept_until: Instant(0),
             renews: true,
             is_last: false,
             overwrites: Vec::new(),
@@ -128,6 +131,16 @@ impl LeaseState {
     /// Turns the renewal of a held lease on or off.
     pub(crate) fn set_renewal(&mut self, renews: bool) {
         self.renews = renews;
+    }
+
+    /// Keeps the key until `when`, even if the lock is released before.
+    pub(crate) fn keep_until(&mut self, when: Instant) {
+        self.kept_until = when;
+    }
+
+    /// The end of `min_hold`.
+    pub(crate) fn kept_until(&self) -> Instant {
+        self.kept_until
     }
 
     /// Whether a lease is held, ended or lost.
@@ -237,13 +250,14 @@ impl LeaseState {
         Some(self.replace(now, length, Some(expiry)))
     }
 
-    /// `expiry`, limited by `max_hold`; `None` if the lease is over or too little of it is left.
+    /// `expiry`, within `min_hold` and `max_hold`; `None` if the lease is over or too little of it
+    /// is left.
     fn length(&self, now: Instant, expiry: Duration) -> Option<Duration> {
         if !self.is_valid(now) {
             return None;
         }
         let left = self.hold_until.map_or(Duration::MAX, |until| now.until(until));
-        (left >= SHORTEST_RENEWAL).then(|| expiry.min(left))
+        (left >= SHORTEST_RENEWAL).then(|| expiry.max(now.until(self.kept_until)).min(left))
     }
 
     /// Starts a request that overwrites the TTL. If that shortens the lease, its end and deadline

@@ -3,7 +3,7 @@
 use super::{Guard, RedisMutex};
 use crate::{Error, Key};
 use redismutex_core::engine::Flight;
-use redismutex_core::external::ResultWrite;
+use redismutex_core::external::RetriedWrite;
 use redismutex_core::protocol::flight;
 use std::time::Duration;
 
@@ -86,9 +86,9 @@ impl RedisMutex {
         self.wait(self.0.join_flight(key, Guard))
     }
 
-    /// The second half of `get_or_compute` without the release, for the Python package.
+    /// Sends a write that needs no guard, for the Python package.
     #[doc(hidden)]
-    pub fn write_result(&self, write: ResultWrite) -> Result<(), Error> {
-        self.wait(self.0.write_result(write))
+    pub fn write(&self, write: RetriedWrite) -> Result<(), Error> {
+        self.wait(self.0.write(write))
     }
 }

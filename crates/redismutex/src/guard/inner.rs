@@ -89,6 +89,9 @@ impl GuardInner {
 
     /// Records the end of a `once` run and releases the lock. `None` declines the run.
     pub(crate) async fn finish_run(self, exit_code: Option<u8>) -> Result<(), Error> {
+        if exit_code.is_none() {
+            self.lease().keep_for(Duration::ZERO);
+        }
         let record = self.note_end(exit_code).await;
         self.release_after_work().await.and(record)
     }

@@ -176,6 +176,13 @@ impl Lease {
         self.lease.observe(observer);
     }
 
+    /// Replaces the rest of `min_hold`, for the command line and the Python package.
+    #[doc(hidden)]
+    pub fn keep_for(&self, min_hold: Duration) {
+        let here = self.all().filter(|_| self.origin.is_here());
+        here.for_each(|lease| lease.keep_for(clock::now(), min_hold));
+    }
+
     pub(crate) fn error(&self) -> Error {
         if let Some((key, loss)) = self.first_loss() {
             return Error::of_loss(key.as_bytes(), loss);

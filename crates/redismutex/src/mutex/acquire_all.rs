@@ -35,7 +35,9 @@ pub(crate) async fn acquire_all(
             AcquireAllStep::TryAll => {
                 let tries = machine.order().iter().map(|at| mutex.acquire_if_free(&keys[*at]));
                 let tries = tries.collect();
-                guards.extend(join_all(&mutex.client, tries).await.into_iter().map_while(|it| it));
+                let mut tried = join_all(&mutex.client, tries).await.into_iter();
+                guards.extend(tried.by_ref().map_while(|it| it));
+                tried.flatten().for_each(|unused| unused.lease().keep_for(Duration::ZERO));
             }
             AcquireAllStep::Acquire { index, block_time, renew, watch_at } => {
                 let mut next =
@@ -55,8 +57,14 @@ pub(crate) async fn acquire_all(
                 let lost = lease_of(&guards).filter(|held| !held.is_valid());
                 result = lost.map_or(Ok(()), |held| Err(held.error()));
             }
-            AcquireAllStep::Release => drop(release_all(std::mem::take(&mut guards)).await),
-            AcquireAllStep::Done => return outcome.map(|()| guards),
+            AcquireAllStep::Release => {
+                lease_of(&guards).into_iter().for_each(|unused| unused.keep_for(Duration::ZERO));
+                drop(release_all(std::mem::take(&mut guards)).await);
+            }
+            AcquireAllStep::Done => {
+                guards.iter().for_each(|guard| mutex.begin_min_hold(guard));
+                return outcome.map(|()| guards);
+            }
         }
         if let Err(mut error) = result {
             if let Error::BlockTimeExceeded { waited, .. } = &mut error {

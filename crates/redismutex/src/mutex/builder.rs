@@ -117,6 +117,15 @@ macro_rules! plain_settings {
         /// from `with_value` always wait for the reply.
         wait_for_release, with_wait_for_release(wait: bool) => wait;
 
+        /// The shortest time for which a lock is held, counted from when the caller gets the guard;
+        /// zero unless set. An earlier release or drop returns as usual, and the lock ends when
+        /// that time is over. So with a limit of 5 and one second, at most five calls start in any
+        /// second.
+        ///
+        /// The first lease is at least a second longer, so that a killed holder does not cut it
+        /// short. `get_or_compute` ignores this setting.
+        min_hold, with_min_hold(min_hold: Duration) => min_hold;
+
         /// What `get_or_compute` does if the server is down, full or paused; it fails unless set.
         /// With [`Compute`](crate::OnUnavailable::Compute) it computes without the lock, and
         /// returns a result that it cannot store. No other call is affected.

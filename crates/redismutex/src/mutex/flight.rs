@@ -5,9 +5,9 @@ use crate::mutex::inner::{MutexInner, keys_of, until_lost};
 use crate::runtime::telemetry::WaitMetrics;
 use crate::{Error, Guard, Key, OnUnavailable, RedisMutex};
 use redismutex_core::engine::{
-    Env as _, Event, EventKind, Flight, Lane, LocalCaller, Role, join_flight, lock, within,
+    Env as _, Event, EventKind, Flight, LocalCaller, Role, join_flight, lock, within,
 };
-use redismutex_core::external::{ResultWrite, Step};
+use redismutex_core::external::RetriedWrite;
 use redismutex_core::protocol::{ShareSettings, flight};
 use redismutex_core::{Instant, Settings};
 use std::convert::Infallible;
@@ -132,10 +132,10 @@ impl RedisMutex {
         self.0.join_flight(key, Guard).await
     }
 
-    /// The second half of `get_or_compute` without the release, for the Python package.
+    /// Sends a write that needs no guard, for the Python package.
     #[doc(hidden)]
-    pub async fn write_result(&self, write: ResultWrite) -> Result<(), Error> {
-        self.0.write_result(write).await
+    pub async fn write(&self, write: RetriedWrite) -> Result<(), Error> {
+        self.0.write(write).await
     }
 }
 
@@ -207,7 +207,7 @@ impl MutexInner {
             settings.block_time = self.flight_block_time();
             // Only the reply to the release tells whether a result that was not stored is valid.
             settings.wait_for_release = true;
-            settings.renew = true;
+            (settings.renew, settings.min_hold) = (true, Duration::ZERO);
             settings.share = ShareSettings::default();
         });
         let (keys, unique) = mutex.begin(key, None)?;
@@ -242,9 +242,9 @@ impl MutexInner {
         let retries_for =
             if self.may_skip_lock() { Duration::ZERO } else { guard.lease().valid_for() };
         let (key, timeout_at) = (guard.key().as_bytes(), self.client.env().now() + retries_for);
-        let write = ResultWrite::store(key, guard.value(), &result, ttl, timeout_at);
+        let write = RetriedWrite::store(key, guard.value(), &result, ttl, timeout_at);
         let stored = match guard.is_valid() {
-            true => async { self.write_result(write?).await }.await,
+            true => async { self.write(write?).await }.await,
             false => Err(guard.lease().error()),
         };
         if self.may_skip_lock()
@@ -264,25 +264,9 @@ impl MutexInner {
 
     pub(crate) async fn invalidate(&self, key: &[u8]) -> Result<(), Error> {
         let (keys, now) = (keys_of(key)?, self.client.env().now());
-        self.client.ready()?;
-        self.client.lockless.0.invalidate(&keys.lock, now);
-        self.write_result(ResultWrite::invalidate(key, now + self.settings.block_time)?).await
-    }
-
-    pub(crate) async fn write_result(&self, mut write: ResultWrite) -> Result<(), Error> {
         self.refuse_quorum()?;
         self.client.ready()?;
-        let (env, servers) = (self.client.env(), &self.client.servers);
-        loop {
-            match write.step(env.now())? {
-                Step::Ask(request) => {
-                    let until = write.reply_deadline(env.now());
-                    let response = servers.ask(Lane::Callers, request, until).await;
-                    write.answered(env.now(), response.reply);
-                }
-                Step::Wait(pause) => env.sleep_until(env.now() + pause).await,
-                Step::Done(()) => return Ok(()),
-            }
-        }
+        self.client.lockless.0.invalidate(&keys.lock, now);
+        self.write(RetriedWrite::invalidate(key, now + self.settings.block_time)?).await
     }
 }

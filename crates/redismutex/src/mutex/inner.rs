@@ -7,9 +7,9 @@ use crate::runtime::os::OsEnv;
 use crate::runtime::telemetry::WaitMetrics;
 use crate::{Error, Inspection};
 use redismutex_core::engine::{
-    AcquireError, Env as _, HeldLock, acquire, acquire_if_free, adopt, lock, within,
+    AcquireError, Env as _, HeldLock, Lane, acquire, acquire_if_free, adopt, lock, within,
 };
-use redismutex_core::external::{ForcedRelease, Step};
+use redismutex_core::external::{ForcedRelease, RetriedWrite, Step};
 use redismutex_core::protocol::{
     Command, Fault, GrantRecord, Inspection as InspectReply, Key, LockKeys, Share,
 };
@@ -60,7 +60,16 @@ impl MutexInner {
     pub(crate) fn guard(&self, held: HeldLock<OsEnv>) -> GuardInner {
         // A chosen owner token may be used again, and a late release would undo that acquisition.
         let waits_for_release = self.settings.wait_for_release || self.value.is_some();
-        GuardInner::new(held, self.client.clone(), waits_for_release)
+        let guard = GuardInner::new(held, self.client.clone(), waits_for_release);
+        self.begin_min_hold(&guard);
+        guard
+    }
+
+    /// Counts `min_hold` from now. Call it again if the caller gets the guard later.
+    pub(crate) fn begin_min_hold(&self, guard: &GuardInner) {
+        if !self.settings.min_hold.is_zero() {
+            guard.lease().keep_for(self.settings.min_hold);
+        }
     }
 
     pub(crate) fn acquire(&self, key: &[u8]) -> impl Future<Output = Result<GuardInner, Error>> {
@@ -193,6 +202,22 @@ impl MutexInner {
     async fn last_grant(&self, keys: &Arc<LockKeys>) -> Option<GrantRecord> {
         let reply = self.client.ask(keys, Command::Inspect { most: 0 }).await.ok()?;
         InspectReply::parse(&reply).ok()?.grant
+    }
+
+    pub(crate) async fn write(&self, mut write: RetriedWrite) -> Result<(), Error> {
+        self.client.ready()?;
+        let (env, servers) = (self.client.env(), &self.client.servers);
+        loop {
+            match write.step(env.now())? {
+                Step::Ask(request) => {
+                    let until = write.reply_deadline(env.now());
+                    let response = servers.ask(Lane::Callers, request, until).await;
+                    write.answered(env.now(), response.reply);
+                }
+                Step::Wait(pause) => env.sleep_until(env.now() + pause).await,
+                Step::Done(()) => return Ok(()),
+            }
+        }
     }
 
     pub(crate) async fn release_by_force(&self, key: &[u8]) -> Result<bool, Error> {

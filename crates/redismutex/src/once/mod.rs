@@ -12,7 +12,7 @@ use redismutex_core::engine::Env as _;
 use redismutex_core::machine::{self, OnceStep};
 use redismutex_core::protocol::{BeginReply, Command, LockKeys, ShareSettings};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// The result of [`once`](crate::RedisMutex::once).
 ///
@@ -130,9 +130,12 @@ pub(crate) async fn once<T>(
         }
         match until_lost(driver.until_done(), mutex.acquire(key)).await {
             Some(Ok(hold)) => {
+                // `min_hold` applies only if the lock is used for a run.
+                hold.lease().keep_for(Duration::ZERO);
                 driver.machine.acquired(hold.value().into());
                 match driver.advance(Some(&hold)).await? {
                     OnceStep::Run(due) => {
+                        mutex.begin_min_hold(&hold);
                         return Ok(Once::Run(new_turn(hold, at_ms(due.since_ms))));
                     }
                     OnceStep::Release { retries: true } => drop(hold.release().await),

@@ -111,6 +111,7 @@ impl AnyMutex {
     changed!(with_expiry, Duration);
     changed!(with_renew, bool);
     changed!(with_max_hold, Duration);
+    changed!(with_min_hold, Duration);
     changed!(with_label, &str);
     changed!(with_limit, u32);
     changed!(with_permits, u32);

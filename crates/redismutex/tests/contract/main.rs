@@ -11,6 +11,7 @@ mod flight;
 mod lease;
 mod limits;
 mod looks;
+mod min_hold;
 mod place;
 mod queue;
 mod runtimes;
@@ -87,5 +88,6 @@ contract! {
         waiters_do_not_poll_while_shares_are_renewed, plain_locks_and_shares_exclude_each_other,
         a_downgrade_admits_readers_and_no_writer;
     several_keys: all_keys_are_taken_or_none;
+    min_hold: early_release_or_drop_keeps_the_key_for_min_hold;
     flight: one_caller_computes_for_all;
 }

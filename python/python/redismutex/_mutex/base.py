@@ -155,15 +155,19 @@ class BaseMutex(Settings):
         own = block_time is not MUTEX_DEFAULT or expiry is not MUTEX_DEFAULT or share is not self._share
         return waits, self._native_settings(block_time, expiry, share) if own else None
 
-    def _track(self, guard: G, since: float, renews: bool = False, owner: object = None) -> G:
+    def _track(self, guard: G, since: float, renews: bool = False, owner: object = None, keeps: bool = True) -> G:
         """Logs the acquisition that began at `since`, and the later events of a renewed lease.
-        `owner`: who may re-enter the lock, if not the running thread or task."""
+        `owner`: who may re-enter the lock, if not the running thread or task. `keeps`: whether
+        `min_hold` applies."""
         _log.acquired(guard, since)
         if self._renew or renews:
             guard._is_renewed = True
             lease_log().add(guard)
         if self._reentrant:
             reentrancy.register(self, guard, owner)
+        if keeps and self._min_hold:
+            # Counted from here, because the grant may have waited for the GIL or the event loop.
+            guard._grant.keep_for(self._min_hold)
         return guard
 
     def _display_key(self, key: KeyLike, name: Name) -> Key:

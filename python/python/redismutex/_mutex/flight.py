@@ -10,7 +10,7 @@ from typing import Any, Callable, Optional, Union
 
 from .. import _core, _log
 from .._blocks import refusal
-from .._calls import WriteResult
+from .._calls import Write
 from .._keys import KeyLike, mark_key
 from .._settings import (
     MUTEX_DEFAULT,
@@ -82,7 +82,7 @@ class FlightCall:
         if is_nested or not self._waits:
             self._settings["block_time"] = 0.0
         try:
-            yield {**self._settings, "renew": True}
+            yield {**self._settings, "renew": True, "min_hold": 0.0}
         except MutexError as error:
             mark_key(error, bool(self._mutex.prefix))
             if isinstance(error, BlockTimeExceedError):
@@ -121,7 +121,7 @@ class FlightCall:
         return bytes(result)
 
     @contextlib.contextmanager
-    def storing(self, guard: Holding, result: bytes) -> Iterator[Optional[WriteResult]]:
+    def storing(self, guard: Holding, result: bytes) -> Iterator[Optional[Write]]:
         """Yields the call that stores `result`, or `None` if `guard` has lost its lock. With
         `on_lost="log"`, the caller waits for no server that is unavailable."""
         ttl: Any = self._ttl(result) if callable(self._ttl) else self._ttl
@@ -130,7 +130,7 @@ class FlightCall:
         computed = ComputedResult(guard.value, result, 0.0 if is_past else seconds("ttl", ttl))
         is_optional, valid_for = self.on_lost == "log", guard._grant.valid_for()
         try:
-            yield WriteResult(self.name, computed, 0.0 if is_optional else valid_for) if valid_for else None
+            yield Write(self.name, computed, 0.0 if is_optional else valid_for) if valid_for else None
         except LockLost:
             # The release reports a lost lock, as `on_lost` says.
             pass
@@ -144,9 +144,9 @@ class FlightCall:
             guard._give_back()
 
 
-def invalidation(mutex: BaseMutex, key: KeyLike) -> WriteResult:
+def invalidation(mutex: BaseMutex, key: KeyLike) -> Write:
     """The call that invalidates the result of `key`, which this process has then forgotten."""
     name = mutex._prefixed_name(key)
     if lockless.flights():
         lockless.invalidate(mutex._lock_id(name))
-    return WriteResult(name, None, waiting(mutex.block_time))
+    return Write(name, None, waiting(mutex.block_time))

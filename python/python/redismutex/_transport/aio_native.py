@@ -47,6 +47,7 @@ class NativeGrant:
         self.observe: Callable[[_core.EventQueue, int], None] = guard.observe
         self.remaining: Callable[[], float] = guard.remaining
         self.valid_for: Callable[[], float] = guard.valid_for
+        self.keep_for: Callable[[float], None] = guard.keep_for
         self.is_valid: Callable[[], bool] = guard.is_valid
         self.is_lost: Callable[[], bool] = guard.is_lost
         self.leak: Callable[[], None] = guard.leak

@@ -73,7 +73,17 @@ impl<E: Env> Claim<E> {
             deadline: lease.deadline(),
         });
         let doubt = self.pending.doubt.and(in_flight);
-        PendingRelease { until, doubt, guard, ..self.pending.clone() }
+        PendingRelease {
+            until,
+            kept_until: self.kept_until(),
+            doubt,
+            guard,
+            ..self.pending.clone()
+        }
+    }
+
+    fn kept_until(&self) -> Instant {
+        self.guard.as_ref().map_or(self.pending.kept_until, |lease| lease.kept_until())
     }
 
     /// Records that a guard holds the lock, so that the release is logged and published to waiters.
@@ -88,6 +98,7 @@ impl<E: Env> Claim<E> {
     }
 
     pub(crate) fn mark_reported(&mut self) {
+        self.pending.kept_until = self.kept_until();
         self.guard = None;
     }
 

@@ -120,7 +120,7 @@ impl<E: Env> Watchdog<E> {
                 (request, Purpose::Renew(id, lease, extension), timeout)
             }
             Job::Release(pending) => {
-                (pending.request(), Purpose::Release(id, *pending), RELEASE_TIMEOUT)
+                (pending.request(now), Purpose::Release(id, *pending), RELEASE_TIMEOUT)
             }
         };
         let ask = self.servers.ask(Lane::Background, request, Instant::NEVER).made_for(holder);

@@ -183,6 +183,17 @@ impl Lease {
         self.change(|lease| lease.renew(now, replaces)).0
     }
 
+    /// Keeps the key for `min_hold` from `now`, even if the lock is released before. The API calls
+    /// this when the caller gets the guard, so that a lock which nobody used is released at once.
+    pub fn keep_for(&self, now: Instant, min_hold: Duration) {
+        self.change(|lease| lease.keep_until(now + min_hold));
+    }
+
+    /// The end of `min_hold`.
+    pub fn kept_until(&self) -> Instant {
+        self.read(LeaseState::kept_until)
+    }
+
     pub(crate) fn set_renewal(&self, renews: bool) {
         self.change(|lease| lease.set_renewal(renews));
     }

@@ -53,8 +53,8 @@ class BaseClientTransport:
         if isinstance(call, _calls.JoinFlight):
             acquisition = _core.Acquisition.join_flight(call.key, _core.new_token(), settings)
             return self._run(call.key, acquisition.token, acquisition, settings)
-        if isinstance(call, _calls.WriteResult):
-            return self._drive(commands.run(self._dialect, _core.ResultWrite(*call)))
+        if isinstance(call, _calls.Write):
+            return self._drive(commands.write(self._dialect, call))
         if isinstance(call, _calls.ReleaseByForce):
             return self._drive(commands.release_by_force(self._dialect, call.key))
         # Annotated, so that mypy reports a call that has no branch above.
@@ -141,6 +141,7 @@ class BaseClientGrant:
         self.due: Optional[float] = grant.due
         self.remaining: Callable[[], float] = grant.remaining
         self.valid_for: Callable[[], float] = grant.valid_for
+        self.keep_for: Callable[[float], None] = grant.keep_for
         self.is_valid: Callable[[], bool] = grant.is_valid
         self.is_lost: Callable[[], bool] = grant.is_lost
 

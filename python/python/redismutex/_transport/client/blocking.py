@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Generator
 from functools import partial
-from typing import Any, Optional
+from typing import Any, Optional, TypeVar, cast
 
 from ... import _core
 from ..._keys import Name
@@ -12,14 +13,16 @@ from ..._runtime.scheduler import Job, pending_releases, renewals
 from ..._types import NativeSettings
 from ...errors import BlockTimeExceedError, MutexError, MutexUnavailableError
 from . import commands
-from .base import BaseClientGrant, BaseClientTransport, Releasable, Work
+from .base import BaseClientGrant, BaseClientTransport, Releasable
 from .commands import Dialect
 from .listener import PushListener, listener_of
 from .several_keys import KeySequence
 from .waiters import ThreadWaiter, pool_id, wake
 
+T = TypeVar("T")
 
-def drive(work: Work, until_pause: bool = False) -> Any:
+
+def drive(work: Generator[commands.Action, Any, T], until_pause: bool = False) -> T:
     """Runs the generator `work`: performs each action and sends back the result or the exception.
     With `until_pause`, returns the first pause instead of sleeping."""
     result: Any = None
@@ -28,9 +31,9 @@ def drive(work: Work, until_pause: bool = False) -> Any:
         try:
             action = work.send(result) if failure is None else work.throw(failure)
         except StopIteration as end:
-            return end.value
+            return cast(T, end.value)
         if until_pause and isinstance(action, float):
-            return action
+            return cast(T, action)
         result, failure = None, None
         try:
             if isinstance(action, float):

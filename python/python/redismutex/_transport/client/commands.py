@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Callable, NoReturn, Optional, Protocol, Union
 
 from ... import _core, _log
+from ..._calls import Write
 from ..._keys import Name
 from ..._redis_py import overrides
 from ..._types import NativeSettings, Record
@@ -359,6 +360,11 @@ def holder(dialect: Dialect, key: Name) -> Generator[Action, Any, Optional[Recor
         return _core.inspected(key, (yield from dialect.ask(_core.inspect(key))))
     except UnicodeDecodeError:
         raise _no_text(key) from None
+
+
+def write(dialect: Dialect, call: Write) -> Generator[Action, Any, None]:
+    yield from run(dialect, _core.RetriedWrite(call))
+    wake(dialect.client, call.key)
 
 
 def release_by_force(dialect: Dialect, key: Name) -> Generator[Action, Any, bool]:

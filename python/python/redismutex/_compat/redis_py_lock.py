@@ -1,0 +1,266 @@
+"""The logic of `redismutex.Lock` and `redismutex.aio.Lock`, which stand in for redis-py's `Lock`.
+
+Each operation is a generator of actions, as in the client transport, so both classes share it.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Generator
+from functools import partial
+from importlib import import_module
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, Literal, Optional, Union
+
+from .. import _calls, _core, _log
+from .._blocks import is_held_under
+from .._keys import KeyLike, Name
+from .._redis_py import detection, proxies
+from .._settings import NamedLockOptions, Seconds, seconds, takes
+from .._transport.client.commands import Action
+from .._types import NewLease
+from ..errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexPausedError
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+Token = Union[str, bytes]
+
+# The owner tokens that this package makes. Others may not be unique, so they are never retried.
+_OWN_TOKEN = re.compile(rb"(~share:\d+:\d+:)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+# A shorter lease could end before its reply is read, so a shorter `timeout` is set afterwards.
+_SHORTEST_FIRST_LEASE_SECONDS = 1.0
+_RETRY_SECONDS = 2.0
+
+# The guards of locks without a timeout, by owner token. They outlive their `Lock` objects.
+_renewed: dict[bytes, Any] = {}
+
+
+class _ThreadLocal(threading.local):
+    token: Optional[Token] = None
+
+
+@takes(NamedLockOptions)
+class BaseLock:
+    """The arguments and the operations of both `Lock` classes."""
+
+    _mutex_class: Any
+    #: The module of redis-py or valkey-py that has the class which this one stands in for.
+    _module: str
+
+    def __init__(
+        self,
+        redis: Any,
+        name: KeyLike,
+        timeout: Optional[Seconds] = None,
+        sleep: Seconds = 0.1,
+        blocking: bool = True,
+        blocking_timeout: Optional[Seconds] = None,
+        thread_local: bool = True,
+        raise_on_release_error: bool = True,
+        **settings: Unpack[NamedLockOptions],
+    ) -> None:
+        """`redis`: a client or a URL. `name`: the key. `timeout`: the seconds after which the lock
+        ends; with `None`, it is renewed while the process lives. `sleep`: the poll interval, if the
+        holder uses another library. `blocking` and `blocking_timeout`: whether `acquire` waits, and
+        for how long. `thread_local`: whether each thread has its own `local.token`.
+        `raise_on_release_error`: whether the end of a `with` block raises for a lost lock.
+
+        The other settings are those of `RedisMutex`. `expiry` is the lease of a renewed lock, and
+        the longest that a waiter is handed."""
+        if self._module == "lock" and detection.is_async_client(redis):
+            raise TypeError("an asyncio client needs redismutex.aio.Lock, not redismutex.Lock")
+        self.redis = redis
+        self.name = name
+        self.timeout = timeout
+        self.sleep = sleep
+        self.blocking = blocking
+        self.blocking_timeout = blocking_timeout
+        self.thread_local: bool = bool(thread_local)
+        self.raise_on_release_error = raise_on_release_error
+        self.local: Any = _ThreadLocal() if thread_local else SimpleNamespace(token=None)
+        self._mutex = self._mutex_class(redis, block_time=None, delay=sleep, renew=not timeout, **settings)
+
+    @property
+    def fence(self) -> Optional[int]:
+        """The fencing token of the grant that `acquire` got. `None` if the lock is not held, if its
+        token came from elsewhere, and on a server without scripts."""
+        token, fence, _ = getattr(self.local, "grant", (None, None, 0.0))
+        return fence if token == self.local.token else None
+
+    def _acquire(
+        self, sleep: Optional[Seconds], blocking: Optional[bool], wait: Optional[Seconds], token: Optional[Token]
+    ) -> Generator[Action, Any, bool]:
+        blocking = self.blocking if blocking is None else blocking
+        wait = self.blocking_timeout if wait is None else wait
+        wait = _core.LONGEST if wait is None else _duration("blocking_timeout", wait)
+        sleep = self.sleep if sleep is None else sleep
+        if token is not None:
+            plain = self._plain(None, sleep)
+            is_acquired = yield partial(plain.acquire, blocking=blocking, blocking_timeout=wait, token=token)
+            if is_acquired:
+                self.local.token = plain.local.token
+            return bool(is_acquired)
+        mutex, until = self._mutex, _log.now() + (wait if blocking else 0.0)
+        if (mutex.delay, mutex.renew) != (sleep, not self.timeout):
+            mutex.delay, mutex.renew = sleep, not self.timeout
+        expiry, timeout = seconds("expiry", mutex.expiry), self._timeout()
+        lease = expiry if timeout is None else max(timeout, _SHORTEST_FIRST_LEASE_SECONDS)
+        # A waiter is handed a short lease, so that a dead one does not cost a long timeout.
+        request, is_exact = partial(mutex.try_acquire, self.name, expiry=lease), lease == timeout
+        while True:
+            guard = None
+            try:
+                guard = yield request
+                if guard is not None:
+                    yield from self._hold(guard, None if is_exact else timeout)
+                    return True
+            except (BlockTimeExceedError, MutexPausedError, LockLost):
+                pass
+            finally:
+                if guard is not None and self.local.token != guard.value.encode():
+                    guard._give_back()
+            left = until - _log.now()
+            if left <= 0:
+                return False
+            request, is_exact = partial(mutex.acquire, self.name, block_time=left, expiry=min(lease, expiry)), False
+
+    def _hold(self, guard: Any, expiry: Optional[float]) -> Generator[Action, Any, None]:
+        """Makes the lock of `guard` outlive this object, after setting its lease to `expiry`."""
+        token = guard.value.encode()
+        if expiry is not None:
+            yield from self._set_lease(token, expiry)
+        if self.timeout:
+            guard.leak()
+        else:
+            _renewed[token] = guard
+        self.local.grant = token, guard.fence, _log.now() + self._mutex._min_hold
+        self.local.token = token
+
+    def _release(self) -> Generator[Action, Any, None]:
+        held = self.local.token
+        token = self._token("release")
+        guard = _renewed.pop(token, None)
+        try:
+            if guard is not None:
+                yield guard.release
+            elif _OWN_TOKEN.fullmatch(token):
+                yield from self._set_lease(token, self._min_hold_left() or None)
+            else:
+                yield self._plain(token).release
+        except (LockLost, self._errors().LockNotOwnedError):
+            self._forget(held)
+            raise self._not_owned("release") from None
+        self._forget(held)
+
+    def _forget(self, token: Token) -> None:
+        # Another task or thread may have acquired through this object during the release.
+        if self.local.token is token:
+            self.local.token = None
+
+    def _extend(
+        self, action: str, time: Optional[Seconds], replaces: bool
+    ) -> Generator[Action, Any, Literal[True]]:
+        token = self._token(action)
+        if self.timeout is None:
+            raise self._error(f"Cannot {action} a lock with no timeout")
+        expiry = _duration("additional_time", time)
+        if not replaces:
+            # The sum is sent instead of the difference, so that a retry does not add twice.
+            remaining = yield from self._remaining(token)
+            if remaining is None:
+                raise self._not_owned(action)
+            expiry += remaining
+        try:
+            if _OWN_TOKEN.fullmatch(token):
+                yield from self._set_lease(token, max(expiry, self._min_hold_left()))
+            else:
+                yield partial(self._plain(token).extend, expiry, replace_ttl=True)
+        except (LockLost, self._errors().LockNotOwnedError):
+            raise self._not_owned(action) from None
+        return True
+
+    def _owned(self) -> Generator[Action, Any, bool]:
+        if self.local.token is None:
+            return False
+        token = self._token("inspect")
+        if _OWN_TOKEN.fullmatch(token):
+            return is_held_under((yield self._inspect), [token.decode()])
+        return bool((yield self._plain(token).owned))
+
+    def _remaining(self, token: bytes) -> Generator[Action, Any, Optional[float]]:
+        """The rest of the lease. The extension that follows finds out whether it is that of `token`."""
+        holder = yield self._inspect
+        if holder is None:
+            return None
+        own = (share for share in holder["holders"] if share["value"].encode() == token)
+        remaining: Optional[float] = next(own, holder)["remaining"]
+        return remaining
+
+    def _exit(self) -> Generator[Action, Any, None]:
+        try:
+            yield from self._release()
+        except self._errors().LockError as error:
+            if self.raise_on_release_error:
+                raise
+            _log.logger.warning("%r was not ours at the end of its block: %s", self.name, error)
+
+    def _inspect(self) -> Any:
+        return self._mutex._call(_calls.Inspect(self._key()))
+
+    def _set_lease(self, token: bytes, expiry: Optional[float]) -> Generator[Action, Any, None]:
+        yield partial(
+            self._mutex._call, _calls.Write(self._key(), NewLease(token.decode(), expiry), _RETRY_SECONDS)
+        )
+
+    def _key(self) -> Name:
+        name: Name = self._mutex._prefixed_name(self.name)
+        return name
+
+    def _timeout(self) -> Optional[float]:
+        return max(seconds("timeout", self.timeout), self._mutex._min_hold) if self.timeout else None
+
+    def _min_hold_left(self) -> float:
+        token, _, until = getattr(self.local, "grant", (None, None, 0.0))
+        return max(until - _log.now(), 0.0) if token == self.local.token else 0.0
+
+    def _token(self, action: str) -> bytes:
+        token: Optional[Token] = self.local.token
+        if token is None:
+            raise self._error(f"Cannot {action} an unlocked lock")
+        return token.encode() if isinstance(token, str) else bytes(token)
+
+    def _plain(self, token: Optional[bytes], sleep: Seconds = 0.1) -> Any:
+        """The client's own lock, for a token that this package has not made."""
+        if not detection.is_client(self.redis) or self._mutex._share.limit or self._mutex._share.shared:
+            raise MutexConfigError("a token of your own needs a client instead of a URL, and no limit or shared")
+        kind = import_module(f"{self._library()}.{self._module}").Lock
+        plain = kind(self.redis, self._key(), self._timeout(), seconds("sleep", sleep), thread_local=False)
+        plain.local.token = token
+        return plain
+
+    def _library(self) -> str:
+        classes = type(proxies.unwrap(self.redis)).__mro__
+        return "valkey" if any(one.__module__.startswith("valkey.") for one in classes) else "redis"
+
+    def _errors(self) -> Any:
+        return import_module(f"{self._library()}.exceptions")
+
+    def _error(self, message: str, kind: str = "LockError") -> Exception:
+        error: Exception = getattr(self._errors(), kind)(message)
+        # Assigned, because the constructor of redis-py before 5.0 does not take it.
+        vars(error)["lock_name"] = self.name
+        return error
+
+    def _not_owned(self, action: str) -> Exception:
+        return self._error(f"Cannot {action} a lock that's no longer owned", "LockNotOwnedError")
+
+    def _not_acquired(self) -> Exception:
+        return self._error("Unable to acquire lock within the time specified")
+
+
+def _duration(name: str, value: Any) -> float:
+    """Like `seconds`, but clamps a number to the range, because redis-py accepts any."""
+    is_number = isinstance(value, (int, float)) and not isinstance(value, bool)
+    return seconds(name, min(max(value, 0), _core.LONGEST) if is_number else value)

@@ -1,0 +1,69 @@
+"""`Lock`, which stands in for the lock of redis-py and valkey-py."""
+
+from __future__ import annotations
+
+from typing import Literal, Optional
+
+from ._compat.redis_py_lock import BaseLock, Token
+from ._settings import Seconds
+from ._transport.client.blocking import drive
+from .mutex import RedisMutex
+
+__all__ = ["Lock"]
+
+
+class Lock(BaseLock):
+    """A lock on one key, with the arguments, methods and exceptions of redis-py's `Lock`.
+
+        with conn.lock("report", timeout=60, lock_class=redismutex.Lock) as lock:
+            print(lock.fence)
+
+    Waiters are served in order and woken by a message. Exceptions are those of valkey-py for its
+    clients."""
+
+    _mutex_class = RedisMutex
+    _module = "lock"
+
+    def acquire(
+        self,
+        sleep: Optional[Seconds] = None,
+        blocking: Optional[bool] = None,
+        blocking_timeout: Optional[Seconds] = None,
+        token: Optional[Token] = None,
+    ) -> bool:
+        """Returns whether the lock was acquired. The arguments override those of the constructor.
+
+        With a `token`, which need not be unique, this is a plain `SET NX` with polling: it has no
+        order, no fence and no failover check."""
+        if isinstance(sleep, bool):
+            # `blocking` comes first in `threading.Lock` and in redis-py 3.
+            sleep, blocking = None, sleep
+        return drive(self._acquire(sleep, blocking, blocking_timeout, token))
+
+    def release(self) -> None:
+        """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
+        drive(self._release())
+
+    def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
+        """Adds `additional_time` to the rest of the lease, or with `replace_ttl` replaces it."""
+        return drive(self._extend("extend", additional_time, replace_ttl))
+
+    def reacquire(self) -> Literal[True]:
+        """Sets the lease to `timeout` again."""
+        return drive(self._extend("reacquire", self.timeout, replaces=True))
+
+    def locked(self) -> bool:
+        """Whether any client holds the lock."""
+        return self._inspect() is not None
+
+    def owned(self) -> bool:
+        """Whether the server has the lock under `local.token`."""
+        return drive(self._owned())
+
+    def __enter__(self) -> Lock:
+        if not self.acquire():
+            raise self._not_acquired()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        drive(self._exit())
