@@ -282,9 +282,8 @@ async def many(library: Library, key: str, count: int) -> list[int]:
     keys = [f"{key}:{number}" for number in range(count)]
     started = now()
     locks = await library.acquire_many(keys)
-    took = now() - started
     await library.release_many(locks)
-    return [took // count]
+    return [(now() - started) // count]
 
 
 WORKLOADS: dict[str, Callable[..., Coroutine[Any, Any, list[int]]]] = {

@@ -97,6 +97,7 @@ fn deployment(dict: &Bound<'_, PyAny>) -> PyResult<Deployment> {
         after_failover: item!(dict["skips_pause"] as Option<bool>)
             .map(|at_once| if at_once { AfterFailover::GrantAtOnce } else { AfterFailover::Pause }),
         acknowledged_by: item!(dict["acknowledged_by"] as Option<u32>),
+        fence_retention: item!(dict["fence_retention"] as Option<Seconds>).map(|it| it.0),
     })
 }
 

@@ -136,3 +136,10 @@ def test_impossible_settings_are_refused(server: Server, settings: dict[str, Any
 def test_client_transport_says_that_it_cannot_keep_the_promise() -> None:
     with pytest.raises(MutexConfigError, match=r"acknowledged_by.*fakeredis"):
         RedisMutex(fakeredis.FakeRedis(), acknowledged_by=1)
+
+
+def test_fence_retention_limits_the_life_of_a_record(conn, key):
+    RedisMutex(conn, fence_retention=300, renew=True).acquire(key, expiry=86400).release()
+    assert 100 < conn.ttl(f"redismutex:{{{key}}}:grant") <= 300
+    with pytest.raises(MutexConfigError, match="fence_retention"):
+        RedisMutex(conn, fence_retention=1, longest_lease=60).acquire(key)

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -175,3 +176,16 @@ def test_forked_child_does_not_keep_the_subscription_of_its_dead_parent(quiet_se
         eventually(lambda: quiet_conn.exists("child") and not quiet_conn.pubsub_channels())
     finally:
         quiet_conn.rpush("end", "now")
+
+
+def test_first_waiter_of_the_client_transport_tells_no_other_process(quiet_conn, key):
+    mutex = RedisMutex(quiet_conn, transport="client", **PATIENT)
+    with quiet_conn.pubsub() as uninvolved, ThreadPoolExecutor(1) as pool:
+        uninvolved.subscribe("redismutex:another-process")
+        assert uninvolved.get_message(timeout=PATIENCE)["type"] == "subscribe"
+        with mutex.acquire(key):
+            waiter = pool.submit(mutex.acquire, key)
+            eventually(lambda: queued(quiet_conn, key))
+        waiter.result(PATIENCE).release()
+        quiet_conn.publish("redismutex:another-process", "end")
+        assert uninvolved.get_message(timeout=PATIENCE)["data"] == b"end"

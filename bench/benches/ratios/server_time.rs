@@ -140,7 +140,10 @@ impl ServerCpuBench {
     fn pairs(&self) -> f64 {
         self.measure(10_000, |pipeline, number| {
             self.ask(pipeline, self.acquire(number, false));
-            self.ask(pipeline, Command::Release { token: token(number), entry: None });
+            self.ask(
+                pipeline,
+                Command::Release { token: token(number), entry: None, cuts_record: false },
+            );
         })
     }
 
@@ -152,7 +155,8 @@ impl ServerCpuBench {
         settled.arg(&*check_era);
         settled.exec(&mut connect(&*self.url)).expect("a history");
         self.measure(10_000, |pipeline, number| {
-            let release = Command::Release { token: token(number), entry: None };
+            let release =
+                Command::Release { token: token(number), entry: None, cuts_record: false };
             for (script, command) in [
                 (Script::Acquire(Gate::Server), self.acquire(number, false)),
                 (Script::Release(Gate::Server), release),
@@ -188,7 +192,10 @@ impl ServerCpuBench {
         self.measure(10_000, |pipeline, number| {
             self.ask(pipeline, self.acquire(number, true));
             if number > 0 {
-                self.ask(pipeline, Command::Release { token: token(number - 1), entry: None });
+                self.ask(
+                    pipeline,
+                    Command::Release { token: token(number - 1), entry: None, cuts_record: false },
+                );
             }
         })
     }

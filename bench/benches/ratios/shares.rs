@@ -222,7 +222,11 @@ impl Subject {
     }
 
     fn release(&self, pipeline: &mut Pipeline, number: usize) {
-        self.send(pipeline, number, Command::Release { token: self.token(number), entry: None });
+        self.send(
+            pipeline,
+            number,
+            Command::Release { token: self.token(number), entry: None, cuts_record: false },
+        );
     }
 
     fn send(&self, pipeline: &mut Pipeline, number: usize, command: Command) {

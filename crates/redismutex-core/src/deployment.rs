@@ -60,6 +60,8 @@ pub struct Deployment {
     pub after_failover: Option<AfterFailover>,
     /// How many replicas must acknowledge a lease; zero if unset.
     pub acknowledged_by: Option<u32>,
+    /// How long the server keeps the record of a grant after its lease has ended.
+    pub fence_retention: Option<Duration>,
 }
 
 impl Deployment {
@@ -72,6 +74,7 @@ impl Deployment {
             after_restart: self.after_restart.or(other.after_restart),
             after_failover: self.after_failover.or(other.after_failover),
             acknowledged_by: self.acknowledged_by.or(other.acknowledged_by),
+            fence_retention: self.fence_retention.or(other.fence_retention),
         }
     }
 
@@ -90,6 +93,28 @@ impl Deployment {
             (None, Some(expiry)) => expiry.min(DEFAULT_LONGEST_LEASE),
             _ => self.longest(),
         }
+    }
+
+    /// Checks that a grant record outlasts the pause, in which it decides whether a holder may
+    /// restore its lock. `is_alone` is true for one server without Sentinel.
+    ///
+    /// # Errors
+    /// A message that names the value and the remedy.
+    pub fn check_fence_retention(&self, is_alone: bool) -> Result<(), String> {
+        let Some(retention) = self.fence_retention else { return Ok(()) };
+        check_range("fence_retention", retention, SHORTEST_EXPIRY)?;
+        let pause = match (is_alone && self.replicas() == 0, self.after_restart) {
+            (true, Some(AfterRestart::GrantAtOnce)) => Duration::ZERO,
+            (true, _) => self.restart_pause(),
+            (false, _) => self.longest(),
+        };
+        if retention < pause {
+            return Err(format!(
+                "fence_retention ({retention:?}) is shorter than the pause after a failover or \
+                 restart ({pause:?}), which needs those records: raise it, or lower longest_lease"
+            ));
+        }
+        Ok(())
     }
 
     /// Checks that every setting can take effect. `fails_over` is true for Sentinel or a cluster.

@@ -31,6 +31,6 @@ pub use duration::parse_duration;
 pub use fence::Fence;
 pub use instant::Instant;
 pub use settings::{
-    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, LONGEST, OnUnavailable, SHORTEST_DELAY,
-    SHORTEST_EXPIRY, Settings, check_in_quorum, check_range,
+    DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, LONGEST,
+    OnUnavailable, SHORTEST_DELAY, SHORTEST_EXPIRY, Settings, check_in_quorum, check_range,
 };

@@ -10,6 +10,9 @@ pub const DEFAULT_BLOCK_TIME: Duration = Duration::from_secs(5);
 pub const DEFAULT_DELAY: Duration = Duration::from_millis(500);
 /// The default lifetime of a grant on the server.
 pub const DEFAULT_EXPIRY: Duration = Duration::from_secs(7);
+/// The default for how long the server keeps a fencing token after its lease has ended, so that
+/// tokens keep growing if the server's clock is set back by less than this.
+pub const DEFAULT_FENCE_RETENTION: Duration = Duration::from_secs(600);
 
 /// The shortest poll interval. Faster polling would overload the server.
 pub const SHORTEST_DELAY: Duration = Duration::from_millis(1);

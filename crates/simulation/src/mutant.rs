@@ -2,7 +2,7 @@
 
 use crate::fault_mix::FaultMix;
 use redismutex_core::protocol::failover::{self, ERA, EraScope, ReplicaConfirmation};
-use redismutex_core::protocol::{Batch, Script};
+use redismutex_core::protocol::{BatchScript, Script};
 use std::path::Path;
 use std::time::Duration;
 
@@ -105,7 +105,7 @@ impl Mutant {
                     words.map(|words| words.into_iter().max_by_key(Vec::len));
                 let mut sent = check_era.into_iter().chain(restore);
                 Script::ALL.iter().any(|script| script.source().contains(from))
-                    || Batch::source().contains(from)
+                    || BatchScript::ALL.iter().any(|script| script.source().contains(from))
                     || read_core("protocol/failover/prove.lua").contains(from)
                     || read_core("protocol/kinds/share/restore.lua").contains(from)
                     || sent.any(|source| String::from_utf8_lossy(&source).contains(from))

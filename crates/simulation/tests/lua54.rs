@@ -59,7 +59,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
         },
         Command::OnceEnd { token: token(), exit_code: None },
         Command::Inspect { most: 10 },
-        Command::Release { token: token(), entry: None },
+        Command::Release { token: token(), entry: None, cuts_record: false },
     ];
     for fallback in [None, Some(Script::LockOnly)] {
         compare(commands.iter().map(|command| (command.clone(), fallback)).collect());
@@ -79,7 +79,7 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
     };
     let (renew, release) = (
         Command::Renew { token: token("a"), expiry },
-        Command::Release { token: token("a"), entry: None },
+        Command::Release { token: token("a"), entry: None, cuts_record: false },
     );
     compare(vec![
         (acquire("a", None), Some(Script::ShareOnly)),

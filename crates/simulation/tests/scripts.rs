@@ -71,7 +71,8 @@ impl Bench {
     }
 
     fn releases(&mut self, token: &str) {
-        let released = self.run(Command::Release { token: token.into(), entry: None });
+        let released =
+            self.run(Command::Release { token: token.into(), entry: None, cuts_record: false });
         assert_eq!(released, Value::Int(1), "{token} had it");
     }
 
@@ -155,7 +156,11 @@ fn watcher_that_gives_up_tells_the_next_process() {
     }
     let mut gives_up = |token: &str, channel| {
         let entry = waiter_entry(Duration::from_secs(1), Ok(channel), 1, token, "");
-        bench.run(Command::Release { token: token.into(), entry: Some(entry.into()) });
+        bench.run(Command::Release {
+            token: token.into(),
+            entry: Some(entry.into()),
+            cuts_record: false,
+        });
         bench.told()
     };
     assert!(gives_up("last", "p5").is_empty(), "others watch");
@@ -184,7 +189,7 @@ fn demoted_server_tells_nobody_that_the_lock_is_theirs() {
         acquire(expiry),
         Command::Renew { token: token.clone(), expiry },
         Command::Extend { token: token.clone(), expiry },
-        Command::Release { token: token.clone(), entry: None },
+        Command::Release { token: token.clone(), entry: None, cuts_record: false },
     ] {
         for script in [None, Some(Script::LockOnly)] {
             let reply = bench.reply(command.clone(), script);
@@ -212,8 +217,12 @@ fn demoted_server_tells_nobody_that_a_share_is_theirs() {
             acquire(Some(token.clone())),
             Command::Renew { token: token.clone(), expiry },
             Command::Extend { token: token.clone(), expiry },
-            Command::Release { token: token.clone(), entry: None },
-            Command::Release { token: Share::READER.token("unknown"), entry: None },
+            Command::Release { token: token.clone(), entry: None, cuts_record: false },
+            Command::Release {
+                token: Share::READER.token("unknown"),
+                entry: None,
+                cuts_record: false,
+            },
         ] {
             let reply = bench.reply(command.clone(), None);
             let is_refused = matches!(&reply, Reply::Error(text) if text.starts_with("READONLY"));
@@ -330,7 +339,7 @@ fn batch_does_what_its_requests_do_one_by_one() {
                 )
             );
         }
-        let script = together.machine.load(Batch::source());
+        let script = together.machine.load(batch.script().source());
         let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();
         let reply = Ok(value(together.machine.run(script, &keys, &batch.args())));
         let replies = Batch::replies(&reply).take(3).map(|reply| AcquireReply::parse(&reply?));

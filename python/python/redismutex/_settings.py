@@ -179,6 +179,7 @@ class _CommonOptions(TypedDict, total=False):
     after_restart: Optional[AfterRestart]
     acknowledged_by: Optional[int]
     after_failover: Optional[AfterFailover]
+    fence_retention: Optional[Seconds]
 
 
 class _LimitOptions(_CommonOptions, total=False):
@@ -263,6 +264,7 @@ class Settings:
         wait_for_release: bool = True,
         min_hold: Seconds = 0,
         on_unavailable: OnUnavailable = "raise",
+        fence_retention: Optional[Seconds] = None,
     ) -> None:
         """Connects at the first acquisition. Durations are seconds (`int` or `float`) or
         `timedelta`s.
@@ -321,6 +323,10 @@ class Settings:
         `on_unavailable`: what `get_or_compute` does if the server is down, full or paused:
         `"raise"`, or `"compute"` without the lock. No other method is affected.
 
+        `fence_retention`: for how many seconds the server keeps the record of a grant after its
+        lease has ended; 600 by default, or as the URL says. Lower it if very many keys are each
+        locked once. It must be at least as long as the pause after a failover or restart.
+
         The next four settings concern failovers and restarts of the server, and may also be given
         in the URL. Use the same values in all clients, except for `after_failover`.
 
@@ -341,7 +347,7 @@ class Settings:
         if transport not in _TRANSPORTS:
             raise MutexConfigError(f"transport is one of {', '.join(_TRANSPORTS)}, not {transport!r}")
         self._wanted: TransportChoice = transport
-        self._failover = failover(longest_lease, after_restart, acknowledged_by, after_failover)
+        self._failover = failover(longest_lease, after_restart, acknowledged_by, after_failover, fence_retention)
         self._share = share_options(limit, permits, shared)
         self._reentrant = switch("reentrant", reentrant)
         self._wait_for_release = switch("wait_for_release", wait_for_release)
@@ -501,6 +507,7 @@ NO_FAILOVER: FailoverSettings = {
     "grants_at_once": None,
     "acknowledged_by": None,
     "skips_pause": None,
+    "fence_retention": None,
 }
 
 
@@ -509,6 +516,7 @@ def failover(
     after_restart: Optional[AfterRestart] = None,
     acknowledged_by: Optional[int] = None,
     after_failover: Optional[AfterFailover] = None,
+    fence_retention: Optional[Seconds] = None,
 ) -> FailoverSettings:
     longest = _lease("longest_lease", longest_lease)
     for name, policy in (("after_restart", after_restart), ("after_failover", after_failover)):
@@ -523,6 +531,7 @@ def failover(
         "grants_at_once": at_once,
         "acknowledged_by": acknowledged_by,
         "skips_pause": skips_pause,
+        "fence_retention": _lease("fence_retention", fence_retention),
     }
 
 
@@ -530,8 +539,8 @@ def refuse_through_client(settings: FailoverSettings, reason: str) -> None:
     """Raises `MutexConfigError` if a failover setting is given: the client transport has none."""
     if settings != NO_FAILOVER:
         raise MutexConfigError(
-            "longest_lease, after_failover, after_restart and acknowledged_by need the native transport, but locks "
-            f"go through the client: {reason}"
+            "fence_retention, longest_lease, after_failover, after_restart and acknowledged_by need the native "
+            f"transport, but locks go through the client: {reason}"
         )
 
 

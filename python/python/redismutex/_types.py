@@ -64,6 +64,7 @@ class FailoverSettings(TypedDict):
     acknowledged_by: Optional[int]
     #: Whether `after_failover` is `"grant_at_once"`.
     skips_pause: Optional[bool]
+    fence_retention: Optional[float]
 
 
 class ServerConfig(TypedDict):

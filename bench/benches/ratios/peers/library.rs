@@ -45,14 +45,16 @@ pub(super) fn is_async(name: &str) -> bool {
 
 impl Library {
     pub(super) async fn connect(name: &str, url: &str) -> Self {
+        // The relay is plain TCP, which a user would tell the library.
+        let ours = format!("{url}?batch=true");
         match name {
             "async" | "async, drop" => {
-                let builder = RedisMutex::builder(url).expiry(EXPIRY).block_time(EXPIRY);
+                let builder = RedisMutex::builder(ours).expiry(EXPIRY).block_time(EXPIRY);
                 let mutex = builder.connect().await.expect("a mutex");
                 Self::Async { mutex, drops: name != "async" }
             }
             "blocking" => {
-                let builder = blocking::RedisMutex::builder(url).expiry(EXPIRY).block_time(EXPIRY);
+                let builder = blocking::RedisMutex::builder(ours).expiry(EXPIRY).block_time(EXPIRY);
                 Self::Blocking(builder.connect().expect("a mutex"))
             }
             "rslock" => Self::Rslock(rslock::LockManager::new(vec![url])),

@@ -10,7 +10,7 @@
 //! - `wait CLIENTS SPREAD` starts clients, evenly within `SPREAD`. Each acquires and releases once.
 //!   It prints the times of the acquisitions.
 //! - `contend CLIENTS START END` prints how often each client acquired between the two times.
-//! - `many COUNT` acquires that many locks, and prints the time for each. The release is not timed.
+//! - `many COUNT` acquires that many locks, releases them, and prints the time for each.
 
 use super::library::{Library, finish, is_async};
 use redismutex_bench::worker::{now, tell};
@@ -115,11 +115,10 @@ async fn many(library: &Arc<Library>, key: &str, count: u64) -> u64 {
     let keys = (0..count).map(|number| format!("{key}:{number}")).collect();
     let started = now();
     let locks = library.acquire_many(keys).await;
-    let took = now() - started;
     let release = |held| {
         let library = library.clone();
         async move { library.release(held).await }
     };
     library.together(locks.into_iter().map(release)).await;
-    took / count
+    (now() - started) / count
 }

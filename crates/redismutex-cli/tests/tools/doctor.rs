@@ -42,6 +42,19 @@ fn eviction_under_a_memory_limit_needs_a_remedy() {
 }
 
 #[test]
+fn records_that_take_much_of_maxmemory_are_a_warning() {
+    let server = Server::start();
+    server.admin().config_set("maxmemory", "16mb");
+    assert_eq!(level(&call(&server.url(), &["doctor"]), "records"), "ok");
+    let fill = "for n = 1, 30000 do
+        redis.call('SET', 'redismutex:{' .. n .. '}:grant', string.rep('1', 60), 'EX', 600) end";
+    server.admin().cmd(&["EVAL", fill, "0"]);
+    let came = call(&server.url(), &["doctor"]);
+    assert_eq!((came.code, &*level(&came, "records")), (0, "warning"), "{came:?}");
+    assert!(came.out.contains("fence_retention"), "{came:?}");
+}
+
+#[test]
 fn sentinels_that_name_different_primaries_fail_the_check() {
     let primaries = [Server::start(), Server::start()];
     let [one, other] = primaries.each_ref().map(|primary| {

@@ -37,7 +37,7 @@ impl ForcedRelease {
         let command = match &self.state {
             ReleaseStage::Inspecting => Command::Inspect { most: 0 },
             ReleaseStage::Releasing(token) => {
-                Command::Release { token: token.clone(), entry: None }
+                Command::Release { token: token.clone(), entry: None, cuts_record: true }
             }
             ReleaseStage::Finished(outcome) => return outcome.clone().map(Step::Done),
         };

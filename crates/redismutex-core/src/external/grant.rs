@@ -255,7 +255,7 @@ impl Release {
     fn pending(&self) -> PendingRelease {
         let (keys, token) = (self.lease.keys.clone(), self.lease.token.clone());
         let until = self.lease.deadline() + AFTER_LEASE + self.lease.expiry() / 10;
-        let kept_until = self.lease.kept_until();
-        PendingRelease { kept_until, ..PendingRelease::new(keys, token, until) }
+        let (longest_lease, kept_until) = (self.lease.expiry(), self.lease.kept_until());
+        PendingRelease { longest_lease, kept_until, ..PendingRelease::new(keys, token, until) }
     }
 }

@@ -70,7 +70,7 @@ impl RetriedWrite {
     ) -> Result<Self, Error> {
         let command = match expiry {
             Some(expiry) => Command::Extend { token: token.into(), expiry },
-            None => Command::Release { token: token.into(), entry: None },
+            None => Command::Release { token: token.into(), entry: None, cuts_record: true },
         };
         Ok(Self::new(Request { keys: keys_of(key)?, command }, timeout_at))
     }

@@ -10,7 +10,7 @@ use super::{Jitter, Response};
 use crate::lease::{self, ClockReading};
 use crate::protocol::{
     AcquireReply, BusyReply, Command, Fault, FaultKind, QueuePosition, Request, Share, entry_id,
-    failover, flight, waiter_entry,
+    entry_with_retention, failover, flight,
 };
 use crate::{ConnectionId, Fence, Instant, LONGEST, OnUnavailable, Settings};
 use std::sync::Arc;
@@ -334,6 +334,11 @@ impl Acquisition {
     /// Schedules one poll soon after queueing, because a release that hands the lock to a newly
     /// queued waiter does not tell the waiters behind it about the new lease.
     fn recheck(&mut self, sent: Instant, now: Instant, server_us: u64) {
+        // A ticket tells the server that this waiter has had an entry. An empty queue then means
+        // lost data, of which the server tells every process.
+        if matches!(self.queued, WaitMode::Polls(None)) {
+            return;
+        }
         let (queued_at, _) = *self.queued_at.get_or_insert((now, server_us));
         if self.listens() && sent < queued_at + RECHECK_AFTER_ENQUEUE / 4 * 3 {
             self.send_at = self.send_at.min(queued_at + RECHECK_AFTER_ENQUEUE);
@@ -412,10 +417,10 @@ impl Acquisition {
     }
 
     fn entry(&self, reached: Result<&str, Duration>) -> Arc<[u8]> {
-        let Requester { token, label, id, .. } = &self.requester;
+        let Requester { keys, token, label, id, .. } = &self.requester;
         // A polling waiter needs no limit: it counts as dead once it misses its window.
         let id = if reached.is_ok() { entry_id(id.0, self.block_time) } else { id.0 };
-        waiter_entry(self.expiry, reached, id, token, label).into()
+        entry_with_retention(keys.fence_retention, self.expiry, reached, id, token, label).into()
     }
 }
 

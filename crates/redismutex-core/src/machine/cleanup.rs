@@ -78,6 +78,8 @@ pub struct PendingRelease {
     pub entry: Option<Arc<[u8]>>,
     /// When the lock and the queue entry have expired on the server.
     pub until: Instant,
+    /// The longest lease that the lock was given.
+    pub longest_lease: Duration,
     /// The end of `min_hold`. Until then the lease is shortened instead of released.
     pub kept_until: Instant,
     /// Whether an unanswered request may take the lock after a release.
@@ -97,12 +99,13 @@ impl PendingRelease {
     pub fn new(keys: Arc<LockKeys>, token: Arc<str>, until: Instant) -> Self {
         let (doubt, announcement) = (Doubt::default(), Announcement::default());
         let (entry, guard, unanswered) = (None, None, None);
-        let (kept_until, tries) = (Instant(0), 0);
+        let (longest_lease, kept_until, tries) = (Duration::ZERO, Instant(0), 0);
         Self {
             keys,
             token,
             entry,
             until,
+            longest_lease,
             kept_until,
             doubt,
             tries,
@@ -118,7 +121,11 @@ impl PendingRelease {
         let command = match now < self.kept_until {
             // The server counts whole milliseconds, so round up.
             true => Command::Extend { token, expiry: now.until(self.kept_until) + MILLISECOND },
-            false => Command::Release { token, entry: self.entry.clone() },
+            false => Command::Release {
+                token,
+                entry: self.entry.clone(),
+                cuts_record: self.keys.is_long_lease(self.longest_lease),
+            },
         };
         Request { keys: self.keys.clone(), command }
     }

@@ -2,10 +2,6 @@
 
 use std::time::Duration;
 
-/// How long the server keeps a fencing token after its lease has ended, so that tokens keep growing
-/// if the server's clock is set back by less than this.
-pub(super) const FENCE_RETENTION: Duration = Duration::from_secs(600);
-
 /// A Redis command as its name and arguments.
 pub type RawCommand = Vec<Vec<u8>>;
 

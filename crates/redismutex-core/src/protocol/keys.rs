@@ -4,8 +4,10 @@
 //! must share its Redis Cluster slot, whatever braces the key has, so that one script may use them
 //! all.
 
+use crate::DEFAULT_FENCE_RETENTION;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 /// A key is sent with every request and every message, so a larger one is surely a mistake.
 const LONGEST_KEY_BYTES: usize = 512 * 1024;
@@ -87,6 +89,8 @@ impl PartialEq<&str> for Key {
 pub struct LockKeys {
     /// The user's key, verbatim: where the lock record lives.
     pub lock: Key,
+    /// How long the grant record outlives the lease.
+    pub fence_retention: Duration,
     /// The names of the companion keys, concatenated.
     companions: Box<[u8]>,
     /// Where each name ends in `companions`, in the order of `COMPANIONS`.
@@ -130,7 +134,14 @@ impl LockKeys {
         });
         let (lock, companions) = (Key::new(key), companions.into());
         let (slot, era, of_group, result) = Default::default();
-        Ok(Self { lock, companions, ends, slot, era, of_group, result })
+        let fence_retention = DEFAULT_FENCE_RETENTION;
+        Ok(Self { lock, fence_retention, companions, ends, slot, era, of_group, result })
+    }
+
+    /// Whether a lease of `expiry` adds enough to the life of the grant record that a release
+    /// should cut that, which costs a command.
+    pub(crate) fn is_long_lease(&self, expiry: Duration) -> bool {
+        expiry > self.fence_retention / 10
     }
 
     /// The sorted set of waiters.

@@ -15,7 +15,7 @@ mod value;
 mod waiter;
 
 pub use arg::Arg;
-pub use batch::Batch;
+pub use batch::{Batch, BatchScript};
 pub use effect::{Effect, LockKind, Verdict};
 pub use fault::{Fault, FaultDetails, FaultKind};
 pub use keys::{Key, LockKeys, era_of, slot_of};
@@ -28,8 +28,8 @@ pub use lua::Gate;
 pub use request::{Command, Request};
 pub use script::Script;
 pub use value::Value;
-pub(crate) use waiter::entry_id;
 pub use waiter::{GrantRecord, Push, Waiter, waiter_entry};
+pub(crate) use waiter::{entry_id, entry_with_retention};
 
 #[cfg(test)]
 mod property_tests;

@@ -1,7 +1,7 @@
 //! Requests about a lock. Each `match` here is exhaustive, so a new command does not compile until
 //! its kind, script, effect and verdict are stated.
 
-use super::arg::{Arg, Args, FENCE_RETENTION};
+use super::arg::{Arg, Args};
 use super::effect::{Effect, LockKind, Verdict};
 use super::keys::{ERA, LockKeys};
 use super::kinds::mutex::reply::{AcquireReply, OwnerReply};
@@ -63,6 +63,8 @@ pub enum Command {
         token: Arc<str>,
         /// The acquisition's queue entry, if it may have one.
         entry: Option<Arc<[u8]>>,
+        /// Whether to cut the life of the grant record to the fence retention.
+        cuts_record: bool,
     },
     /// Read the holder and the waiters.
     Inspect {
@@ -292,7 +294,7 @@ impl Request {
                     Arg::text(token),
                     Arg::Millis(*expiry),
                     Arg::Owner { token, label },
-                    Arg::Millis(*expiry + FENCE_RETENTION),
+                    Arg::Millis(*expiry + self.keys.fence_retention),
                     Arg::Bytes(giver_or_entry),
                     Arg::Millis(*window),
                     Arg::Number(*ticket),
@@ -300,15 +302,16 @@ impl Request {
                 Args::new(&all[..count])
             }
             Command::Renew { token, expiry } | Command::Extend { token, expiry } => {
-                let retention = Arg::Millis(*expiry + FENCE_RETENTION);
+                let retention = Arg::Millis(*expiry + self.keys.fence_retention);
                 let all = [Arg::text(token), Arg::Millis(*expiry), retention, Arg::text("1")];
                 // A share has one script for both commands, and the last argument selects `Extend`.
                 let replaces = self.effect() == Effect::Replaces && self.is_for_share();
                 Args::new(&all[..3 + usize::from(replaces)])
             }
-            Command::Release { token, entry: None } => Args::new(&[Arg::text(token)]),
-            Command::Release { token, entry: Some(entry) } => {
-                Args::new(&[Arg::text(token), Arg::Bytes(entry)])
+            Command::Release { token, entry, cuts_record } => {
+                let waiter = Arg::Bytes(entry.as_deref().unwrap_or(b"-"));
+                let all = [Arg::text(token), waiter, Arg::Millis(self.keys.fence_retention)];
+                Args::new(&all[..if *cuts_record { 3 } else { 1 + usize::from(entry.is_some()) }])
             }
             Command::Inspect { most } => Args::new(&[Arg::Number(*most as u64)]),
             Command::OnceBegin { token, label, due, tries } => Args::new(&[

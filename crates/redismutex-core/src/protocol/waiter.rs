@@ -1,9 +1,9 @@
 //! The formats of a queue entry, a pushed message and a grant record.
 
-use super::arg::{FENCE_RETENTION, RawCommand, words};
+use super::arg::{RawCommand, words};
 use super::value::{number, split_record, text};
 use super::{LockKeys, Value};
-use crate::Fence;
+use crate::{DEFAULT_FENCE_RETENTION, Fence};
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -35,9 +35,7 @@ pub(crate) fn entry_id(counter: u64, block_time: Duration) -> u64 {
     if seconds > LONGEST_ID_SECONDS { counter } else { seconds * ID_SECOND + counter }
 }
 
-/// Formats a queue entry: `<expiry ms> <fence retention ms> <length of token> <channel> <id>
-/// <token><label>`. A polling waiter has `-<window ms>` instead of a channel, and counts as alive
-/// for that long after each poll.
+/// A queue entry with the default fence retention.
 pub fn waiter_entry(
     expiry: Duration,
     reached: Result<&str, Duration>,
@@ -45,7 +43,21 @@ pub fn waiter_entry(
     token: &str,
     label: &str,
 ) -> Vec<u8> {
-    let (lasts, kept) = (expiry.as_millis(), (expiry + FENCE_RETENTION).as_millis());
+    entry_with_retention(DEFAULT_FENCE_RETENTION, expiry, reached, id, token, label)
+}
+
+/// Formats a queue entry: `<expiry ms> <fence retention ms> <length of token> <channel> <id>
+/// <token><label>`. A polling waiter has `-<window ms>` instead of a channel, and counts as alive
+/// for that long after each poll.
+pub(crate) fn entry_with_retention(
+    fence_retention: Duration,
+    expiry: Duration,
+    reached: Result<&str, Duration>,
+    id: u64,
+    token: &str,
+    label: &str,
+) -> Vec<u8> {
+    let (lasts, kept) = (expiry.as_millis(), (expiry + fence_retention).as_millis());
     let length = token.len();
     let channel =
         reached.map_or_else(|window| Cow::from(format!("-{}", window.as_millis())), Cow::from);

@@ -63,6 +63,7 @@ impl BuilderConfig {
             let deployment = Deployment { expiry: Some(expiry), ..self.deployment };
             access.deployment = deployment.or(access.deployment);
             access.deployment.check(fails_over)?;
+            access.deployment.check_fence_retention(!fails_over && !is_quorum)?;
             access.set_tls(self.roots.clone(), self.client.clone())?;
             access.credentials = self.credentials.clone();
             #[cfg(feature = "tls-rustls")]
@@ -208,6 +209,15 @@ macro_rules! builder_settings {
         /// or renewed while fewer replicas follow the primary.
         pub fn acknowledged_by(mut self, replicas: u32) -> Self {
             self.0.deployment.acknowledged_by = Some(replicas);
+            self
+        }
+
+        /// How long the server keeps the record of a grant, about 240 bytes, after its lease has
+        /// ended; ten minutes unless set. Lower it if very many keys are each locked once. Fencing
+        /// tokens keep growing if the server's clock is set back by less than this. It must be at
+        /// least as long as the pause after a failover or restart.
+        pub fn fence_retention(mut self, retention: Duration) -> Self {
+            self.0.deployment.fence_retention = Some(retention);
             self
         }
 

@@ -127,7 +127,8 @@ impl MutexInner {
         giver: Option<&str>,
     ) -> Result<(Arc<LockKeys>, Arc<str>), Error> {
         self.settings.check_values().map_err(Error::config)?;
-        let keys = keys_of(key)?;
+        let mut keys = keys_of(key)?;
+        self.set_fence_retention(&mut keys);
         // Call `ready` first: it fails in a forked child, where `token` would repeat the parent's
         // buffered tokens.
         self.client.ready()?;
@@ -136,6 +137,10 @@ impl MutexInner {
             check_in_quorum(Share::of_token(&token)).map_err(Error::config)?;
         }
         Ok((keys, token))
+    }
+
+    fn set_fence_retention(&self, keys: &mut Arc<LockKeys>) {
+        Arc::make_mut(keys).fence_retention = self.client.fence_retention;
     }
 
     pub(crate) async fn try_acquire(&self, key: &[u8]) -> Result<Option<GuardInner>, Error> {
@@ -209,7 +214,8 @@ impl MutexInner {
         let (env, servers) = (self.client.env(), &self.client.servers);
         loop {
             match write.step(env.now())? {
-                Step::Ask(request) => {
+                Step::Ask(mut request) => {
+                    self.set_fence_retention(&mut request.keys);
                     let until = write.reply_deadline(env.now());
                     let response = servers.ask(Lane::Callers, request, until).await;
                     write.answered(env.now(), response.reply);
@@ -224,7 +230,10 @@ impl MutexInner {
         let mut release = ForcedRelease::new(key)?;
         loop {
             match release.step()? {
-                Step::Ask(request) => release.answered(self.client.reply(request).await?),
+                Step::Ask(mut request) => {
+                    self.set_fence_retention(&mut request.keys);
+                    release.answered(self.client.reply(request).await?);
+                }
                 Step::Wait(pause) => {
                     self.client.env().sleep_until(self.client.env().now() + pause).await;
                 }

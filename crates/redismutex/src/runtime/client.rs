@@ -12,7 +12,7 @@ use crate::sys::threads::Threads;
 use redismutex_core::engine::{
     Env as _, Inbox, Lane, LocalFlights, Node, Route, Servers, Watchdog, lock, prove_failovers,
 };
-use redismutex_core::{AfterRestart, Instant};
+use redismutex_core::{AfterRestart, DEFAULT_FENCE_RETENTION, Instant};
 use std::convert::Infallible;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,6 +30,7 @@ const LAST_RELEASES_POLL_INTERVAL: Duration = Duration::from_micros(200);
 pub(crate) struct Client {
     pub(crate) servers: Arc<Servers<OsEnv>>,
     pub(crate) tokens: TokenGenerator,
+    pub(crate) fence_retention: Duration,
     /// The single flights that compute without their locks, and when the last of them began.
     pub(crate) lockless: (LocalFlights<Infallible>, Mutex<Option<Instant>>),
     /// For each primary that is found through Sentinels: the client for those Sentinels, and the
@@ -44,9 +45,11 @@ pub(crate) struct Client {
 
 impl Client {
     /// `voters` has a single entry, or one for each independent server of a quorum.
-    pub(crate) fn new(voters: Vec<Topology>, reader: ReaderChoice) -> io::Result<Self> {
+    pub(crate) fn new(mut voters: Vec<Topology>, reader: ReaderChoice) -> io::Result<Self> {
         let (threads, tokens) = (Threads::shared()?, TokenGenerator::default());
         let (inbox, process) = (Arc::new(Inbox::default()), tokens.short_id()?.into());
+        let retentions = voters.iter_mut().map(|it| it.access_mut().deployment.fence_retention);
+        let fence_retention = retentions.flatten().max().unwrap_or(DEFAULT_FENCE_RETENTION);
         let (mut sentinels, is_alone) = (Vec::new(), voters.len() == 1);
         // A blocked caller can read only one connection, so the reactor reads those of a quorum.
         let needs_reactor = !is_alone && matches!(reader, ReaderChoice::Waiters);
@@ -94,7 +97,16 @@ impl Client {
         let servers = Arc::new(Servers::new(env, inbox, process, voters));
         let (background, was_in_runtime) = (Mutex::default(), AtomicBool::new(false));
         let lockless = Default::default();
-        Ok(Self { servers, tokens, lockless, sentinels, address, background, was_in_runtime })
+        Ok(Self {
+            servers,
+            tokens,
+            fence_retention,
+            lockless,
+            sentinels,
+            address,
+            background,
+            was_in_runtime,
+        })
     }
 
     pub(crate) fn env(&self) -> &OsEnv {

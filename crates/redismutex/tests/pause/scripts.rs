@@ -66,7 +66,7 @@ pub(crate) fn acquiring(token: &str) -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn release(server: &Server, token: &str) -> Option<i64> {
-    let command = Command::Release { token: token.into(), entry: None };
+    let command = Command::Release { token: token.into(), entry: None, cuts_record: false };
     server.admin().cmd(&words(Script::Release(Gate::Server), command)).int()
 }
 

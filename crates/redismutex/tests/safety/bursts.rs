@@ -1,8 +1,10 @@
-//! Acquires that begin at the same moment share a script call, and end as they would alone.
+//! Requests that begin at the same moment share a script call, and end as they would alone.
 
 use crate::support::ms;
 use redismutex::{Error, Guard, RedisMutex};
-use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Sentinels, Server};
+use redismutex_testkit::{
+    Admin, LONG_LEASE, PATIENCE, Proxy, RENEWED_LEASE, Sentinels, Server, eventually,
+};
 use std::task::{Context, Waker};
 
 const LOCKS: usize = 200;
@@ -43,11 +45,11 @@ async fn scripts_for_burst(mutex: &RedisMutex, admin: &Admin) -> usize {
     admin.cmd(&["CONFIG", "RESETSTAT"]);
     let tried = burst(|_| mutex.clone()).await;
     // Each script reads the clock once.
-    let stats = admin.info("commandstats", "cmdstat_time").unwrap();
+    let scripts = admin.calls("time").unwrap();
     for guard in tried {
         guard.unwrap().unwrap().release().await.unwrap();
     }
-    stats.split(['=', ',']).nth(1).unwrap().parse().unwrap()
+    scripts as usize
 }
 
 #[tokio::test]
@@ -71,6 +73,82 @@ async fn proxy_gets_one_script_call_for_each_lock() {
     let server = Server::start();
     let proxy = Proxy::start(server.address());
     assert_eq!(scripts_for_burst(&connect(proxy.url()).await, &server.admin()).await, LOCKS);
+    let relayed = connect(format!("{}?batch=true", proxy.url())).await;
+    assert!(scripts_for_burst(&relayed, &server.admin()).await < LOCKS / 4);
+}
+
+async fn release_together(tried: Vec<Tried>) -> Vec<Result<(), Error>> {
+    let release = |tried: Tried| tokio::spawn(tried.unwrap().unwrap().release());
+    let mut outcomes = Vec::new();
+    for task in tried.into_iter().map(release).collect::<Vec<_>>() {
+        outcomes.push(task.await.unwrap());
+    }
+    outcomes
+}
+
+#[tokio::test]
+async fn releases_share_script_calls_and_still_hand_off_and_report_losses() {
+    let (server, sentinels) = (Server::start(), Sentinels::start());
+    for (url, server) in [(server.url(), &server), (sentinels.url(), sentinels.primary())] {
+        let (mutex, admin) = (connect(url).await, server.admin());
+        for rule in ["+mget", "-mget"] {
+            admin.acl_setuser("default", &[rule]);
+            let tried = burst(|_| mutex.clone()).await;
+            admin.cmd(&["SET", "20", "another"]);
+            let polls = "7000 607000 6 -60000 1 waiter";
+            admin.cmd(&["ZADD", "redismutex:{22}:queue", "1", polls]);
+            admin.cmd(&["ZADD", "redismutex:{22}:seen", "9000000000000", polls]);
+            admin.cmd(&["CONFIG", "RESETSTAT"]);
+            let outcomes = release_together(tried).await;
+            assert!(admin.calls("evalsha").unwrap() < LOCKS as u64 / 4);
+            let failed = (0..LOCKS).filter(|number| outcomes[*number].is_err());
+            assert_eq!(failed.collect::<Vec<_>>(), [20]);
+            assert_eq!(
+                [admin.get("20"), admin.get("22")].map(Option::unwrap),
+                ["another", "waiter"]
+            );
+            assert_eq!(admin.keys_matching("[0-9]*").len(), 2);
+            admin.cmd(&["DEL", "20", "22"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn renewals_share_script_calls_and_still_report_losses() {
+    let server = Server::start();
+    let (mutex, admin) = (connect(server.url()).await, server.admin());
+    let tried = burst(|_| mutex.clone().with_expiry(RENEWED_LEASE)).await;
+    admin.cmd(&["SET", "20", "another"]);
+    admin.cmd(&["PEXPIRE", "21", "600000"]);
+    tokio::time::timeout(PATIENCE, guard(&tried[20]).lost()).await.unwrap();
+    // Each renewal calls PTTL once. The first ones may go out while the connection is opened.
+    assert!(eventually(|| admin.calls("pttl").unwrap_or(0) >= LOCKS as u64 - 1));
+    assert!(admin.calls("evalsha").unwrap_or(0) * 2 < admin.calls("pttl").unwrap());
+    assert_eq!((admin.pttl("20"), admin.pttl("21") > 500_000), (-1, true));
+    assert_eq!(tried.iter().filter(|it| !guard(it).is_valid()).count(), 1);
+}
+
+#[tokio::test]
+async fn release_cuts_a_long_record_to_the_fence_retention() {
+    let server = Server::start();
+    for (parameter, retention_ms) in [("", 600_000), ("?fence_retention=300", 300_000)] {
+        let mutex = connect(server.url() + parameter).await.with_expiry(ms(86_400_000));
+        let life = |key: &str| server.admin().pttl(&format!("redismutex:{{{key}}}:grant"));
+        let tried =
+            burst(|number| if number < 2 { mutex.clone().shared() } else { mutex.clone() }).await;
+        assert!(["0", "100"].map(life).iter().all(|it| *it <= 86_400_000 + retention_ms));
+        let second_reader = mutex.clone().shared().acquire("1").await.unwrap();
+        assert!(release_together(tried).await.iter().all(Result::is_ok));
+        second_reader.release().await.unwrap();
+        mutex.acquire("alone").await.unwrap().release().await.unwrap();
+        for left in ["0", "1", "100", "alone"].map(life) {
+            assert!((retention_ms / 2..=retention_ms).contains(&left), "{left}");
+        }
+    }
+    let is_accepted =
+        |url: &str| RedisMutex::builder(url).fence_retention(ms(10_000)).build().is_ok();
+    let urls = ["redis://a", "redis+cluster://a?longest_lease=10", "redis+cluster://a"];
+    assert_eq!(urls.map(is_accepted), [true, true, false]);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use crate::world::old_scripts::OldScripts;
 use redismutex_core::Instant;
 use redismutex_core::engine::CallMode;
 use redismutex_core::protocol::failover::{self, ERA};
-use redismutex_core::protocol::{Batch, Request, Script};
+use redismutex_core::protocol::{Batch, BatchScript, Request, Script};
 use redismutex_testkit::{
     LoadedScript, PublishedMessage, Replication, Reply, Rng, SimulatedServer,
 };
@@ -67,7 +67,7 @@ pub(crate) struct Server {
     by_source: Vec<SentScript>,
     old_scripts: OldScripts,
     mutant: Option<&'static Mutant>,
-    batch: LoadedScript,
+    batches: Vec<(BatchScript, LoadedScript)>,
     compare_and_delete: LoadedScript,
     pub(crate) clock: Clock,
     /// The server's time at the last request.
@@ -138,7 +138,6 @@ impl Server {
 
     fn with_clock(number: usize, clock: Clock, mutant: Option<&'static Mutant>) -> Self {
         let mut machine = SimulatedServer::new();
-        let batch = compile(&mut machine, mutant, Batch::source());
         let compare_and_delete = machine.load(COMPARE_AND_DELETE);
         let started_us = clock.read(0).0 / 1000;
         machine.set_started(started_us);
@@ -149,7 +148,7 @@ impl Server {
             machine,
             scripts: Vec::new(),
             known: Vec::new(),
-            batch,
+            batches: Vec::new(),
             compare_and_delete,
             clock,
             last_us: 0,
@@ -309,8 +308,13 @@ impl Server {
     /// Runs a batch of one request, and returns that request's reply.
     fn run_batch(&mut self, batch: &Batch) -> Reply {
         let keys: Vec<_> = batch.keys().into_iter().map(<[u8]>::to_vec).collect();
-        let reply =
-            crate::world::message::value(self.machine.run(self.batch, &keys, &batch.args()));
+        let known = self.batches.iter().find(|(script, _)| *script == batch.script());
+        let loaded = known.map(|(_, loaded)| *loaded).unwrap_or_else(|| {
+            let loaded = compile(&mut self.machine, self.mutant, batch.script().source());
+            self.batches.push((batch.script(), loaded));
+            loaded
+        });
+        let reply = crate::world::message::value(self.machine.run(loaded, &keys, &batch.args()));
         let number = Batch::replies(&reply).next().and_then(|reply| reply.ok()?.int());
         number.map_or(Reply::Nil, Reply::Int)
     }

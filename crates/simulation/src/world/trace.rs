@@ -45,7 +45,7 @@ pub(crate) fn describe(call: &Call, reply: &Reply, published: &[PublishedMessage
                 Command::Extend { token, expiry } => {
                     format!("extend {lock} {token} to {expiry:?}")
                 }
-                Command::Release { token, entry } => {
+                Command::Release { token, entry, .. } => {
                     format!("release {lock} {token}, queued {}", entry.is_some())
                 }
                 Command::StoreResult { token, .. } => format!("store {lock} as {token}"),

@@ -182,6 +182,8 @@ class BaseMutex(Settings):
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
+        # The pickle of an earlier release lacks the newer settings.
+        self._failover = {**NO_FAILOVER, **self._failover}
         self._select_transport()
         self._begin()
 

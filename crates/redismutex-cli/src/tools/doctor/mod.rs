@@ -5,6 +5,7 @@ mod failover;
 mod lock;
 mod once;
 mod permissions;
+mod records;
 mod server;
 mod shares;
 mod url;

@@ -2,7 +2,7 @@
 //!
 //! A refused INFO or CONFIG is only a warning, as most users rightly lack these commands.
 
-use super::{Finding, commands, string_of};
+use super::{Finding, commands, records, string_of};
 use crate::text::span;
 use redismutex::blocking::Server;
 use redismutex::{Error, Value};
@@ -19,9 +19,10 @@ pub(super) fn examine(
     is_one_address: bool,
 ) -> Vec<Finding> {
     type Check<'a> = &'a dyn Fn(&Server) -> Vec<Finding>;
-    let checks: [Check<'_>; 6] = [
+    let checks: [Check<'_>; 7] = [
         &commands::examine,
         &|server| vec![eviction(server)],
+        &|server| records::examine(server).into_iter().collect(),
         &|server| vec![replication(server, acknowledged_by, is_one_address)],
         &|server| vec![read_only(server)],
         &|server| vec![persistence(server)],
@@ -254,17 +255,21 @@ fn unchecked(check: &'static str, command: &str, error: &Error) -> Finding {
     Finding::warning(check, format!("could not be checked: {why}"))
 }
 
-struct InfoReply(String);
+pub(super) struct InfoReply(String);
 
 impl InfoReply {
     /// Runs `INFO name`. The error is the warning to report for `check`.
-    fn section(server: &Server, name: &str, check: &'static str) -> Result<Self, Finding> {
+    pub(super) fn section(
+        server: &Server,
+        name: &str,
+        check: &'static str,
+    ) -> Result<Self, Finding> {
         let reply = server.command(&["INFO", name]).map_err(|it| unchecked(check, "INFO", &it))?;
         let problem = "could not be checked: the reply is not a string";
         string_of(&reply).map(Self).ok_or_else(|| Finding::warning(check, problem))
     }
 
-    fn field(&self, name: &str) -> Option<&str> {
+    pub(super) fn field(&self, name: &str) -> Option<&str> {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
     }
 }

@@ -14,7 +14,6 @@ use std::time::Duration;
 pub struct Claim<E: Env> {
     servers: Arc<Servers<E>>,
     pending: PendingRelease,
-    longest: Duration,
     /// Whether a request may have taken the lock or created a queue entry.
     is_armed: bool,
     /// Whether any request was written. If not, there is nothing to release.
@@ -33,7 +32,6 @@ impl<E: Env> Claim<E> {
         Self {
             servers,
             pending: PendingRelease::new(keys, token, Instant(0)),
-            longest: Duration::ZERO,
             is_armed: false,
             was_written: false,
             has_queue: false,
@@ -65,7 +63,7 @@ impl<E: Env> Claim<E> {
 
     pub(crate) fn pending(&self) -> PendingRelease {
         let in_flight = self.ask.as_ref().map_or(Doubt::None, |ask| ask.doubt());
-        let until = self.servers.env().now() + self.longest + AFTER_LEASE;
+        let until = self.servers.env().now() + self.pending.longest_lease + AFTER_LEASE;
         let guard = self.guard.as_ref().filter(|lease| lease.loss().is_none());
         let guard = guard.map(|lease| DroppedGuard {
             label: lease.label.clone(),
@@ -105,7 +103,7 @@ impl<E: Env> Claim<E> {
     /// Called before a request that may create a lease of `expiry`, or the queue `entry`.
     pub(crate) fn arm(&mut self, entry: Option<Arc<[u8]>>, expiry: Duration) {
         self.is_armed = true;
-        self.longest = self.longest.max(expiry);
+        self.pending.longest_lease = self.pending.longest_lease.max(expiry);
         self.pending.entry = entry.or(self.pending.entry.take());
     }
 

@@ -32,7 +32,7 @@ pub struct Exchange<E: Env> {
     sleep: Option<E::Sleep>,
     written_on: Option<ConnectionId>,
     digest_refused: Option<Fault>,
-    /// Whether the request may have shared one script call with other acquires.
+    /// Whether the request may have shared one script call with others.
     may_be_batched: bool,
     /// Whether the request is still to be written. If not, the exchange only opens the connection.
     is_wanted: bool,
@@ -319,7 +319,8 @@ impl<E: Env> Exchange<E> {
             CallMode::Asking
         } else if in_full {
             CallMode::InFull
-        } else if is_first && effect == Effect::Takes {
+        } else if is_first && matches!(effect, Effect::Takes | Effect::Releases | Effect::Lengthens)
+        {
             CallMode::MayBatch
         } else {
             CallMode::ByDigest

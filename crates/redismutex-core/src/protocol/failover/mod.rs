@@ -11,7 +11,7 @@ pub use lineage::{Lineage, PauseCause};
 pub use message::fault;
 pub(crate) use message::{PauseOrigin, fault_at, quorum_fault};
 
-use super::arg::{Arg, FENCE_RETENTION, RawCommand, millis, words};
+use super::arg::{Arg, RawCommand, millis, words};
 pub use super::keys::ERA;
 use super::kinds::share::{self, Share};
 use super::lua::{Gate, LuaFile};
@@ -255,7 +255,8 @@ pub fn restore(
         Arg::text(token),
         Arg::Millis(expiry),
         Arg::Owner { token, label },
-        Arg::Millis(expiry + FENCE_RETENTION),
+        // The record of the restore must outlast the pause, whatever the setting.
+        Arg::Millis(expiry + keys.fence_retention.max(crate::DEFAULT_FENCE_RETENTION)),
         Arg::Number(fence.0),
         Arg::text(history),
         Arg::Number(vote as u64),

@@ -6,7 +6,7 @@
 //! Scripts run in Lua 5.1 and 5.4, and pass only strings to commands: Redis 7.2.0 to 7.2.4 format
 //! the number 100000000 as `1e+8`, which no command accepts as an integer.
 
-use super::arg::FENCE_RETENTION;
+use crate::DEFAULT_FENCE_RETENTION;
 use std::sync::OnceLock;
 
 /// A line with this prefix is replaced by the named file.
@@ -57,7 +57,7 @@ impl LuaFile {
             let source = expand_includes(self.text, gate)
                 .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
                 .replace("$GRANT_RECORD", GRANT_RECORD)
-                .replace("$FENCE_RETENTION_MS", &FENCE_RETENTION.as_millis().to_string());
+                .replace("$FENCE_RETENTION_MS", &DEFAULT_FENCE_RETENTION.as_millis().to_string());
             let digest = sha1_smol::Sha1::from(&source).digest().to_string();
             (source, digest)
         })
@@ -102,6 +102,7 @@ fn part(name: &str) -> &'static str {
         "release.lua" => include_str!("../kinds/mutex/release.lua"),
         "take_over.lua" => include_str!("../kinds/mutex/take_over.lua"),
         "lock_only.lua" => include_str!("../kinds/mutex/lock_only.lua"),
+        "holders.lua" => include_str!("../kinds/mutex/holders.lua"),
         "newest.lua" => include_str!("../kinds/flight/newest.lua"),
         "admit.lua" => include_str!("../kinds/share/admit.lua"),
         "group.lua" => include_str!("../kinds/share/group.lua"),

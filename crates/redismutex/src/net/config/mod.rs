@@ -77,6 +77,8 @@ pub(crate) struct AccessConfig {
     pub(crate) credentials: Option<Credentials>,
     pub(crate) database: u32,
     pub(crate) deployment: Deployment,
+    /// Whether requests may share a script call. `None`: only if there is no proxy in between.
+    pub(crate) batch: Option<bool>,
     /// Whether the server may be a replica: a cluster node redirects requests to its primary, and
     /// the proof of a lossless failover reads a replica's state.
     pub(crate) accepts_replica: bool,

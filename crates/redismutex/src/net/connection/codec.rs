@@ -44,8 +44,9 @@ pub(super) fn call(
 }
 
 pub(super) fn batch(out: &mut Vec<u8>, batch: &Batch, in_full: bool) {
+    let script = batch.script();
     let (verb, name): (&[u8], _) =
-        if in_full { (b"EVAL", Batch::source()) } else { (b"EVALSHA", Batch::digest()) };
+        if in_full { (b"EVAL", script.source()) } else { (b"EVALSHA", script.digest()) };
     let args = batch.args();
     eval(out, verb, name, batch.keys().into_iter(), args.len());
     args.iter().for_each(|arg| bulk(out, &[arg]));

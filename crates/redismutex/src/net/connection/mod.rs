@@ -315,6 +315,7 @@ impl engine::Connection for Connection {
             true => outgoing.add_to_batch((script, request), slot, &mut in_flight),
             false => Some(slot),
         };
+        outgoing.may_hand_off |= may_hand_off && alone.is_none();
         if let Some(slot) = alone {
             outgoing.close_batch(&mut in_flight);
             if codec::call(&mut outgoing.pending, script, request, mode, may_hand_off) {

@@ -3,12 +3,12 @@
 use super::codec;
 use redismutex_core::Instant;
 use redismutex_core::engine::{CallMode, ReplySlot};
-use redismutex_core::protocol::{Batch, Fault, FaultKind, Request, Script, Value};
+use redismutex_core::protocol::{Batch, BatchScript, Fault, FaultKind, Request, Script, Value};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
 
-/// Fewer acquires than this are sent one by one, because a batch would save little.
+/// Fewer requests than this are sent one by one, because a batch would save little.
 const MIN_LOCKS_IN_BATCH: usize = 4;
 
 /// Where to deliver the reply to a command that was sent.
@@ -72,8 +72,10 @@ pub(super) struct WriteState {
     /// Whether writes are held back while a caller queues several requests.
     pub(super) is_corked: bool,
     pub(super) takes_batches: bool,
-    has_sent_batch_script: bool,
-    /// The acquires that are being collected and are not yet in `pending`. `slots` receive their
+    sent_batch_scripts: Vec<BatchScript>,
+    /// Whether a request of `batch` is likely to hand a lock to a waiter.
+    pub(super) may_hand_off: bool,
+    /// The requests that are being collected and are not yet in `pending`. `slots` receive their
     /// replies.
     batch: Batch,
     slots: Vec<ReplySlot>,
@@ -108,14 +110,24 @@ impl WriteState {
             return;
         }
         let (batch, slots) = (std::mem::take(&mut self.batch), std::mem::take(&mut self.slots));
+        let may_hand_off = std::mem::take(&mut self.may_hand_off);
         if slots.len() < MIN_LOCKS_IN_BATCH {
             for ((script, request), slot) in batch.requests().iter().zip(slots) {
-                codec::call(&mut self.pending, *script, request, CallMode::ByDigest, false);
+                if codec::call(
+                    &mut self.pending,
+                    *script,
+                    request,
+                    CallMode::ByDigest,
+                    may_hand_off,
+                ) {
+                    expected.push_back(ExpectedReply::Ignored);
+                }
                 expected.push_back(ExpectedReply::Script(slot, *script));
             }
             return;
         }
-        let in_full = !std::mem::replace(&mut self.has_sent_batch_script, true);
+        let in_full = !self.sent_batch_scripts.contains(&batch.script());
+        self.sent_batch_scripts.extend(in_full.then(|| batch.script()));
         codec::batch(&mut self.pending, &batch, in_full);
         expected.push_back(ExpectedReply::Batch(slots));
     }
@@ -123,7 +135,7 @@ impl WriteState {
     /// Makes the next batch include the script's source, or disables batching if `fault` is
     /// permanent.
     pub(super) fn batch_failed(&mut self, fault: &Fault) {
-        self.has_sent_batch_script = false;
+        self.sent_batch_scripts.clear();
         self.takes_batches &= fault.may_pass() || fault.kind == FaultKind::NoScript;
     }
 }

@@ -48,8 +48,9 @@ pub(crate) async fn run(
     });
     let asks_role = role.is_none() && !may_be_replica;
     let asked_role = asks_role.then(|| connection.command(&["ROLE"]));
-    let may_batch = is_standalone && options.lane == Lane::Callers;
-    let client = may_batch.then(|| connection.command(&["CLIENT", "INFO"]));
+    let batch = if is_standalone { address.access.batch } else { Some(false) };
+    connection.set_takes_batches(batch == Some(true));
+    let client = batch.is_none().then(|| connection.command(&["CLIENT", "INFO"]));
     if options.lane == Lane::Callers {
         // Preloading saves a `NOSCRIPT` round trip at first use. A refusal is harmless.
         for script in [Script::Acquire(Gate::Off), Script::Renew, Script::Release(Gate::Off)] {

@@ -293,6 +293,7 @@ fn access(hosts: &[HostPort], path: &str, mut query: Query) -> Result<AccessConf
         credentials: None,
         database: merge("databases", database, query.database)?.unwrap_or(0),
         deployment: query.deployment,
+        batch: query.batch,
         accepts_replica: false,
     })
 }

@@ -63,7 +63,7 @@ const IGNORED: &[&str] = &[
 const SUPPORTED: &str = "db user username pass password sentinel_user sentinel_username \
     sentinel_password ssl tls sentinel_ssl master_name ssl_server_name ssl_cert_reqs \
     ssl_check_hostname ssl_ca_certs ssl_ca_data ssl_certfile ssl_keyfile longest_lease \
-    acknowledged_by after_failover after_restart encoding";
+    acknowledged_by after_failover after_restart fence_retention batch encoding";
 
 /// The settings from a URL's query string.
 #[derive(Default)]
@@ -78,6 +78,7 @@ pub(super) struct Query {
     pub(super) tls: TlsSettings,
     pub(super) server_name: Option<String>,
     pub(super) deployment: Deployment,
+    pub(super) batch: Option<bool>,
     /// The first parameter that makes sense only with encryption.
     pub(super) tls_parameter: Option<String>,
     pub(super) ssl: Option<bool>,
@@ -140,6 +141,14 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
                 let before = &mut query.deployment.longest_lease;
                 *before = merge("longest leases", *before, longest)?;
             }
+            "fence_retention" => {
+                let retention = Some(seconds(name, &text()?)?);
+                let before = &mut query.deployment.fence_retention;
+                *before = merge("values of fence_retention", *before, retention)?;
+            }
+            "batch" => {
+                query.batch = merge("values of batch", query.batch, Some(flag(name, &text()?)?))?;
+            }
             "acknowledged_by" => {
                 let replicas = text()?.parse().map_err(|_| format!("{name} has to be a number"))?;
                 let before = &mut query.deployment.acknowledged_by;
@@ -186,7 +195,8 @@ fn unknown(name: &str, position: usize) -> String {
         "its parameter number {position} is unknown: leave it out, or write & as %26 in a password \
          (known are db, username, password, ssl_cert_reqs, ssl_check_hostname, ssl_ca_certs, \
          ssl_certfile, ssl_keyfile, ssl_server_name, sentinel_username, sentinel_password, \
-         sentinel_ssl, longest_lease, after_failover, after_restart and acknowledged_by)"
+         sentinel_ssl, batch, fence_retention, longest_lease, after_failover, after_restart and \
+         acknowledged_by)"
     )
 }
 

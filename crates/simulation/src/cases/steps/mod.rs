@@ -130,7 +130,7 @@ impl ScriptFixture {
     fn releases(&mut self, token: &str) -> bool {
         // Set `entry`, as a client does while its request to restore this lock may be in flight.
         let entry = Some(Arc::default());
-        let command = Command::Release { token: token.into(), entry };
+        let command = Command::Release { token: token.into(), entry, cuts_record: false };
         self.run(Script::Release(Gate::Server), command) == Some(Value::Int(1))
     }
 

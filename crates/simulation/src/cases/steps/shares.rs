@@ -65,7 +65,8 @@ impl ScriptFixture {
     }
 
     fn leaves(&mut self, token: &str) -> bool {
-        self.runs(Command::Release { token: token.into(), entry: None }) == Some(Value::Int(1))
+        self.runs(Command::Release { token: token.into(), entry: None, cuts_record: false })
+            == Some(Value::Int(1))
     }
 
     fn deletes(&mut self, key: &[u8]) {

@@ -23,7 +23,7 @@ impl<E: Env> Exchange<E> {
         value: Value,
         read: Instant,
     ) -> Option<Response> {
-        // A batch of acquires replies nil for one that it skipped, so send that one on its own.
+        // A batch replies nil for a request that it skipped, so send that one on its own.
         if std::mem::take(&mut self.may_be_batched) && value == Value::Nil {
             return self.write(connection, false);
         }

@@ -15,3 +15,5 @@ pub(crate) static INSPECT: LuaFile = LuaFile::new(include_str!("inspect.lua"));
 pub(crate) static LOCK_ONLY: LuaFile = LuaFile::new(include_str!("lock_only.lua"));
 pub(crate) static RELEASE: LuaFile = LuaFile::new(include_str!("release.lua"));
 pub(crate) static RENEW: LuaFile = LuaFile::new(include_str!("renew.lua"));
+pub(crate) static RELEASE_BATCH: LuaFile = LuaFile::new(include_str!("release_batch.lua"));
+pub(crate) static RENEW_BATCH: LuaFile = LuaFile::new(include_str!("renew_batch.lua"));

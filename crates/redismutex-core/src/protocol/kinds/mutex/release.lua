@@ -3,18 +3,23 @@
 --
 -- KEYS    lock, queue, seen, grant (see keys.lua)
 -- ARGV[1] token   owner token of this acquisition
--- ARGV[2] waiter  this acquisition's entry in the queue, to be taken out; absent: it never queued;
---                 empty: it never queued, but may be restoring its lock at this server
+-- ARGV[2] waiter  this acquisition's entry in the queue, to be taken out; absent or '-': it never
+--                 queued; empty: it never queued, but may be restoring its lock at this server
+-- ARGV[3] kept    ms to which the life of the grant record is cut if the lock becomes free; absent:
+--                 it keeps its life
 -- returns 1 it was ours and is released, 0 it was not ours (only the queue entry was removed)
 
 --#include keys.lua
-local me = ARGV[2]
+local me = ARGV[2] ~= '-' and ARGV[2]
 
 local holder = pcall('GET', lock)
 local is_ours = holder == ARGV[1]
 local waiting = is_ours and not me and pcall('ZCARD', queue)
 -- If nobody waits, nothing is handed off, so the failover check below is not needed.
-if waiting == 0 then return call('DEL', lock) end
+if waiting == 0 then
+  if ARGV[3] then pcall('PEXPIRE', grant, ARGV[3]) end
+  return call('DEL', lock)
+end
 local not_ours = not is_ours and type(holder) == 'table' and holder or 0
 
 local pause_left, rank = nil, false
@@ -55,6 +60,7 @@ if is_ours and not pause_left then
     -- the lease may be gone, so `was_first` is cleared and hint_first notifies two processes.
     head, was_first = pcall('ZPOPMIN', queue), false
   end
+  if ARGV[3] then pcall('PEXPIRE', grant, ARGV[3]) end
   return call('DEL', lock)
 end
 

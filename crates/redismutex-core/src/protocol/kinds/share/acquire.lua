@@ -27,6 +27,7 @@ if not (holder or has_queue or has_queued or pause_left) then
 end
 
 --#include group.lua
+retention = kept - expiry
 if not pause_left then
   --#include admit.lua
   local is_ours = holds(token)

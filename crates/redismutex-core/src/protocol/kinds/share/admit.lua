@@ -12,8 +12,9 @@ local function admit(caller)
     local head = call('ZRANGE', queue, '0', '0', 'WITHSCORES')
     local waiter, ticket = head[1], head[2]
     if not waiter or waiter == caller then return true end
-    local lease, _, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
+    local lease, kept, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
     local token = channel and string.sub(named, 1, tonumber(length))
+    local wanted_retention = channel and kept - lease
     local window, is_alive = channel and string.match(channel, '^-(%d+)'), listening[channel or '']
     --#include overdue.lua
     if window then
@@ -34,7 +35,7 @@ local function admit(caller)
     call('ZREM', queue, waiter)
     if is_alive then
       local fence, is_share = give(token, string.sub(named, length + 1), lease), string.find(token, SHARE)
-      admitted = admitted + 1
+      admitted, retention = admitted + 1, wanted_retention
       if now_us - ticket > SLOW_US then
         led = not needs_hint and stored_end and now + lease >= stored_end and channel or nil
         needs_hint = true

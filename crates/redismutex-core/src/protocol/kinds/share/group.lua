@@ -195,6 +195,9 @@ end
 
 --#include waiters.lua
 
+-- How long the record of a new grant outlives the lease. A script that grants sets this.
+local retention = '$FENCE_RETENTION_MS'
+
 -- Stores the changes. Grants are published last, so that a refused command leaves none unrecorded.
 local function save()
   if is_group then
@@ -218,7 +221,7 @@ local function save()
   end
   if new_owner then
     local left = is_group and group_end - now or math.max(0, call('PTTL', lock))
-    call('SET', grant, last_fence .. new_owner, 'PX', text(left + '$FENCE_RETENTION_MS'))
+    call('SET', grant, last_fence .. new_owner, 'PX', text(left + retention))
   end
   for at = 1, #messages, 2 do publish(messages[at], messages[at + 1]) end
   if needs_hint and has_queue and holder then

@@ -1,0 +1,38 @@
+//! Checks whether the records of released locks take much of the server's memory.
+
+use super::server::InfoReply;
+use super::{Finding, string_of};
+use redismutex::Value;
+use redismutex::blocking::Server;
+use redismutex_core::protocol::LockKeys;
+
+const CHECK: &str = "records";
+/// The keys that are sampled. One step of SCAN returns them in the order of their hashes.
+const SAMPLED_KEYS: &str = "1000";
+/// What a grant record takes beyond its name and value, with its expiry.
+const OVERHEAD_BYTES: usize = 120;
+const WARNING_PERCENT: usize = 25;
+
+/// `None` if the server has no memory limit, or refuses a command.
+pub(super) fn examine(server: &Server) -> Option<Finding> {
+    let memory = InfoReply::section(server, "memory", CHECK).ok()?;
+    let limit: usize = memory.field("maxmemory")?.parse().ok().filter(|limit| *limit > 0)?;
+    let scanned = server.command(&["SCAN", "0", "COUNT", SAMPLED_KEYS]).ok()?;
+    let sample = scanned.list()?.get(1)?.list()?;
+    let is_record = |name: &&[u8]| LockKeys::key_of_grant_record(name).is_some();
+    let records: Vec<_> = sample.iter().filter_map(Value::bytes).filter(is_record).collect();
+    let (mut count, mut bytes) = (0, 0);
+    if let Some(name) = records.first() {
+        let keys = usize::try_from(server.command(&["DBSIZE"]).ok()?.int()?).ok()?;
+        let value = string_of(&server.command(&[b"GET", *name]).ok()?).unwrap_or_default();
+        count = keys * records.len() / sample.len();
+        bytes = count * (name.len() + value.len() + OVERHEAD_BYTES);
+    }
+    let percent = bytes * 100 / limit;
+    let text = format!("about {count} records of grants take {percent} % of maxmemory");
+    let remedy = "a full server grants no lock: lower fence_retention in all clients";
+    Some(match percent < WARNING_PERCENT {
+        true => Finding::ok(CHECK, text),
+        false => Finding::warning(CHECK, format!("{text}, and {remedy}")),
+    })
+}
