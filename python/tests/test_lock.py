@@ -15,7 +15,7 @@ from redis.exceptions import LockError, LockNotOwnedError
 
 import redismutex
 from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, eventually, leftovers, queued, run_script
-from redismutex import Lock, MutexConfigError, aio
+from redismutex import Lock, MutexConfigError, MutexLockError, RedisMutex, aio
 
 HOUR = 3600
 
@@ -78,6 +78,7 @@ def test_extend_adds_unless_it_replaces_also_with_a_token_set_by_hand(make, conn
     assert lock.owned()
     for change, seconds in [
         (lambda: lock.extend(HOUR), 2 * HOUR),
+        (lambda: lock.extend(-HOUR), HOUR),
         (lambda: lock.extend(1800, replace_ttl=True), 1800),
         (lock.reacquire, 600),
     ]:
@@ -133,8 +134,9 @@ def test_short_timeout_ends_the_lock(make):
     assert lock.local.token is None
 
 
-def test_lock_without_a_timeout_is_renewed_even_without_its_object(make, conn, key):
-    lock = make(timeout=None, expiry=SHORT_LEASE)
+@pytest.mark.parametrize("timeout", [None, 0])
+def test_lock_without_a_timeout_is_renewed_even_without_its_object(make, conn, key, timeout):
+    lock = make(timeout=timeout, expiry=SHORT_LEASE)
     assert lock.acquire()
     with pytest.raises(LockError, match="no timeout"):
         lock.extend(1)
@@ -151,6 +153,83 @@ def test_token_belongs_to_a_thread_unless_thread_local_is_off(make):
         with make(thread_local=thread_local) as lock, ThreadPoolExecutor(1) as pool:
             assert pool.submit(lock.owned).result() is not thread_local
     assert isinstance(make().local, threading.local)
+
+
+def test_token_belongs_to_a_greenlet_if_gevent_patches_after_the_import(server, key):
+    script = """
+import sys, redismutex.lock, gevent.monkey
+gevent.monkey.patch_thread()
+with redismutex.Lock(sys.argv[1], sys.argv[2], 3600) as lock:
+    print(lock.owned(), gevent.spawn(lock.owned).get())
+"""
+    assert run_script(script, server.url, key).stdout == "True False\n"
+
+
+def test_forked_child_releases_a_lock_without_a_timeout(server, key):
+    script = """
+import os, sys, warnings, redismutex
+warnings.simplefilter("ignore", DeprecationWarning)
+lock = redismutex.Lock(sys.argv[1], sys.argv[2], expiry=60)
+lock.acquire()
+if os.fork() == 0:
+    try:
+        lock.release()
+    finally:
+        os._exit(0)
+os.wait()
+print(lock.locked())
+"""
+    assert run_script(script, server.url, key).stdout == "False\n"
+
+
+async def test_block_calls_the_release_of_a_subclass(server, key):
+    class Blocking(Lock):
+        def release(self):
+            released.append(super().release())
+
+    class Async(aio.Lock):
+        async def release(self):
+            released.append(await super().release())
+
+    released = []
+    with Blocking(server.url, key, HOUR):
+        pass
+    async with Async(server.url, key, HOUR):
+        pass
+    assert released == [None, None]
+
+
+def test_assigned_client_is_used(make, server, key):
+    lock, other = make(), redis.StrictRedis(port=server.port, db=2)
+    lock.redis = other
+    with lock:
+        assert other.get(key) == lock.local.token
+
+
+def test_wait_inside_a_block_of_the_same_key_raises(make, conn, key):
+    with RedisMutex(conn, expiry=LONG_LEASE).acquire(key), pytest.raises(MutexLockError, match="for itself"):
+        make().acquire(blocking_timeout=PATIENCE / 9)
+
+
+def test_second_renewed_share_of_one_object_is_refused(make, conn, key):
+    with make(timeout=None, limit=2, expiry=LONG_LEASE) as lock, pytest.raises(LockError, match="for each holder"):
+        lock.acquire()
+    eventually(lambda: not conn.exists(key))
+
+
+def test_durations_are_as_lenient_as_in_redis_py(make):
+    with make(sleep=-1, blocking_timeout=False) as lock:
+        assert not lock.acquire()
+    with pytest.raises(TypeError, match="sleep"):
+        make(sleep="1")
+
+
+async def test_own_token_is_refused_where_it_cannot_work(conn, key):
+    with pytest.raises(MutexConfigError, match="token of your own"):
+        await aio.Lock(conn, key, HOUR).acquire(token="mine")
+    assert not conn.exists(key)
+    with pytest.raises(MutexConfigError, match="min_hold"):
+        Lock(conn, key, HOUR, min_hold=1).acquire(token="mine")
 
 
 def test_own_settings_are_keywords(make, conn, key):

@@ -442,7 +442,7 @@ class Lock(BaseLock):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await drive(self._exit())
+        await drive(self._exit(self.release))
 
 
 def _task() -> Optional[asyncio.Task[Any]]:

@@ -66,4 +66,4 @@ class Lock(BaseLock):
         return self
 
     def __exit__(self, *_: object) -> None:
-        drive(self._exit())
+        drive(self._exit(self.release))

@@ -11,16 +11,16 @@ from collections.abc import Generator
 from functools import partial
 from importlib import import_module
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Literal, Optional, Union
+from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, Union
 
 from .. import _calls, _core, _log
 from .._blocks import is_held_under
 from .._keys import KeyLike, Name
 from .._redis_py import detection, proxies
-from .._settings import NamedLockOptions, Seconds, seconds, takes
+from .._settings import WHOLE_LOCK, NamedLockOptions, Seconds, seconds, takes
 from .._transport.client.commands import Action
 from .._types import NewLease
-from ..errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexPausedError
+from ..errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexPausedError, _SelfWaitError
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -34,11 +34,7 @@ _SHORTEST_FIRST_LEASE_SECONDS = 1.0
 _RETRY_SECONDS = 2.0
 
 # The guards of locks without a timeout, by owner token. They outlive their `Lock` objects.
-_renewed: dict[bytes, Any] = {}
-
-
-class _ThreadLocal(threading.local):
-    token: Optional[Token] = None
+_renewed: dict[object, Any] = {}
 
 
 @takes(NamedLockOptions)
@@ -71,7 +67,6 @@ class BaseLock:
         the longest that a waiter is handed."""
         if self._module == "lock" and detection.is_async_client(redis):
             raise TypeError("an asyncio client needs redismutex.aio.Lock, not redismutex.Lock")
-        self.redis = redis
         self.name = name
         self.timeout = timeout
         self.sleep = sleep
@@ -79,15 +74,32 @@ class BaseLock:
         self.blocking_timeout = blocking_timeout
         self.thread_local: bool = bool(thread_local)
         self.raise_on_release_error = raise_on_release_error
-        self.local: Any = _ThreadLocal() if thread_local else SimpleNamespace(token=None)
-        self._mutex = self._mutex_class(redis, block_time=None, delay=sleep, renew=not timeout, **settings)
+        # Not a subclass of `threading.local`, which gevent may replace after this import.
+        self.local: Any = threading.local() if thread_local else SimpleNamespace()
+        self.local.token = None
+        delay = _duration("sleep", sleep)
+        self._mutex = self._mutex_class(redis, block_time=None, delay=delay, renew=not timeout, **settings)
+
+    @property
+    def redis(self) -> Any:
+        """The client or URL of the server."""
+        return self._mutex.redis
+
+    @redis.setter
+    def redis(self, redis: Any) -> None:
+        self._mutex.redis = redis
+
+    @property
+    def _held(self) -> Optional[Token]:
+        """`local.token`, which is unset in a thread that has not acquired."""
+        return getattr(self.local, "token", None)
 
     @property
     def fence(self) -> Optional[int]:
         """The fencing token of the grant that `acquire` got. `None` if the lock is not held, if its
         token came from elsewhere, and on a server without scripts."""
         token, fence, _ = getattr(self.local, "grant", (None, None, 0.0))
-        return fence if token == self.local.token else None
+        return fence if token == self._held else None
 
     def _acquire(
         self, sleep: Optional[Seconds], blocking: Optional[bool], wait: Optional[Seconds], token: Optional[Token]
@@ -95,7 +107,7 @@ class BaseLock:
         blocking = self.blocking if blocking is None else blocking
         wait = self.blocking_timeout if wait is None else wait
         wait = _core.LONGEST if wait is None else _duration("blocking_timeout", wait)
-        sleep = self.sleep if sleep is None else sleep
+        sleep = _duration("sleep", self.sleep if sleep is None else sleep)
         if token is not None:
             plain = self._plain(None, sleep)
             is_acquired = yield partial(plain.acquire, blocking=blocking, blocking_timeout=wait, token=token)
@@ -116,10 +128,12 @@ class BaseLock:
                 if guard is not None:
                     yield from self._hold(guard, None if is_exact else timeout)
                     return True
+            except _SelfWaitError:
+                raise
             except (BlockTimeExceedError, MutexPausedError, LockLost):
                 pass
             finally:
-                if guard is not None and self.local.token != guard.value.encode():
+                if guard is not None and self._held != guard.value.encode():
                     guard._give_back()
             left = until - _log.now()
             if left <= 0:
@@ -128,7 +142,10 @@ class BaseLock:
 
     def _hold(self, guard: Any, expiry: Optional[float]) -> Generator[Action, Any, None]:
         """Makes the lock of `guard` outlive this object, after setting its lease to `expiry`."""
-        token = guard.value.encode()
+        token, earlier = guard.value.encode(), _renewed.get(self._held)
+        if earlier is not None and earlier.is_valid() and self._mutex._share != WHOLE_LOCK:
+            # Its token would be overwritten, so it would be renewed until the process ends.
+            raise self._error("This object already holds a share of the lock: make a Lock for each holder")
         if expiry is not None:
             yield from self._set_lease(token, expiry)
         if self.timeout:
@@ -139,11 +156,12 @@ class BaseLock:
         self.local.token = token
 
     def _release(self) -> Generator[Action, Any, None]:
-        held = self.local.token
+        held = self._held
         token = self._token("release")
         guard = _renewed.pop(token, None)
         try:
-            if guard is not None:
+            # The guard is invalid in a forked child, which therefore releases by token.
+            if guard is not None and guard.is_valid():
                 yield guard.release
             elif _OWN_TOKEN.fullmatch(token):
                 yield from self._set_lease(token, self._min_hold_left() or None)
@@ -154,24 +172,25 @@ class BaseLock:
             raise self._not_owned("release") from None
         self._forget(held)
 
-    def _forget(self, token: Token) -> None:
+    def _forget(self, token: Optional[Token]) -> None:
         # Another task or thread may have acquired through this object during the release.
-        if self.local.token is token:
+        if self._held is token:
             self.local.token = None
 
     def _extend(
         self, action: str, time: Optional[Seconds], replaces: bool
     ) -> Generator[Action, Any, Literal[True]]:
         token = self._token(action)
-        if self.timeout is None:
+        if not self.timeout:
             raise self._error(f"Cannot {action} a lock with no timeout")
-        expiry = _duration("additional_time", time)
+        expiry = time if isinstance(time, (int, float)) else seconds("additional_time", time)
         if not replaces:
             # The sum is sent instead of the difference, so that a retry does not add twice.
             remaining = yield from self._remaining(token)
             if remaining is None:
                 raise self._not_owned(action)
             expiry += remaining
+        expiry = _duration("additional_time", expiry)
         try:
             if _OWN_TOKEN.fullmatch(token):
                 yield from self._set_lease(token, max(expiry, self._min_hold_left()))
@@ -182,7 +201,7 @@ class BaseLock:
         return True
 
     def _owned(self) -> Generator[Action, Any, bool]:
-        if self.local.token is None:
+        if self._held is None:
             return False
         token = self._token("inspect")
         if _OWN_TOKEN.fullmatch(token):
@@ -198,9 +217,10 @@ class BaseLock:
         remaining: Optional[float] = next(own, holder)["remaining"]
         return remaining
 
-    def _exit(self) -> Generator[Action, Any, None]:
+    def _exit(self, release: Callable[[], Any]) -> Generator[Action, Any, None]:
+        """Ends a `with` block by the public `release`, which a subclass may override."""
         try:
-            yield from self._release()
+            yield release
         except self._errors().LockError as error:
             if self.raise_on_release_error:
                 raise
@@ -223,20 +243,23 @@ class BaseLock:
 
     def _min_hold_left(self) -> float:
         token, _, until = getattr(self.local, "grant", (None, None, 0.0))
-        return max(until - _log.now(), 0.0) if token == self.local.token else 0.0
+        return max(until - _log.now(), 0.0) if token == self._held else 0.0
 
     def _token(self, action: str) -> bytes:
-        token: Optional[Token] = self.local.token
+        token = self._held
         if token is None:
             raise self._error(f"Cannot {action} an unlocked lock")
         return token.encode() if isinstance(token, str) else bytes(token)
 
-    def _plain(self, token: Optional[bytes], sleep: Seconds = 0.1) -> Any:
+    def _plain(self, token: Optional[bytes], sleep: float = 0.1) -> Any:
         """The client's own lock, for a token that this package has not made."""
-        if not detection.is_client(self.redis) or self._mutex._share.limit or self._mutex._share.shared:
-            raise MutexConfigError("a token of your own needs a client instead of a URL, and no limit or shared")
+        is_async = self._module != "lock"
+        fits = detection.is_client(self.redis) and detection.is_async_client(self.redis) == is_async
+        if not fits or self._mutex._share != WHOLE_LOCK or self._mutex._min_hold:
+            client = "an asyncio client" if is_async else "a client"
+            raise MutexConfigError(f"a token of your own needs {client}, and no URL, limit, shared or min_hold")
         kind = import_module(f"{self._library()}.{self._module}").Lock
-        plain = kind(self.redis, self._key(), self._timeout(), seconds("sleep", sleep), thread_local=False)
+        plain = kind(self.redis, self._key(), self._timeout(), sleep, thread_local=False)
         plain.local.token = token
         return plain
 
@@ -262,5 +285,5 @@ class BaseLock:
 
 def _duration(name: str, value: Any) -> float:
     """Like `seconds`, but clamps a number to the range, because redis-py accepts any."""
-    is_number = isinstance(value, (int, float)) and not isinstance(value, bool)
-    return seconds(name, min(max(value, 0), _core.LONGEST) if is_number else value)
+    is_number = isinstance(value, (int, float))
+    return seconds(name, float(min(max(value, 0), _core.LONGEST)) if is_number else value)
