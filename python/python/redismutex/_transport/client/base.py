@@ -7,6 +7,7 @@ asyncio client.
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Generator
 from typing import Any, Callable, Optional, Protocol, Union
 
@@ -122,8 +123,11 @@ class BaseClientGrant:
         downgrades = self._downgrades
         self._hold(grant)
 
+        # A finalizer may run during shutdown, when module globals are gone and no thread runs.
+        is_finalizing = sys.is_finalizing
+
         def give_back() -> None:
-            if process == os.getpid():
+            if not is_finalizing() and process == os.getpid():
                 # `grant.release()` also stops renewal.
                 release_later(grant.release())
                 for downgrade in downgrades:
