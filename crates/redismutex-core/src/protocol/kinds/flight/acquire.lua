@@ -13,6 +13,8 @@ local first_queued_us = tonumber(ARGV[7] or '0')
 if stored_us and (extra == '0'
   or (first_queued_us > 0 and first_queued_us <= tonumber(stored_us))
   or redis.call('PTTL', KEYS[#KEYS]) > tonumber(extra)) then
+  -- A replica may not have an invalidation yet, and no write follows that it would refuse.
+  --#include role.lua
   if redis.pcall('GET', KEYS[1]) == ARGV[1] or (ARGV[5] and redis.call('ZSCORE', KEYS[2], ARGV[5])) then
     local function release(ARGV)
       --#include release.lua
