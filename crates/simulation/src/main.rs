@@ -40,6 +40,7 @@ fn plan(seed: u64) -> Plan {
         None => Plan::of(seed),
     };
     let plan = if has_flag("--shares") { plan.with_shares() } else { plan };
+    let plan = if has_flag("--flights") { plan.with_flights() } else { plan };
     let without = text("--without").and_then(|name| Condition::named(&name));
     without.map_or(plan.clone(), |condition| plan.without(condition))
 }
@@ -144,8 +145,9 @@ fn many(first: u64, seeds: u64, failovers: u64, threads: u64) -> ExitCode {
         let lean = option("--failovers").map(|count| format!("--failovers {count} "));
         let weather = text("--weather").map(|name| format!("--weather {name} "));
         let weather = lean.or(weather).unwrap_or_default();
-        let shares = if has_flag("--shares") { "--shares " } else { "" };
-        println!("to repeat the original run: cargo xtask simulate {weather}{shares}--seed {seed}");
+        let kinds = ["--shares ", "--flights "].into_iter().filter(|it| has_flag(it.trim()));
+        let kinds: String = kinds.collect();
+        println!("to repeat the original run: cargo xtask simulate {weather}{kinds}--seed {seed}");
         let verdict = outcome.verdict.as_deref().unwrap_or("a run that is not repeatable");
         return exit_code_of(seed, Some(verdict));
     }

@@ -14,6 +14,8 @@ pub struct Mutant {
     pub fault_mix: FaultMix,
     /// Whether only runs with shares expose the bug.
     pub needs_shares: bool,
+    /// Whether only runs with single flights expose the bug.
+    pub needs_flights: bool,
     pub place: MutationSite,
 }
 
@@ -56,7 +58,13 @@ pub(crate) const fn script(
     from: &'static str,
     to: &'static str,
 ) -> Mutant {
-    Mutant { name, fault_mix, needs_shares: false, place: MutationSite::Script(from, to) }
+    Mutant {
+        name,
+        fault_mix,
+        needs_shares: false,
+        needs_flights: false,
+        place: MutationSite::Script(from, to),
+    }
 }
 
 pub(crate) const fn share_script(
@@ -73,7 +81,13 @@ pub(crate) const fn world(
     fault_mix: FaultMix,
     injected_bug: InjectedBug,
 ) -> Mutant {
-    Mutant { name, fault_mix, needs_shares: false, place: MutationSite::World(injected_bug) }
+    Mutant {
+        name,
+        fault_mix,
+        needs_shares: false,
+        needs_flights: false,
+        place: MutationSite::World(injected_bug),
+    }
 }
 
 pub(crate) const fn source(
@@ -83,10 +97,20 @@ pub(crate) const fn source(
     from: &'static str,
     to: &'static str,
 ) -> Mutant {
-    Mutant { name, fault_mix, needs_shares: false, place: MutationSite::Source(file, from, to) }
+    Mutant {
+        name,
+        fault_mix,
+        needs_shares: false,
+        needs_flights: false,
+        place: MutationSite::Source(file, from, to),
+    }
 }
 
 impl Mutant {
+    pub(crate) const fn in_flights(self) -> Self {
+        Self { needs_flights: true, ..self }
+    }
+
     pub(crate) fn script(&self, source: &str) -> String {
         match self.place {
             MutationSite::Script(from, to) => source.replace(from, to),

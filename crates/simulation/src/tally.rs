@@ -23,6 +23,16 @@ pub struct Tally {
     pub downgrades: u64,
     /// Calls of `acquire_all` that got more than one key.
     pub several_keys: u64,
+    /// Computations of single flights that began.
+    pub computations: u64,
+    /// Calls of `get_or_compute` that got the result of another call.
+    pub results: u64,
+    /// Locks of single flights that a caller got from an older caller of its process.
+    pub passed: u64,
+    /// Calls of `invalidate` that succeeded.
+    pub invalidations: u64,
+    /// Computations that tried to store their result after a whole invalidation.
+    pub overtaken: u64,
     /// Locks that a release handed to a waiter by a message.
     pub by_message: u64,
     pub(crate) given_up: u64,
@@ -90,6 +100,7 @@ impl Tally {
         sum!(overdue, scripts_of_1fc203ca);
         sum!(planned, proved, old_scripts, unpaused_acquisitions, long_acquisitions, status_reads);
         sum!(shares, joined, downgrades, several_keys);
+        sum!(computations, results, passed, invalidations, overtaken);
         self.longest_free = self.longest_free.max(other.longest_free);
         self.longest_over = self.longest_over.max(other.longest_over);
         self.most_dials = self.most_dials.max(other.most_dials);
@@ -118,6 +129,14 @@ impl fmt::Display for Tally {
         }
         if self.several_keys > 0 {
             writeln!(f, "{} calls got several keys", self.several_keys)?;
+        }
+        if self.computations > 0 {
+            let Self { computations, results, passed, invalidations, overtaken, .. } = self;
+            writeln!(
+                f,
+                "single flight: {computations} computations ({overtaken} overtaken), {passed} locks \
+                 passed on, {results} results shared, {invalidations} invalidations"
+            )?;
         }
         if self.splits > 0 {
             let Self { splits, unconfirmed, .. } = self;

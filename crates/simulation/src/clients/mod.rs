@@ -4,6 +4,7 @@ mod connection;
 pub(crate) mod env;
 pub(crate) mod executor;
 pub(crate) mod external;
+mod flights;
 pub(crate) mod foreign;
 mod pool;
 mod several_keys;

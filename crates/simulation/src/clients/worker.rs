@@ -22,7 +22,10 @@ impl Worker {
     pub(crate) async fn work(self) {
         while self.env.rest(ms(1)).await {
             let process = self.env.process;
-            if self.env.draw(|rng, plan| plan.takes_several_keys(process) && rng.chance(0.4)) {
+            if self.env.draw(|rng, plan| plan.joins_flights(process) && rng.chance(0.8)) {
+                self.use_flight().await;
+            } else if self.env.draw(|rng, plan| plan.takes_several_keys(process) && rng.chance(0.4))
+            {
                 self.take_several().await;
             } else {
                 self.take_one().await;

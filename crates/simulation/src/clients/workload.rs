@@ -6,7 +6,7 @@ use crate::plan::{FaultMix, Plan};
 use crate::time::ms;
 use crate::world::World;
 use redismutex_core::Settings;
-use redismutex_core::protocol::{LockKeys, Share, ShareSettings};
+use redismutex_core::protocol::{LockKeys, Share, ShareSettings, flight};
 use redismutex_testkit::Rng;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +21,8 @@ pub(super) struct Attempt {
     pub(super) settings: Settings,
     /// The current owner token of the lock, if this attempt adopts a lock from another holder.
     pub(super) giver: Option<Arc<str>>,
-    wait: u64,
-    timeout: Option<Duration>,
+    pub(super) wait: u64,
+    pub(super) timeout: Option<Duration>,
 }
 
 impl Attempt {
@@ -32,7 +32,11 @@ impl Attempt {
         env: &SimEnv,
         acquiring: impl Future<Output = Result<T, E>>,
     ) -> Option<T> {
-        let outcome = env.cancel_after(self.timeout, acquiring).await;
+        self.end(env, env.cancel_after(self.timeout, acquiring).await)
+    }
+
+    /// Ends the wait. `outcome` is `None` if the acquisition was cancelled.
+    pub(super) fn end<T, E>(&self, env: &SimEnv, outcome: Option<Result<T, E>>) -> Option<T> {
         env.judge(|judge, world| judge.on_wait_end(world, self.wait, outcome.is_some()));
         match outcome {
             Some(Ok(held)) => return Some(held),
@@ -116,6 +120,20 @@ impl SimEnv {
         attempt
     }
 
+    /// Begins a call of `get_or_compute`.
+    pub(super) fn begin_flight(&self, key: usize) -> Attempt {
+        let share = ShareSettings::default();
+        let mut settings = Settings { renew: true, share, ..self.random_settings() };
+        // A lock passes only between callers that ask for the same lease.
+        if let Some(expiry) =
+            self.draw(|rng, plan| rng.chance(0.8).then_some(plan.longest_expiry / 2))
+        {
+            settings = Settings { expiry, max_hold: None, label: "".into(), ..settings };
+        }
+        let token = self.sim.with(|world| flight::token(&world.unique().to_string()));
+        self.start_wait(key, token, settings, None)
+    }
+
     fn start_wait(
         &self,
         key: usize,
@@ -125,8 +143,13 @@ impl SimEnv {
     ) -> Attempt {
         let keys = self.sim.with(|world| world.keys[key].clone());
         // A share that adopts a mutex downgrades it.
-        let token = settings.share.token(unique.clone(), giver.as_deref());
-        let token = token.expect("the settings are valid");
+        let token = match flight::is_token(&unique) {
+            true => unique.clone(),
+            false => settings
+                .share
+                .token(unique.clone(), giver.as_deref())
+                .expect("the settings are valid"),
+        };
         let wait = self
             .judge(|judge, world| judge.on_wait_start(world, self.process, key, &token, &settings));
         let timeout = self.draw(|rng, _| rng.chance(0.1).then(|| rng.between(ms(1), ms(3_000))));

@@ -8,7 +8,7 @@ use super::{Judge, holder_of, is_holder, waiters};
 use crate::plan::{Condition, FaultMix};
 use crate::world::message::Call;
 use crate::world::{RequestObserver, World};
-use redismutex_core::protocol::{Command, Push, Request, Script, Waiter};
+use redismutex_core::protocol::{Command, Push, Request, Script, Share, Waiter, flight};
 use redismutex_testkit::{Members, PublishedMessage, Reply};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -145,7 +145,7 @@ impl Judge {
     }
 
     /// Checks that every waiter ahead of the new holder was dead, has just left, or holds a
-    /// share too.
+    /// share too. Of consecutive flights, the newest must be the holder.
     fn check_order(
         &mut self,
         world: &World,
@@ -172,15 +172,33 @@ impl Judge {
             let text = format!("{} got key{key} and is dead", waiter.token);
             self.report(world, "P11 (the dead are passed over)", &text);
         }
-        let ahead = queue.iter().take_while(|(waiter, _)| waiter.token.as_bytes() != holder);
-        let mut ahead =
-            ahead.filter(|(waiter, _)| leaving.is_none_or(|token| **token != *waiter.token));
+        let mut staying =
+            queue.iter().filter(|(waiter, _)| leaving.is_none_or(|token| **token != *waiter.token));
+        let is_flight = |waiter: &Waiter| flight::is_token(&waiter.token);
+        let is_queued_flight = new.is_some_and(|(waiter, _)| is_flight(waiter));
+        let ahead = staying.by_ref().take_while(|(waiter, _)| waiter.token.as_bytes() != holder);
+        let mut ahead = ahead.filter(|(waiter, _)| !(is_queued_flight && is_flight(waiter)));
         let holds =
             |waiter: &Waiter| holders.iter().any(|it| *it.token == *waiter.token.as_bytes());
         if let Some((passed, _)) = ahead.find(|(waiter, is_alive)| *is_alive && !holds(waiter)) {
             let holder = String::from_utf8_lossy(holder);
             let text = format!("{holder} got key{key} before {}", passed.token);
             self.report(world, "P11 (first come, first served)", &text);
+        }
+        // The scripts of shares and of earlier releases serve the oldest flight.
+        let is_of_share = match command {
+            Command::Acquire { token, .. } | Command::Release { token, .. } => {
+                Share::of_token(token).is_some()
+            }
+            _ => true,
+        };
+        let mut behind = staying.take_while(|(waiter, _)| is_queued_flight && is_flight(waiter));
+        if let Some((newer, _)) = behind.find(|(_, is_alive)| *is_alive)
+            && !is_of_share
+            && world.plan.release_of(world.caller).is_none()
+        {
+            let text = format!("{} is newer than the flight that got key{key}", newer.token);
+            self.report(world, "P11 (the newest flight computes)", &text);
         }
     }
 }

@@ -13,6 +13,8 @@ use std::sync::Arc;
 /// Every key expires within this time: the queue after two minutes, and the last fence ten minutes
 /// after its lease.
 const LONGEST_TTL: Nanos = 12 * 60 * SECOND;
+/// How long an invalidation is remembered for a computation that it has overtaken.
+const OVERTAKEN_TTL: Nanos = 24 * 3600 * SECOND;
 /// The longest backoff between unanswered background releases.
 const LONGEST_PAUSE: Nanos = SECOND;
 
@@ -106,7 +108,8 @@ impl Judge {
         if self.keeps_data {
             self.check_queues(world);
         }
-        later += LONGEST_TTL + LONGEST_TTL / 50;
+        let longest_ttl = if world.plan.has_flights { OVERTAKEN_TTL } else { LONGEST_TTL };
+        later += longest_ttl + longest_ttl / 50;
         let voters = &world.servers[..world.plan.peers];
         let servers = voters.iter().chain((voters.is_empty()).then(|| world.server()));
         let mut left = servers.flat_map(|server| {

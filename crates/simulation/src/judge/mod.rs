@@ -3,6 +3,7 @@
 
 mod confirmations;
 mod cost;
+mod flights;
 mod grants;
 mod guard;
 mod holders;
@@ -22,6 +23,7 @@ use crate::time::{MILLISECOND, Nanos, nanos};
 use crate::world::World;
 use crate::world::event_queue::EventQueue;
 use cost::RequestBudget;
+use flights::Flights;
 use holders::TrackedGuard;
 use redismutex_core::protocol::{LockKeys, Waiter};
 use redismutex_testkit::Members;
@@ -78,6 +80,7 @@ pub(crate) struct Judge {
     /// Whether the run promises that a live holder restores a lock that the server has forgotten.
     restores_locks: bool,
     cost: RequestBudget,
+    flights: Flights,
     /// The times of each process's connection attempts within the last second.
     dials: HashMap<usize, VecDeque<Nanos>>,
     /// `World::disruptions` at the last connection attempt.

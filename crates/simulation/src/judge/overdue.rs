@@ -6,7 +6,7 @@ use super::{Judge, one_way, seconds};
 use crate::plan::FaultMix;
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
-use redismutex_core::protocol::Waiter;
+use redismutex_core::protocol::{Waiter, flight};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ pub(super) fn skips_overdue(world: &World) -> bool {
 impl Judge {
     /// Records when a wait ends by true time, so that the checks do not rely on the waiter's id.
     pub(super) fn note_block_time(&mut self, world: &World, token: &Arc<str>, length: Duration) {
-        if world.plan.fault_mix == FaultMix::Vanishing {
+        // A flight that has followed another caller queues late, with its whole block time.
+        if world.plan.fault_mix == FaultMix::Vanishing && !flight::is_token(token) {
             self.block_time_ends.insert(token.clone(), world.now + nanos(length));
         }
     }

@@ -9,7 +9,7 @@ use crate::time::{MILLISECOND, Nanos, SECOND, nanos};
 use crate::world::World;
 use redismutex_core::Settings;
 use redismutex_core::engine::Inbox;
-use redismutex_core::protocol::LockKeys;
+use redismutex_core::protocol::{LockKeys, flight};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ const UNANSWERED: Nanos = 4 * SECOND;
 const TURNS: Nanos = 8 * SECOND;
 /// The longest sleep of a waiter.
 const LONGEST_SLEEP: Nanos = 60 * SECOND;
+/// The longest `delay` of a polling waiter, by a slow clock.
+const LONGEST_DELAY: Nanos = SECOND + SECOND / 100;
 /// A new waiter checks the lock again within this time.
 const FIRST_RETRY: Nanos = 500 * MILLISECOND;
 /// The engine keeps cleaning up after an acquisition for its lease plus this time.
@@ -105,6 +107,11 @@ impl Judge {
         };
         self.waits.insert(number, wait);
         number
+    }
+
+    /// Records the token under which a flight has gone on, after it passed its lock to another.
+    pub(crate) fn on_new_token(&mut self, number: u64, token: &Arc<str>) {
+        self.waits.entry(number).and_modify(|wait| wait.token = token.clone());
     }
 
     /// Checks that no chain of waits leads from the key of wait `number` to a key that it holds.
@@ -249,6 +256,9 @@ impl Judge {
                 let process = &world.processes[wait.process];
                 let able = process.reachable_since.max(world.server().reachable_since);
                 let since = free_since.max(wait.begun).max(able);
+                // Nothing is reserved for a polling flight whose result was stored.
+                let polls = flight::is_token(&wait.token) && !process.takes_messages;
+                let since = since.saturating_add(if polls { LONGEST_DELAY } else { 0 });
                 (world.now.saturating_sub(since), wait.token.clone())
             });
             let Some((longest, token)) = longest.max() else { continue };

@@ -18,8 +18,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const MOST_RUNS_BESIDE_STEPS: u64 = 60;
 
 /// The promises that the simulation checks.
-const PROMISES: [&str; 15] = [
-    "P1", "P2", "P3", "P4", "P5", "P7", "P8", "P9", "P10", "P11", "P12", "P13", "P14", "P15", "P16",
+const PROMISES: [&str; 16] = [
+    "P1", "P2", "P3", "P4", "P5", "P7", "P8", "P9", "P10", "P11", "P12", "P13", "P14", "P15",
+    "P16", "flight",
 ];
 
 /// The number of runs of a mutant, and how many of them broke each promise.

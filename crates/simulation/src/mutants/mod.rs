@@ -7,6 +7,7 @@
 mod confirmation;
 pub(crate) mod copy;
 mod engine;
+mod flights;
 pub(crate) mod matrix;
 mod pause;
 mod scripts;
@@ -33,6 +34,7 @@ pub fn mutants() -> impl Iterator<Item = &'static Mutant> {
         engine::MUTANTS,
         shares::MUTANTS,
         confirmation::MUTANTS,
+        flights::MUTANTS,
     ]
     .into_iter()
     .flatten()

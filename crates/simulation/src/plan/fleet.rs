@@ -80,6 +80,19 @@ impl Plan {
         self.has_shares && self.fault_mix != FaultMix::Quorum && !self.runs_dbbe4cf(process)
     }
 
+    /// This plan with single flights beside the other locks.
+    #[must_use]
+    pub fn with_flights(self) -> Self {
+        Self { has_flights: true, ..self }
+    }
+
+    /// Whether a process joins and invalidates flights. A quorum refuses them, and the scripts of
+    /// earlier releases ignore an invalidation.
+    pub(crate) fn joins_flights(&self, process: usize) -> bool {
+        let may = self.release_of(process).is_none() && !self.grants_at_once(process);
+        self.has_flights && self.fault_mix != FaultMix::Quorum && may
+    }
+
     /// Whether a process also acquires several keys at once. The runs of a mutant or without a
     /// condition do not, because they look for another fault.
     pub(crate) fn takes_several_keys(&self, process: usize) -> bool {

@@ -59,6 +59,8 @@ pub struct Plan {
     pub(crate) fleet: Fleet,
     /// Whether clients take semaphores and read locks beside mutexes (see [`Self::takes_shares`]).
     pub(crate) has_shares: bool,
+    /// Whether clients also call `get_or_compute` and `invalidate` (see [`Self::joins_flights`]).
+    pub(crate) has_flights: bool,
     /// Whether the run does little work between its failovers (see [`Self::lean`]).
     pub(crate) is_lean: bool,
     pub(crate) mutant: Option<&'static Mutant>,
@@ -107,6 +109,7 @@ impl Plan {
             fleet: Fleet::default(),
             // No other choice uses this prime, so that shares meet all of them.
             has_shares: seed % 19 % 3 == 1,
+            has_flights: seed % 101 >= 76,
             is_lean: false,
             mutant: None,
             without: None,
@@ -243,6 +246,7 @@ impl Plan {
     pub(crate) fn leaner(self) -> Self {
         Self {
             is_lean: true,
+            has_flights: false,
             processes: self.processes.min(3),
             workers: 1,
             keys: 1,
@@ -278,8 +282,8 @@ impl Plan {
         let may_switch = plan.fault_mix == FaultMix::Rough && plan.seed.is_multiple_of(2);
         let replicas = plan.replicas.max(usize::from(may_switch));
         let (workers, length) = (plan.workers.min(20), plan.length.min(60 * SECOND));
-        let has_shares = mutant.needs_shares;
-        Self { replicas, workers, length, has_shares, mutant: Some(mutant), ..plan }
+        let (has_shares, has_flights) = (mutant.needs_shares, mutant.needs_flights);
+        Self { replicas, workers, length, has_shares, has_flights, mutant: Some(mutant), ..plan }
     }
 
     /// The number of workers of a process. In `FaultMix::Deadly` every second process has only one,
@@ -312,7 +316,7 @@ impl Plan {
         let foreign_clients = usize::from(condition == Condition::NoForeignClients);
         let without = Some(condition);
         let fleet = Fleet::default();
-        let plan = Self { has_shares: false, ..self.under(fault_mix) };
+        let plan = Self { has_shares: false, has_flights: false, ..self.under(fault_mix) };
         Self { without, foreign_clients, fleet, acknowledged_by: 0, ..plan }
     }
 

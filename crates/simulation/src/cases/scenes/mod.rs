@@ -1,5 +1,6 @@
 //! Scenes, which are test cases in which three processes run the engine in a fixed order of events.
 
+mod flights;
 mod old_primary;
 mod proofs;
 pub(crate) mod slow_link;
@@ -69,7 +70,8 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
     let broken =
         |(description, it): (_, Outcome)| Some((description, promise(&it.verdict?).to_owned()));
     let others = old_primary::play_all(&behind_address).into_iter().chain(proofs::play_all(mutant));
-    wrong.into_iter().chain(others).chain(splits::play_all(mutant)).filter_map(broken).collect()
+    let others = others.chain(splits::play_all(mutant)).chain(flights::play_all(mutant));
+    wrong.into_iter().chain(others).filter_map(broken).collect()
 }
 
 impl Worker {

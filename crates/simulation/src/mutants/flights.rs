@@ -1,0 +1,26 @@
+//! Mistakes in single flight.
+
+use crate::mutant::{Mutant, script, source};
+use crate::plan::FaultMix::{Calm, Rough};
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    script("store ignores the invalidation", Calm, "previous == '!' .. holder", "false")
+        .in_flights(),
+    script("invalidation keeps the stored result", Calm, "pcall('DEL', result)", "0").in_flights(),
+    script(
+        "oldest waiter of a flight computes",
+        Calm,
+        "waiter, ticket = flights[#flights][1], flights[#flights][2]",
+        "",
+    )
+    .in_flights(),
+    script("replica is taken for a primary", Rough, "'role:slave'", "'role:none'").in_flights(),
+    source(
+        "follower takes a result that was read before it began",
+        Rough,
+        "engine/waiting/flights.rs",
+        "it.started < current_until",
+        "true",
+    )
+    .in_flights(),
+];
