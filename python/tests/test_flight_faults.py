@@ -4,6 +4,7 @@ import asyncio
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import pytest
 import redis.asyncio
@@ -131,6 +132,7 @@ async def test_decorated_functions_and_methods_can_be_invalidated(server, key):
 def test_ttl_may_depend_on_the_result(conn, key):
     mutex = RedisMutex(conn, **LONG)
     assert mutex.get_or_compute(key, lambda: b"-3", ttl=int) == b"-3"
+    assert mutex.get_or_compute(key, lambda: b"-4", ttl=lambda result: Decimal(result.decode())) == b"-4"
     assert mutex.get_or_compute(key, lambda: b"900", ttl=int) == b"900"
     assert 600 < conn.ttl(f"redismutex:{{{key}}}:result") <= 900
 

@@ -126,7 +126,7 @@ class FlightCall:
         `on_lost="log"`, the caller waits for no server that is unavailable."""
         ttl: Any = self._ttl(result) if callable(self._ttl) else self._ttl
         # A function may find that the result, such as a token, has expired already.
-        is_past = ttl < timedelta() if isinstance(ttl, timedelta) else isinstance(ttl, (int, float)) and ttl < 0
+        is_past = ttl < timedelta() if isinstance(ttl, timedelta) else hasattr(ttl, "__float__") and ttl < 0
         computed = ComputedResult(guard.value, result, 0.0 if is_past else seconds("ttl", ttl))
         is_optional, valid_for = self.on_lost == "log", guard._grant.valid_for()
         try:
