@@ -65,7 +65,7 @@ cargo xtask <command>
     --shares                semaphores and read-write locks instead, with restarts and slot moves
     --seconds N             with --shares: each of the four runs takes that long (default 45)
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
-  frameworks              1 000 jobs of Celery and of APScheduler, with kill -9 and latency
+  frameworks              Celery, APScheduler and single flight in web servers, with kill -9
   scoreboard              what other lock libraries do when things go wrong: docs/scoreboard.md
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)

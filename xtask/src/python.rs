@@ -61,11 +61,14 @@ pub(crate) fn quick_test() -> Result {
     Venv::with_package()?.run(QUICK_TESTS)
 }
 
-/// Runs the fault tests of Celery and APScheduler with 1 000 jobs each.
+/// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight
+/// in web servers with 30 s of load after each recovery.
 pub(crate) fn frameworks() -> Result {
-    let mut pytest =
-        Venv::with_package()?.command("pytest -q -s python/tests/test_frameworks_under_faults.py");
-    run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000"))
+    let mut pytest = Venv::with_package()?.command(
+        "pytest -q -s python/tests/test_frameworks_under_faults.py \
+         python/tests/test_flight_in_web_servers.py",
+    );
+    run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000").env("REDISMUTEX_TEST_LOAD_SECONDS", "30"))
 }
 
 pub(crate) fn check() -> Result {
