@@ -105,6 +105,10 @@ def waits(self, name):
     conn.rpush(f"{name}:runs", 1)
     any(conn.blpop(f"{name}:go", 1) for _ in range(PATIENCE))
     return "done"
+
+@app.task(**SKIP, mutex_settings={"limit": 2})
+def waits_with_a_permit(self, name):
+    return waits.run(name)
 """
 )
 
@@ -171,13 +175,16 @@ def test_decorator_skips_a_requeued_retry_after_one_lease_in_all(worker, conn, k
     assert f"requeued tasks.decorated_short_lease[{result.id}]" in worker.log()
 
 
-def test_requeued_duplicate_is_still_ignored(worker, conn, key):
-    result = worker.send("waits", key)
+@pytest.mark.parametrize("task", ["waits", "waits_with_a_permit"])
+def test_requeued_duplicate_is_still_ignored(worker, conn, key, task):
+    result = worker.send(task, key)
     eventually(lambda: conn.llen(f"{key}:runs"))
-    worker.send("waits", key, task_id=result.id, time_limit=3)
-    eventually(lambda: f"requeued tasks.waits[{result.id}]" in worker.log())
+    worker.send(task, key, task_id=result.id, time_limit=3)
+    name = f"tasks.{task}[{result.id}]"
+    eventually(lambda: worker.log().count(f"requeued {name}") > 1 or conn.llen(f"{key}:runs") > 1)
     conn.rpush(f"{key}:go", 1, 1)
-    eventually(lambda: f"skipped tasks.waits[{result.id}]: {key!r} was held by a duplicate" in worker.log())
+    assert conn.llen(f"{key}:runs") == 1
+    eventually(lambda: f"skipped {name}: {key!r} was held by a duplicate" in worker.log())
     assert conn.llen(f"{key}:runs") == 1
 
 

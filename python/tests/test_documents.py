@@ -13,6 +13,14 @@ import redismutex
 from conftest import LONG_LEASE, ROOT, Server
 
 DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").glob("*.md"))]
+# job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
+DOCUMENTS.remove(ROOT / "docs/job-queues.md")
+
+
+def example(page: str, heading: str) -> str:
+    """The first block of Python under a heading of a page in docs/."""
+    _, section = (ROOT / "docs" / page).read_text().split(f"\n## {heading}\n")
+    return section.split("```python\n")[1].split("```")[0]
 
 
 def blocks() -> list[Any]:

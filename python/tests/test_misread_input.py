@@ -124,7 +124,7 @@ def test_key_that_names_a_parameter_warns(decorator):
 
 def test_celery_warns_of_a_limit_for_each_set_of_arguments():
     limit = {"mutex_settings": {"limit": 2}}
-    with pytest.warns(UserWarning, match="each set of arguments.*mutex_key=") as caught:
+    with pytest.warns(UserWarning, match="each set of arguments.*mutex_key=.*requeue") as caught:
         celery_task(lambda url: None, **limit)
     assert len(caught) == 1
     celery_task(lambda url: None, mutex_key="api", **limit)

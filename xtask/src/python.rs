@@ -44,6 +44,14 @@ const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/
 const APSCHEDULER_4: &str = "apscheduler==4.0.0a6";
 const WITH_APSCHEDULER_4: &str = "pytest -q python/tests/test_apscheduler_version.py";
 
+/// The job queues of `docs/job-queues.md`: each one's heading there, and its package.
+const JOB_QUEUES: &[(&str, &str)] = &[
+    ("RQ", "rq==3.1.0"),
+    ("Dramatiq", "dramatiq==2.2.1"),
+    ("arq", "arq==0.28.0"),
+    ("Taskiq", "taskiq-redis==1.2.4"),
+];
+
 pub(crate) fn install() -> Result {
     Venv::with_package().map(drop)
 }
@@ -64,11 +72,23 @@ pub(crate) fn quick_test() -> Result {
 /// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight
 /// in web servers with 30 s of load after each recovery.
 pub(crate) fn frameworks() -> Result {
+    job_queues()?;
     let mut pytest = Venv::with_package()?.command(
         "pytest -q -s python/tests/test_frameworks_under_faults.py \
          python/tests/test_flight_in_web_servers.py",
     );
     run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000").env("REDISMUTEX_TEST_LOAD_SECONDS", "30"))
+}
+
+/// Runs Celery's rate limit with 200 tasks, and each other job queue's recipe in its worker.
+fn job_queues() -> Result {
+    let venv = Venv::with_package()?;
+    let mut rate = venv.command("pytest -q -s python/tests/test_celery_rate.py");
+    run::run(rate.env("REDISMUTEX_TEST_JOBS", "200"))?;
+    JOB_QUEUES.iter().try_for_each(|(name, package)| {
+        let line = format!("pytest -q python/tests/job_queues.py::test_recipe[{name}]");
+        venv.test_with(package, &line)
+    })
 }
 
 pub(crate) fn check() -> Result {

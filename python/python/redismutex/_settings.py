@@ -28,7 +28,7 @@ OnLost = Literal["raise", "log"]
 #: The action of `get_or_compute` if the server is down, full or paused.
 OnUnavailable = Literal["raise", "compute"]
 #: The action of a decorated function or task whose lock is busy.
-OnBusy = Literal["raise", "skip", "retry"]
+OnBusy = Literal["raise", "skip", "retry", "requeue"]
 #: Whether a restarted server waits for earlier leases to end before granting locks.
 AfterFailover = Literal["pause", "settle", "grant_at_once"]
 AfterRestart = AfterFailover

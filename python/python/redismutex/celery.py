@@ -1,4 +1,4 @@
-"""Celery tasks that run one at a time.
+"""Celery tasks that run one at a time, N at a time or N a second.
 
 @app.task(base=MutexTask, mutex_conn=conn, mutex_on_busy="skip", acks_late=True)
 def import_feed(feed_id): ...
@@ -11,8 +11,9 @@ import difflib
 import hashlib
 import inspect
 import re
+import time
 from collections.abc import Mapping
-from typing import Any, Callable, Optional, Union
+from typing import Any, Callable, Optional, Union, get_args
 
 from celery.app import utils as celery_utils
 from celery.app.task import Task
@@ -20,7 +21,7 @@ from celery.exceptions import Ignore, Reject
 from kombu.utils.json import dumps
 
 from . import _core
-from ._frameworks.celery_task import log_name, time_limited_wait
+from ._frameworks.celery_task import is_redelivered, log_name, requeue_later, time_limited_wait
 from ._frameworks.common import connect, log_skip, renewing
 from ._frameworks.templates import parameter_names, warn_if_template
 from ._log import logger
@@ -44,8 +45,8 @@ _OPTIONS = ("mutex_conn", "mutex_key", "mutex_on_busy", "mutex_settings")
 _LONGEST_TEXT = 200
 # How often a task checks the holder while its earlier attempt or its sender holds the lock.
 _POLL_SECONDS = 1.0
-# The header of a task that was requeued while a duplicate of it held the lock. The value is the
-# suffix of that duplicate's owner token.
+# The header of a requeued task that is to be ignored once a duplicate of it has finished. The value
+# is the suffix of that duplicate's owner token.
 _DUPLICATE_HEADER = "redismutex_duplicate_of"
 
 # Hide `mutex_conn`, which may hold a password, from `celery report`, `inspect conf` and Flower.
@@ -58,7 +59,8 @@ class MutexTask(Task):  # type: ignore[misc]
     A delivery waits while its predecessor holds the lock, instead of treating the lock as busy. The
     predecessor of a retry is the previous attempt; of a sent task, its sender; and of a redelivery
     (`acks_late`, `reject_on_worker_lost`), the killed worker. A duplicate of a running delivery
-    also waits, and is ignored if the first delivery finishes.
+    also waits, and is ignored if the first delivery finishes. With `"requeue"`, only a duplicate
+    and a redelivery wait.
 
     `mutex_conn`: client or URL of the lock's server. Unless set, `app.conf.mutex_conn`.
 
@@ -68,11 +70,13 @@ class MutexTask(Task):  # type: ignore[misc]
     `mutex_on_busy`: what to do if the lock is busy. `"raise"` raises a `MutexLockError`. `"skip"`
     logs a warning and returns `None`. `"retry"` retries by the task's `default_retry_delay` and
     `max_retries`, also if the server is unavailable; in a failover pause, the retry comes when the
-    pause ends. `autoretry_for` applies only to the body.
+    pause ends. `"requeue"` is like `"retry"`, but adds jitter and counts as no retry; an eager or
+    direct call raises. `autoretry_for` applies only to the body.
 
     `mutex_settings`: settings of `RedisMutex`, such as `{"expiry": 60, "block_time": 5}`. The task
     waits for a busy lock only if `block_time` or `blocking` is set. With `{"limit": 5}`, five tasks
-    of one key run at a time; set `mutex_key` to count them regardless of their arguments."""
+    of one key run at a time; set `mutex_key` to count them regardless of their arguments. With
+    `{"limit": 5, "min_hold": 1}`, five start in a second."""
 
     abstract = True
 
@@ -89,8 +93,10 @@ class MutexTask(Task):  # type: ignore[misc]
             meant = difflib.get_close_matches(name, _OPTIONS, 1, 0.9) if name.startswith("mut") else []
             if meant and name not in _OPTIONS:
                 raise MutexConfigError(f"{cls.name} has the option {name}: did you mean {meant[0]}?")
-        if cls.mutex_on_busy not in ("raise", "skip", "retry"):
-            raise MutexConfigError(f"mutex_on_busy is 'raise', 'skip' or 'retry', not {cls.mutex_on_busy!r}")
+        if cls.mutex_on_busy not in get_args(OnBusy):
+            raise MutexConfigError(
+                f"mutex_on_busy is one of {', '.join(get_args(OnBusy))}, not {cls.mutex_on_busy!r}"
+            )
         # A subclass may define `mutex_settings` as a property.
         settings = _settings(cls.mutex_settings) if isinstance(cls.mutex_settings, Mapping) else {}
         parameters = parameter_names(cls.run)
@@ -103,7 +109,7 @@ class MutexTask(Task):  # type: ignore[misc]
             warn_caller(
                 f"the limit of {cls.name} applies to each set of arguments separately, because each has its own "
                 f"key. To limit all calls together, set a key: @app.task(base=MutexTask, mutex_key={cls.name!r}, "
-                f"mutex_settings={{'limit': {settings['limit']}}}, mutex_on_busy='retry', max_retries=None)"
+                f"mutex_settings={{'limit': {settings['limit']}}}, mutex_on_busy='requeue', default_retry_delay=1)"
             )
         if callable(cls.mutex_key):
             # `staticmethod`, so that the function gets the task's arguments without `self`.
@@ -114,13 +120,15 @@ class MutexTask(Task):  # type: ignore[misc]
         try:
             guard = delivery.acquire()
         except (MutexLockError, BlockTimeExceedError) as busy:
+            delivery.requeue_if_wanted(busy)
             if self.mutex_on_busy == "retry":
                 raise self.retry(exc=busy) from busy
-            if self.mutex_on_busy == "raise":
+            if self.mutex_on_busy != "skip":
                 raise
             log_skip(delivery.name, busy.key, delivery.holder)
             return None
         except MutexUnavailableError as away:
+            delivery.requeue_if_wanted(away)
             if self.mutex_on_busy == "retry":
                 countdown = away.retry_after if isinstance(away, MutexPausedError) else None
                 raise self.retry(exc=away, countdown=countdown) from away
@@ -143,10 +151,10 @@ class MutexTask(Task):  # type: ignore[misc]
             delivery.mark_finished(guard)
             return result
 
-    def _mutex(self) -> _TaggedMutex:
+    def _mutex(self, **overrides: Any) -> _TaggedMutex:
         if self._conn() is None:
             raise MutexConfigError(f"{self.name} has no server for its lock: set mutex_conn or app.conf.mutex_conn")
-        settings = {"label": log_name(self), **_settings(self.mutex_settings)}
+        settings = {"label": log_name(self), **_settings(self.mutex_settings), **overrides}
         mutex: _TaggedMutex = connect(_TaggedMutex, self._conn(), settings)
         return mutex
 
@@ -192,7 +200,9 @@ class _TaskDelivery:
         self.claim: Optional[Guard] = None
         self._task = task
         self._key = key
-        self._saw_duplicate = False
+        # Whether a finished marker is that of a duplicate, and not of earlier work under this id.
+        self._heeds_marker = False
+        self._requeues = task.mutex_on_busy == "requeue"
         # Only a worker's outermost call may wait: a nested call would wait for its own caller.
         self._from_broker = not (request.called_directly or request.is_eager or request.get("_mutex_called"))
         if not self._from_broker:
@@ -201,31 +211,44 @@ class _TaskDelivery:
         # With "retry", do not wait for the task that sent this one: retrying frees the worker.
         ids = [request.id] if task.mutex_on_busy == "retry" else [request.id, request.parent_id]
         self._predecessors = [f":{_digest(one)}:" for one in ids if one is not None]
-        self._tag = mutex._tag = f":{_digest(request.id)}:{request.retries}"
+        # The mutex of the claim and the marker, to which `min_hold` does not apply.
+        self._own_mutex = task._mutex(min_hold=0, max_hold=None) if mutex._min_hold else mutex
+        self._tag = mutex._tag = self._own_mutex._tag = f":{_digest(request.id)}:{request.retries}"
         self._marker = f"redismutex-finished{self._tag}"
         # If a task sends itself under its own id, each delivery is new work, not a duplicate.
         self._has_duplicates = bool(request.retries) or request.parent_id != request.id
-        self._saw_duplicate = request.get(_DUPLICATE_HEADER) == self._tag
+        # A redelivery may find its own marker, if its worker was killed before storing the result.
+        self._heeds_marker = request.get(_DUPLICATE_HEADER) == self._tag and not is_redelivered(task)
 
     def acquire(self) -> Guard:
         """Raises `Ignore` for a duplicate, and the errors of `RedisMutex.acquire`."""
         if self._from_broker and self._has_duplicates and self.mutex._share != WHOLE_LOCK:
+            if self.mutex._min_hold:
+                # The permit of a duplicate that has finished outlasts its claim.
+                self._is_held_by_predecessor(self._key)
             # A duplicate would get a free permit, and run beside the first delivery.
-            self.claim = self._acquire(f"redismutex-running{self._tag}", limit=None)
+            self.claim = self._acquire(self._own_mutex, f"redismutex-running{self._tag}", limit=None)
         try:
-            return self._acquire(self._key)
+            guard = self._acquire(self.mutex, self._key)
         except BaseException:
             if self.claim is not None:
                 with contextlib.suppress(MutexError):
                     self.claim.release()
             raise
+        self._kept_until = time.monotonic() + self.mutex._min_hold
+        return guard
 
-    def _acquire(self, key: str, **options: Any) -> Guard:
-        guard = self.mutex.try_acquire(key, **options)
+    def requeue_if_wanted(self, error: MutexError) -> None:
+        """Raises `Ignore` if the task goes back to the broker."""
+        if self._requeues and self._from_broker:
+            requeue_later(self._task, error, self._requeue_headers())
+
+    def _acquire(self, mutex: RedisMutex, key: str, **options: Any) -> Guard:
+        guard = mutex.try_acquire(key, **options)
         while guard is None:
-            guard = self._wait_for_predecessor(key, options)
+            guard = self._wait_for_predecessor(mutex, key, options)
             try:
-                guard = guard or self.mutex.acquire(key, **options)
+                guard = guard or mutex.acquire(key, **options)
             except (MutexLockError, BlockTimeExceedError):
                 # A duplicate may have taken the lock since it was seen free.
                 if not (self._from_broker and self._is_held_by_predecessor(key)):
@@ -234,6 +257,8 @@ class _TaskDelivery:
         try:
             self._ignore_if_finished()
         except BaseException:
+            # The body has not started, so `min_hold` has nothing to count.
+            guard._grant.keep_for(0)
             with contextlib.suppress(MutexError):
                 guard.release()
             raise
@@ -243,20 +268,22 @@ class _TaskDelivery:
         """Writes a marker key, so that a waiting duplicate can distinguish a finished run from a
         killed worker.
 
-        The marker expires before the lease. If the worker is killed before Celery has stored the
-        result, the redelivery therefore still runs."""
+        The marker lasts for the rest of `min_hold` and a part of the lease. Without `min_hold` it
+        expires first, so if the worker is killed before Celery has stored the result, a duplicate
+        that waits still runs."""
         expiry = min(guard.remaining(), (self.claim or guard).remaining()) * 0.75
+        expiry += max(self._kept_until - time.monotonic(), 0)
         if not self._from_broker or expiry < _core.SHORTEST_EXPIRY:
             return
         try:
-            marker = self.mutex.try_acquire(self._marker, expiry=expiry, limit=None)
+            marker = self._own_mutex.try_acquire(self._marker, expiry=expiry, limit=None)
         except MutexError as error:
             logger.warning("a duplicate of %s would run again: %s", self.name, error)
             return
         if marker is not None:
             marker.leak()
 
-    def _wait_for_predecessor(self, key: str, options: dict[str, Any]) -> Optional[Guard]:
+    def _wait_for_predecessor(self, mutex: RedisMutex, key: str, options: dict[str, Any]) -> Optional[Guard]:
         """Waits while a predecessor holds the lock. Returns the guard if that wait acquired it."""
         if not self._from_broker:
             self.holder = self.mutex.holder(key)
@@ -265,31 +292,38 @@ class _TaskDelivery:
             while self._is_held_by_predecessor(key):
                 block_time = min(time_left(), _POLL_SECONDS)
                 with contextlib.suppress(BlockTimeExceedError):
-                    return self.mutex.acquire(key, blocking=True, block_time=block_time, **options)
+                    return mutex.acquire(key, blocking=True, block_time=block_time, **options)
         return None
 
     def _is_held_by_predecessor(self, key: str) -> bool:
-        """Reads the holders, and notes whether a duplicate is among them."""
+        """Reads the holders, and raises `Ignore` if a duplicate is known to have finished."""
         self.holder = holder = self.mutex.holder(key)
         holders = () if holder is None else holder.holders or (holder,)
-        if any(one.value.endswith(self._tag) for one in holders):
-            self._saw_duplicate |= self._has_duplicates
-        elif holder is not None:
-            # Check now, because the finished marker may expire while this holder runs.
+        by_duplicate = any(one.value.endswith(self._tag) for one in holders)
+        if self._has_duplicates and not self._heeds_marker:
+            # If there is no marker yet, a later one is that of a duplicate, even of an unseen one.
+            is_late_copy = by_duplicate and not is_redelivered(self._task)
+            self._heeds_marker = is_late_copy or not self.mutex.locked(self._marker)
+        if self.mutex._min_hold or not by_duplicate:
+            # Check now: the marker may expire while another task runs, and waiting for the end of
+            # `min_hold` would occupy the worker.
             self._ignore_if_finished()
         return any(map(self._is_predecessor, holders))
 
     def _requeue_headers(self) -> dict[str, Any]:
-        return {_DUPLICATE_HEADER: self._saw_duplicate and self._tag}
+        return {_DUPLICATE_HEADER: self._heeds_marker and self._tag}
 
     def _is_predecessor(self, holder: Holder) -> bool:
         if ":" not in holder.value:
             # Older versions of redismutex write no tag, so compare their default label.
             return holder.label == self.name
+        if self._requeues:
+            return self._has_duplicates and holder.value.endswith(self._tag)
         return any(tag in holder.value for tag in self._predecessors)
 
     def _ignore_if_finished(self) -> None:
-        if self._saw_duplicate and self.mutex.locked(self._marker):
+        # No duplicate can finish while this delivery holds the claim.
+        if self._heeds_marker and self.claim is None and self.mutex.locked(self._marker):
             logger.warning("skipped %s: %r was held by a duplicate, which has finished", self.name, self._key)
             # A return value would replace the first delivery's result, and continue its chain.
             raise Ignore

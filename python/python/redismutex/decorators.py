@@ -17,10 +17,11 @@ from typing import (
     TypeVar,
     Union,
     cast,
+    get_args,
     overload,
 )
 
-from ._frameworks.celery_task import acquire_if_repeated
+from ._frameworks.celery_task import acquire_if_repeated, requeue_later, task_of
 from ._frameworks.common import connect, log_skip, without_frames
 from ._frameworks.deferred import deferred_function, deferred_result, is_coroutine_function
 from ._frameworks.templates import parameter_names, warn_if_template
@@ -43,7 +44,14 @@ from ._settings import (
     seconds,
     takes,
 )
-from .errors import BlockTimeExceedError, MutexConfigError, MutexError, MutexLockError, MutexPausedError
+from .errors import (
+    BlockTimeExceedError,
+    MutexConfigError,
+    MutexError,
+    MutexLockError,
+    MutexPausedError,
+    MutexUnavailableError,
+)
 from .mutex import RedisMutex
 from .periods import Done, Zone, when
 
@@ -62,7 +70,7 @@ if TYPE_CHECKING:
 else:
     _Busy = TypeVar("_Busy")
 
-_ON_BUSY = ("raise", "skip", "retry")
+_ON_BUSY = get_args(OnBusy)
 
 
 @takes(LockOptions)
@@ -76,7 +84,8 @@ class with_redismutex(Generic[_Busy]):
 
     `on_busy` is the action if the lock is busy. `"raise"` raises the error. `"skip"` logs a warning
     and returns `None`. `"retry"` calls the `retry` of a Celery task with `bind=True`, also for
-    the end of a failover pause."""
+    the end of a failover pause. `"requeue"` sends a Celery task back to the broker without counting
+    a retry, also if the server is unavailable; a call that no worker made raises the error."""
 
     def __init__(
         self,
@@ -144,17 +153,22 @@ class with_redismutex(Generic[_Busy]):
             guard: Any = None
             holder = None
             mutex, key = current.locate(args, kwargs)
+            task = task_of(function) if self.on_busy == "requeue" else None
             try:
                 try:
                     if self.on_busy == "skip":
                         guard = acquire_if_repeated(function, mutex, key, self._acquire)
                     guard = guard or self._acquire(mutex, key)
                 except (MutexLockError, BlockTimeExceedError) as busy:
+                    if task is not None:
+                        requeue_later(task, busy, {})
                     self._raise_unless_skipped(busy, args)
                     with contextlib.suppress(MutexError):
                         holder = mutex.holder(key if self._lock_keys is None else busy.key)
                     return log_skip(_name(function), busy.key, holder)
                 except MutexError as error:
+                    if task is not None and isinstance(error, MutexUnavailableError):
+                        requeue_later(task, error, {})
                     self._retry_if_paused(error, args)
                     raise without_frames(error) from error.__cause__
                 if not guard:
@@ -171,6 +185,8 @@ class with_redismutex(Generic[_Busy]):
     def _around_coroutine(self, function: Callable[..., Any]) -> Callable[..., Any]:
         from . import aio
 
+        if self.on_busy == "requeue":
+            raise TypeError("on_busy='requeue' is for Celery tasks, which are not async: catch the error instead")
         current = _MutexCache(self, aio.RedisMutex)
 
         @functools.wraps(function)
@@ -219,7 +235,7 @@ class with_redismutex(Generic[_Busy]):
             raise retry(exc=error, countdown=error.retry_after)
 
     def _raise_unless_skipped(self, busy: Exception, args: tuple[Any, ...]) -> None:
-        if self.on_busy == "raise":
+        if self.on_busy in ("raise", "requeue"):
             raise busy
         if self.on_busy == "retry":
             retry = getattr(args[0] if args else None, "retry", None)

@@ -1,9 +1,10 @@
-"""How a Celery task waits for the lock of its own earlier delivery. Imports Celery lazily."""
+"""How a Celery task waits for a lock, in its worker or in the broker. Imports Celery lazily."""
 
 from __future__ import annotations
 
 import inspect
 import math
+import random
 import sys
 import time
 from collections.abc import Iterator
@@ -13,7 +14,7 @@ from typing import Any, Callable, NoReturn
 from .._keys import Key
 from .._log import logger
 from .._settings import seconds, waiting
-from ..errors import BlockTimeExceedError, MutexLockError
+from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError
 from ..mutex import RedisMutex
 
 # The share of its time limit that a delivery may spend waiting; the rest is for the body.
@@ -27,21 +28,52 @@ def log_name(task: Any) -> str:
     return f"{task.name}[{task.request.id}]"
 
 
+def is_redelivered(task: Any) -> bool:
+    """Whether the broker gave this message to a worker before, which did not acknowledge it."""
+    return bool((task.request.delivery_info or {}).get("redelivered"))
+
+
+def requeue_later(task: Any, error: MutexError, headers: dict[str, Any]) -> NoReturn:
+    """Requeues a delivery for `default_retry_delay`, or for the rest of a failover pause."""
+    usual = task.default_retry_delay or 0
+    delay = error.retry_after if isinstance(error, MutexPausedError) else usual
+    # Not from `random` itself, which a task may have seeded alike in all workers.
+    delay += random.SystemRandom().uniform(0, min(delay, usual) / 2)
+    logger.info("requeued %s for %.1f s: %s", log_name(task), delay, str(error))
+    _requeue(task, headers, delay)
+
+
+def _requeue(task: Any, headers: dict[str, Any], delay: float = 0) -> NoReturn:
+    """Sends the message again, with `headers` added, and ends this delivery. `Reject` would need
+    `acks_late` and has no delay, and `retry` would use up an attempt."""
+    from celery.exceptions import Ignore, OperationalError, Reject
+
+    message = task.signature_from_request()
+    # `send_task` replaces an empty `parent_id` by the running task's id, but headers override it.
+    headers = {**(message.options.get("headers") or {}), **headers, "parent_id": task.request.parent_id}
+    try:
+        message.apply_async(headers=headers, countdown=delay)
+    except OperationalError as error:
+        if task.acks_late:
+            # The broker is down. A task that failed would be acknowledged when it is back.
+            raise Reject(error, requeue=True) from error
+        raise
+    raise Ignore
+
+
 @contextmanager
 def time_limited_wait(task: Any, key: Key, headers: Callable[[], dict[str, Any]]) -> Iterator[Callable[[], float]]:
     """Yields a function that returns the seconds for which the delivery may still wait for `key`.
     When that time is up, the message is requeued with `headers()` and `Ignore` is raised."""
-    from celery.exceptions import Ignore, SoftTimeLimitExceeded
+    from celery.exceptions import SoftTimeLimitExceeded
 
     hard, soft = task.request.timelimit or (None, None)
     limit = min(hard or task.time_limit or math.inf, soft or task.soft_time_limit or math.inf)
     deadline: float = time.monotonic() + limit * _WAIT_SHARE
 
     def requeue() -> NoReturn:
-        # Send a new message, because `Reject` needs `acks_late` and `retry` uses up an attempt.
-        task.signature_from_request().apply_async(headers={**(task.request.headers or {}), **headers()})
         logger.warning("requeued %s: its time limit is too short to wait for %r", log_name(task), key)
-        raise Ignore
+        _requeue(task, headers())
 
     def time_left() -> float:
         left = deadline - time.monotonic()
@@ -60,13 +92,13 @@ def time_limited_wait(task: Any, key: Key, headers: Callable[[], dict[str, Any]]
 def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Any, acquire: Callable[..., Any]) -> Any:
     """Waits out the lease of an earlier delivery if `function` is the body of a Celery task that
     was retried or redelivered. Returns the guard from `acquire`, and `None` for any other call."""
-    task = _task_of(function)
+    task = task_of(function)
     if task is None:
         return None
     request, started = task.request, time.monotonic()
     wait_id = f"{request.id}:{request.retries}:{key!r}"
     requeued_id, _, waited = (request.get(_WAITED_HEADER) or "").rpartition(" ")
-    if not (request.delivery_info or {}).get("redelivered"):
+    if not is_redelivered(task):
         if requeued_id == wait_id:
             started -= float(waited)
         elif not request.retries:
@@ -84,11 +116,13 @@ def acquire_if_repeated(function: Any, mutex: RedisMutex, key: Any, acquire: Cal
                     raise
 
 
-def _task_of(function: Any) -> Any:
+def task_of(function: Any) -> Any:
     """The running task if a worker has just called `function` as the task's body, else `None`."""
     state = sys.modules.get("celery._state")
     task = None if state is None else state.get_current_task()
-    if task is None or task.request.is_eager or inspect.unwrap(task.run) is not inspect.unwrap(function):
+    if task is None or task.request.is_eager or task.request.called_directly:
+        return None
+    if inspect.unwrap(task.run) is not inspect.unwrap(function):
         return None
     # Only the first call counts: a recursive call must not requeue a body that has begun.
     called = vars(task.request).setdefault("_redismutex_called", [])

@@ -1,0 +1,230 @@
+"""`"requeue"` and `min_hold` of Celery tasks: in a real worker, and called as a worker does."""
+
+import json
+import logging
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+import celery
+import pytest
+from celery.exceptions import Ignore, Reject
+from kombu.exceptions import OperationalError
+
+from celery_worker import Worker
+from conftest import LIMITS, LONG_LEASE, PATIENCE, eventually, queued
+from redismutex import MutexLockError, RedisMutex, with_redismutex
+from redismutex.celery import MutexTask
+from test_pause import pause
+
+HOUR = 3600
+TASKS = (
+    LIMITS
+    + """
+import json
+from redismutex import with_redismutex
+
+OPTIONS = dict(bind=True, default_retry_delay=0.05, max_retries=1, autoretry_for=(Exception,), acks_late=True)
+
+@celery.signals.task_prerun.connect
+def record(task, args, **_):
+    request, info = task.request, task.request.delivery_info
+    seen = [request.id, request.parent_id, request.retries, info["routing_key"], info["priority"]]
+    conn.rpush(f"{args[0]}:deliveries", json.dumps([*seen, request.get("own")]))
+
+def fails_once(self, name):
+    if not self.request.retries:
+        raise OSError
+    return "done"
+
+MUTEX = dict(base=MutexTask, mutex_key=lambda name: name, mutex_on_busy="requeue")
+app.task(fails_once, name="tasks.based", **MUTEX, **OPTIONS)
+locked = with_redismutex(conn, lambda _, name: name, blocking=False, on_busy="requeue", expiry=LONG_LEASE)
+app.task(locked(fails_once), name="tasks.decorated", **OPTIONS)
+
+@app.task
+def wraps(result):
+    return [result]
+"""
+)
+
+
+@pytest.fixture(scope="module")
+def worker(server, tmp_path_factory):
+    with Worker(tmp_path_factory.mktemp("celery"), TASKS, server.port, server.url, processes=1) as worker:
+        yield worker
+
+
+@pytest.mark.parametrize("name", ["based", "decorated"])
+def test_requeue_counts_no_retry_and_keeps_the_message(worker, conn, key, name):
+    def signature(name, *args, **options):
+        return worker.app.signature(f"tasks.{name}", args, queue=worker.queue, **options)
+
+    conn.set(key, "another client", ex=LONG_LEASE)
+    first, last = str(uuid.uuid4()), str(uuid.uuid4())
+    busy = signature(name, key, task_id=first, priority=3, headers={"own": "header"})
+    celery.chord([busy | signature("wraps")], signature("wraps", task_id=last), app=worker.app).apply_async()
+    eventually(lambda: conn.llen(f"{key}:deliveries") > 3)
+    seen = [json.loads(one) for one in conn.lrange(f"{key}:deliveries", 0, 3)]
+    assert seen == [[first, None, 0, worker.queue, 3, "header"]] * 4
+    conn.delete(key)
+    assert json.loads(eventually(lambda: conn.get(f"celery-task-meta-{last}")))["result"] == [[["done"]]]
+
+
+@pytest.fixture
+def sent():
+    """The headers of the messages that tasks send."""
+    messages = []
+
+    def record(headers, **_):
+        messages.append(headers)
+
+    celery.signals.before_task_publish.connect(record)
+    yield messages
+    celery.signals.before_task_publish.disconnect(record)
+
+
+def define(function, **options):
+    app = celery.Celery("here", broker="memory://", set_as_current=False)
+    return app.task(function, name=str(uuid.uuid4()), lazy=False, shared=False, **options)
+
+
+def based(url, key, function, settings=(), **options):
+    options.update(mutex_conn=url, mutex_key=key, mutex_settings={"expiry": LONG_LEASE, **dict(settings)})
+    return define(function, base=MutexTask, mutex_on_busy="requeue", **options)
+
+
+def decorated(url, key, function, **options):
+    locked = with_redismutex(url, key, blocking=False, on_busy="requeue", expiry=LONG_LEASE)
+    return define(locked(function), **options)
+
+
+def deliver(task, task_id, /, **request):
+    """Calls the task as a worker does. Returns `Ignore` if that is raised."""
+    celery._state._task_stack.push(task)
+    task.push_request(**{**request, "id": task_id, "called_directly": False, "args": (), "kwargs": {}})
+    try:
+        return task() if isinstance(task, MutexTask) else task.run()
+    except Ignore:
+        return Ignore
+    finally:
+        task.pop_request()
+        celery._state._task_stack.pop()
+
+
+def body():
+    return "done"
+
+
+@pytest.mark.parametrize("kind", [based, decorated])
+def test_eager_direct_and_nested_calls_raise(server, conn, key, sent, kind):
+    def calls_itself():
+        return task.run() if kind is decorated else task()
+
+    def calls_another():
+        return task()
+
+    task = kind(server.url, key, calls_itself)
+    with pytest.raises(MutexLockError):
+        deliver(task, key)
+    conn.set(key, "another client", ex=LONG_LEASE)
+    for call in (task, lambda: task.apply().get(), lambda: deliver(define(calls_another), key)):
+        with pytest.raises(MutexLockError):
+            call()
+    assert not sent
+
+
+def test_decorator_refuses_to_requeue_a_coroutine(conn):
+    async def job(): ...
+
+    with pytest.raises(TypeError, match="Celery"):
+        with_redismutex(conn, "a", on_busy="requeue")(job)
+
+
+@pytest.mark.parametrize("kind", [based, decorated])
+@pytest.mark.parametrize(("state", "least", "most"), [("busy", 2, 3), ("down", 2, 3), ("paused", 10, 61)])
+def test_delay_has_jitter_and_outlasts_a_pause(own_server, key, caplog, kind, state, least, most):
+    server = own_server()
+    server.client().set(key, "another client", ex=LONG_LEASE)
+    if state == "paused":
+        pause(server)
+    if state == "down":
+        server.kill()
+    task = kind(server.url, key if state == "busy" else "free", body, default_retry_delay=2)
+    with mock.patch.object(task, "apply_async") as send, caplog.at_level(logging.INFO, "redismutex"):
+        assert [deliver(task, key), deliver(task, key)] == [Ignore] * 2
+    delays = {call.kwargs["countdown"] for call in send.call_args_list}
+    assert len(delays) == 2 and all(least <= delay <= most for delay in delays)
+    assert f"requeued {task.name}[{key}]" in caplog.text
+
+
+@pytest.mark.parametrize(("acks_late", "error"), [(True, Reject), (False, OperationalError)])
+def test_message_is_not_dropped_silently_if_the_broker_is_down(server, conn, key, acks_late, error):
+    conn.set(key, "another client", ex=LONG_LEASE)
+    task = based(server.url, key, body, acks_late=acks_late)
+    with mock.patch.object(task, "apply_async", side_effect=OperationalError), pytest.raises(error) as caught:
+        deliver(task, key)
+    assert not acks_late or caught.value.requeue
+
+
+def test_delivery_does_not_wait_for_its_sender_or_an_earlier_attempt(server, key, sent):
+    def sends():
+        with ThreadPoolExecutor() as pool:
+            child = pool.submit(deliver, task, "child", parent_id=key)
+            retry = pool.submit(deliver, task, key, retries=1)
+            replacement = pool.submit(deliver, task, key, parent_id=key)
+            return [one.result(PATIENCE) for one in (child, retry, replacement)]
+
+    task = based(server.url, key, sends)
+    assert deliver(task, key) == [Ignore] * 3
+    assert len(sent) == 3
+
+
+@pytest.mark.parametrize("settings", [{}, {"limit": 2}])
+def test_requeued_delivery_is_ignored_if_a_duplicate_has_finished_since(server, conn, key, sent, settings):
+    task = based(server.url, key, body, settings)
+
+    def requeued():
+        conn.set(key, "another client", ex=LONG_LEASE)
+        assert deliver(task, key) is Ignore
+        conn.delete(key)
+        return sent.pop()
+
+    one, other = requeued(), requeued()
+    assert [deliver(task, key, **one), deliver(task, key, **other)] == ["done", Ignore]
+    assert not sent
+    # Its worker may have been killed before it had stored the result.
+    assert deliver(task, key, **one, delivery_info={"redelivered": True}) == "done"
+    # New work under a used id.
+    assert deliver(task, key, **requeued()) == "done"
+
+
+def test_duplicates_that_wait_behind_another_holder_run_once(server, conn, key):
+    task = based(server.url, key, body, {"block_time": PATIENCE})
+    with ThreadPoolExecutor() as pool, RedisMutex(conn, expiry=LONG_LEASE).acquire(key):
+        both = [pool.submit(deliver, task, key) for _ in range(2)]
+        eventually(lambda: queued(conn, key) == 2)
+    assert {one.result() for one in both} == {"done", Ignore}
+
+
+@pytest.mark.parametrize("limit", [None, 2])
+def test_duplicate_is_ignored_at_once_while_min_hold_keeps_the_key(quiet_server, quiet_conn, key, sent, limit):
+    task = based(quiet_server.url, key, body, {"limit": limit, "min_hold": HOUR})
+    assert deliver(task, key) == "done"
+    assert not quiet_conn.keys("redismutex-running*")
+    (marker,) = quiet_conn.keys("redismutex-finished*")
+    assert quiet_conn.pttl(marker) > quiet_conn.pttl(key) > HOUR * 500
+    assert deliver(task, key) is Ignore
+    assert not sent and RedisMutex(quiet_conn).holder(key).count == 1
+
+
+def test_ignored_duplicate_does_not_use_up_a_start(server, conn, key, sent):
+    task = based(server.url, key, body, {"min_hold": HOUR})
+    conn.set(key, "another client", ex=LONG_LEASE)
+    assert deliver(task, key) is Ignore
+    conn.delete(key)
+    assert deliver(task, key) == "done"
+    # As at the end of `min_hold`.
+    conn.delete(key)
+    assert deliver(task, key, **sent.pop()) is Ignore
+    assert not conn.exists(key)
