@@ -141,8 +141,11 @@ impl<E: Env> Cluster<E> {
         let ranges: Vec<(u16, u16, E)> = ranges.iter().filter_map(range).collect();
         let mut state = lock(&self.state);
         if ranges.is_empty() {
-            // `origin` knows no slots, so it is not part of the cluster. Use the next seed.
-            state.next_seed = state.next_seed.wrapping_add(1);
+            // `origin` knows no slots, so it is not part of the cluster. Use the next seed, unless
+            // another request has done so: a second step could lead back to `origin`.
+            let is_current =
+                self.seeds[state.next_seed % self.seeds.len()].address() == origin.env().address();
+            state.next_seed = state.next_seed.wrapping_add(usize::from(is_current));
             return;
         }
         state.is_partial = false;
