@@ -133,6 +133,7 @@ impl ServerCpuBench {
             window: Duration::ZERO,
             ticket: 0,
             giver: None,
+            caller_age: None,
             token,
         }
     }

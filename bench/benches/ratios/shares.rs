@@ -216,6 +216,7 @@ impl Subject {
             window: Duration::ZERO,
             ticket: 0,
             giver: None,
+            caller_age: None,
             token,
         };
         self.send(pipeline, number, command);

@@ -280,6 +280,7 @@ mod tests {
             window: std::time::Duration::ZERO,
             ticket: 0,
             giver: giver.map(Into::into),
+            caller_age: None,
         };
         Ballot::new(&Request { keys, command }, 3, START)
     }

@@ -41,7 +41,16 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
     let (token, label, expiry) = (|| "me".into(), || "".into(), Duration::from_secs(100_000));
     let (entry, window, ticket, giver) = (None, Duration::ZERO, 0, None);
     let commands = [
-        Command::Acquire { token: token(), expiry, label: label(), entry, window, ticket, giver },
+        Command::Acquire {
+            token: token(),
+            expiry,
+            label: label(),
+            entry,
+            window,
+            ticket,
+            giver,
+            caller_age: None,
+        },
         Command::Renew { token: token(), expiry },
         Command::Extend { token: token(), expiry: expiry / 2 },
         Command::OnceBegin {
@@ -75,7 +84,16 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
     let (token, expiry) = (|name| Share::READER.token(name), Duration::from_secs(100_000));
     let acquire = |name, giver| {
         let (token, label, window) = (token(name), "label".into(), Duration::ZERO);
-        Command::Acquire { token, expiry, label, entry: None, window, ticket: 0, giver }
+        Command::Acquire {
+            token,
+            expiry,
+            label,
+            entry: None,
+            window,
+            ticket: 0,
+            giver,
+            caller_age: None,
+        }
     };
     let (renew, release) = (
         Command::Renew { token: token("a"), expiry },

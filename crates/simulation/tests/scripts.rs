@@ -65,8 +65,16 @@ impl Bench {
         let entry = Some(waiter_entry(expiry, reached, 1, token, "").into());
         let (token, label) = (token.into(), "".into());
         let giver = None;
-        let reply =
-            self.run(Command::Acquire { token, expiry, label, entry, window, ticket, giver });
+        let reply = self.run(Command::Acquire {
+            token,
+            expiry,
+            label,
+            entry,
+            window,
+            ticket,
+            giver,
+            caller_age: None,
+        });
         AcquireReply::parse(&reply).unwrap()
     }
 
@@ -129,8 +137,16 @@ fn late_request_of_the_next_waiter_is_not_told_that_another_has_the_lock() {
         bench.machine.set_time(START + 2 * SECOND);
         let (token, label) = ("next".into(), "".into());
         let (expiry, window) = (Duration::from_secs(3), Duration::ZERO);
-        let late =
-            Command::Acquire { token, expiry, label, entry: None, window, ticket: 0, giver: None };
+        let late = Command::Acquire {
+            token,
+            expiry,
+            label,
+            entry: None,
+            window,
+            ticket: 0,
+            giver: None,
+            caller_age: None,
+        };
         let reply = AcquireReply::parse(&bench.run(late)).unwrap();
         assert!(matches!(reply, AcquireReply::Granted(_)), "{reply:?}");
         assert_eq!(bench.left_ms(), 5000);
@@ -181,6 +197,7 @@ fn demoted_server_tells_nobody_that_the_lock_is_theirs() {
         window: Duration::ZERO,
         ticket: 0,
         giver: None,
+        caller_age: None,
     };
     bench.run(acquire(long));
     bench.machine.set_replication(Replication { is_primary: false, ..Replication::default() });
@@ -210,7 +227,16 @@ fn demoted_server_tells_nobody_that_a_share_is_theirs() {
         let (expiry, window) = (Duration::from_millis(500), Duration::ZERO);
         let acquire = |giver| {
             let (token, label) = (token.clone(), "".into());
-            Command::Acquire { token, expiry, label, entry: None, window, ticket: 0, giver }
+            Command::Acquire {
+                token,
+                expiry,
+                label,
+                entry: None,
+                window,
+                ticket: 0,
+                giver,
+                caller_age: None,
+            }
         };
         for command in [
             acquire(None),
@@ -328,8 +354,16 @@ fn batch_does_what_its_requests_do_one_by_one() {
             let (expiry, window) = (Duration::from_secs(5), Duration::ZERO);
             let entry = waits.then(|| waiter_entry(expiry, Ok("alive"), 1, token, "me").into());
             let (token, label) = (token.into(), "me".into());
-            let command =
-                Command::Acquire { token, expiry, label, entry, window, ticket: 0, giver: None };
+            let command = Command::Acquire {
+                token,
+                expiry,
+                label,
+                entry,
+                window,
+                ticket: 0,
+                giver: None,
+                caller_age: None,
+            };
             alone.keys = locks[lock].clone();
             expected.push(AcquireReply::parse(&alone.run(command.clone())));
             assert!(

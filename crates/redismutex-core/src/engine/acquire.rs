@@ -8,13 +8,14 @@ use super::holding::claim::Claim;
 use super::quorum::waiting::QuorumWaiter;
 use super::waiting::local_queue::ReleaseNotice;
 use super::waiting::mailboxes::{Mail, MailboxGuard};
-use super::{Env, Event, EventKind, HeldLock, Lease, Route, Servers, within};
+use super::{Env, Event, EventKind, HeldLock, Lease, LocalCaller, Route, Servers, within};
 use crate::machine::{Acquisition, Failure, Jitter, LeaseState, Requester, Step};
 use crate::protocol::{AcquireReply, BusyReply, Fault, LockKeys};
 use crate::{Instant, Settings};
 use fault_reporter::FaultReporter;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// Why an acquisition failed.
@@ -86,9 +87,12 @@ struct AcquireCall<'a, E: Env> {
     servers: &'a Arc<Servers<E>>,
     keys: &'a Arc<LockKeys>,
     started: Instant,
-    /// How many requests were made, and when the last one was.
+    /// How many requests were made, when the last one was, and whether its response is still due.
     requests: u32,
     asked_at: Instant,
+    is_asking: bool,
+    /// For a single flight that acts for the other callers of its process.
+    leader: Option<LocalCaller<'a, HeldLock<E>>>,
     faults: FaultReporter<'a, E>,
 }
 
@@ -107,6 +111,8 @@ impl<'a, E: Env> AcquireCall<'a, E> {
             started,
             requests: 0,
             asked_at: started,
+            is_asking: false,
+            leader: None,
             faults,
         }
     }
@@ -234,6 +240,8 @@ async fn acquire_in_one_round<E: Env>(
     let mut paused: Option<Fault> = None;
     loop {
         let now = env.now();
+        let newest_follower = call.leader.as_ref().and_then(|it| it.newest_follower(None));
+        newest_follower.into_iter().for_each(|started| acquisition.add_caller(now, started));
         match acquisition.step(now) {
             Step::Ask(request, until) => {
                 let entry = acquisition.queue_entry();
@@ -241,9 +249,10 @@ async fn acquire_in_one_round<E: Env>(
                     mailbox
                         .get_or_insert_with(|| servers.inbox().mailboxes.register(id, &keys.lock));
                 }
-                (call.requests, call.asked_at) = (call.requests + 1, now);
+                (call.requests, call.asked_at, call.is_asking) = (call.requests + 1, now, true);
                 claim.arm(entry, acquisition.longest_lease());
                 let response = claim.ask(request, until).await;
+                call.is_asking = false;
                 let (connection, now) = (response.connection, env.now());
                 // In a moving slot a pause comes as a fault. A quorum reports its pauses itself.
                 if let Err(fault) = &response.reply
@@ -291,7 +300,12 @@ async fn acquire_in_one_round<E: Env>(
                 acquisition.subscribed(now, env.now(), outcome.unwrap_or_else(silent));
                 call.faults.record(acquisition.last_fault());
             }
-            Step::Wait(until) => match mail(env, mailbox.as_ref(), until).await {
+            Step::Wait(until) => match mail(env, mailbox.as_ref(), until, |waker| {
+                call.leader.as_ref().and_then(|it| it.newest_follower(Some(waker)))
+                    > newest_follower
+            })
+            .await
+            {
                 Some(Mail::Message(message)) => {
                     if !servers.trusts_pushes(keys, message.connection) {
                         acquisition.distrust_pushed_grants();
@@ -331,11 +345,21 @@ async fn acquire_in_one_round<E: Env>(
     }
 }
 
-async fn mail<E: Env>(env: &E, mailbox: Option<&MailboxGuard>, until: Instant) -> Option<Mail> {
+/// Waits for mail. `None` at `until`, or once `is_interrupted` says so.
+async fn mail<E: Env>(
+    env: &E,
+    mailbox: Option<&MailboxGuard>,
+    until: Instant,
+    is_interrupted: impl Fn(&Waker) -> bool,
+) -> Option<Mail> {
     match mailbox {
         Some(mailbox) => {
             env.waits_for(mailbox.connection());
-            within(env, until, poll_fn(|cx| mailbox.poll(cx))).await
+            let next = poll_fn(|cx| match mailbox.poll(cx) {
+                Poll::Pending if is_interrupted(cx.waker()) => Poll::Ready(None),
+                polled => polled.map(Some),
+            });
+            within(env, until, next).await.flatten()
         }
         None => {
             env.sleep_until(until).await;

@@ -160,8 +160,7 @@ impl Acquisition {
     ///
     /// With [`Subscription::Stands`] the driver calls [`look`](Self::look) for each message to this
     /// waiter, and whenever messages may have been lost. A driver that subscribes only after a busy
-    /// reply starts with [`Subscription::NoQueue`]; the queue position still counts from the first
-    /// request.
+    /// reply starts with [`Subscription::NoQueue`].
     ///
     /// Has no effect once a queue entry was sent, because the server would keep both entries.
     pub fn subscribed(&mut self, now: Instant, subscription: Subscription) {

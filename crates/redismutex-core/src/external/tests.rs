@@ -83,7 +83,7 @@ fn busy_waiter_queues_at_once_and_gives_up_in_time() {
 }
 
 #[test]
-fn waiter_that_subscribes_late_keeps_the_place_of_its_first_request() {
+fn waiter_that_subscribes_late_sends_no_ticket_with_its_first_entry() {
     let mut acquisition = acquisition(&Settings::default());
     let mut asked = |subscription| {
         acquisition.subscribed(START, subscription);
@@ -95,7 +95,7 @@ fn waiter_that_subscribes_late_keeps_the_place_of_its_first_request() {
     };
     assert_eq!(asked(Subscription::NoQueue), (None, 0));
     let (entry, ticket) = asked(Subscription::Stands("redismutex:1f".into()));
-    assert!(entry.is_some() && ticket == 1_700_000_000_000_000);
+    assert!(entry.is_some() && ticket == 0);
     let id = crate::protocol::Waiter::parse(entry.as_ref().unwrap()).unwrap().id;
     assert_eq!(id, Settings::default().block_time.as_secs() * 10u64.pow(14), "its block time");
     assert_eq!(asked(Subscription::Impossible).0, entry, "a waiter has one entry");

@@ -34,11 +34,13 @@ pub const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 const RECHECK_AFTER_ENQUEUE: Duration = Duration::from_millis(400);
 /// A waiter polls this long after a message that says "ask again" without giving a time.
 const RECHECK_AS_FIRST: Duration = Duration::from_millis(100);
+/// A waiter for a single flight tells the server of a caller that is this much newer than the last.
+const NEWER_CALLER_GAP: Duration = Duration::from_millis(50);
 /// The bounds of the back-off after faults.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// Until when to wait for the reply to a request sent at `now`, in a call that ends at `timeout_at`.
+/// Until when to wait for a reply from `now`, in a call that ends at `timeout_at`.
 pub(crate) fn reply_deadline(now: Instant, timeout_at: Instant) -> Instant {
     timeout_at.max(now + LAST_REPLY_TIMEOUT).min(now + REPLY_TIMEOUT)
 }
@@ -73,6 +75,8 @@ pub struct Acquisition {
     timeout_at: Instant,
     /// Until when faults and a failover pause are waited out.
     retries_until: Instant,
+    /// For a single flight, when the newest caller that this waiter stands for began.
+    newest_caller: Option<Instant>,
     queued: WaitMode,
     needs_subscription: bool,
     /// The local time and the server's time of the first reply that confirmed the queue entry.
@@ -104,8 +108,8 @@ impl Acquisition {
     ) -> Self {
         let waits = !settings.block_time.is_zero();
         let random = Jitter::new(&requester.token, requester.id.0);
-        let fails_fast =
-            settings.on_unavailable == OnUnavailable::Compute && flight::is_token(&requester.token);
+        let is_flight = flight::is_token(&requester.token);
+        let fails_fast = is_flight && settings.on_unavailable == OnUnavailable::Compute;
         let mut this = Self {
             requester,
             expiry: settings.first_lease(),
@@ -114,6 +118,7 @@ impl Acquisition {
             block_time: settings.block_time,
             timeout_at: now + settings.block_time,
             retries_until: if fails_fast { now } else { now + settings.block_time },
+            newest_caller: is_flight.then_some(now),
             queued: WaitMode::NotQueued,
             needs_subscription: false,
             queued_at: None,
@@ -150,6 +155,17 @@ impl Acquisition {
         self.check_interval = FAILOVER_CHECK_INTERVAL;
     }
 
+    /// Makes this waiter for a single flight stand for a caller that began at `started`, too. The
+    /// server needs to know, because it hands a failed computation to the newest caller.
+    pub fn add_caller(&mut self, now: Instant, started: Instant) {
+        if self.newest_caller.is_some_and(|newest| started >= newest + NEWER_CALLER_GAP) {
+            self.newest_caller = Some(started);
+            if self.listens() && self.faults == 0 && self.paused_until.is_none() {
+                self.send_at = self.send_at.min(now);
+            }
+        }
+    }
+
     /// Returns the next action.
     pub fn step(&mut self, now: Instant) -> Step {
         match &self.end {
@@ -161,7 +177,7 @@ impl Acquisition {
             }
             None => {
                 self.requests += 1;
-                Step::Ask(self.request(), reply_deadline(now, self.retries_until))
+                Step::Ask(self.request(now), reply_deadline(now, self.retries_until))
             }
         }
     }
@@ -395,7 +411,7 @@ impl Acquisition {
         (lease_end.unwrap_or(self.delay) + stagger).min(LONGEST_SLEEP)
     }
 
-    fn request(&self) -> Request {
+    fn request(&self, now: Instant) -> Request {
         let Requester { keys, token, label, previous_token, .. } = &self.requester;
         let polls = matches!(self.queued, WaitMode::Polls(_));
         let window = if polls { self.window() } else { Duration::ZERO };
@@ -407,6 +423,7 @@ impl Acquisition {
             window,
             ticket: self.queued_at.map_or(0, |(_, server_us)| server_us),
             giver: previous_token.clone(),
+            caller_age: self.newest_caller.filter(|_| self.listens()).map(|it| it.until(now)),
         };
         Request { keys: keys.clone(), command }
     }

@@ -200,6 +200,7 @@ mod tests {
             window,
             ticket: 0,
             giver: None,
+            caller_age: None,
         })
     }
 

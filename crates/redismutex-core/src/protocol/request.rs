@@ -42,6 +42,8 @@ pub enum Command {
         ticket: u64,
         /// The current owner token of a lock that is to be adopted.
         giver: Option<Arc<str>>,
+        /// For a single flight, how long ago the newest caller that this waiter stands for began.
+        caller_age: Option<Duration>,
     },
     /// Let the lease last for `expiry` at least.
     Renew {
@@ -103,6 +105,11 @@ pub enum Command {
 }
 
 impl Request {
+    /// A request that changes nothing, to find out whether the server of `keys` answers.
+    pub(crate) fn probe(keys: Arc<LockKeys>) -> Self {
+        Self { keys, command: Command::Inspect { most: 0 } }
+    }
+
     /// Whether the request is about a share, which its owner token says.
     fn is_for_share(&self) -> bool {
         match &self.command {
@@ -282,10 +289,11 @@ impl Request {
 
     fn args(&self) -> Args<'_> {
         match &self.command {
-            Command::Acquire { token, expiry, label, entry, window, ticket, giver } => {
+            Command::Acquire { token, expiry, label, entry, window, ticket, giver, caller_age } => {
                 // Trailing arguments that have their default values are left out.
                 let (giver_or_entry, count) = match (giver, entry.as_deref()) {
                     (Some(giver), _) => (giver.as_bytes(), 5),
+                    (None, Some(entry)) if caller_age.is_some() => (entry, 8),
                     (None, Some(entry)) if window.is_zero() && *ticket == 0 => (entry, 5),
                     (None, Some(entry)) => (entry, 7),
                     (None, None) => (&b""[..], 4),
@@ -298,6 +306,7 @@ impl Request {
                     Arg::Bytes(giver_or_entry),
                     Arg::Millis(*window),
                     Arg::Number(*ticket),
+                    Arg::Millis(caller_age.unwrap_or_default()),
                 ];
                 Args::new(&all[..count])
             }

@@ -61,6 +61,7 @@ pub(crate) fn acquiring(token: &str) -> Vec<Vec<u8>> {
         window,
         ticket: 0,
         giver: None,
+        caller_age: None,
     };
     words(Script::Acquire(Gate::Server), command)
 }

@@ -183,9 +183,10 @@ fn holders_ask_a_server_for_its_history_together() {
     let held: Vec<_> =
         (0..LOCKS).map(|number| mutex.acquire(format!("key:{number}")).unwrap()).collect();
     let admin = servers[0].admin();
-    let [asked, renewed] = ["eval", "evalsha"].map(|command| calls_of(&admin, command));
+    // Each renewal calls PTTL, alone or in a batch.
+    let [asked, renewed] = ["eval", "pttl"].map(|command| calls_of(&admin, command));
     admin.kill_clients();
-    eventually(|| calls_of(&admin, "evalsha") >= renewed + LOCKS);
+    eventually(|| calls_of(&admin, "pttl") >= renewed + LOCKS);
     let asked = calls_of(&admin, "eval") - asked;
     assert!(asked < LOCKS / 5, "{asked} questions");
     held.into_iter().for_each(|guard| guard.release().unwrap());

@@ -5,7 +5,7 @@ use crate::clients::worker::Worker;
 use crate::judge::Guard;
 use crate::time::ms;
 use redismutex_core::engine::{Env as _, Flight, Lane, Lease, Lost, join_flight, release};
-use redismutex_core::external::{ResultWrite, Step};
+use redismutex_core::external::{RetriedWrite, Step};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ impl Worker {
         let (name, result) = (lease.keys.lock.as_bytes(), number.to_string());
         let (ttl, timeout_at) = (ttl.unwrap_or(Duration::ZERO), lease.deadline());
         env.judge(|judge, _| judge.on_store_start(key, number));
-        let write = ResultWrite::store(name, &lease.token, result.as_bytes(), ttl, timeout_at);
+        let write = RetriedWrite::store(name, &lease.token, result.as_bytes(), ttl, timeout_at);
         self.write(key, write.expect("the result is valid")).await;
     }
 
@@ -77,7 +77,7 @@ impl Worker {
         let (keys, called) = env.sim.with(|world| (world.keys[key].clone(), world.unique()));
         env.note(|| format!("invalidates key{key} at {called}"));
         let timeout_at = env.now() + env.random_settings().block_time;
-        let write = ResultWrite::invalidate(keys.lock.as_bytes(), timeout_at);
+        let write = RetriedWrite::invalidate(keys.lock.as_bytes(), timeout_at);
         if self.write(key, write.expect("the key is valid")).await {
             env.note(|| format!("has invalidated key{key} at {called}"));
             env.judge(|judge, _| judge.on_invalidated(key, called));
@@ -85,7 +85,7 @@ impl Worker {
     }
 
     /// Drives `write`, and sometimes cancels it. Returns whether it has succeeded.
-    async fn write(&self, key: usize, mut write: ResultWrite) -> bool {
+    async fn write(&self, key: usize, mut write: RetriedWrite) -> bool {
         let env = &self.env;
         let begun = env.sim.with(|world| world.now);
         let writing = async {

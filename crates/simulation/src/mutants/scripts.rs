@@ -82,8 +82,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "release without waiters deletes nothing",
         Calm,
-        "== 0 then return call('DEL', lock) end",
-        "== 0 then return 1 end",
+        "if waiting == 0 then",
+        "if waiting == 0 then return 1 elseif false then",
     ),
     script(
         "fence is kept forever",

@@ -26,7 +26,16 @@ fn asks(bench: &mut Bench, now: u64, token: &str, ticket: u64) {
     let (expiry, window) = (Duration::from_secs(60), Duration::ZERO);
     let entry = Some(waiter_entry(expiry, Ok("process"), ID, token, "").into());
     let (token, label) = (token.into(), "".into());
-    bench.run(Command::Acquire { token, expiry, label, entry, window, ticket, giver: None });
+    bench.run(Command::Acquire {
+        token,
+        expiry,
+        label,
+        entry,
+        window,
+        ticket,
+        giver: None,
+        caller_age: None,
+    });
 }
 
 fn next_holder(bench: &mut Bench, now: u64, holder: &str) -> String {

@@ -4,7 +4,7 @@ use super::{AcquireCall, AcquireError, FailureEvent, acquire_error, acquire_in_o
 use crate::engine::servers::dispatch::DetachedRequest;
 use crate::engine::{Env, HeldLock, Lane, Role, Servers, within};
 use crate::machine::Failure;
-use crate::protocol::{Command, Fault, LockKeys, Request};
+use crate::protocol::{Fault, LockKeys, Request};
 use crate::{Instant, OnUnavailable, Settings};
 use std::sync::Arc;
 
@@ -46,12 +46,14 @@ pub async fn join_flight<E: Env>(
         }
     };
     let skips_outage = settings.on_unavailable == OnUnavailable::Compute;
-    let mut call = AcquireCall::new(servers, keys, settings, started);
+    let call = AcquireCall { leader, ..AcquireCall::new(servers, keys, settings, started) };
+    let mut watched = WatchedCall { call, skips_outage };
+    let call = &mut watched.call;
     let failure = loop {
         if skips_outage && let Some(fault) = known_outage(servers, keys) {
             break Failure::Unavailable(fault);
         }
-        match (acquire_in_one_round(&mut call, settings, token.clone()).await, &leader) {
+        match (acquire_in_one_round(call, settings, token.clone()).await, &call.leader) {
             // A caller that has waited has less time left to compute than a newer one.
             (Ok(held), Some(leader)) if leader.has_followed || call.requests > 1 => {
                 match leader.pass(held, settings) {
@@ -60,7 +62,7 @@ pub async fn join_flight<E: Env>(
                 }
             }
             (Ok(held), _) => return Ok(Flight::Compute(held)),
-            (Err(Failure::Computed(result)), _) => {
+            (Err(Failure::Computed(result)), leader) => {
                 leader.iter().for_each(|leader| leader.serve(&result, call.asked_at));
                 return Ok(Flight::Ready(result));
             }
@@ -76,10 +78,26 @@ pub async fn join_flight<E: Env>(
             (Err(failure), _) => break failure,
         }
     };
-    drop(call);
+    drop(watched);
     let is_expected = skips_outage && matches!(failure, Failure::Unavailable(_));
     let event = if is_expected { FailureEvent::Omitted } else { FailureEvent::Reported };
     Err(acquire_error(env, keys, settings, started, failure, event))
+}
+
+/// Notes how long a cancelled call had waited for a reply. If every caller's deadline is shorter
+/// than the timeout, no call ever fails, and the outage would go unnoticed.
+struct WatchedCall<'a, E: Env> {
+    call: AcquireCall<'a, E>,
+    skips_outage: bool,
+}
+
+impl<E: Env> Drop for WatchedCall<'_, E> {
+    fn drop(&mut self) {
+        let AcquireCall { servers, keys, asked_at, is_asking, .. } = self.call;
+        if self.skips_outage && is_asking {
+            servers.node(keys).outage.unanswered(asked_at, servers.env().now());
+        }
+    }
 }
 
 /// The fault of the lock's server, if that is known to be down. The watchdog then probes it, so
@@ -88,8 +106,7 @@ fn known_outage<E: Env>(servers: &Servers<E>, keys: &Arc<LockKeys>) -> Option<Fa
     let now = servers.env().now();
     let (fault, needs_probe) = servers.node(keys).outage.check(now)?;
     if needs_probe {
-        let request = Request { keys: keys.clone(), command: Command::Inspect { most: 0 } };
-        let ask = servers.ask(Lane::Background, request, Instant::NEVER);
+        let ask = servers.ask(Lane::Background, Request::probe(keys.clone()), Instant::NEVER);
         servers.detached.push(DetachedRequest { ask, release: None }, now);
     }
     Some(fault)

@@ -75,6 +75,9 @@ impl<L> LocalFlights<L> {
         let role = (*flight.leader.get_or_insert(id) == id).then_some(Role::Leader);
         let (settings, follows) = (settings.clone(), role.is_none());
         flight.callers.insert(id, CallerState { started, settings, follows, role, waker: None });
+        let leader = flight.leader.and_then(|id| flight.callers.get_mut(&id)?.waker.take());
+        drop(flights);
+        leader.into_iter().for_each(wake);
         LocalCaller { flights: self, key, id, has_followed: follows }
     }
 
@@ -115,6 +118,14 @@ impl<L> LocalCaller<'_, L> {
             })
         })
         .await
+    }
+
+    /// When the newest follower began. `waker` is woken when another one comes.
+    pub(crate) fn newest_follower(&self, waker: Option<&Waker>) -> Option<Instant> {
+        self.with_flight(|flight| {
+            flight.callers.get_mut(&self.id)?.waker = waker.cloned();
+            flight.followers().next().map(|(_, newest)| newest.started)
+        })
     }
 
     /// Gives `result` to the followers that began before `read_at`, when it was still current. A

@@ -34,6 +34,55 @@ fn newest_process_computes_after_a_failure() {
 }
 
 #[tokio::test]
+async fn process_with_the_newest_caller_computes_although_it_queued_first() {
+    let server = Server::start();
+    let observer = connect(&server.url());
+    let (finish, caller) = start_computing(&observer, "key", TTL);
+    let builder = redismutex::RedisMutex::builder(server.url()).expiry(LONG_LEASE);
+    let mutexes = [(); 2].map(|()| builder.clone().build().unwrap());
+    let newest_caller = || {
+        let all = server.admin().cmd(&["ZRANGE", "redismutex:{key}:seen", "0", "-1", "WITHSCORES"]);
+        all.parts().last().and_then(|score| score.text()).map(|score| score.to_owned())
+    };
+    let mut calls = Vec::new();
+    for (process, name) in [(0, "oldest"), (1, "middle"), (0, "newest")] {
+        // A caller counts as newer if it comes 50 ms later.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let (mutex, before) = (mutexes[process].clone(), newest_caller());
+        calls.push(tokio::spawn(
+            async move { mutex.get_or_compute("key", TTL, async || name).await },
+        ));
+        let begun = Instant::now();
+        let is_later = |now: Option<String>| {
+            let [now, before] =
+                [now, before.clone()].map(|it| it.map_or(0.0, |it| it.parse::<f64>().unwrap()));
+            now > before + 50.0
+        };
+        while !is_later(newest_caller()) {
+            assert!(begun.elapsed() < PATIENCE);
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+    finish.send(Err(Error::Interrupted)).unwrap();
+    for call in calls {
+        assert_eq!(call.await.unwrap().unwrap(), b"newest");
+    }
+    join(caller).unwrap_err();
+}
+
+#[tokio::test]
+async fn outage_is_noticed_although_every_caller_gives_up_before_the_timeout() {
+    let server = Server::start();
+    let builder = redismutex::RedisMutex::builder(server.url());
+    let mutex = builder.on_unavailable(OnUnavailable::Compute).connect().await.unwrap();
+    let (_frozen, begun) = (server.pause(), Instant::now());
+    let call = || mutex.get_or_compute("key", TTL, async || "value");
+    while tokio::time::timeout(Duration::from_millis(200), call()).await.is_err() {
+        assert!(begun.elapsed() < PATIENCE);
+    }
+}
+
+#[tokio::test]
 async fn newest_task_computes_after_a_cancellation_with_or_without_the_server() {
     for is_down in [false, true] {
         let server = Server::start();

@@ -120,7 +120,16 @@ impl ScriptFixture {
         let entry = waiter_entry(expiry, Err(LONGEST), 1, &token, &label);
         let (entry, window) = (Some(entry.into()), LONGEST);
         let giver = giver.map(Arc::from);
-        let command = Command::Acquire { token, expiry, label, entry, window, ticket: 0, giver };
+        let command = Command::Acquire {
+            token,
+            expiry,
+            label,
+            entry,
+            window,
+            ticket: 0,
+            giver,
+            caller_age: None,
+        };
         match AcquireReply::parse(&self.run(script, command)?) {
             Ok(AcquireReply::Granted(fence)) => fence,
             _ => None,

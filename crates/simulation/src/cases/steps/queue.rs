@@ -31,6 +31,7 @@ fn waits(
         window: Duration::ZERO,
         ticket,
         giver: None,
+        caller_age: None,
     };
     let request = Request { keys: fixture.keys.clone(), command };
     let call = Call::Script { script: Script::Acquire(Gate::Off), mode, request };

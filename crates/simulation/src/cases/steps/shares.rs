@@ -45,8 +45,16 @@ impl ScriptFixture {
     fn asks(&mut self, token: &str, expiry: Duration, channel: Option<&str>) -> bool {
         let entry = channel.map(|channel| waiter_entry(expiry, Ok(channel), 1, token, "").into());
         let (token, label, window) = (token.into(), "".into(), Duration::ZERO);
-        let command =
-            Command::Acquire { token, expiry, label, entry, window, ticket: 0, giver: None };
+        let command = Command::Acquire {
+            token,
+            expiry,
+            label,
+            entry,
+            window,
+            ticket: 0,
+            giver: None,
+            caller_age: None,
+        };
         self.is_granted(command)
     }
 
@@ -180,7 +188,16 @@ fn shortens_reservation(fixture: &mut ScriptFixture) -> bool {
     let (token, expiry, window) = (permit(2, "polls"), ms(100), LONGEST);
     let entry = Some(waiter_entry(expiry, Err(window), 1, &token, "").into());
     let label = "".into();
-    let poll = Command::Acquire { token, expiry, label, entry, window, ticket: 0, giver: None };
+    let poll = Command::Acquire {
+        token,
+        expiry,
+        label,
+        entry,
+        window,
+        ticket: 0,
+        giver: None,
+        caller_age: None,
+    };
     let is_full = fixture.fills();
     fixture.runs(poll.clone());
     let has_left = fixture.leaves(&permit(2, "short"));
@@ -197,7 +214,15 @@ fn admits_returning_share(fixture: &mut ScriptFixture) -> bool {
     let (token, label, window) = (reader("returns"), "".into(), Duration::ZERO);
     let entry = Some(waiter_entry(LONGEST, Ok("alive"), 2, &token, "").into());
     let ticket = 1_790_000_000_000_000;
-    let command =
-        Command::Acquire { token, expiry: LONGEST, label, entry, window, ticket, giver: None };
+    let command = Command::Acquire {
+        token,
+        expiry: LONGEST,
+        label,
+        entry,
+        window,
+        ticket,
+        giver: None,
+        caller_age: None,
+    };
     is_held && fixture.is_granted(command)
 }

@@ -2,7 +2,8 @@
 --
 -- KEYS    lock, queue, seen, grant (see keys.lua), then result (see store.lua)
 -- ARGV[1] to ARGV[7] as in the mutex's acquire.lua
--- returns {0, result}  the caller neither holds the lock nor waits for it any more
+-- ARGV[8] age     ms since the newest caller that a subscribed waiter stands for began; see
+-- newest.lua returns {0, result}  the caller neither holds the lock nor waits for it any more
 --         otherwise what the mutex's acquire.lua returns
 
 local stored = redis.pcall('GET', KEYS[#KEYS])
@@ -25,4 +26,13 @@ if stored_us and (extra == '0'
   return { 0, string.sub(stored, start) }
 end
 
---#include acquire.lua
+local function acquire()
+  --#include acquire.lua
+end
+local reply = acquire()
+if ARGV[8] and not (type(reply) == 'table' and reply.err) and redis.call('ZSCORE', KEYS[2], ARGV[5]) then
+  --#include clock.lua
+  redis.call('ZADD', KEYS[3], string.format('%.3f', now_us / 1000 - ARGV[8]), ARGV[5])
+  redis.call('PEXPIRE', KEYS[3], '120000')
+end
+return reply

@@ -40,10 +40,9 @@ if set.err then return set end
 local is_told = {}
 for _, waiter in ipairs(served) do
   call('ZREM', queue, waiter)
+  call('ZREM', seen, waiter)
   local channel = channel_of(waiter)
-  if string.sub(channel, 1, 1) == '-' then
-    call('ZREM', seen, waiter)
-  elseif not is_told[channel] then
+  if string.sub(channel, 1, 1) ~= '-' and not is_told[channel] then
     is_told[channel] = true
     -- This hint tells all waiters of the lock in that process to ask again in 1 ms.
     publish(channel, '0 0 0 1 0 ' .. lock)
