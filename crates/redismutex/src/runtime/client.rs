@@ -160,12 +160,20 @@ impl Client {
 
     /// Waits for pending releases, because the process may be about to exit.
     fn finish(&self) {
-        let background = &self.servers.inbox().background;
         let until = self.env().now() + LAST_RELEASES_TIMEOUT;
-        while background.pending_releases() > 0 && self.env().now() < until {
-            background.check_now();
+        while self.is_releasing() && self.env().now() < until {
             std::thread::sleep(LAST_RELEASES_POLL_INTERVAL);
         }
+    }
+
+    /// Whether releases are pending. If so, the watchdog looks for their replies now.
+    pub(crate) fn is_releasing(&self) -> bool {
+        let background = &self.servers.inbox().background;
+        let is_releasing = background.pending_releases() > 0;
+        if is_releasing {
+            background.check_now();
+        }
+        is_releasing
     }
 }
 

@@ -16,6 +16,12 @@ pub mod local;
 #[cfg(feature = "blocking")]
 pub mod pause;
 
+/// Whether the watchdog of `mutex` has releases left, such as those of dropped guards. Each call
+/// makes it look for their replies.
+pub fn is_releasing(mutex: &crate::RedisMutex) -> bool {
+    mutex.0.client.is_releasing()
+}
+
 /// A parsed URL without its secrets.
 #[derive(Clone, Debug)]
 pub struct UrlSummary {

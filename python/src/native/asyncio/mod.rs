@@ -60,6 +60,11 @@ mutex_methods!(AsyncMutex, RedisMutex, run, {
         let owner = Arc::new(ConnectionOwner::new(mutex.clone()));
         Ok(Self { mutex, context: MutexContext { queue: reactor.queue.clone(), owner } })
     }
+
+    /// Whether this process still releases locks of this connection in the background.
+    fn is_releasing(&self) -> bool {
+        self.context.owner.is_in_this_process() && redismutex::unstable::is_releasing(&self.mutex)
+    }
 });
 
 guard_class!(AsyncGuard, Guard, {

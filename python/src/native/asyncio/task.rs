@@ -142,7 +142,9 @@ impl Task {
     }
 
     pub(crate) fn complete(&self, py: Python<'_>) -> PyResult<()> {
-        if let Some(awaited) = lock(&self.awaited).take() {
+        // Unlock first: while Python runs here, another thread may take the GIL to cancel the task.
+        let awaited = lock(&self.awaited).take();
+        if let Some(awaited) = awaited {
             let awaited = awaited.bind(py).call0()?;
             if !awaited.is_none() && !awaited.call_method0("done")?.is_truthy()? {
                 awaited.call_method1("set_result", (py.None(),))?;
