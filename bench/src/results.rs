@@ -34,6 +34,8 @@ pub struct Row {
 pub enum Language {
     Rust,
     Python,
+    /// Python that gevent has patched.
+    Gevent,
 }
 
 /// The part that a library has in a comparison.

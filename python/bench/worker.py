@@ -1,18 +1,24 @@
 """A worker process of `cargo xtask bench` that takes locks with one Python library.
 
-`worker.py LIBRARY` reads commands from stdin and answers with lines of numbers. The commands are
+`worker.py LIBRARY [gevent]` reads commands from stdin and answers with lines of numbers. They are
 documented in bench/benches/ratios/peers/worker.rs, which does the same for the Rust libraries.
 
 Each workload is one coroutine for all libraries. With a blocking library it never suspends, so it
-runs without an event loop, and each client is a thread.
+runs without an event loop, and each client is a thread, or with `gevent` a greenlet.
 """
 
 from __future__ import annotations
 
+import sys
+
+if sys.argv[2:] == ["gevent"]:
+    from gevent import monkey
+
+    monkey.patch_all()
+
 import asyncio
 import functools
 import os
-import sys
 import threading
 import time
 import uuid
@@ -158,6 +164,11 @@ class RedisPy(Library):
         return lock
 
 
+class Lock(RedisPy):
+    def make(self, key: str) -> Any:
+        return redismutex.Lock(self.client, key, timeout=EXPIRY)
+
+
 class PythonRedisLock(RedisPy):
     def make(self, key: str) -> Any:
         return redis_lock.Lock(self.client, key, expire=EXPIRY)
@@ -236,6 +247,7 @@ LIBRARIES: dict[str, type[Library]] = {
     "client": Client,
     "wait_for_release=False": NotWaiting,
     "asyncio": Asyncio,
+    "Lock": Lock,
     "redis-py": RedisPy,
     "python-redis-lock": PythonRedisLock,
     "redis-fifo-lock": RedisFifoLock,

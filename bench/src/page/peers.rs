@@ -5,7 +5,7 @@ use crate::results::{Language, Measurement, Results, Role, Row, Series};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-const LANGUAGES: [Language; 2] = [Language::Rust, Language::Python];
+const LANGUAGES: [Language; 3] = [Language::Rust, Language::Python, Language::Gevent];
 const LINKS: [&str; 2] = ["loopback", "+0.5 ms"];
 
 /// The result of one library in one workload.
@@ -48,6 +48,9 @@ impl<'a> Field<'a> {
 pub(super) fn leading(results: &Results) -> String {
     let mut text = String::new();
     for language in LANGUAGES {
+        if LEADING.iter().all(|workload| Field::of(results, workload, language).0.is_empty()) {
+            continue;
+        }
         let links = LINKS.map(|link| format!(" {link}, µs | best peer | floor |")).concat();
         let _ = writeln!(text, "| {language:?} |{links}\n|---|--:|---|---|--:|---|---|");
         for workload in LEADING {

@@ -16,7 +16,7 @@ pub(super) const BLPOP: &str = "BLPOP";
 
 /// Each library with its default poll interval in milliseconds, or 0 if the server wakes waiters.
 /// The first of each language is the one in the page's leading table.
-const LIBRARIES: [(Language, &str, Role, u64); 16] = [
+const LIBRARIES: [(Language, &str, Role, u64); 19] = [
     (Language::Rust, "async", Role::Ours, 0),
     (Language::Rust, "async, drop", Role::Ours, 0),
     (Language::Rust, "blocking", Role::Ours, 0),
@@ -26,6 +26,7 @@ const LIBRARIES: [(Language, &str, Role, u64); 16] = [
     (Language::Python, "native", Role::Ours, 0),
     (Language::Python, "wait_for_release=False", Role::Ours, 0),
     (Language::Python, "asyncio", Role::Ours, 0),
+    (Language::Python, "Lock", Role::Ours, 0),
     (Language::Python, "client", Role::Ours, 0),
     (Language::Python, "redis-py", Role::Peer, 100),
     (Language::Python, "python-redis-lock", Role::Peer, 0),
@@ -33,6 +34,8 @@ const LIBRARIES: [(Language, &str, Role, u64); 16] = [
     (Language::Python, "redismutex 1.0.0", Role::Peer, 500),
     (Language::Python, SET_NX, Role::Floor, 0),
     (Language::Python, BLPOP, Role::Floor, 0),
+    (Language::Gevent, "native", Role::Ours, 0),
+    (Language::Gevent, "redis-py", Role::Peer, 100),
 ];
 
 /// A library and its worker processes.
@@ -84,6 +87,7 @@ impl Contender {
         let path = std::env::join_paths(ours.into_iter().chain([packages.join("peers")]));
         let mut python = Command::new("python3");
         python.arg(format!("{ROOT}/python/bench/worker.py")).arg(self.name);
+        python.args((self.language == Language::Gevent).then_some("gevent"));
         python.env("PYTHONPATH", path.expect("paths without a colon"));
         python
     }
