@@ -24,6 +24,7 @@ from conftest import (
     leftovers,
     queued,
     renewed,
+    requests,
     rests,
     unix_only,
 )
@@ -237,3 +238,21 @@ def test_closed_coroutine_leaves_the_queue(server: Server, key: str, transport: 
                 await asyncio.sleep(0.01)
 
     asyncio.run(asyncio.wait_for(work(), PATIENCE))
+
+
+async def test_gathered_acquires_share_script_calls(quiet_server, quiet_conn, key):
+    mutex = RedisMutex(quiet_server.url, **PATIENT)
+    await (await mutex.acquire(key)).release()
+    before = requests(quiet_conn)
+    guards = await asyncio.gather(*(mutex.acquire(f"{key}:{number}") for number in range(1000)))
+    assert requests(quiet_conn) - before < 50
+    await asyncio.gather(*(guard.release() for guard in guards))
+
+
+async def test_lone_acquire_is_sent_before_the_loop_runs(server, conn, key):
+    mutex = RedisMutex(server.url, **PATIENT)
+    await (await mutex.acquire(key)).release()
+    acquiring = asyncio.ensure_future(mutex.acquire(key))
+    await asyncio.sleep(0)
+    eventually(lambda: conn.exists(key))
+    await (await acquiring).release()

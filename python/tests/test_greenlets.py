@@ -3,20 +3,17 @@ after."""
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 import subprocess
 import sys
-import urllib.request
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 
 import pytest
 import redis
 
-from conftest import LIMITS, PATIENCE, Server, eventually, free_port, leftovers, run_program, run_script
+from conftest import LIMITS, PATIENCE, Server, eventually, leftovers, run_program, run_script
 from surroundings import PATCH, SPAWN
 
 MAKE = (
@@ -26,7 +23,8 @@ import sys, time, redis
 from redismutex import RedisMutex, MutexUnlockError
 port, key = int(sys.argv[1]), sys.argv[2]
 conn = redis.StrictRedis(host="127.0.0.1", port=port, db=1)
-mutex = RedisMutex(conn, delay=0.5, **PATIENT)
+wanted, expected = sys.argv[3:5]
+mutex = RedisMutex(conn, delay=0.5, transport=wanted, **PATIENT)
 """
 )
 USE = (
@@ -42,7 +40,7 @@ brief = RedisMutex(conn, renew=True, **PATIENT); brief.acquire(key + "3").releas
 WORK = (
     LIMITS
     + """
-assert mutex.transport == "client", mutex.transport
+assert mutex.transport == expected, mutex.transport
 inside, fences, ticks, done = [], [], 0, False
 
 def work(number):
@@ -74,7 +72,7 @@ took = time.monotonic() - begin
 assert len(fences) == 30 and fences == sorted(fences), fences
 assert took < PATIENCE, took
 assert ticks > 20, ticks
-with RedisMutex(conn, expiry=SHORT_LEASE, renew=True).acquire_lock(key) as held:
+with RedisMutex(conn, expiry=SHORT_LEASE, renew=True, transport=wanted).acquire_lock(key) as held:
     before = float("inf")
     while 0 < (left := held.remaining()) <= before:
         before = left
@@ -90,11 +88,13 @@ print("done")
 )
 
 
+# The library, the `transport` argument, and the transport that results.
+SETUPS = [("gevent", "auto", "native"), ("gevent", "client", "client"), ("eventlet", "auto", "client")]
+
+
 @pytest.mark.parametrize("when", ["first", "before the mutex", "after the mutex", "after its use"])
-@pytest.mark.parametrize("library", ["gevent", "eventlet"])
-def test_greenlets_take_turns_whenever_patched(
-    server: Server, conn: redis.StrictRedis, key: str, library: str, when: str
-) -> None:
+@pytest.mark.parametrize(("library", "wanted", "expected"), [SETUPS[0], SETUPS[2]])
+def test_greenlets_take_turns_whenever_patched(server, conn, key, library, wanted, expected, when):
     patch = PATCH[library]
     before = {
         "first": [patch, MAKE],
@@ -103,79 +103,40 @@ def test_greenlets_take_turns_whenever_patched(
         "after its use": [MAKE, USE, patch],
     }[when]
     script = "\n".join([*before, SPAWN[library], WORK])
-    command = [sys.executable, "-c", script, str(server.port), key]
+    command = [sys.executable, "-c", script, str(server.port), key, wanted, expected]
     ran = run_program(command)
     assert (ran.stdout, ran.returncode) == ("done\n", 0), ran.stderr
     assert leftovers(conn, key) == []
 
 
-@pytest.mark.parametrize("library", ["gevent", "eventlet"])
-def test_greenlets_take_turns_where_threads_are_not_patched(
-    server: Server, conn: redis.StrictRedis, key: str, library: str
-) -> None:
+@pytest.mark.parametrize(("library", "wanted", "expected"), SETUPS)
+def test_greenlets_take_turns_where_threads_are_not_patched(server, conn, key, library, wanted, expected):
     patch = PATCH[library].replace("patch_all()", "patch_all(thread=False)")
     patch = patch.replace("monkey_patch()", "monkey_patch(thread=False)")
     assert "thread=False" in patch
     script = "\n".join([patch, MAKE, SPAWN[library], WORK])
-    command = [sys.executable, "-c", script, str(server.port), key]
+    command = [sys.executable, "-c", script, str(server.port), key, wanted, expected]
     ran = run_program(command)
     assert (ran.stdout, ran.returncode) == ("done\n", 0), ran.stderr
     assert leftovers(conn, key) == []
 
 
-def test_a_url_is_refused_under_gevent_at_first_use(server: Server, key: str) -> None:
+def test_a_url_is_refused_under_eventlet_at_first_use(server: Server, key: str) -> None:
     """Every greenlet would stand still for as long as one waits, the holder too."""
     script = f"""
 import sys
 from redismutex import RedisMutex, MutexConfigError
 early = RedisMutex(sys.argv[1])
-{PATCH["gevent"]}
+{PATCH["eventlet"]}
 for work in (lambda: early.acquire_lock(sys.argv[2]), lambda: RedisMutex(sys.argv[1])):
     try:
         work()
     except MutexConfigError as error:
-        assert "gevent" in str(error) and "client" in str(error), error
+        assert "eventlet" in str(error) and "client" in str(error), error
         print("refused", early.transport)
 """
-    ran = run_script(script, server.url, key)
+    ran = run_program([sys.executable, "-c", script, server.url, key])
     assert ran.stdout == "refused native\n" * 2, ran.stderr
-
-
-WEB = (
-    LIMITS
-    + """
-import json, os, time, redis
-from redismutex import RedisMutex, BlockTimeExceedError
-
-conn = redis.StrictRedis(host="127.0.0.1", port=int(os.environ["PORT"]), db=1)
-key = os.environ["KEY"]
-mutex = RedisMutex(conn, **PATIENT)
-# As an application does that looks something up while it is loaded.
-with mutex.acquire_lock(key):
-    pass
-
-def application(environ, start_response):
-    with mutex.acquire_lock(key):
-        inside = conn.incr(key + ":inside")
-        time.sleep(0.01)
-        conn.decr(key + ":inside")
-        answer = [os.getpid(), inside, mutex.key, mutex.transport]
-    start_response("200 OK", [("Content-Type", "application/json")])
-    return [json.dumps(answer).encode()]
-"""
-)
-
-
-def fetch(url: str) -> Any:
-    with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
-        return json.load(answer)
-
-
-def answers(url: str) -> bool:
-    try:
-        return bool(fetch(url))
-    except OSError:
-        return False
 
 
 def end(process: subprocess.Popen[Any]) -> None:
@@ -186,33 +147,6 @@ def end(process: subprocess.Popen[Any]) -> None:
         process.kill()
         process.wait()
         raise
-
-
-def test_gunicorn_with_gevent_and_preload_serves_all(
-    server: Server, conn: redis.StrictRedis, key: str, tmp_path: Path
-) -> None:
-    (tmp_path / "web.py").write_text(WEB)
-    port = free_port()
-    options = ["-k", "gevent", "--preload", "-w", "2", "-b", f"127.0.0.1:{port}", "--graceful-timeout", "3"]
-    command = [sys.executable, "-m", "gunicorn", *options, "web:application"]
-    environment = {**os.environ, "PORT": str(server.port), "KEY": key}
-    with subprocess.Popen(command, cwd=tmp_path, env=environment, stderr=subprocess.DEVNULL) as process:
-        try:
-            url = f"http://127.0.0.1:{port}/"
-            eventually(lambda: answers(url))
-            served: list[Any] = []
-
-            def both_workers_serve() -> bool:
-                """The second worker may start long after the first."""
-                with ThreadPoolExecutor(30) as pool:
-                    served.extend(pool.map(fetch, [url] * 60))
-                return len({answer[0] for answer in served}) == 2
-
-            eventually(both_workers_serve)
-        finally:
-            end(process)
-    assert [answer[1:] for answer in served] == [[1, key, "client"]] * len(served)
-    assert leftovers(conn, key) == []
 
 
 TASKS = (
@@ -231,7 +165,7 @@ mutex = RedisMutex(conn, **PATIENT)
 @app.task
 def work():
     with mutex.acquire_lock(key):
-        if conn.incr(key + ":inside") == 1 and mutex.transport == "client":
+        if conn.incr(key + ":inside") == 1 and mutex.transport == "native":
             conn.incr(key + ":done")
         time.sleep(0.01)
         conn.decr(key + ":inside")
@@ -260,7 +194,7 @@ def test_a_celery_worker_with_gevent_does_all_tasks(
 
 TIMEOUT = """
 import gevent, os, signal, sys
-server = int(sys.argv[3])
+server = int(sys.argv[5])
 mutex.holder(key)
 os.kill(server, signal.SIGSTOP)
 def count():
@@ -279,9 +213,9 @@ os.kill(server, signal.SIGCONT)
 """
 
 
-def test_timeout_of_gevent_waits_for_no_silent_server(own_server: Callable[..., Server], key: str) -> None:
+def test_timeout_of_gevent_waits_for_no_silent_server(own_server, key, transport):
     server = own_server()
     script = PATCH["gevent"] + MAKE + TIMEOUT
-    ended = run_script(script, str(server.port), key, str(server.process.pid))
+    ended = run_script(script, str(server.port), key, transport, transport, str(server.process.pid))
     assert (ended.stdout, ended.stderr) == ("timeout\nlater\n", "")
     eventually(lambda: leftovers(server.client(), key) == [])

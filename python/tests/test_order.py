@@ -93,7 +93,8 @@ import sys, time, gevent, redis
 from redismutex import RedisMutex
 # One connection in the pool: the subscription must not take it.
 pool = redis.BlockingConnectionPool.from_url(sys.argv[1], max_connections=1, decode_responses=True)
-with RedisMutex(redis.StrictRedis(connection_pool=pool), delay=PATIENCE, **PATIENT).acquire(b"\\xff"):
+client = redis.StrictRedis(connection_pool=pool)
+with RedisMutex(client, delay=PATIENCE, transport="client", **PATIENT).acquire(b"\\xff"):
     pass
 """
 )

@@ -345,20 +345,6 @@ def test_no_password_of_a_client_is_shown() -> None:
     assert "secret" not in str(caught.value)
 
 
-def test_gevent_goes_through_the_client(conn: redis.StrictRedis, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkey = mock.Mock(is_module_patched=lambda name: name == "socket")
-    monkeypatch.setitem(__import__("sys").modules, "gevent.monkey", monkey)
-    assert RedisMutex(conn).transport == "client"
-
-
-def test_gevent_and_a_url_are_refused(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Every greenlet would stand still for as long as one waits, the holder too."""
-    monkey = mock.Mock(is_module_patched=lambda name: name == "socket")
-    monkeypatch.setitem(__import__("sys").modules, "gevent.monkey", monkey)
-    with pytest.raises(MutexConfigError, match=r"gevent.*client"):
-        RedisMutex(server.url)
-
-
 def test_what_does_not_run_commands_at_once_is_no_client(conn: redis.StrictRedis) -> None:
     asynchronous = redis.asyncio.Redis()
     for thing in (conn.pipeline(), conn.pubsub(), asynchronous.pipeline(), asynchronous.pubsub()):

@@ -65,7 +65,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     def _check_client(self) -> None:
         if self._transport_name == "client" and detection.is_async_client(self.redis):
             raise MutexConfigError("an asyncio client like this one can only be used by redismutex.aio.RedisMutex")
-        greenlets = patches.greenlets()
+        greenlets = patches.unsupported_greenlets()
         if self._transport_name == "native" and greenlets:
             raise MutexConfigError(f"{greenlets}: give a client of redis-py or valkey-py instead of a URL")
 

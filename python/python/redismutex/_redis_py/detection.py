@@ -106,7 +106,7 @@ def is_async_client(connection: object) -> bool:
 
 def from_url(url: str) -> ServerConfig:
     patched = patches.sockets()
-    if patched and not patches.greenlets():
+    if patched and not patches.unsupported_greenlets():
         raise MutexConfigError(
             f"{patched}, and a URL would bypass that: give a client of redis-py or valkey-py instead"
         )
@@ -133,13 +133,16 @@ def from_quorum(connections: Any) -> ServerConfig:
 def from_client(connection: Any, falls_back: bool = False) -> Union[ServerConfig, UnsupportedClient]:
     """The settings of a native connection to the client's server, or why there can be none.
     `falls_back`: whether locks may use the client if only its TLS library accepts the
-    certificates."""
+    certificates, or if its credential provider may need gevent's hub."""
     profile = overrides.profile(connection)
     reason = patches.sockets() or profile.reason
     if reason:
         return UnsupportedClient(reason)
     found = _from_settings(profile.client)
     if not isinstance(found, UnsupportedClient):
+        if falls_back and found["credentials"] is not None and patches.gevent_has_sockets():
+            # A native connection calls it on another thread, where the sockets of greenlets fail.
+            return UnsupportedClient("its credential provider may use sockets of gevent's hub")
         if found["url"].startswith("rediss"):
             refusal = tls_fallback.refusal(profile.client)
             if refusal and falls_back:

@@ -1,6 +1,6 @@
 """Detects process-wide monkeypatches of sockets and client classes, by gevent, tests or proxies.
 
-A native connection would bypass these patches.
+A native connection would bypass these patches, except gevent's, whose hub can drive it.
 """
 
 from __future__ import annotations
@@ -21,10 +21,20 @@ _TRACERS = {
 }  # fmt: skip
 
 
-def greenlets() -> Optional[str]:
-    """Describes a gevent or eventlet patch, under which native calls would block all greenlets."""
+def gevent_has_sockets() -> bool:
     monkey = sys.modules.get("gevent.monkey")
-    if monkey is not None and monkey.is_module_patched("socket"):
+    return monkey is not None and bool(monkey.is_module_patched("socket"))
+
+
+def greenlets() -> bool:
+    """Whether gevent or eventlet has patched the sockets."""
+    return gevent_has_sockets() or unsupported_greenlets() is not None
+
+
+def unsupported_greenlets() -> Optional[str]:
+    """Describes a patch under which native calls would block all greenlets."""
+    # On Windows, the reactor has no sockets that a hub could watch.
+    if sys.platform == "win32" and gevent_has_sockets():
         return "gevent has patched the sockets"
     patcher = sys.modules.get("eventlet.patcher")
     if patcher is not None and patcher.is_monkey_patched("socket"):
@@ -33,15 +43,17 @@ def greenlets() -> Optional[str]:
 
 
 def sockets() -> Optional[str]:
-    """Describes any patch of the socket module: greenlets, pytest-socket, PySocks or a resolver."""
-    if greenlets():
-        return greenlets()
-    if socket.socket.__module__ != "socket":
+    """Describes a patch of the socket module: eventlet, pytest-socket, PySocks or a resolver."""
+    if unsupported_greenlets():
+        return unsupported_greenlets()
+    library = "gevent" if gevent_has_sockets() else "socket"
+    if _root(socket.socket.__module__) != library:
         return f"{_owner(socket.socket)} has replaced socket.socket"
     # The class is the original, but its `connect` may still be patched.
-    if socket.socket.connect is not _socket.socket.connect:
-        return f"{_owner(socket.socket.connect)} has replaced socket.socket.connect"
-    if not is_defined_in(socket.getaddrinfo, "socket"):
+    connect = socket.socket.connect
+    if connect is not _socket.socket.connect and not is_defined_in(connect, library):
+        return f"{_owner(connect)} has replaced socket.socket.connect"
+    if not is_defined_in(socket.getaddrinfo, "socket") and not is_defined_in(socket.getaddrinfo, library):
         return f"{_owner(socket.getaddrinfo)} has replaced socket.getaddrinfo"
     return None
 

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Callable, Optional, Union
+from typing import Any, Union
 
-from .. import _core
 from .._calls import Call
 from .._redis_py import detection
 from .._redis_py.tls_fallback import AsyncTlsFallback
@@ -14,6 +13,7 @@ from .._types import FailoverSettings, NativeSettings, ServerConfig
 from ..errors import MutexConfigError
 from .adapters import ProxyTransport, through_client, with_key_mapping
 from .client.aio import ClientTransport, drive
+from .driver import DrivenGrant
 from .event_loop import LoopConnections
 
 
@@ -29,48 +29,14 @@ class NativeTransport:
         return NativeTransport(self._loop, self._server, settings)
 
     async def call(self, call: Call) -> Any:
-        outcome = await self._loop.run(self._mutex.call(call))
-        if isinstance(outcome, _core.AsyncGuard):
-            return NativeGrant(self._loop, outcome)
-        return [NativeGrant(self._loop, guard) for guard in outcome] if isinstance(outcome, list) else outcome
+        return NativeGrant.wrap(self._loop, await self._loop.run(self._mutex.call(call)))
 
 
-class NativeGrant:
-    """Adapts a `_core.AsyncGuard` to the `AsyncGrant` protocol."""
-
-    def __init__(self, loop: LoopConnections, guard: _core.AsyncGuard) -> None:
-        self._loop = loop
-        self._guard = guard
-        self.value: str = guard.value
-        self.fence: Optional[int] = guard.fence
-        self.due: Optional[float] = guard.due
-        self.observe: Callable[[_core.EventQueue, int], None] = guard.observe
-        self.remaining: Callable[[], float] = guard.remaining
-        self.valid_for: Callable[[], float] = guard.valid_for
-        self.keep_for: Callable[[float], None] = guard.keep_for
-        self.is_valid: Callable[[], bool] = guard.is_valid
-        self.is_lost: Callable[[], bool] = guard.is_lost
-        self.leak: Callable[[], None] = guard.leak
-        self.give_back: Callable[[], None] = guard.give_back
+class NativeGrant(DrivenGrant):
+    """An `AsyncGrant` on a native connection."""
 
     async def wait_lost(self) -> None:
-        await self._loop.run(self._guard.lost())
-
-    async def extend(self, expiry: float) -> None:
-        await self._loop.run(self._guard.extend(expiry))
-
-    async def downgrade(self) -> None:
-        try:
-            await self._loop.run(self._guard.downgrade())
-        finally:
-            # A cancellation may arrive after the downgrade has succeeded.
-            self.value, self.fence = self._guard.value, self._guard.fence
-
-    async def note_end(self, exit_code: int) -> None:
-        await self._loop.run(self._guard.note_end(exit_code))
-
-    async def release(self) -> None:
-        await self._loop.run(self._guard.release())
+        await self._run(self._guard.lost())
 
 
 def to_server(loop: LoopConnections, server: ServerConfig, settings: NativeSettings) -> Any:

@@ -8,16 +8,17 @@ import math
 import sys
 import weakref
 from functools import partial
-from typing import Any, Optional
+from typing import Any
 
 from .. import _core
 from .._redis_py import detection
 from .._runtime.threads import after_fork_in_child
 from .._types import NativeSettings, ServerConfig
 from .adapters import with_key_mapping
+from .driver import Driver
 
 
-class LoopConnections:
+class LoopConnections(Driver):
     """The reactor and the native connections of one event loop, which owns this object."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -33,7 +34,7 @@ class LoopConnections:
         else:
             self._reactor = _core.Reactor()
             wakeup_fd = self._reactor.fileno()
-            loop.add_reader(wakeup_fd, self._turn, wakeup_fd, awaited)
+            loop.add_reader(wakeup_fd, self._on_wakeup, wakeup_fd, awaited)
 
     def mutex_for(self, server: ServerConfig, settings: NativeSettings) -> Any:
         """The shared mutex for `server`, which lives as long as the loop. Call `configured` on the
@@ -55,41 +56,31 @@ class LoopConnections:
         future, awaited = running.create_future(), self._awaited()
         if awaited is not None:
             awaited.add(future)
-        operation.start(weakref.ref(future))
-        self._turn()
         try:
+            self._start(operation, future, is_alone=awaited is None or len(awaited) == 1)
             await future
         except BaseException:
-            operation.cancel()
-            self._turn()
+            self._cancel(operation)
             raise
         finally:
             if awaited is not None:
                 awaited.discard(future)
         return operation.result()
 
-    if sys.platform == "win32":
+    def _on_wakeup(self, fd: int, _awaited: object) -> None:
+        self._turn(fd)
 
-        def _turn(self) -> None:
-            self._reactor.turn()
+    def _turn_soon(self) -> object:
+        return asyncio.get_running_loop().call_soon(self._turn)
 
-    else:
-
-        def _turn(self, fd: Optional[int] = None, _awaited: object = None) -> None:
-            """Runs the reactor, then updates which sockets the event loop watches."""
-            watch, loop = self._reactor.turn(fd), self._loop()
-            if watch is None or loop is None or loop.is_closed():
-                return
-            read, gone, write, written = watch
-            for fd in written:
-                loop.remove_writer(fd)
-            for fd in gone:
-                loop.remove_writer(fd)
-                loop.remove_reader(fd)
-            for fd in read:
-                loop.add_reader(fd, self._turn, fd)
-            for fd in write:
-                loop.add_writer(fd, self._turn, fd)
+    def _watch(self, fd: int, writes: bool, is_wanted: bool) -> None:
+        loop = self._loop()
+        if loop is None or loop.is_closed():
+            return
+        if is_wanted:
+            (loop.add_writer if writes else loop.add_reader)(fd, self._turn, fd)
+        else:
+            (loop.remove_writer if writes else loop.remove_reader)(fd)
 
 
 def _schedule_turn(reference: weakref.ref[LoopConnections]) -> None:

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Optional
 
 from .. import _core
-from .._redis_py import detection
+from .._redis_py import detection, patches
 from .._redis_py.tls_fallback import TlsFallback
 from .._runtime.shutdown import at_exit
 from .._runtime.threads import after_fork_in_child
@@ -20,10 +20,10 @@ from .client.blocking import ClientTransport, drive
 
 # Reentrant, because a signal handler may acquire a lock while its thread holds this one.
 _lock = threading.RLock()
-_mutexes: weakref.WeakValueDictionary[Any, _core.Mutex] = weakref.WeakValueDictionary()
+_mutexes: weakref.WeakValueDictionary[Any, Any] = weakref.WeakValueDictionary()
 # `_kept` holds each connection for as long as the client's pool lives, so that a program that
 # creates a mutex for each call does not reconnect each time.
-_kept: weakref.WeakKeyDictionary[Any, _core.Mutex] = weakref.WeakKeyDictionary()
+_kept: weakref.WeakKeyDictionary[Any, Any] = weakref.WeakKeyDictionary()
 
 
 def mutex_for(server: ServerConfig, owner: Optional[object], settings: NativeSettings) -> Any:
@@ -57,12 +57,17 @@ def _for_proxied_client(failover: FailoverSettings, client: Any, settings: Nativ
     return mutex_for({**found, "failover": failover}, owner_of(client), settings).configured(settings)
 
 
-def _connected(server: ServerConfig, owner: Optional[object], settings: NativeSettings) -> _core.Mutex:
-    identity = (os.getpid(), *detection.identity(server))
+def _connected(server: ServerConfig, owner: Optional[object], settings: NativeSettings) -> Any:
+    kind: Any = _core.Mutex
+    if patches.gevent_has_sockets():
+        from .gevent_hub import HubMutex
+
+        kind = HubMutex
+    identity = (os.getpid(), kind, *detection.identity(server))
     with _lock:
         mutex = _mutexes.get(identity)
         if mutex is None:
-            mutex = _mutexes[identity] = _core.Mutex(server, settings["expiry"])
+            mutex = _mutexes[identity] = kind(server, settings["expiry"])
         if owner is not None:
             _kept[owner] = mutex
     return mutex

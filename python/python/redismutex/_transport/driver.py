@@ -1,0 +1,104 @@
+"""Drives a `_core.Reactor` from an event loop: what asyncio and gevent have in common."""
+
+from __future__ import annotations
+
+import weakref
+from abc import ABC, abstractmethod
+from typing import Any, Callable, Optional
+
+from .. import _core
+
+
+class Driver(ABC):
+    """Runs the operations of one reactor, and has an event loop watch its sockets."""
+
+    _reactor: _core.Reactor
+    # The callback of `_turn_soon`. In gevent it is false once it has run, however it ended.
+    _next_turn: object = None
+
+    @abstractmethod
+    def run(self, operation: _core.Operation) -> Any:
+        """The result of `operation`; in asyncio, an awaitable of it."""
+
+    @abstractmethod
+    def _turn_soon(self) -> object:
+        """Schedules `_turn` after the tasks that are ready to run, and returns the callback."""
+
+    @abstractmethod
+    def _watch(self, fd: int, writes: bool, is_wanted: bool) -> None:
+        """Starts or stops calling `_turn(fd)` whenever `fd` is readable, or else writable."""
+
+    def _start(self, operation: _core.Operation, future: object, is_alone: bool) -> None:
+        """Starts `operation`, whose end completes `future`. Beside other operations it waits for
+        one round of the event loop, so that they share a write and a batch."""
+        operation.start(weakref.ref(future))
+        if is_alone:
+            self._turn()
+        elif not self._next_turn:
+            self._next_turn = self._turn_soon()
+
+    def _cancel(self, operation: _core.Operation) -> None:
+        """Cancels `operation`, and releases any lock that it acquired."""
+        # A release that is cancelled before its first turn would leave the lock held.
+        self._turn()
+        operation.cancel()
+        self._turn()
+
+    def _turn(self, *fd: int) -> None:
+        """Runs the reactor, then updates which sockets the event loop watches."""
+        self._next_turn = None
+        changes = self._reactor.turn(*fd)
+        if changes is not None:
+            read, gone, write, written = changes
+            for one in (*written, *gone):
+                self._watch(one, writes=True, is_wanted=False)
+            for one in gone:
+                self._watch(one, writes=False, is_wanted=False)
+            for one in read:
+                self._watch(one, writes=False, is_wanted=True)
+            for one in write:
+                self._watch(one, writes=True, is_wanted=True)
+
+
+class DrivenGrant:
+    """Adapts a `_core.AsyncGuard`. The methods that need the server return what `Driver.run` does."""
+
+    def __init__(self, driver: Driver, guard: _core.AsyncGuard) -> None:
+        self._run = driver.run
+        self._guard = guard
+        self.due: Optional[float] = guard.due
+        self.observe: Callable[[_core.EventQueue, int], None] = guard.observe
+        self.remaining: Callable[[], float] = guard.remaining
+        self.valid_for: Callable[[], float] = guard.valid_for
+        self.keep_for: Callable[[float], None] = guard.keep_for
+        self.is_valid: Callable[[], bool] = guard.is_valid
+        self.is_lost: Callable[[], bool] = guard.is_lost
+        self.leak: Callable[[], None] = guard.leak
+        self.give_back: Callable[[], None] = guard.give_back
+
+    @classmethod
+    def wrap(cls, driver: Driver, outcome: Any) -> Any:
+        """The outcome of a call, with a grant for each guard in it."""
+        if isinstance(outcome, _core.AsyncGuard):
+            return cls(driver, outcome)
+        return [cls(driver, guard) for guard in outcome] if isinstance(outcome, list) else outcome
+
+    @property
+    def value(self) -> str:
+        return self._guard.value
+
+    @property
+    def fence(self) -> Optional[int]:
+        return self._guard.fence
+
+    def extend(self, expiry: float) -> Any:
+        return self._run(self._guard.extend(expiry))
+
+    def downgrade(self) -> Any:
+        return self._run(self._guard.downgrade())
+
+    def note_end(self, exit_code: int) -> Any:
+        return self._run(self._guard.note_end(exit_code))
+
+    def release(self) -> Any:
+        return self._run(self._guard.release())

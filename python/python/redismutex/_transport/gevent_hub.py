@@ -1,0 +1,240 @@
+"""Attaches native connections to gevent, with one reactor for the hub of each thread.
+
+This module imports gevent, so it is loaded only after gevent has patched the sockets.
+"""
+
+from __future__ import annotations
+
+import logging
+import weakref
+from typing import Any, Callable, Optional
+
+import gevent
+from gevent.event import AsyncResult
+from gevent.hub import Hub
+from gevent.monkey import get_original
+
+from .. import _core
+from .._calls import Call
+from .._log import logger, now
+from .._runtime.shutdown import at_exit
+from .._runtime.threads import after_fork_in_child
+from .._types import Login, NativeSettings, ServerConfig
+from .driver import DrivenGrant, Driver
+
+# The pause in a wait that no watcher ends: for another thread's connection, or at exit.
+_POLL_SECONDS = 0.001
+_EXIT_SECONDS = 1.0
+# The event masks of `loop.io`.
+_READ, _WRITE = 1, 2
+# Has a value for each real thread; the patched class has one for each greenlet.
+_ThreadLocal = get_original("_thread", "_local")
+
+
+class HubConnections(Driver):
+    """The reactor of one hub. Its thread owns this object, and its guards share it."""
+
+    def __init__(self, loop: Any) -> None:
+        self.loop = loop
+        self._reactor = _core.Reactor()
+        self._awaited: set[AsyncResult] = set()
+        self._is_inherited = False
+        wakeup = (self._reactor.fileno(), _READ)
+        # Any thread may change `_wanted`, but only the hub's thread may touch the watchers.
+        self._wanted = {wakeup}
+        self._watchers: dict[tuple[int, int], Any] = {}
+        self._update_watchers()
+        self._wakeup = self._watchers[wakeup]
+        _all.add(self)
+
+    def connect(self, server: ServerConfig, expiry: Optional[float]) -> _core.AsyncMutex:
+        mutex = _core.AsyncMutex(self._reactor, server, expiry)
+        _mutexes[id(mutex)] = mutex
+        return mutex
+
+    def run(self, operation: _core.Operation) -> Any:
+        """Suspends this greenlet until `operation` ends. A `gevent.Timeout` or a `kill` cancels it."""
+        result = AsyncResult()
+        try:
+            if self._is_of_this_thread():
+                self._wait(operation, result)
+            else:
+                self._poll(operation, result)
+        except BaseException:
+            self._cancel(operation)
+            raise
+        return operation.result()
+
+    def abandon(self) -> None:
+        """Stops reading in a forked child, which would otherwise take its parent's replies."""
+        self._is_inherited = True
+        if self._is_of_this_thread():
+            self._wanted.clear()
+            # Not at once: until gevent has reset the loop, its epoll instance is the parent's.
+            self.loop.run_callback(self._update_watchers)
+
+    def _is_of_this_thread(self) -> bool:
+        return getattr(_thread, "connections", None) is self
+
+    def _wait(self, operation: _core.Operation, result: AsyncResult) -> None:
+        try:
+            self._awaited.add(result)
+            # A hub whose watchers are all unreferenced raises `LoopExit`.
+            self._wakeup.ref = True
+            self._start(operation, result, is_alone=len(self._awaited) == 1)
+            result.wait()
+        finally:
+            self._awaited.discard(result)
+            if not self._awaited and not self._is_inherited:
+                self._wakeup.ref = False
+
+    def _poll(self, operation: _core.Operation, result: AsyncResult) -> None:
+        """Turns the reactor from another thread, because its own may be busy or may have ended."""
+        self._start(operation, result, is_alone=True)
+        while not result.ready():
+            gevent.sleep(_POLL_SECONDS)
+            for fd, _ in self._wanted.copy():
+                self._turn(fd)
+
+    def _turn(self, *fd: int) -> None:
+        if not self._is_inherited:
+            super()._turn(*fd)
+
+    def _turn_soon(self) -> object:
+        return self.loop.run_callback(self._turn)
+
+    def _watch(self, fd: int, writes: bool, is_wanted: bool) -> None:
+        (self._wanted.add if is_wanted else self._wanted.discard)((fd, _WRITE if writes else _READ))
+        if self._is_of_this_thread():
+            self._update_watchers()
+        elif self.loop.ptr:
+            # `ptr` is null once the loop is destroyed.
+            self.loop.run_callback_threadsafe(self._update_watchers, True)
+
+    def _update_watchers(self, renews: bool = False) -> None:
+        """`renews`: whether a descriptor may have been closed and reused since the last update."""
+        wanted = self._wanted.copy()
+        for key in list(self._watchers):
+            if key not in wanted or (renews and key[0] != self._reactor.fileno()):
+                watcher = self._watchers.pop(key)
+                watcher.stop()
+                watcher.close()
+        for key in wanted - self._watchers.keys():
+            watcher = self._watchers[key] = self.loop.io(*key)
+            # An idle connection must not keep `gevent.wait()` from returning.
+            watcher.ref = False
+            # gevent stops a watcher whose callback raises, as a signal handler can make any Python
+            # function do. The reference is weak because the loop of an ended thread is never freed.
+            watcher.start(self.loop.run_callback, _on_ready, weakref.ref(self), key[0])
+
+
+def _on_ready(reference: weakref.ref[HubConnections], fd: int) -> None:
+    if (connections := reference()) is not None:
+        connections._turn(fd)
+
+
+class HubGrant(DrivenGrant):
+    """A `Grant` for greenlets."""
+
+    def lost_within(self, seconds: float) -> bool:
+        if not self.is_lost():
+            gevent.sleep(min(seconds, self.valid_for()))
+        return self.is_lost()
+
+
+class HubMutex:
+    """Takes the place of `_core.Mutex`, with a connection for each thread that uses it."""
+
+    def __init__(self, server: ServerConfig, expiry: Optional[float]) -> None:
+        provider = server["credentials"]
+        self._server = server if provider is None else {**server, "credentials": lambda: _login(provider)}
+        self._expiry = expiry
+        self._thread = _ThreadLocal()
+
+    def configured(self, settings: NativeSettings) -> HubTransport:
+        return HubTransport(self, settings)
+
+    def on(self, hub: HubConnections) -> _core.AsyncMutex:
+        """The mutex on `hub`, which must be that of this thread."""
+        own = self._thread
+        if getattr(own, "hub", None) is not hub:
+            own.mutex, own.hub = hub.connect(self._server, self._expiry), hub
+        mutex: _core.AsyncMutex = own.mutex
+        return mutex
+
+
+class HubTransport:
+    """Runs lock operations on the connection of the calling thread."""
+
+    def __init__(self, shared: HubMutex, settings: NativeSettings) -> None:
+        self._shared = shared
+        self._settings = settings
+        # Bound at once, because `TlsFallback` expects unusable certificates to raise here.
+        self._bind(_current())
+
+    def configured(self, settings: NativeSettings) -> HubTransport:
+        return HubTransport(self._shared, settings)
+
+    def call(self, call: Call) -> Any:
+        # Read `_bound` only once, because another thread may replace it.
+        hub, (bound, mutex) = _current(), self._bound
+        if bound is not hub:
+            mutex = self._bind(hub)
+        return HubGrant.wrap(hub, hub.run(mutex.call(call)))
+
+    def _bind(self, hub: HubConnections) -> _core.AsyncMutex:
+        mutex = self._shared.on(hub).configured(self._settings)
+        self._bound = (hub, mutex)
+        return mutex
+
+
+def _login(provider: Callable[[], Login]) -> Login:
+    """Runs on a short-lived thread of the extension, where a patched socket makes a new hub."""
+    try:
+        return provider()
+    finally:
+        # gevent would keep that hub's descriptors open forever.
+        gevent.get_hub().destroy(destroy_loop=True)
+
+
+_thread = _ThreadLocal()
+_all: weakref.WeakSet[HubConnections] = weakref.WeakSet()
+_mutexes: weakref.WeakValueDictionary[int, _core.AsyncMutex] = weakref.WeakValueDictionary()
+
+
+def _current() -> HubConnections:
+    loop = gevent.get_hub().loop
+    ours: Optional[HubConnections] = getattr(_thread, "connections", None)
+    if ours is None or ours.loop is not loop:
+        ours = _thread.connections = HubConnections(loop)
+    return ours
+
+
+@after_fork_in_child
+def _forget_hubs() -> None:
+    for connections in _all:
+        connections.abandon()
+    _thread.connections = None
+
+
+def _finish_releases() -> None:
+    """Waits for the locks of dropped guards. A connection does that when it is closed, but a
+    suspended greenlet keeps it open, and so does a child of `multiprocessing`."""
+    until = now() + _EXIT_SECONDS
+    for reference in _mutexes.valuerefs():
+        while (mutex := reference()) is not None and mutex.is_releasing() and now() < until:
+            get_original("time", "sleep")(_POLL_SECONDS)
+
+
+at_exit(_finish_releases)
+
+
+def _log_outside_hub(record: logging.LogRecord) -> bool:
+    """Passes a record of the reactor to a greenlet, because a handler cannot wait in the hub."""
+    is_in_hub = isinstance(gevent.getcurrent(), Hub)
+    if is_in_hub:
+        gevent.spawn(logger.handle, record)
+    return not is_in_hub
+
+
+logger.addFilter(_log_outside_hub)

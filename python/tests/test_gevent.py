@@ -1,0 +1,323 @@
+"""The native transport under gevent. Each test patches a process of its own."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+import pytest
+
+from conftest import LIMITS, eventually, leftovers, run_program
+from surroundings import PATCH
+from test_pause import pause
+from test_tls import encrypted  # noqa: F401 (a fixture)
+from test_topologies import cluster, port_of, sentinel  # noqa: F401 (fixtures)
+
+START = (
+    LIMITS
+    + """
+import logging, os, sys, time, gevent, redis, redismutex
+from redismutex import LockLost, RedisMutex
+
+logging.getLogger("redismutex").addHandler(logging.NullHandler())
+url, key = sys.argv[1:3]
+conn, mutex = redis.from_url(url), RedisMutex(url, **PATIENT)
+
+def eventually(holds):
+    with gevent.Timeout(PATIENCE):
+        while not holds():
+            gevent.sleep(0.01)
+
+def queued():
+    return conn.zcard("redismutex:{%s}:queue" % key)
+
+def take_turns(mutex, greenlets=5, inside=[]):
+    assert mutex.transport == "native"
+    def work():
+        for _ in range(4):
+            with mutex.acquire(key):
+                inside.append(1)
+                gevent.sleep(0.001)
+                assert inside.pop() and not inside
+    gevent.joinall([gevent.spawn(work) for _ in range(greenlets)], raise_error=True)
+"""
+)
+
+
+def check(script, server, key, *args, patch=PATCH["gevent"]):
+    command = [sys.executable, "-c", patch + START + script, server.url, key, *args]
+    ran = run_program(command)
+    assert (ran.returncode, ran.stderr) == (0, ""), ran.stderr
+
+
+OPERATIONS = """
+with mutex.acquire(key) as guard:
+    assert mutex.try_acquire(key) is None and mutex.holder(key).value == guard.value
+    guard.extend(600)
+    assert conn.pttl(key) > 500_000
+    written = guard.fence
+    guard.downgrade()
+    assert guard.fence > written
+    mutex.acquire(key, shared=True).release()
+with mutex.acquire_all([key, key + "2"]):
+    assert conn.exists(key, key + "2") == 2
+
+guard = mutex.acquire(key)
+guard.leak()
+guard = mutex.adopt(key, guard.value)
+watcher = gevent.spawn(guard.lost.wait, PATIENCE)
+assert not guard.lost.wait(0.01) and mutex.release_by_force(key)
+try:
+    guard.extend(LONG_LEASE)
+except LockLost:
+    pass
+assert watcher.get()
+
+with mutex.once(key + ":once", 10**8):
+    pass
+assert not mutex.once(key + ":once", 10**8)
+
+computed = []
+def compute():
+    computed.append(gevent.sleep(0.01))
+    return b"page"
+calls = [gevent.spawn(mutex.get_or_compute, key + ":page", compute, LONG_LEASE) for _ in range(5)]
+assert [call.get() for call in calls] == [b"page"] * 5 and len(computed) == 1
+mutex.invalidate(key + ":page")
+assert mutex.get_or_compute(key + ":page", lambda: b"new") == b"new"
+
+with redismutex.Lock(conn, key, timeout=LONG_LEASE) as lock:
+    assert lock.extend(600) and lock.owned() and conn.pttl(key) > 500_000
+
+gevent.spawn(mutex.acquire(key).release).get()
+mutex.acquire(key)
+mutex.acquire(key).release()
+"""
+
+
+def test_every_operation(server, conn, key):
+    check(OPERATIONS, server, key)
+    assert leftovers(conn, key) == []
+
+
+INTERRUPTIONS = """
+def wait_briefly():
+    with gevent.Timeout(0.05, False):
+        mutex.acquire(key)
+
+with mutex.acquire(key):
+    waiter = gevent.spawn(mutex.acquire, key)
+    eventually(queued)
+    waiter.kill()
+    gevent.spawn(wait_briefly).get()
+    eventually(lambda: not queued())
+
+# The grant has reached the socket when its waiter is killed.
+guard = RedisMutex(conn, transport="client", **PATIENT).acquire(key)
+waiter = gevent.spawn(mutex.acquire, key)
+eventually(queued)
+guard.release()
+waiter.kill()
+del waiter
+
+# The release is killed before the turn that would send it.
+guard = mutex.acquire(key)
+waiter = gevent.spawn(mutex.acquire, key)
+eventually(queued)
+releasing = gevent.spawn(guard.release)
+gevent.spawn(releasing.throw)
+waiter.get().release()
+
+# The idle connection is no reason for the hub to go on.
+assert gevent.wait(timeout=PATIENCE)
+"""
+
+
+def test_timeout_and_kill_leave_nothing_behind(server, conn, key):
+    check(INTERRUPTIONS, server, key)
+    assert leftovers(conn, key) == []
+
+
+BATCHES = """
+def scripts():
+    return conn.info("commandstats")["cmdstat_evalsha"]["calls"]
+mutex.acquire(key).release()
+before = scripts()
+greenlets = [gevent.spawn(mutex.acquire, f"{key}:{number}") for number in range(1000)]
+guards = [greenlet.get() for greenlet in greenlets]
+assert scripts() - before < 50, scripts() - before
+gevent.joinall([gevent.spawn(guard.release) for guard in guards], raise_error=True)
+"""
+
+
+def test_greenlets_share_script_calls(quiet_server, key):
+    check(BATCHES, quiet_server, key)
+
+
+THREADS = """
+from concurrent.futures import ThreadPoolExecutor
+
+with ThreadPoolExecutor(3) as pool:
+    turns = [pool.submit(take_turns, mutex) for _ in range(3)]
+    take_turns(mutex)
+    [one.result() for one in turns]
+
+    # The hub of the guard is blocked, and one of its greenlets waits for the lock.
+    guard = mutex.acquire(key)
+    waiter = gevent.spawn(mutex.acquire, key)
+    eventually(queued)
+    pool.submit(guard.release).result()
+    guard = waiter.get()
+
+    # The other thread has to reconnect, and the hub must then watch the new socket.
+    conn.client_kill_filter(_type="normal", skipme=True)
+    conn.client_kill_filter(_type="pubsub")
+    pool.submit(guard.extend, 600).result()
+    guard.release()
+
+    guard = pool.submit(mutex.acquire, key).result()
+# The thread of the guard has ended.
+guard.extend(600)
+guard.release()
+
+def in_thread():
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(take_turns, mutex, 1).result()
+before = len(conn.client_list())
+for _ in range(5):
+    in_thread()
+# The mutex keeps the connection that it used last.
+eventually(lambda: len(conn.client_list()) <= before + 1)
+"""
+
+
+def test_each_thread_has_a_hub_and_may_use_any_guard(quiet_server, key):
+    patch = PATCH["gevent"].replace("patch_all()", "patch_all(thread=False, queue=False)")
+    check(THREADS, quiet_server, key, patch=patch)
+    assert leftovers(quiet_server.client(), key) == []
+
+
+FORK = """
+guard = mutex.acquire(key)
+waiter = gevent.spawn(mutex.acquire, key)
+eventually(queued)
+if not (child := os.fork()):
+    assert not guard.is_valid()
+    try:
+        guard.release()
+    except LockLost:
+        # The server hands the lock to the waiter, while only this process's hub runs.
+        assert mutex.release_by_force(key)
+        gevent.sleep(0.2)
+        os._exit(int(waiter.ready()))
+    os._exit(2)
+assert monkey.get_original("os", "waitpid")(child, 0)[1] == 0
+waiter.get().release()
+"""
+
+
+def test_forked_child_leaves_the_connection_and_the_waiters_to_its_parent(quiet_server, key):
+    check(FORK, quiet_server, key)
+    assert leftovers(quiet_server.client(), key) == []
+
+
+EXIT = """
+def acquire():
+    guard = mutex.acquire(key)
+    # The server discards a paused request whose client has gone.
+    conn.execute_command("CLIENT", "PAUSE", 200)
+    return guard
+"""
+EXITS = {
+    "held": "guard = acquire()",
+    "not awaited": "mutex = RedisMutex(url, wait_for_release=False, **PATIENT); acquire().release()",
+    "dropped beside a greenlet": "gevent.spawn(lambda mutex: gevent.sleep(PATIENCE), mutex); acquire()",
+    "dropped in a child": """
+import multiprocessing
+child = multiprocessing.get_context("fork").Process(target=acquire)
+child.start()
+child.join()
+""",
+}
+
+
+@pytest.mark.parametrize("case", EXITS)
+def test_exit_waits_for_releases(quiet_server, quiet_conn, key, case):
+    check(EXIT + EXITS[case], quiet_server, key)
+    eventually(lambda: leftovers(quiet_conn, key) == [])
+
+
+TOPOLOGIES = """
+import json
+cluster, sentinel, tls = map(json.loads, sys.argv[3:])
+for place in (
+    redis.RedisCluster("127.0.0.1", cluster),
+    redis.Sentinel([("127.0.0.1", sentinel)]).master_for("it"),
+    redis.Redis("127.0.0.1", ssl=True, **tls),
+):
+    take_turns(RedisMutex(place, **PATIENT))
+"""
+
+
+def test_cluster_sentinel_and_tls(server, key, cluster, sentinel, encrypted):  # noqa: F811
+    tls = {"port": encrypted.port, **encrypted.files()}
+    check(TOPOLOGIES, server, key, *map(json.dumps, (port_of(cluster), sentinel[0], tls)))
+
+
+PATCHES = """
+import socket, fakeredis
+from unittest import mock
+
+assert RedisMutex(conn).transport == "native"
+assert RedisMutex(fakeredis.FakeRedis()).transport == "client"
+for owner, name in ((redis.Redis, "set"), (socket, "getaddrinfo"), (socket, "socket"), (socket.socket, "connect")):
+    with mock.patch.object(owner, name):
+        assert RedisMutex(conn).transport == "client", name
+"""
+
+
+def test_mocks_are_not_bypassed(server, key):
+    check(PATCHES, server, key)
+
+
+CREDENTIALS = """
+class Provider(redis.CredentialProvider):
+    calls = 0
+    def get_credentials(self):
+        with redis.from_url(url) as vault:
+            vault.ping()
+        self.calls += 1
+        return "default", "any"
+
+provider = Provider()
+client = redis.from_url(url, credential_provider=provider)
+assert RedisMutex(client).transport == "client"
+guard = RedisMutex(client, transport="native", renew=True, expiry=SHORT_LEASE).acquire(key)
+# A renewal opens a connection of its own, while the hub is blocked.
+block, calls, before = monkey.get_original("time", "sleep"), provider.calls, float("inf")
+while 0 < (left := guard.remaining()) <= before:
+    before = left
+    block(0.01)
+assert guard.is_valid() and provider.calls > calls
+guard.release()
+"""
+
+
+def test_credential_provider_needs_no_hub_of_the_program(server, key):
+    check(CREDENTIALS, server, key)
+
+
+LOG = """
+class Remote(logging.Handler):
+    def emit(self, record):
+        conn.rpush(key + ":log", record.getMessage())
+
+logging.getLogger("redismutex").addHandler(Remote())
+gevent.spawn(mutex.acquire, key)
+eventually(lambda: b"failover pause" in (conn.lindex(key + ":log", 0) or b""))
+"""
+
+
+def test_pause_reaches_a_log_handler_that_waits(quiet_server, key):
+    pause(quiet_server)
+    check(LOG, quiet_server, key)

@@ -1,0 +1,109 @@
+"""gunicorn with gevent workers: under load, through forks, a failover and a blocked hub."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+from conftest import LIMITS, PATIENCE, eventually, free_port
+from test_greenlets import end
+from test_topologies import sentinel, sentinel_failover  # noqa: F401 (fixtures)
+
+WEB = (
+    LIMITS
+    + """
+import json, os, time, redis
+from gevent.monkey import get_original
+from redismutex import RedisMutex
+
+# A server that takes no part in the failover.
+witness = redis.from_url(os.environ["WITNESS"])
+settings = dict(renew=True, expiry=SHORT_LEASE, longest_lease=SHORT_LEASE, block_time=PATIENCE)
+mutex = RedisMutex(os.environ["LOCKS"], **settings)
+# With --preload, the master connects before it forks and before any patch.
+with mutex.acquire("work"):
+    pass
+
+def work():
+    with mutex.acquire("work") as guard:
+        inside = witness.incr("inside")
+        witness.rpush("fences", guard.fence)
+        time.sleep(0.005)
+        witness.decr("inside")
+    return inside
+
+def block():
+    name = f"block:{os.getpid()}"
+    with mutex.acquire(name) as guard:
+        witness.rpush("blocked", name)
+        get_original("time", "sleep")(3 * SHORT_LEASE)
+        is_kept = guard.is_valid() and mutex.holder(name).value == guard.value
+    return is_kept and work()
+
+def application(environ, start_response):
+    result = {"/": int, "/work": work, "/block": block}[environ["PATH_INFO"]]()
+    start_response("200 OK", [("Content-Type", "application/json")])
+    return [json.dumps([os.getpid(), mutex.transport, result]).encode()]
+"""
+)
+
+
+def fetch(url):
+    with urllib.request.urlopen(url, timeout=2 * PATIENCE) as answer:
+        return json.load(answer)
+
+
+def answers(url):
+    try:
+        return fetch(url)
+    except OSError:
+        return False
+
+
+def test_gevent_workers_keep_the_contract(sentinel_failover, quiet_server, tmp_path):  # noqa: F811
+    """One server with --preload and one without share a lock. The first worker of each blocks its
+    hub for three leases, while workers that are forked later serve requests through a failover."""
+    (locks, fail_over), witness = sentinel_failover, quiet_server.client()
+    (tmp_path / "web.py").write_text(WEB)
+    environment = {**os.environ, "LOCKS": locks, "WITNESS": quiet_server.url}
+    masters, served, stop = {}, [], threading.Event()
+
+    def load(url):
+        while not stop.wait(0.05):
+            served.append(fetch(f"{url}/work"))
+
+    with ExitStack() as stack:
+        for preload in (["--preload"], []):
+            address = f"127.0.0.1:{free_port()}"
+            options = ["-k", "gevent", "-b", address, "--timeout", "0", "--graceful-timeout", "3", *preload]
+            command = [sys.executable, "-m", "gunicorn", *options, "--log-level", "error", "web:application"]
+            masters[f"http://{address}"] = master = subprocess.Popen(command, cwd=tmp_path, env=environment)
+            stack.callback(end, master)
+        pool = stack.enter_context(ThreadPoolExecutor(10))
+        stack.callback(stop.set)
+        first = {eventually(lambda url=url: answers(url))[0] for url in masters}
+
+        blocks = [pool.submit(fetch, f"{url}/block") for url in masters]
+        eventually(lambda: witness.llen("blocked") == 2)
+        for master in masters.values():
+            master.send_signal(signal.SIGTTIN)
+        loads = [pool.submit(load, url) for url in [*masters] * 4]
+        eventually(lambda: len({pid for pid, _, _ in served} - first) == 2)
+        fail_over()
+        before = len(served)
+        served += [block.result() for block in blocks]
+        eventually(lambda: len(served) > before + 50 or any(one.done() for one in loads))
+        stop.set()
+        for one in loads:
+            one.result()
+
+    assert {(transport, inside) for _, transport, inside in served} == {("native", 1)}
+    fences = [int(fence) for fence in witness.lrange("fences", 0, -1)]
+    assert len(fences) == len(served) and fences == sorted(set(fences))
