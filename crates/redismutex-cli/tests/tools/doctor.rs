@@ -267,3 +267,11 @@ fn commands_that_scripts_may_not_use_are_named() {
         assert_eq!(level(&came, "commands"), "warning");
     }
 }
+
+#[test]
+fn recommended_url_of_a_unix_socket_works() {
+    let server = Server::start();
+    let came = call(&server.unix_url(), &["doctor"]);
+    let url = came.out.split_whitespace().find(|word| word.contains("longest_lease=")).unwrap();
+    assert_eq!(call(url, &["ls"]).code, 0, "{url}");
+}

@@ -28,7 +28,9 @@ pub(super) fn recommended(urls: &[UrlSummary], may_acknowledge: bool) -> Finding
                 .then(|| "after_failover=grant_at_once".into()),
         ];
         let query = parameters.into_iter().flatten().collect::<Vec<_>>().join("&");
-        format!("{}?{query}", url.address)
+        // The address of a Unix socket already has the parameter `db`.
+        let separator = if url.address.contains('?') { '&' } else { '?' };
+        format!("{}{separator}{query}", url.address)
     };
     let mut text = urls.iter().map(with_settings).collect::<Vec<_>>().join(" ");
     text += " for all clients, with your login and TLS parameters; longest_lease should be their \
