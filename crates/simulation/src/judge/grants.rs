@@ -91,6 +91,7 @@ impl RequestObserver for Judge {
             if let Some(request) = request {
                 self.check_block_times(world, &queue, &new.token);
                 self.check_order(world, key, &queue, &holders, &new.token, &request.command);
+                self.check_newest(world, &before, &queue, &new.token, &request.command);
                 self.granted_late(world, key, &new.token);
             }
         }
@@ -145,7 +146,7 @@ impl Judge {
     }
 
     /// Checks that every waiter ahead of the new holder was dead, has just left, or holds a
-    /// share too. Of consecutive flights, the newest must be the holder.
+    /// share too. Consecutive flights count as one waiter.
     fn check_order(
         &mut self,
         world: &World,
@@ -185,6 +186,37 @@ impl Judge {
             let text = format!("{holder} got key{key} before {}", passed.token);
             self.report(world, "P11 (first come, first served)", &text);
         }
+    }
+
+    /// Checks that a flight that got the lock had the newest caller at the head of the queue.
+    fn check_newest(
+        &mut self,
+        world: &World,
+        before: &LockSnapshot,
+        queue: &[(Waiter, bool)],
+        holder: &[u8],
+        command: &Command,
+    ) {
+        let began_us = |waiter: &Waiter| {
+            let score = |members: &Members| {
+                let own = members.iter().find(|(_, it)| Waiter::parse(it).as_ref() == Some(waiter));
+                own.map(|(score, _)| *score)
+            };
+            let reported_ms = waiter.channel.as_ref().and_then(|_| score(&before.seen));
+            reported_ms.map(|it| it * 1000.0).or_else(|| score(&before.queue))
+        };
+        let has_left = |waiter: &Waiter| matches!(command, Command::Release { token, .. } if **token == *waiter.token);
+        let live = queue.iter().filter(|(waiter, is_alive)| *is_alive && !has_left(waiter));
+        let Some((new, _)) = live.clone().find(|(waiter, _)| waiter.token.as_bytes() == holder)
+        else {
+            return;
+        };
+        // A dead waiter for the plain lock also separates flights.
+        let is_flight = |(waiter, _): &&(Waiter, bool)| flight::is_token(&waiter.token);
+        let consecutive = queue
+            .split(|it| !is_flight(&it))
+            .find(|run| run.iter().any(|(waiter, _)| waiter == new));
+        let mut rivals = live.filter(|it| consecutive.is_some_and(|run| run.contains(it)));
         // The scripts of shares and of earlier releases serve the oldest flight.
         let is_of_share = match command {
             Command::Acquire { token, .. } | Command::Release { token, .. } => {
@@ -192,12 +224,13 @@ impl Judge {
             }
             _ => true,
         };
-        let mut behind = staying.take_while(|(waiter, _)| is_queued_flight && is_flight(waiter));
-        if let Some((newer, _)) = behind.find(|(_, is_alive)| *is_alive)
+        if let Some((newer, _)) = rivals.find(|(waiter, _)| began_us(waiter) > began_us(new))
+            && !self.is_unordered
             && !is_of_share
             && world.plan.release_of(world.caller).is_none()
         {
-            let text = format!("{} is newer than the flight that got key{key}", newer.token);
+            let text =
+                format!("{} is newer than the flight that got key{}", newer.token, before.key);
             self.report(world, "P11 (the newest flight computes)", &text);
         }
     }
