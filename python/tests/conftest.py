@@ -49,12 +49,6 @@ PATIENT = dict(block_time=PATIENCE, expiry=LONG_LEASE)
 unix_only = pytest.mark.skipif(WINDOWS, reason="needs Unix")
 
 
-def pytest_configure(config):
-    if redis.VERSION < (4,):
-        # If two threads disconnect at once, that redis-py drops the socket without closing it.
-        config.addinivalue_line("filterwarnings", "ignore:unclosed <socket:ResourceWarning")
-
-
 def server_binary() -> str:
     """As the other tests of the workspace find it."""
     named = os.environ.get("REDISMUTEX_SERVER")

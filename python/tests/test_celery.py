@@ -134,6 +134,12 @@ def test_task_says_what_it_lacks(conn: redis.StrictRedis) -> None:
 def unused() -> None: ...
 
 
+@pytest.fixture(autouse=True)
+def _unshared_tasks(monkeypatch):
+    """Celery adds each task to every later app, where an invalid one would fail another test."""
+    monkeypatch.setattr("celery._state._on_app_finalizers", set(celery._state._on_app_finalizers))
+
+
 def test_task_is_retried_while_the_server_is_away(key: str) -> None:
     app = celery.Celery("away", broker="memory://")
     tried: list[int] = []

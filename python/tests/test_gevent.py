@@ -184,10 +184,10 @@ def in_thread():
     with ThreadPoolExecutor(1) as pool:
         pool.submit(take_turns, mutex, 1).result()
 before = len(conn.client_list())
-for _ in range(5):
+for _ in range(10):
     in_thread()
-# The mutex keeps the connection that it used last.
-eventually(lambda: len(conn.client_list()) <= before + 1)
+# The mutex keeps the connection that it used last, and killed ones may still be reopened.
+eventually(lambda: len(conn.client_list()) < before + 5)
 """
 
 

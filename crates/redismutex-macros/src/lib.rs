@@ -60,7 +60,7 @@ use proc_macro::TokenStream;
 ///
 /// # Settings
 ///
-/// `block_time`, `delay`, `expiry`, `renew`, `max_hold` and `label` change the settings of the
+/// `block_time`, `delay`, `expiry`, `renew`, `min_hold`, `max_hold` and `label` change the settings of the
 /// mutex for this function. They take the same values as `with_block_time` and its siblings on the
 /// mutex. The function's arguments are in scope:
 ///

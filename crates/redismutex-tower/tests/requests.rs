@@ -227,3 +227,13 @@ async fn semaphore_lets_its_limit_through() {
         }
     }
 }
+
+#[tokio::test]
+async fn min_hold_limits_the_rate_of_requests() {
+    let (server, job) = (Server::start(), Job::default());
+    let mutex = RedisMutex::connect(server.url()).await.unwrap();
+    let app = with_layer(&job, MutexLayer::new(mutex.with_min_hold(LONG_LEASE * 10), path_of));
+    job.end.notify_one();
+    assert_eq!(send(&app, "/a").await.status(), StatusCode::OK);
+    assert_eq!(send(&app, "/a").await.status(), StatusCode::CONFLICT);
+}

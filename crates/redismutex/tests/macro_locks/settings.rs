@@ -91,3 +91,15 @@ async fn options_make_the_lock_a_semaphore_or_a_read_lock() {
     assert!(editing(mutex, false).await.unwrap());
     assert!(!editing(&mutex.clone().shared(), true).await.unwrap());
 }
+
+#[with_redismutex(mutex, key = "rate", min_hold = Duration::from_secs(600))]
+async fn limited(mutex: &RedisMutex) -> Result<(), Error> {
+    Ok(())
+}
+
+#[tokio::test]
+async fn min_hold_keeps_the_lock_after_the_call() {
+    let Bench { mutex, .. } = &Bench::new().await;
+    limited(mutex).await.unwrap();
+    assert!(mutex.holder("rate").await.unwrap().is_some());
+}
