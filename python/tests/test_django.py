@@ -278,9 +278,9 @@ for client in (cache_client(), cache_client(), cache_client("other", raw_keys=Tr
     assert "does not exclude cache_lock('report'), whose key is 'app:1:report'" in line
 
 
-def test_cache_of_the_readme_keeps_its_locks_through_a_clear(own_server):
-    readme = (ROOT / "python/README.md").read_text()
-    caches = re.search(r"^CACHES = .*?^}$", readme, re.MULTILINE | re.DOTALL)[0]
+def test_cache_of_the_guide_keeps_its_locks_through_a_clear(own_server):
+    guide = (ROOT / "docs/django.md").read_text()
+    caches = re.search(r"^CACHES = .*?^}$", guide, re.MULTILINE | re.DOTALL)[0]
     script = f"""
 {caches.replace("localhost:6379", f"127.0.0.1:{own_server().port}")}
 from django.conf import settings

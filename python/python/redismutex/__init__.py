@@ -3,7 +3,7 @@
     from redismutex import RedisMutex
 
     mutex = RedisMutex("redis://localhost:6379/1", renew=True)
-    with mutex.acquire_lock("nightly-import"):
+    with mutex.acquire("nightly-import"):
         ...  # only one process runs this at a time
 
 Use `redismutex.aio` for asyncio. `redismutex.with_redismutex` runs a function under a lock, and

@@ -312,9 +312,29 @@ class Settings:
         `reentrant`: lets the thread or task that holds a lock acquire it again, with the same fence
         and lease. The last of its guards releases the lock.
 
+        Child tasks, other threads, forked children and later calls in a thread pool wait like any
+        other client. So does a call through `asyncio.wait_for` before Python 3.12; only
+        `acquire_lock` acts for its calling task through `wait_for`, `gather` or `shield`. The pools
+        that are recognized are those of `concurrent.futures`, `multiprocessing`, gevent and
+        eventlet, and any that runs each call in its own `contextvars` context. A worker loop of
+        your own counts as one thread.
+
+        Both acquisitions need `reentrant=True`, and the same URL or clients with the same address,
+        database and login. Clients that need the client transport, except for eventlet, must share
+        a connection pool. The nested `expiry` and `renew` have no effect. It may ask for the same
+        `limit`, `permits` and `shared`, which takes no further permits, or for a read lock inside a
+        write lock. Anything else raises `MutexLockError`, as does `downgrade()` while the lock has
+        several guards. Re-entering a lock that is no longer valid raises `LockLost`.
+
         `wait_for_release`: if `False`, a release returns as soon as it is sent, so a lock costs one
         round trip instead of two. A loss that only the server's reply would show is then not
         raised. The client transport, `once` and `get_or_compute` always wait.
+
+        A mutex that overrides `generate_unique_id` waits too. A loss that the guard knows of still
+        raises `LockLost`. A release that fails is not reported, and is retried in the background
+        until the lease ends. On the native transport, a pending release does not fail this
+        process's next acquisition: `try_acquire` waits up to two seconds for it, and so does the
+        process at exit.
 
         `min_hold`: the lock ends no sooner than this many seconds after the caller got it, although
         an earlier release returns at once. With `limit=5, min_hold=1`, at most five calls start in

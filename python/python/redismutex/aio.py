@@ -47,8 +47,12 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
     the lock that the running task acquired last.
 
         mutex = aio.RedisMutex("redis://localhost:6379/1")
-        async with mutex.acquire_lock("YOUR-MUTEX-KEY"):
-            print(mutex.key, mutex.value)
+        async with mutex.acquire("report") as guard:
+            print(guard.key, guard.fence)
+
+    The event loop reads the connection. One thread watches deadlines; another renews, releases and
+    opens connections; a third writes the log while locks are renewed. Releasing a guard ends an
+    `extend` that is still running.
     """
 
     def _begin(self) -> None:

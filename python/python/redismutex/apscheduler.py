@@ -61,7 +61,19 @@ def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apschedule
     Call it in each worker instead of `scheduler.start()`, after any fork and monkey patching
     (gunicorn: in `post_worker_init`). A standby takes over when the leader and its running jobs
     have ended, or when the lease of a killed leader expires. No fire time runs twice. `settings`
-    are those of `RedisMutex`, except `blocking`, `block_time`, `limit`, `permits` and `shared`."""
+    are those of `RedisMutex`, except `blocking`, `block_time`, `limit`, `permits` and `shared`.
+
+    Jobs in memory: before the leader starts any, it writes the time to one of the keys
+    `<key>:fired:0` and `<key>:fired:1`, which takes two requests. Standbys read them every second
+    and drop their fire times up to that time. With `jitter`, a takeover may drop a run that falls
+    within the jitter. A process that could not reach the server for longer than a lease drops the
+    fire times older than a lease, and logs a warning. A server that loses its data may forget the
+    last second's claims. With no process left, nothing is remembered for longer than a lease.
+
+    A shared job store: any process may add jobs. The leader looks four times a second, and stores a
+    job's next fire time before it starts the job. A one-off job whose leader is killed at that
+    moment stays in the store, paused.
+    """
     if scheduler.running:
         raise SchedulerAlreadyRunningError
     if _gunicorn_will_patch():

@@ -76,7 +76,28 @@ class MutexTask(Task):  # type: ignore[misc]
     `mutex_settings`: settings of `RedisMutex`, such as `{"expiry": 60, "block_time": 5}`. The task
     waits for a busy lock only if `block_time` or `blocking` is set. With `{"limit": 5}`, five tasks
     of one key run at a time; set `mutex_key` to count them regardless of their arguments. With
-    `{"limit": 5, "min_hold": 1}`, five start in a second."""
+    `{"limit": 5, "min_hold": 1}`, five start in a second.
+
+    Wrong settings fail when Celery binds the task. A `limit` without a `mutex_key` gives a warning
+    then, unless `mutex_settings` is a property.
+
+    A requeued task keeps its id, retry count, chain, chord, queue, priority and headers, and is
+    logged at level INFO. An eager call, a direct call and a call from within a task raise the error
+    instead. If the broker cannot be reached, a task with `acks_late` is rejected, so that it is
+    delivered again; any other task fails.
+
+    A delivery waits for its predecessor for as long as it takes. With a `time_limit` or
+    `soft_time_limit`, it waits for a tenth of that and is then requeued, which counts as no retry.
+    If another task gets the lock first, `mutex_on_busy` applies. Of two deliveries with the same id
+    and attempt that both wait for another task, one is ignored. An ignored duplicate keeps the
+    first result, and does not count as a start.
+
+    To show that it was not killed, a task leaves a lock `redismutex-finished:…` for the rest of
+    `min_hold` and less than one lease, at the cost of one request. A duplicate that stalls, or
+    stays in the broker after a requeue, for longer than that runs again. With `limit` or `shared`,
+    each task also holds a lock `redismutex-running:…`, so that a duplicate waits even if a permit
+    is free.
+    """
 
     abstract = True
 

@@ -85,7 +85,12 @@ class with_redismutex(Generic[_Busy]):
     `on_busy` is the action if the lock is busy. `"raise"` raises the error. `"skip"` logs a warning
     and returns `None`. `"retry"` calls the `retry` of a Celery task with `bind=True`, also for
     the end of a failover pause. `"requeue"` sends a Celery task back to the broker without counting
-    a retry, also if the server is unavailable; a call that no worker made raises the error."""
+    a retry, also if the server is unavailable; a call that no worker made raises the error.
+
+    With `"skip"`, type checkers see an optional result; a subclass gets that type by deriving from
+    `with_redismutex[Literal["skip"]]`. The connection is not used before the first call, so it may
+    be a `LocalProxy`, or be assigned to the decorator's `conn` later.
+    """
 
     def __init__(
         self,

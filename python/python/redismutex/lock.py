@@ -19,7 +19,28 @@ class Lock(BaseLock):
             print(lock.fence)
 
     Waiters are served in order and woken by a message. Exceptions are those of valkey-py for its
-    clients."""
+    clients.
+
+    The constructor also takes a URL, and the settings of `RedisMutex` for shares, failovers,
+    `label`, `min_hold`, `max_hold`, `prefix` and `transport`. An object has one token for each
+    thread, so with `limit` or `shared` each task needs its own `Lock`.
+
+    Beyond what the manual's page on migrating lists, these things differ from redis-py:
+
+    - With a `timeout`, neither garbage collection nor exit releases the lock, as in redis-py. But a
+      waiter is handed a lease of at most 7 s, and sets `timeout` before `acquire` returns.
+    - `acquire(token=...)` refuses a URL, `limit`, `shared` and `min_hold`.
+    - In an outage, an `acquire` that already waits goes on until `blocking_timeout`, and a
+      `release` that fails keeps `local.token`. A full server raises `ConnectionError`.
+    - Bad arguments raise `TypeError` or `MutexConfigError`, as do an empty name and a `timeout`
+      over ten years.
+    - Waiting inside a `RedisMutex` block of the same key raises `MutexLockError` at once.
+    - `sleep` counts only while the holder uses another library, and where the client transport
+      polls.
+    - A release by redis-py's lock, in a process that was given the token, wakes nobody.
+    - `extend` takes two requests, so that a retry adds once. Of two extensions at the same moment,
+      one may be lost.
+    """
 
     _mutex_class = RedisMutex
     _module = "lock"

@@ -53,8 +53,22 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     that the calling thread acquired last.
 
         mutex = RedisMutex(redis.StrictRedis(host="localhost", port=6379, db=1))
-        with mutex.acquire_lock("YOUR-MUTEX-KEY"):
-            print(mutex.key, mutex.value)
+        with mutex.acquire("report") as guard:
+            print(guard.key, guard.fence)
+
+    A key is a `str`, `bytes`, or an object whose `str()` is the same in every process. A list or
+    another collection is locked as one key, its text, with a `UserWarning`; a tuple of mixed types,
+    such as `("user", 7)`, gives no warning. `guard.key` and an error's `key` include the `prefix`.
+    `holder`, `locked` and `release_by_force` take these as they are, but add the prefix to a copy
+    that was serialized.
+
+    `blocking`, `block_time`, `delay`, `expiry`, `renew`, `max_hold`, `prefix`, `label` and
+    `on_lost` may be assigned later, and apply from the next acquisition. An assignment that looks
+    like a setting and has no effect gives a `UserWarning`.
+
+    A switch is `True` or `False`. Text such as `"false"`, `"no"`, `"off"` or `"0"`, or its
+    opposite, counts as what it says, with a `UserWarning`. Other values are refused, except that
+    `blocking` and `renew` warn and use `bool(value)`.
     """
 
     def _begin(self) -> None:
@@ -240,7 +254,11 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         `block_time` limits the whole call.
 
         Raises the errors of `acquire`, whose `key` is the key that failed, and `LockLost` if one
-        key is lost during the wait for another."""
+        key is lost during the wait for another.
+
+        Free keys on one server take one round trip. The client transport, and a subclass with its
+        own `generate_unique_id`, take one for each key. So do `extend` and `release`.
+        """
         share = self._call_share(limit, permits, shared)
         return self._acquire_all(
             KeyRequest(self, keys, share, *self._call_settings(block_time, expiry, blocking, share))

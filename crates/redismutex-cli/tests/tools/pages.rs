@@ -90,8 +90,8 @@ fn the_guide_names_no_option_that_is_not_there() {
         helps += &call(NO_URL, &[command, "--help"]).out;
     }
     let is_name = |c: char| c.is_ascii_lowercase() || c == '-';
-    let guide = ["cli.md", "containers.md", "monitoring.md", "once.md", "recipes.md"].map(document);
-    let guide = guide.concat();
+    let guide = ["cli.md", "containers.md", "cron.md", "monitoring.md", "once.md", "waiting.md"];
+    let guide = guide.map(document).concat();
     // Options of other programs.
     let others = [
         "systemctl",
@@ -116,14 +116,14 @@ fn the_guide_names_no_option_that_is_not_there() {
 /// cron looks in /usr/bin and /bin only, and systemd wants a path.
 #[test]
 fn cron_and_systemd_recipes_use_absolute_paths() {
-    let text = document("recipes.md");
+    let text = document("cron.md");
     let bare = |line: &&str| line.contains(" * * * *  ") || line.starts_with("ExecStart=");
     let lines: Vec<&str> = text.lines().filter(bare).collect();
     assert_eq!(lines.len(), 2, "{lines:?}");
     for line in lines {
         assert!(line.contains("/usr/local/bin/redismutex "), "{line}");
     }
-    let install = text.find("(cli.md#install)").unwrap();
+    let install = text.find("(install.md#the-command-line)").unwrap();
     assert!(install < text.find("```cron").unwrap(), "how to get it comes first");
     assert!(text.contains("- run: cargo install"), "a new CI runner does not have it");
 }

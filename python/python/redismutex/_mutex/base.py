@@ -63,7 +63,17 @@ class BaseMutex(Settings):
     def transport(self) -> str:
         """`"native"` for a separate connection, or `"client"` for commands through the client.
         Selected in the constructor, and again if gevent or eventlet patch the sockets later or if
-        only the client's TLS library accepts the certificates."""
+        only the client's TLS library accepts the certificates.
+
+        The clients of django-redis, Django's cache and Flask-Redis, lazy proxies, and clients that
+        OpenTelemetry or Sentry watch get the native transport. Keys keep the client's encoding and
+        any prefix that a wrapper adds. A client with a single connection does not get it, because
+        `SELECT` may have changed its database.
+
+        Through a blocking client, the first busy lock opens one connection beside the pool to wake
+        waiters; it is closed after five seconds without use. Waiters that have to poll do so every
+        few milliseconds at the front of a moving queue, and at least every `delay`.
+        """
         if self._patch_state is not patches.state() or detection.has_fallen_back(self._server):
             try:
                 self._select_transport()
