@@ -11,6 +11,21 @@ use std::time::Duration;
 /// The lock is renewed in the background, and released by `redismutex release KEY` or when the
 /// shell exits. If the lock is lost, the shell gets TERM before the server can grant the lock to
 /// another client.
+///
+/// With several locks, the variables describe the latest, and `release KEY` finds the right token
+/// and server. The lock belongs to the shell that evaluates the output. Behind `timeout` or a
+/// wrapper, evaluate it within 5 s; the evaluation fails with 79 if the lock is gone.
+///
+/// When the shell exits or is killed, its foreground step keeps the lock, and jobs started with `&`
+/// do not. A step with `</dev/null`, an empty environment or its own session is recognized only if
+/// it has run for 250 ms and is last in its pipeline. The release comes shortly afterwards, so
+/// release the lock in the script if the next command must find it free.
+///
+/// On a loss, an interactive shell survives and only its jobs end. Descendants whose parent has
+/// exited are found by the owner token in their environment, and on a busy host may get TERM late.
+/// One that has cleared its environment or left the session can be missed. Killing a background
+/// process of `hold` counts as a loss within 2 s. If signal 9 hits all of them at once, the script
+/// runs on and the lock expires.
 #[derive(Args)]
 pub(crate) struct HoldArgs {
     /// The name of the lock.

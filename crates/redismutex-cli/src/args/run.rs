@@ -16,6 +16,22 @@ use std::time::Duration;
 ///
 /// The lock is held until the command exits. Background processes that outlive the command run
 /// without the lock.
+///
+/// A signal that the command already got as part of a group (Ctrl-C, `timeout`, a cgroup) is not
+/// sent again. TERM, HUP, INT and QUIT reach all its descendants, and the lock is released when
+/// they have ended or were killed. A signal during the wait gives up the place in the queue. If a
+/// signal ends the command or the wait, redismutex dies of it too, so Ctrl-C ends a shell loop. A
+/// signal also ends a hook, and the final hook has one minute.
+///
+/// After a loss, the command is signalled first and then its descendants. What is forked meanwhile
+/// gets TERM when its parent has exited, and KILL in any case, so a handler for TERM must wait for
+/// the cleanup that it starts. On a Linux kernel without `CONFIG_PROC_CHILDREN`, all of /proc is
+/// read before the signal. Without /proc, as on macOS, the signal goes to the command's process
+/// group, or on a terminal only to the command.
+///
+/// If the server does not answer the release, redismutex waits for 2 s or a signal and exits with
+/// the command's code, and the lock expires. `once` tries to record its result until the lease
+/// ends.
 #[derive(Args, Default)]
 #[command(
     after_help = exit::table(),

@@ -70,7 +70,7 @@ fn document(name: &str) -> String {
 
 #[test]
 fn the_guide_has_the_same_exit_codes() {
-    let (guide, help) = (guide(), call(NO_URL, &["--help"]).out);
+    let (guide, help) = (document("errors.md"), call(NO_URL, &["--help"]).out);
     let (_, table) = help.split_once("Exit codes:\n").unwrap();
     for row in table.lines() {
         let (code, meaning) = row.trim().split_once("  ").unwrap();
