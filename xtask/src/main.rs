@@ -72,6 +72,7 @@ cargo xtask <command>
     --failovers N           only runs with failovers, until there were that many
     --weather NAME          only runs in that weather (docs/appendix/simulation.md)
     --shares                every run has semaphores and read locks (default: one in three)
+    --flights               every run has single flights (default: one in four)
     --from N                the first of them (default 0)
     --seed N                replay one run, with a trace
   mutants                 mutation tests: each mutant must break a guarantee
@@ -184,8 +185,9 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             let weather = option(args, "--weather")?;
             let options =
                 [("seed", seed), ("seeds", seeds), ("from", from), ("failovers", failovers)];
-            let has_shares = args.contains("--shares");
-            Box::new(move || slow::simulate(&options, weather, has_shares))
+            let kinds: Vec<_> =
+                ["--shares", "--flights"].into_iter().filter(|kind| args.contains(*kind)).collect();
+            Box::new(move || slow::simulate(&options, weather, &kinds))
         }
         "partitions" => Box::new(slow::partitions),
         "frameworks" => Box::new(python::frameworks),

@@ -6,10 +6,12 @@ mod pages;
 use std::fs;
 use std::path::Path;
 
-use crate::run::{self, Result, program, read, root, write};
+use crate::check::tree;
+use crate::run::{self, Result, WORKSPACE, cargo, program, read, root, write};
 
-/// The static site generator. It has binary wheels, so it installs in seconds.
-const GENERATOR: &str = "zensical==0.1.6";
+/// The static site generator, and its plugin for the Python reference, which reads the sources
+/// without importing them. All have wheels, and install in seconds.
+const GENERATOR: &str = "zensical==0.1.6 mkdocstrings==1.0.8 mkdocstrings-python==2.0.12";
 
 /// Builds the site. A broken link or anchor fails the build.
 pub(crate) fn command() -> Result {
@@ -26,28 +28,39 @@ pub(crate) fn command() -> Result {
     let site = root().join("target/site");
     let _ = fs::remove_dir_all(&site);
     fs::rename(input.join("site"), &site).map_err(|error| error.to_string())?;
-    questions_are_found(&site)?;
+    rustdoc(&site.join(pages::RUSTDOC))?;
+    check_html(&site)?;
     println!("target/site/index.html");
     Ok(())
 }
 
-/// Checks that the search index has every question of `docs/questions.md`.
-fn questions_are_found(site: &Path) -> Result {
-    let index = run::read_text(&site.join("search.json"))?;
-    let page = run::read_text(&root().join("docs/questions.md"))?;
-    let questions = page.lines().filter_map(|line| line.strip_prefix("### "));
-    let is_missing = |question: &&str| {
-        let mut tags = ["<code>", "</code>"].into_iter().cycle();
-        let mut title = question.replace('"', "\\\"");
-        while title.contains('`') {
-            title = title.replacen('`', tags.next().unwrap_or_default(), 1);
+/// Documents the published crates in `to`. Every other target has `doc = false`, because selecting
+/// packages would change the features, and Cargo could not reuse the work of `cargo xtask check`.
+fn rustdoc(to: &Path) -> Result {
+    let made = run::built()?.join("doc");
+    // Rustdoc's search and its list of crates cover everything that is in the directory.
+    let _ = fs::remove_dir_all(&made);
+    let mut doc = cargo();
+    doc.args(["doc", "--quiet", "--no-deps"]).args(WORKSPACE.split(' '));
+    run::run(doc.env("RUSTDOCFLAGS", "-D warnings"))?;
+    tree::files(&made).iter().try_for_each(|file| write(&to.join(file), read(&made.join(file))?))
+}
+
+/// Fails if the finished site links to a file of this machine, or to a missing page of rustdoc.
+fn check_html(site: &Path) -> Result {
+    for page in tree::files(site).iter().filter(|file| file.extension() == Some("html".as_ref())) {
+        let html = run::read_text(&site.join(page))?;
+        let is_dead = |target: &&str| {
+            let rustdoc = target.trim_start_matches("../").split('#').next().unwrap_or_default();
+            target.starts_with("file:")
+                || rustdoc.starts_with(pages::RUSTDOC) && !site.join(rustdoc).is_file()
+        };
+        let mut targets = html.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
+        if let Some(target) = targets.find(is_dead) {
+            return Err(format!("{} has a dead link: {target}", page.display()));
         }
-        !index.contains(&format!("\"title\":\"{title}\""))
-    };
-    match questions.into_iter().find(is_missing) {
-        Some(question) => Err(format!("the search does not find: {question}")),
-        None => Ok(()),
     }
+    Ok(())
 }
 
 /// Checks the links between the documents, without the generator.
@@ -65,7 +78,8 @@ fn generator() -> Result<std::path::PathBuf> {
     println!("  installing {GENERATOR}");
     run::quietly(program("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;
     let mut pip = program(venv.join("bin/pip"));
-    run::quietly(pip.args(["install", "--quiet", "--disable-pip-version-check", GENERATOR]))?;
+    pip.args(["install", "--quiet", "--disable-pip-version-check"]);
+    run::quietly(pip.args(GENERATOR.split(' ')))?;
     write(&stamp, GENERATOR)?;
     Ok(venv.join("bin/zensical"))
 }

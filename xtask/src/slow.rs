@@ -55,11 +55,11 @@ fn for_seconds<'a>(test: &'a mut Command, name: &str, seconds: u64) -> &'a mut C
 pub(crate) fn simulate(
     options: &[(&str, Option<u64>)],
     weather: Option<String>,
-    has_shares: bool,
+    kinds: &[&str],
 ) -> Result {
     let mut simulation = simulation();
     simulation.args(weather.iter().flat_map(|name| ["--weather", name]));
-    simulation.args(has_shares.then_some("--shares"));
+    simulation.args(kinds);
     for (name, value) in options {
         if let Some(value) = value {
             simulation.args([format!("--{name}"), value.to_string()]);

@@ -1,47 +1,24 @@
-//! The Rust examples of the README and of `docs/`, compiled as doc tests.
+//! The Rust examples of the READMEs and of `docs/`, run as doc tests. `build.rs` finds them, and
+//! replaces their URL with a call of [`url`].
 //!
 //! A crate of its own, because examples use crates that the library does not need, and because a
 //! published crate cannot read files outside its directory.
 
-/// One module for each page, so that a failure names the page.
-macro_rules! pages {
-    ($($name:ident: $file:literal,)*) => {
-        $(#[cfg(doctest)] #[doc = include_str!(concat!("../../../docs/", $file))] mod $name {})*
+use std::sync::OnceLock;
 
-        /// The pages whose examples are tested here.
-        pub const PAGES: &[&str] = &[$($file),*];
-    };
-}
+use redismutex_testkit::Server;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-mod readme {}
+include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 
-pages! {
-    migrating: "migrating.md",
-    once: "once.md",
-    recipes: "recipes.md",
-    shares: "shares.md",
-    single_flight: "single-flight.md",
-    topologies: "topologies.md",
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::path::Path;
-
-    #[test]
-    fn every_page_with_rust_is_tested() {
-        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-        let pages = fs::read_dir(docs).expect("there are documents").flatten();
-        let has_rust = |page: &fs::DirEntry| {
-            let text = fs::read_to_string(page.path()).unwrap_or_default();
-            text.contains("```rust")
-        };
-        let names = pages.filter(has_rust).map(|page| page.file_name().into_string());
-        let mut names: Vec<String> = names.map(|name| name.expect("a page has a name")).collect();
-        names.sort();
-        assert_eq!(names, super::PAGES);
+/// The URL of this process's private server, followed by `rest`. Rustdoc runs each example in a
+/// process of its own, so examples share no keys.
+pub fn url(rest: &str) -> &'static str {
+    thread_local! {
+        // Unlike a static, this is dropped when `main` returns, which removes the server's files.
+        static SERVER: Server = Server::start();
     }
+    static PORT: OnceLock<u16> = OnceLock::new();
+    let port = PORT.get_or_init(|| SERVER.with(Server::port));
+    format!("redis://127.0.0.1:{port}{rest}").leak()
 }

@@ -1,4 +1,5 @@
-#![doc = include_str!("../README.md")]
+// `crates/documents` runs the README's examples, against a private server.
+#![cfg_attr(not(doctest), doc = include_str!("../README.md"))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "axum")]

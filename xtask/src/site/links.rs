@@ -19,6 +19,21 @@ pub(super) fn map_links(text: &str, mut to: impl FnMut(&str) -> String) -> Strin
     })
 }
 
+/// Replaces each link whose target is empty with its text. Code is unchanged.
+pub(super) fn unlink_empty(text: &str) -> String {
+    let parts = text.split("```").enumerate().map(|(at, part)| {
+        let mut part = part.to_owned();
+        while let Some(end) = part.find("]()").filter(|_| at % 2 == 0) {
+            part.replace_range(end..end + "]()".len(), "");
+            if let Some(start) = part[..end].rfind('[') {
+                part.remove(start);
+            }
+        }
+        part
+    });
+    parts.collect::<Vec<_>>().join("```")
+}
+
 /// The anchors of the headings, as GitHub makes them.
 pub(super) fn anchors(text: &str) -> Vec<String> {
     let mut anchors: Vec<String> = Vec::new();
@@ -65,13 +80,19 @@ fn map_lines(text: &str, mut map: impl FnMut(&str, Option<&str>) -> Option<Strin
 
 #[cfg(test)]
 mod tests {
-    use super::{anchors, for_readers, map_links};
+    use super::{anchors, for_readers, map_links, unlink_empty};
 
     #[test]
     fn links_are_mapped_except_in_code() {
         let text = "[a](x.md) ![b](y)\n```sh\n[c](z)\n```\n[d]: w\n";
         let mapped = map_links(text, |target| format!("<{target}>"));
         assert_eq!(mapped, "[a](<x.md>) ![b](<y>)\n```sh\n[c](z)\n```\n[d]: <w>\n");
+    }
+
+    #[test]
+    fn a_link_without_a_target_becomes_its_text() {
+        let text = "[a](x) [b\nc]() [`d`]()\n```\ne[0]()\n```\n";
+        assert_eq!(unlink_empty(text), "[a](x) b\nc `d`\n```\ne[0]()\n```\n");
     }
 
     #[test]

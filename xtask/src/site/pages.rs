@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::links::{anchors, for_readers, map_links};
+use super::links::{anchors, for_readers, map_links, unlink_empty};
 use crate::check::tree;
 use crate::run::{self, Result, read};
 
@@ -17,7 +17,12 @@ const FROM_OUTSIDE: &[(&str, &str)] = &[
     ("CHANGELOG.md", "changelog.md"),
     ("CONTRIBUTING.md", "contributing.md"),
     ("SECURITY.md", "security.md"),
+    ("LICENSE-APACHE", "LICENSE-APACHE.txt"),
+    ("LICENSE-MIT", "LICENSE-MIT.txt"),
 ];
+
+/// The place of rustdoc's pages in the site. Documents link to them as if they were in `docs/`.
+pub(super) const RUSTDOC: &str = "rustdoc/";
 
 pub(super) struct Page {
     /// The path in the site.
@@ -49,7 +54,7 @@ pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
             })
         });
         let place = place(file).unwrap_or_default();
-        pages.push(Page { place, content: for_readers(&text).into_bytes() });
+        pages.push(Page { place, content: for_readers(&unlink_empty(&text)).into_bytes() });
     }
     dead.extend(missing_in_menu(root, &pages)?);
     if dead.is_empty() { Ok(pages) } else { Err(format!("dead links:\n{}", dead.join("\n"))) }
@@ -78,7 +83,7 @@ fn place(file: &str) -> Option<String> {
 }
 
 /// Rewrites the link `target` of `file` so that it works on the site. The result points to a page
-/// of the site if there is one, else into the repository.
+/// of the site if there is one, else into the repository. It is empty while that has no URL.
 fn rewrite_link(
     file: &str,
     target: &str,
@@ -96,15 +101,14 @@ fn rewrite_link(
     let is_file = files.contains(&path);
     let is_folder = || files.iter().any(|file| file.starts_with(&format!("{path}/")));
     match place(&path) {
-        Some(place) if is_file => {
+        Some(place) if is_file || place.starts_with(RUSTDOC) => {
             let up = "../".repeat(self::place(file).unwrap_or_default().matches('/').count());
             let anchor = anchor.map(|anchor| format!("#{anchor}")).unwrap_or_default();
             Ok(format!("{up}{place}{anchor}"))
         }
-        _ if is_file || is_folder() => Ok(match run::repository() {
-            Some(url) => format!("{url}/blob/main/{path}"),
-            None => format!("file://{}/{path}", run::root().display()),
-        }),
+        _ if is_file || is_folder() => {
+            Ok(run::repository().map(|url| format!("{url}/blob/main/{path}")).unwrap_or_default())
+        }
         _ => Err("there is no such file".to_owned()),
     }
 }
@@ -151,7 +155,10 @@ mod tests {
         assert_eq!(led("docs/cli.md", "#the-run").unwrap(), "cli.md#the-run");
         assert_eq!(led("docs/cli.md", "https://redis.io/x").unwrap(), "https://redis.io/x");
         let code = led("docs/cli.md", "../crates/core").unwrap();
-        assert!(code.contains("://") && code.ends_with("/crates/core"), "{code}");
+        match crate::run::repository() {
+            Some(url) => assert_eq!(code, format!("{url}/blob/main/crates/core")),
+            None => assert_eq!(code, ""),
+        }
     }
 
     #[test]

@@ -74,7 +74,7 @@ fn script(block: &Block) -> Option<String> {
         }
         "dockerfile" => vec![container(&block.text)],
         // Run by other tests, or nothing to run.
-        "rust,no_run" | "python" | "toml" | "text" | "" => return None,
+        "rust" | "rust,no_run" | "python" | "toml" | "text" | "" => return None,
         other => panic!("{}: nothing runs blocks of {other:?}", block.place),
     };
     (!lines.is_empty()).then(|| lines.join("\n"))

@@ -1,0 +1,71 @@
+//! Turns every document with a Rust example into a module of doc tests.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+/// The server that the examples name. Its port may belong to somebody's real server.
+const SERVER: &str = "\"redis://localhost:6379";
+/// What marks an example that needs more than one plain server, and is only compiled.
+const OTHER_SERVERS: &[&str] = &["+sentinel://", "+cluster://", "rediss://", ".node("];
+
+fn main() {
+    let root = Path::new("../..");
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
+    println!("cargo::rerun-if-changed=../../docs");
+    let readmes = entries(&root.join("crates")).map(|dir| dir.join("README.md"));
+    let pages = entries(&root.join("docs")).chain(readmes).chain([root.join("README.md")]);
+    let mut modules = String::new();
+    for page in pages.filter(|page| page.is_file() && page.extension() == Some("md".as_ref())) {
+        println!("cargo::rerun-if-changed={}", page.display());
+        let text = fs::read_to_string(&page).expect("a document is text");
+        if text.contains("```rust") {
+            let name = page.strip_prefix(root).expect("a page is below the root").to_string_lossy();
+            let name = name.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+            let copy = out.join(&name);
+            fs::write(&copy, for_tests(&text)).expect("OUT_DIR is writable");
+            modules += &format!("#[doc = include_str!({copy:?})] mod {name} {{}}\n");
+        }
+    }
+    assert!(!modules.is_empty(), "found no document with a Rust example");
+    fs::write(out.join("pages.rs"), modules).expect("OUT_DIR is writable");
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).expect("the directory exists").flatten().map(|entry| entry.path())
+}
+
+/// The page with a private server in each example. Every line keeps its number.
+fn for_tests(page: &str) -> String {
+    let parts = page.split("```").enumerate().map(|(at, part)| match part.split_once('\n') {
+        Some((kind, code)) if at % 2 == 1 && kind.starts_with("rust") => {
+            let runs = kind == "rust";
+            let code = with_private_server(code, runs).unwrap_or_else(|why| {
+                format!("compile_error!({why:?});{}", "\n".repeat(code.matches('\n').count()))
+            });
+            format!("{kind}\n{code}")
+        }
+        // Rustdoc would take a block without a language for Rust.
+        Some(("", text)) if at % 2 == 1 => format!("text\n{text}"),
+        _ => part.to_owned(),
+    });
+    parts.collect::<Vec<_>>().join("```")
+}
+
+fn with_private_server(code: &str, runs: bool) -> Result<String, &'static str> {
+    let needs_others = OTHER_SERVERS.iter().any(|mark| code.contains(mark));
+    match (runs, needs_others) {
+        (false, true) => return Ok(code.to_owned()),
+        (false, false) => return Err("this example can run: open it with plain `rust`"),
+        (true, true) => return Err("this example needs other servers: mark it `no_run`"),
+        (true, false) => {}
+    }
+    let mut parts = code.split(SERVER);
+    let mut changed = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        changed += &format!("redismutex_documents::url(\"{}", part.replacen('"', "\")", 1));
+    }
+    match changed != code && !changed.contains("redis://") {
+        true => Ok(changed),
+        false => Err("an example must connect, and only to \"redis://localhost:6379/1\""),
+    }
+}
