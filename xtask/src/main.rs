@@ -70,7 +70,7 @@ cargo xtask <command>
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
     --failovers N           only runs with failovers, until there were that many
-    --weather NAME          only runs in that weather (docs/appendix/simulation.md)
+    --weather NAME          only runs in that weather (crates/simulation/src/fault_mix.rs)
     --shares                every run has semaphores and read locks (default: one in three)
     --flights               every run has single flights (default: one in four)
     --from N                the first of them (default 0)

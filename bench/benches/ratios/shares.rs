@@ -52,8 +52,8 @@ pub(crate) fn run(run: &BenchRun) {
     let (free, short, long) = (among(0), Work::HandOff { keys: BATCH }, Work::HandOff { keys: 1 });
     let (ten, roomy) = (Semaphore(10), Semaphore(ROOMY));
     for (case, ours, name, baseline) in [
-        ("mutex", (Mutex, free), "dbbe4cf", (ReleasedMutex, free)),
-        ("mutex hand-off", (Mutex, short), "dbbe4cf", (ReleasedMutex, short)),
+        ("mutex", (Mutex, free), "before shares", (ReleasedMutex, free)),
+        ("mutex hand-off", (Mutex, short), "before shares", (ReleasedMutex, short)),
         ("sole share", (ten, free), "mutex", (Mutex, free)),
         ("hand-off, 1 waiter", (ten, short), "mutex", (Mutex, short)),
         ("hand-off, 100 waiters", (ten, long), "mutex", (Mutex, long)),

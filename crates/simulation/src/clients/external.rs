@@ -1,5 +1,10 @@
 //! Workers that drive `redismutex_core::external` over a connection pool, as the Python package
 //! does with the user's own client. They wait by polling, without Pub/Sub.
+//!
+//! In the weather *external*, `redismutex_core::external` acquires, adopts, renews, extends,
+//! releases and cleans up over a connection pool with timeouts of 1 s, as it does over redis-py.
+//! Its waiters queue and poll. Its subscriptions, its fallbacks without scripts and `once` are not
+//! simulated.
 
 use crate::clients::env::{SimEnv, pause, with_timeout};
 use crate::clients::executor::Executor;

@@ -1,4 +1,11 @@
 //! Drives `machine::AcquireAll` over the engine, and holds the locks that it acquires.
+//!
+//! In about one run of five, the engine's workers also drive the state machine of `acquire_all`,
+//! with keys that they name in any order and repeat. The judge checks that no waits form a cycle,
+//! that a call which succeeds has one valid guard for each key, and that any other call leaves no
+//! lock behind. Every other promise applies to each key. Unlike the library, these workers send
+//! their first tries one after another, and notice the loss of an earlier key only when the wait
+//! ends.
 
 use crate::clients::env::{SimEnv, pause};
 use crate::clients::worker::Worker;

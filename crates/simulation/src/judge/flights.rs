@@ -3,6 +3,25 @@
 //! A result was computed for its key, and no invalidation that returned before the call began was
 //! called after that computation began. A result is the `World::unique` number of its computation's
 //! start, so that numbers give the order of computations and invalidations.
+//!
+//! In one run of four, the engine's workers mostly call `get_or_compute` and `invalidate`, on the
+//! keys of the other locks. Computations take up to 1.2 leases; some fail, and some calls are
+//! cancelled. A quorum and processes with earlier scripts take no part, and `on_unavailable` is not
+//! simulated.
+//!
+//! The judge checks that a result was computed for its key. Where the server keeps its data, a call
+//! that begins after an `invalidate` has returned gets no result whose computation began before
+//! that `invalidate` was called. A fixed scene adds a client that stays connected to a demoted
+//! primary.
+//!
+//! The bounds of the judge hold for flights too, with these differences:
+//!
+//! - **P5**: a flight that has waited behind another caller of its process queues with its whole
+//!   block time, so *vanishing* does not check how late it gets a lock.
+//! - **P10**: a polling flight may take one more `delay`, because a stored result reserves no lock.
+//! - **P11**: of consecutive flights at the head of the queue, the newest live one gets the lock.
+//!   The scripts of shares and of earlier releases serve the oldest.
+//! - **P13**: the record of an overtaken computation expires after a day.
 
 use super::Judge;
 use crate::time::{Nanos, ms};

@@ -1,5 +1,42 @@
 //! The judge checks the promises, using true time and read-only access to the `World`. It shares
 //! only the parsers of queue entries and messages with the code under test.
+//!
+//! It checks at every step:
+//!
+//! - **P1, P2**: a valid mutex is the only valid guard of its key, and the permits of the valid
+//!   shares are within the limit of each. While a guard is valid, to its last nanosecond, the
+//!   server's record names it. No expired guard is returned.
+//! - **P3, P4, P9**: in calm weather nothing is lost; a loss is reported within a millisecond of
+//!   the deadline; `max_hold` ends every renewal.
+//! - **P5**: a wait ends within its block time and 4 s. A reply to what was asked before the end
+//!   may take 1 s; where it is "busy" for a waiter without a place, a subscription may fail twice,
+//!   in 1 s each; the last reply may take 1 s. To these come the pauses of its own process and,
+//!   with late executors, a second for each of eight turns (else one in all). A process begins at
+//!   most 7 connections within a second in which no new fault happens. While a lock is awaited or
+//!   held, each server gets at most 20 requests and one more in each *interval*: the shortest lease
+//!   or `delay` requested for that lock, or `longest_lease`. A prover reads the primary's status at
+//!   most 40 times for each failover, on average. In *vanishing*, today's scripts grant no lock to
+//!   a subscribed waiter later than 2.2 s and eight messages after its block time, by true time.
+//!   With P10, that bounds the wait behind a vanished host.
+//! - **P7**: a lock reported as released was released; one reported as lost within its lease was
+//!   gone.
+//! - **P8**: every fence is greater than all before, in the order in which the server gave them.
+//! - **P10**: while a connected, running process waits, no lock is free for longer than *the
+//!   longest lease + the stagger of the longest queue* (0.2 s for each of the first four places,
+//!   0.5 s for each further one; 60 s at most), 1 % of drift, two messages and 3 s. Calm: eight
+//!   messages. Deadly, for the first live waiter: 1.3 s, 1 % of the lease and eight messages. No
+//!   waiter is blocked by its own lock. After a proof, the primary reports no pause but the rest of
+//!   its predecessor's; in a cluster, only a fixed scene checks this. Where the server keeps its
+//!   data, the same bounds hold for a first waiter that fits beside the holders (calm: as deadly),
+//!   and no script of a share leaves such a waiter in the queue, unless the clock was set back.
+//! - **P11**: no living waiter was before the one that gets a lock, and no dead one gets it. For
+//!   today's scripts, a waiter is dead once it is overdue. Not checked once a process was refused
+//!   the queue (NOPERM): then it polls.
+//! - **P14**: as long as nothing has gone wrong, a holder that has been renewed six times has the
+//!   vote of every server.
+//! - **P12, P13**: a lock that goes to an acquisition which has ended is released; when all have
+//!   finished, no mailbox, job, task or entry of the living is left; after the last expiry the
+//!   keyspace is empty.
 
 mod confirmations;
 mod cost;

@@ -1,6 +1,17 @@
 //! Reads the holders of a shared lock from the server, and checks that free permits are granted.
 //!
 //! P10: the first live waiter enters as soon as it fits beside the holders.
+//!
+//! In about one run of three, and in every run of `cargo xtask simulate --shares`, clients take
+//! read locks and permits of semaphores beside mutexes, with different weights and limits on the
+//! same keys. Shares are adopted, and mutexes are downgraded. This applies to every weather but
+//! *quorum*, and to both drivers. Processes with the scripts of the release before shares take only
+//! mutexes.
+//!
+//! Simulated slots move with all keys at once, and no key of a group is evicted. Fixed orders of
+//! requests cover a move key by key, a move to a clock that is ahead or behind, and an eviction.
+//! Each mutant of the share scripts fails one such case
+//! (`every_mutant_of_shares_takes_a_wrong_step`).
 
 use super::{Judge, waiters};
 use crate::world::World;

@@ -1,7 +1,7 @@
 //! Checks how long waits take.
 //!
 //! P5: every wait ends. P10: a lock does not stay free while a waiter wants it. The bounds are
-//! derived in `docs/appendix/simulation.md`.
+//! stated in `judge/mod.rs`.
 
 use super::{Judge, holder_of, one_way, seconds};
 use crate::plan::FaultMix;

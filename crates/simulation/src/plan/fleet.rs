@@ -1,4 +1,18 @@
 //! How the processes of a run differ in their version, their settings and their leases.
+//!
+//! Wherever servers may forget grants, some runs have a mixed fleet:
+//!
+//! - Every second process runs the scripts of the release before shares, proves nothing, and takes
+//!   no lease above `longest_lease`. Its engine is today's; only the scripts are old. In a cluster,
+//!   these runs have no first replica and no freed backlog: if one changes a paused node's
+//!   replication id between two requests of such a client, the old scripts leave an unused slot
+//!   without its pause. Their release may report a lock as lost at a demoted primary, so P16 is not
+//!   checked for it.
+//! - Or every second process runs the scripts of the first release with shares, with today's
+//!   engine. It takes shares and long leases, and proves failovers.
+//! - Leases are up to three times as long as `longest_lease`.
+//! - Every third process has `after_failover=grant_at_once`, on a key that only such processes use.
+//!   That key is exempt from P8, P11, P15 and P16; all other keys are not.
 
 use super::{Condition, FaultMix, Plan};
 use crate::time::ms;

@@ -1,4 +1,35 @@
 //! Partitions of a Sentinel service whose clients have the default settings.
+//!
+//! Each of the three servers of *failovers* shares a host with a Sentinel. The engine confirms the
+//! primary from the Sentinels' readings and from the replicas' `lag`. Pings and acknowledgements
+//! come once a second, and `down-after-milliseconds` is 3 s or 5 s.
+//!
+//! About half of the runs with Sentinels and without `acknowledged_by` also have partitions of 2 to
+//! 14 s, between their other failovers. Lean runs have none.
+//!
+//! | isolated | what happens |
+//! |---|---|
+//! | the primary, its Sentinel and every second process | 0.1 to 1.5 s after `down-after`, the other side promotes a replica. The old primary serves its clients until up to 3 s after the partition |
+//! | the same, and one replica | the same, and that replica keeps following the old primary |
+//! | one replica and its Sentinel, as if their host were dead | no failover; locks go on |
+//!
+//! In three of ten partitions of the primary, one process reaches every server and hears no
+//! Sentinel. The judge checks P15 and P16 as in any failover, and that the Sentinels confirm a
+//! running primary while at most one host is away (P10). Processes with earlier scripts take part,
+//! but their engine confirms the primary: a real client of an earlier release does not.
+//!
+//! Fixed scenes add `SENTINEL FAILOVER` with a client that hears no Sentinel, and a holder that
+//! keeps its lock without a replica's host, without the former primary's host, and without any
+//! Sentinel.
+//!
+//! P15 is checked on these conditions:
+//!
+//! - `down-after-milliseconds` is at least 3 s,
+//! - no Sentinel restarts without its state, and an isolated one learns of the new primary as soon
+//!   as it hears the others again,
+//! - after a failover that does not wait for `down-after`, such as `SENTINEL FAILOVER`, no client
+//!   uses the old primary in the 3 s for which an earlier confirmation may last. A lease that it
+//!   grants then can outlast the pause.
 
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::sentinels::last_beat;
