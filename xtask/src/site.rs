@@ -10,8 +10,10 @@ use crate::check::tree;
 use crate::run::{self, Result, WORKSPACE, cargo, program, read, root, write};
 
 /// The static site generator, and its plugin for the Python reference, which reads the sources
-/// without importing them. All have wheels, and install in seconds.
-const GENERATOR: &str = "zensical==0.1.6 mkdocstrings==1.0.8 mkdocstrings-python==2.0.12";
+/// without importing them. griffe-sphinx reads the `#:` comments of attributes, and ruff formats
+/// the signatures. All have wheels, and install in seconds.
+const GENERATOR: &str = "zensical==0.1.6 mkdocstrings==1.0.8 mkdocstrings-python==2.0.12 \
+    griffe-sphinx==0.3.1 ruff==0.17.6";
 
 /// Builds the site. A broken link or anchor fails the build.
 pub(crate) fn command() -> Result {
