@@ -291,14 +291,17 @@ impl Error {
     /// not counted, since its release may come after the inspection. Public for the Python package.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_holder(mut self, lock: Inspection, token: &str) -> Self {
+    pub fn with_holder(mut self, lock: Option<Inspection>, token: &str) -> Self {
         let Self::BlockTimeExceeded { holder, held_for, waiting, is_computing, .. } = &mut self
         else {
             return self;
         };
-        *is_computing = flight::is_token(token)
-            && lock.holder.as_ref().is_none_or(|holder| flight::is_token(&holder.value));
-        if let Some(whole) = lock.holder.filter(|holder| holder.value != token) {
+        let current = lock.as_ref().and_then(|lock| lock.holder.as_ref());
+        *is_computing =
+            flight::is_token(token) && current.is_none_or(|holder| flight::is_token(&holder.value));
+        if let Some(lock) = lock
+            && let Some(whole) = lock.holder.filter(|holder| holder.value != token)
+        {
             let shares = lock.shares.into_iter().flat_map(|shares| shares.holders);
             let oldest = shares.min_by_key(|share| (share.since.is_none(), share.since));
             *holder = oldest.map_or(whole.label, |share| share.label);

@@ -307,12 +307,8 @@ pub(crate) fn busy_error(
     waited: Seconds,
     reply: ClientReply,
 ) -> PyErr {
-    let error = Error::of_busy(&key.0, waited.0);
-    let error = match external::inspected(&key.0, reply.0) {
-        Ok(seen) => error.with_holder(seen.into(), token),
-        Err(_) => error,
-    };
-    to_exception(py, &error)
+    let seen = external::inspected(&key.0, reply.0).ok().map(Inspection::from);
+    to_exception(py, &Error::of_busy(&key.0, waited.0).with_holder(seen, token))
 }
 
 #[pyfunction]

@@ -77,6 +77,8 @@ pub struct Acquisition {
     retries_until: Instant,
     /// For a single flight, when the newest caller that this waiter stands for began.
     newest_caller: Option<Instant>,
+    /// Whether the server knows that. Each report makes it look newer by the request's delay.
+    has_reported_caller: bool,
     queued: WaitMode,
     needs_subscription: bool,
     /// The local time and the server's time of the first reply that confirmed the queue entry.
@@ -119,6 +121,7 @@ impl Acquisition {
             timeout_at: now + settings.block_time,
             retries_until: if fails_fast { now } else { now + settings.block_time },
             newest_caller: is_flight.then_some(now),
+            has_reported_caller: false,
             queued: WaitMode::NotQueued,
             needs_subscription: false,
             queued_at: None,
@@ -159,7 +162,7 @@ impl Acquisition {
     /// server needs to know, because it hands a failed computation to the newest caller.
     pub fn add_caller(&mut self, now: Instant, started: Instant) {
         if self.newest_caller.is_some_and(|newest| started >= newest + NEWER_CALLER_GAP) {
-            self.newest_caller = Some(started);
+            (self.newest_caller, self.has_reported_caller) = (Some(started), false);
             if self.listens() && self.faults == 0 && self.paused_until.is_none() {
                 self.send_at = self.send_at.min(now);
             }
@@ -333,6 +336,7 @@ impl Acquisition {
     fn busy(&mut self, sent: Instant, now: Instant, busy: BusyReply) {
         self.faults = 0;
         self.last_fault = None;
+        self.has_reported_caller = self.listens();
         self.paused_until = busy.pause_left.map(|left| now + left);
         if let Some(left) = busy.pause_left.filter(|_| sent >= self.retries_until) {
             self.end = Some(Err(Failure::Unavailable(failover::fault(left))));
@@ -423,7 +427,10 @@ impl Acquisition {
             window,
             ticket: self.queued_at.map_or(0, |(_, server_us)| server_us),
             giver: previous_token.clone(),
-            caller_age: self.newest_caller.filter(|_| self.listens()).map(|it| it.until(now)),
+            caller_age: self
+                .newest_caller
+                .filter(|_| self.listens() && !self.has_reported_caller)
+                .map(|it| it.until(now)),
         };
         Request { keys: keys.clone(), command }
     }

@@ -80,10 +80,8 @@ impl MutexInner {
     pub(crate) async fn with_holder(&self, error: Error, token: &str) -> Error {
         let Error::BlockTimeExceeded { key, .. } = &error else { return error };
         let (env, inspection) = (self.client.env(), self.inspect(key.as_bytes()));
-        match within(env, env.now() + HOLDER_QUERY_TIMEOUT, inspection).await {
-            Some(Ok(inspection)) => error.with_holder(inspection, token),
-            _ => error,
-        }
+        let inspection = within(env, env.now() + HOLDER_QUERY_TIMEOUT, inspection).await;
+        error.with_holder(inspection.and_then(Result::ok), token)
     }
 
     async fn acquire_or(&self, key: &[u8], query: HolderQuery) -> Result<GuardInner, Error> {
