@@ -19,6 +19,12 @@ from redismutex._mutex import lockless
 LONG = {"expiry": LONG_LEASE, "block_time": LONG_LEASE}
 
 
+@pytest.fixture(autouse=True)
+def _no_known_outage():
+    """A server may get the port of one that an earlier test has killed."""
+    lockless.outages().clear()
+
+
 def never():
     pytest.fail("this caller must not compute")
 
@@ -59,7 +65,8 @@ def test_newest_waiter_at_the_head_of_the_queue_computes(server, conn, key, end)
 
 async def test_newest_task_of_a_process_computes_after_a_cancellation(server, conn, key, transport):
     client = redis.asyncio.from_url(server.url)
-    mutex = aio.RedisMutex(client, transport=transport, **LONG)
+    # With a long `delay`, a polling waiter counts as alive through a stall.
+    mutex = aio.RedisMutex(client, transport=transport, delay=10, **LONG)
     first = asyncio.ensure_future(mutex.get_or_compute(key, asyncio.Event().wait))
     await eventually_async(lambda: conn.exists(key))
     calls = []

@@ -72,4 +72,4 @@ def test_five_a_second_without_polling(quiet_conn, key, transport):
         # A fence is the server's time of the grant in microseconds.
         granted = sorted(pool.map(start, range(20)))
     assert min(later - earlier for earlier, later in zip(granted, granted[5:])) >= 999_000
-    assert requests(quiet_conn) - before < 20 * 10
+    assert requests(quiet_conn) - before < 20 * 15

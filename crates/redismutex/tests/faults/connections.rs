@@ -6,7 +6,7 @@ use crate::support::{
 };
 use redismutex::Error;
 use redismutex_testkit::proxy::{Action, Direction, Matcher, Rule};
-use redismutex_testkit::{LONG_LEASE, PATIENCE};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, eventually};
 use std::thread;
 use std::time::Instant;
 
@@ -33,6 +33,9 @@ fn waiter_whose_connection_is_killed_goes_on_waiting(kind: Kind) {
         bench.admin.kill_clients();
         thread::sleep(ms(150));
     }
+    // A hand-off passes over a waiter that has not subscribed again.
+    eventually(|| bench.admin.cmd(&["PUBSUB", "CHANNELS", "redismutex:*"]).parts().len() == 2);
+    bench.queued("k", 2);
     let released = Instant::now();
     guard.release().unwrap();
     let [first, second] = waiters;

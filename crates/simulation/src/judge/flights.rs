@@ -19,7 +19,7 @@
 //! - **P5**: a flight that has waited behind another caller of its process queues with its whole
 //!   block time, so *vanishing* does not check how late it gets a lock.
 //! - **P10**: a polling flight may take one more `delay`, because a stored result reserves no lock.
-//! - **P11**: of consecutive flights at the head of the queue, the newest live one gets the lock.
+//! - **P11**: of consecutive flights at the head of the queue, the newest caller gets the lock.
 //!   The scripts of shares and of earlier releases serve the oldest.
 //! - **P13**: the record of an overtaken computation expires after a day.
 
