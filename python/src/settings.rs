@@ -2,6 +2,7 @@
 
 use crate::convert::Seconds;
 use crate::errors::exception;
+use crate::native::teardown::HelperThread;
 use pyo3::exceptions::PyValueError;
 use pyo3::intern;
 use pyo3::prelude::*;
@@ -64,6 +65,8 @@ impl ServerSettings {
         let login = (self.username, self.password);
         if let Some(provider) = self.credentials {
             builder = builder.credentials(move || {
+                // The exit waits, because Python aborts if it finalizes during the provider's call.
+                let _awaited = HelperThread::register();
                 Python::attach(|py| provider.call0(py)?.extract(py))
                     .map_err(|error: PyErr| format!("the credential provider failed: {error}"))
             });

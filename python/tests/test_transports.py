@@ -18,7 +18,17 @@ import valkey.asyncio
 from redis.backoff import ConstantBackoff, NoBackoff
 from redis.retry import Retry
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually_async, leftovers, renewed
+from conftest import (
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    Server,
+    eventually_async,
+    leftovers,
+    renewed,
+    run_script,
+)
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -351,3 +361,36 @@ def test_what_does_not_run_commands_at_once_is_no_client(conn: redis.StrictRedis
         for kind in (RedisMutex, aio.RedisMutex):
             with pytest.raises(TypeError, match="client"):
                 kind(thing)
+
+
+SLOW_PROVIDER = """
+import asyncio, sys, time, redis.asyncio
+from redismutex import aio
+
+class Provider(redis.CredentialProvider):
+    def get_credentials(self):
+        asked.append(1)
+        until = time.monotonic() + 0.8
+        while time.monotonic() < until:
+            time.sleep(0.0001)
+        return "default", "any"
+
+class Slow:
+    def __del__(self, sleep=time.sleep):
+        sleep(0.1)
+
+async def give_up():
+    client = redis.asyncio.from_url(sys.argv[1], credential_provider=Provider())
+    acquiring = asyncio.ensure_future(aio.RedisMutex(client, transport="native").acquire(sys.argv[2]))
+    while not asked and not acquiring.done():
+        await asyncio.sleep(0.01)
+    assert acquiring.cancel()
+
+asked, finalized = [], Slow()
+asyncio.run(give_up())
+"""
+
+
+def test_exit_during_a_call_of_the_credential_provider(server, key):
+    done = run_script(SLOW_PROVIDER, server.url, key)
+    assert (done.returncode, done.stderr) == (0, "")

@@ -89,10 +89,10 @@ fn is_finalizing(py: Python<'_>) -> bool {
 static HELPER_THREADS: AtomicU64 = AtomicU64::new(0);
 
 /// Counts one helper thread while it lives.
-struct HelperThread;
+pub(crate) struct HelperThread;
 
 impl HelperThread {
-    fn register() -> Self {
+    pub(crate) fn register() -> Self {
         Self::count(|threads| threads + 1);
         Self
     }
