@@ -35,6 +35,8 @@ import redismutex
 
 #: The lease and the longest wait, in seconds. No workload reaches it.
 EXPIRY = 60
+#: The relay is plain TCP, which a user would tell the library.
+BATCH = "?batch=true"
 #: Some libraries block one connection for each waiter, for longer than redis-py allows by default.
 POOL: dict[str, Any] = {"socket_timeout": None, "socket_connect_timeout": None, "max_connections": 200}
 COMPARE_AND_DELETE = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
@@ -118,7 +120,8 @@ class Native(Library):
 
     def __init__(self, url: str) -> None:
         super().__init__(url)
-        self.mutex = redismutex.RedisMutex(self.client, expiry=EXPIRY, block_time=EXPIRY, **self.settings)
+        server = self.client if self.settings["transport"] == "client" else url + BATCH
+        self.mutex = redismutex.RedisMutex(server, expiry=EXPIRY, block_time=EXPIRY, **self.settings)
 
     async def acquire(self, key: str) -> Any:
         return self.mutex.acquire(key)
@@ -139,7 +142,7 @@ class Asyncio(AsyncLibrary):
     def __init__(self, url: str) -> None:
         from redismutex import aio
 
-        self.mutex = aio.RedisMutex(url, expiry=EXPIRY, block_time=EXPIRY)
+        self.mutex = aio.RedisMutex(url + BATCH, expiry=EXPIRY, block_time=EXPIRY)
 
     async def acquire(self, key: str) -> Any:
         return await self.mutex.acquire(key)
