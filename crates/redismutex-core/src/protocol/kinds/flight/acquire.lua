@@ -3,7 +3,8 @@
 -- KEYS    lock, queue, seen, grant (see keys.lua), then result (see store.lua)
 -- ARGV[1] to ARGV[7] as in the mutex's acquire.lua
 -- ARGV[8] age     ms since the newest caller that a subscribed waiter stands for began; see
--- newest.lua returns {0, result}  the caller neither holds the lock nor waits for it any more
+--                 newest.lua
+-- returns {0, result}  the caller neither holds the lock nor waits for it any more
 --         otherwise what the mutex's acquire.lua returns
 
 local stored = redis.pcall('GET', KEYS[#KEYS])
