@@ -111,7 +111,8 @@ impl Deployment {
         if retention < pause {
             return Err(format!(
                 "fence_retention ({retention:?}) is shorter than the pause after a failover or \
-                 restart ({pause:?}), which needs those records: raise it, or lower longest_lease"
+                 restart ({pause:?}), which needs those records: raise it, or lower longest_lease \
+                 (on a single server without that setting, expiry)"
             ));
         }
         Ok(())

@@ -52,12 +52,12 @@ impl ExpectedServer<'_> {
     pub(crate) fn origin(&self, address: &Address) -> Option<&'static str> {
         match self {
             Self::Primary(_) => Some(
-                "the Sentinels announce this address; behind NAT or port mapping, correct it in \
-                 `sentinel monitor`, replica-announce-ip and replica-announce-port",
+                "the Sentinels announce this address; if that server runs, check `sentinel \
+                 monitor`, replica-announce-ip and replica-announce-port for NAT or port mapping",
             ),
             Self::Node(members) if members.seed_at(address).is_none() => Some(
-                "the cluster announces this address; behind NAT or port mapping, set \
-                 cluster-announce-ip and cluster-announce-port",
+                "the cluster announces this address; if that server runs, check \
+                 cluster-announce-ip and cluster-announce-port for NAT or port mapping",
             ),
             _ => None,
         }
