@@ -217,11 +217,14 @@ async fn cancelled_burst_leaves_no_lock_behind() {
     let mutex = connect(server.url()).await;
     let mut tries: Vec<_> =
         (0..30).map(|number| Box::pin(mutex.acquire(format!("job:{number}")))).collect();
+    // Otherwise another thread may read a reply before its first poll has returned.
+    let paused = server.pause();
     for acquire in &mut tries {
         assert!(acquire.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     }
     // The last one first: its request is not encoded yet.
     tries.into_iter().rev().for_each(drop);
+    drop(paused);
     mutex.holder("first").await.unwrap();
     assert_eq!(server.admin().keys_matching("redismutex:{job:*:grant").len(), 30);
     assert_eq!(server.admin().keys_matching("job:*"), [""; 0]);
