@@ -60,9 +60,9 @@ use proc_macro::TokenStream;
 ///
 /// # Settings
 ///
-/// `block_time`, `delay`, `expiry`, `renew`, `min_hold`, `max_hold` and `label` change the settings of the
-/// mutex for this function. They take the same values as `with_block_time` and its siblings on the
-/// mutex. The function's arguments are in scope:
+/// `block_time`, `delay`, `expiry`, `renew`, `min_hold`, `max_hold` and `label` change the settings
+/// of the mutex for this function. They take the same values as `with_block_time` and its siblings
+/// on the mutex. The function's arguments are in scope:
 ///
 /// ```no_run
 /// # use redismutex::{Error, RedisMutex, with_redismutex};
