@@ -13,7 +13,7 @@ from typing import Any, Callable, Optional, Protocol, Union
 
 from ... import _calls, _core
 from ..._keys import Name
-from ..._runtime.scheduler import renewals
+from ..._runtime.scheduler import Job, renewals
 from ..._types import NativeSettings
 from ...errors import LockLost, MutexConfigError, MutexUnlockError
 from . import commands
@@ -102,6 +102,7 @@ class BaseClientGrant:
     """A lock that is held through the user's client."""
 
     _drive: Callable[[Work], Any]
+    _timer: Optional[Job] = None
 
     def __init__(
         self,
@@ -151,7 +152,7 @@ class BaseClientGrant:
 
     def observe(self, events: _core.EventQueue, lease: int) -> None:
         self._grant.observe(events, lease)
-        renewals().add(self._grant.on_timer() or 0.0, self._grant.on_timer)
+        self._timer = renewals().add(self._grant.on_timer() or 0.0, self._grant.on_timer)
 
     def extend(self, expiry: float) -> Any:
         return self._drive(self._extend(expiry))
@@ -233,6 +234,8 @@ class BaseClientGrant:
 
     def _end(self) -> None:
         self._done = True
+        if self._timer is not None:
+            self._timer.cancel()
         if self._renewer is not None:
             self._renewer.cancel()
 
