@@ -163,7 +163,8 @@ impl Judge {
             return;
         }
         let leaving: Option<&Arc<str>> = match command {
-            Command::Release { token, .. } => Some(token),
+            // A replica that missed the grant still has the holder's entry, which keeps its turn.
+            Command::Release { token, .. } if token.as_bytes() != holder => Some(token),
             _ => None,
         };
         let new = queue.iter().find(|(waiter, _)| waiter.token.as_bytes() == holder);

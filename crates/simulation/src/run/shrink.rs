@@ -18,14 +18,13 @@ pub fn shrink(plan: &Plan) -> Plan {
     let is_broken =
         |plan: &Plan| run(plan).verdict.is_some_and(|it| promise(&it) == promise(&verdict));
     let mut smallest = plan.clone();
-    let steps: [fn(Plan) -> Plan; 8] = [
+    let steps: [fn(Plan) -> Plan; 7] = [
         |plan| Plan { length: (plan.length / 2).max(SECOND), ..plan },
         |plan| Plan { workers: (plan.workers / 2).max(1), ..plan },
         |plan| Plan { processes: plan.processes - usize::from(plan.processes > 1), ..plan },
         |plan| Plan { keys: 1, ..plan },
         |plan| Plan { foreign_clients: 0, ..plan },
         |plan| Plan { late_turns: 0.0, ..plan },
-        |plan| Plan { replicas: plan.replicas.min(1), ..plan },
         |plan| Plan { fault_interval: plan.fault_interval * 2, ..plan },
     ];
     loop {
