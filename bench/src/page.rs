@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn every_result_has_a_row() {
-        let (results, leading) = (saved(), 2 * LEADING.len());
+        // Rust, Python and gevent each have a leading table.
+        let (results, leading) = (saved(), 3 * LEADING.len());
         let failed =
             results.rows.iter().filter(|it| matches!(it.value, Measurement::Failure { .. }));
         assert_eq!(rows(&peers::leading(&results)), leading);
