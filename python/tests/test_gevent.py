@@ -292,13 +292,13 @@ class Provider(redis.CredentialProvider):
 provider = Provider()
 client = redis.from_url(url, credential_provider=provider)
 assert RedisMutex(client).transport == "client"
-guard = RedisMutex(client, transport="native", renew=True, expiry=2 * SHORT_LEASE).acquire(key)
-# A renewal opens a connection of its own, while the hub is blocked.
-block, calls, before = monkey.get_original("time", "sleep"), provider.calls, float("inf")
-while 0 < (left := guard.remaining()) <= before:
-    before = left
+guard = RedisMutex(client, transport="native", renew=True, expiry=SHORT_LEASE).acquire(key)
+# A renewal opens a connection of its own, while the hub is blocked. Its copy on the first connection
+# may succeed before the provider returns.
+block, calls, until = monkey.get_original("time", "sleep"), provider.calls, time.monotonic() + PATIENCE
+while provider.calls == calls and time.monotonic() < until:
     block(0.01)
-assert guard.is_valid() and provider.calls > calls, (left, before, provider.calls, calls)
+assert provider.calls > calls and guard.is_valid()
 guard.release()
 """
 
