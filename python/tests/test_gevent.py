@@ -293,8 +293,8 @@ provider = Provider()
 client = redis.from_url(url, credential_provider=provider)
 assert RedisMutex(client).transport == "client"
 guard = RedisMutex(client, transport="native", renew=True, expiry=SHORT_LEASE).acquire(key)
-# A renewal opens a connection of its own, while the hub is blocked. Its copy on the first connection
-# may succeed before the provider returns.
+# A renewal opens a connection of its own, while the hub is blocked. Its copy on the first
+# connection may succeed before the provider returns.
 block, calls, until = monkey.get_original("time", "sleep"), provider.calls, time.monotonic() + PATIENCE
 while provider.calls == calls and time.monotonic() < until:
     block(0.01)
