@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// The server that the examples name. Its port may belong to somebody's real server.
+/// The URL in the examples. It is replaced, because a real server may listen on that port.
 const SERVER: &str = "\"redis://localhost:6379";
-/// What marks an example that needs more than one plain server, and is only compiled.
+/// The markers of an example that needs several servers or TLS, and is only compiled.
 const OTHER_SERVERS: &[&str] = &["+sentinel://", "+cluster://", "rediss://", ".node("];
 
 fn main() {

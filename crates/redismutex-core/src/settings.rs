@@ -61,7 +61,7 @@ pub struct Settings {
     /// Whether a guard's release waits for the server's reply. [`external`](crate::external)
     /// drivers always wait.
     pub wait_for_release: bool,
-    /// What a single flight does without its server.
+    /// The behaviour of `get_or_compute` without its server.
     pub on_unavailable: OnUnavailable,
 }
 

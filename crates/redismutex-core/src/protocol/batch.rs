@@ -20,7 +20,7 @@ pub struct Batch(Vec<(Script, Request)>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchScript(Script);
 
-/// What requests must have in common to share a batch.
+/// The settings that all requests of a `Batch` have in common.
 #[derive(PartialEq, Eq)]
 struct BatchSettings<'a> {
     script: BatchScript,

@@ -9,7 +9,7 @@ use redismutex_core::protocol::LockKeys;
 const CHECK: &str = "records";
 /// The keys that are sampled. One step of SCAN returns them in the order of their hashes.
 const SAMPLED_KEYS: &str = "1000";
-/// What a grant record takes beyond its name and value, with its expiry.
+/// The memory of a grant record beyond its name and value, with its expiry.
 const OVERHEAD_BYTES: usize = 120;
 const WARNING_PERCENT: usize = 25;
 

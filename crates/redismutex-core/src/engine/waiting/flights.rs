@@ -32,7 +32,7 @@ struct CallerState<L> {
     waker: Option<Waker>,
 }
 
-/// What a local caller has been waiting for.
+/// The outcome of `LocalCaller::role`.
 pub enum Role<L> {
     /// This caller must get the result for all.
     Leader,
