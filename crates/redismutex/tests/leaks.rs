@@ -163,11 +163,6 @@ async fn last_drop_takes(
     begun.elapsed()
 }
 
-fn cut(proxy: &Proxy) {
-    proxy.refuse();
-    proxy.close_all();
-}
-
 #[test]
 fn last_drop_in_a_task_never_waits() {
     let _turn = my_turn();
@@ -176,7 +171,7 @@ fn last_drop_in_a_task_never_waits() {
     });
     assert!(silent < at_once(), "{silent:?} on a silent server");
     let try_once = async |mutex: &RedisMutex| drop(timeout(ms(300), mutex.acquire("k")).await);
-    let gone = least(|| runtime().block_on(last_drop_takes(cut, try_once)));
+    let gone = least(|| runtime().block_on(last_drop_takes(Proxy::cut, try_once)));
     assert!(gone < at_once(), "{gone:?} without a server");
 }
 
@@ -202,7 +197,7 @@ fn last_drop_in_a_task_of_another_executor_never_waits() {
     let try_once = async |mutex: &RedisMutex| {
         drop(mutex.clone().with_block_time(ms(100)).acquire("k").await);
     };
-    let gone = least(|| poll_to_the_end(last_drop_takes(cut, try_once)));
+    let gone = least(|| poll_to_the_end(last_drop_takes(Proxy::cut, try_once)));
     assert!(gone < at_once(), "{gone:?} without a server");
 }
 

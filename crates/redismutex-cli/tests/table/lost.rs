@@ -125,8 +125,7 @@ fn an_outage_shorter_than_the_lease_is_survived() {
     );
     let mut holder = crate::support::start(run(&bench, &proxy, &["--expiry", "12s"], &script));
     assert!(eventually(|| bench.file("up").exists()));
-    proxy.close_all();
-    proxy.refuse();
+    proxy.cut();
     let admin = bench.server.admin();
     // A renewal was due when 8 s were left.
     assert!(eventually(|| admin.pttl(&bench.key) < 7500));

@@ -56,8 +56,7 @@ fn a_renewed_lock_is_given_back_after_an_outage() {
     let mutex = builder.connect().unwrap();
     let guard = mutex.acquire(&key).unwrap();
     std::thread::sleep(ms(7000));
-    proxy.refuse();
-    proxy.close_all();
+    proxy.cut();
     // Only a release can remove the key now.
     server.admin().cmd(&["PERSIST", &key]);
     drop(guard);

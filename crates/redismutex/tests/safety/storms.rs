@@ -149,8 +149,7 @@ fn many_mutexes_of_a_process_make_five_connections_a_second(kind: Kind) {
 /// `sys::pacing` tests in virtual time that they do not stand in line for their connections.
 fn many_mutexes_of_a_process_come_back(kind: Kind) {
     let Many { bench, guards, waiting } = Many::new(kind);
-    bench.proxy.refuse();
-    bench.proxy.close_all();
+    bench.proxy.cut();
     thread::sleep(ms(3000));
     bench.proxy.heal();
     let channels = || bench.admin.cmd(&["PUBSUB", "CHANNELS", "redismutex:*"]);

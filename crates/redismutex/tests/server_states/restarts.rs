@@ -52,9 +52,8 @@ fn holder_blames_the_other_holder_and_not_the_outage() {
     let proxy = Proxy::start(server.address());
     let mutex = crate::builder(proxy.url()).expiry(RENEWED_LEASE * 2).connect().unwrap();
     let guard = mutex.acquire("k").unwrap();
-    proxy.refuse();
     // A renewal is also sent on the callers' connection, and would succeed there.
-    proxy.close_all();
+    proxy.cut();
     eventually(|| guard.lease().renewal_fault().is_some());
     server.admin().cmd(&["SET", "k", "other"]);
     proxy.heal();

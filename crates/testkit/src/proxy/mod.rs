@@ -102,7 +102,14 @@ impl Proxy {
         self.shared.update(|state| state.modes.hang = true);
     }
 
-    /// Ends [`blackhole`](Self::blackhole), [`refuse`](Self::refuse) and
+    /// Closes every connection and refuses new ones, until [`heal`](Self::heal).
+    pub fn cut(&self) {
+        // In this order, because a client reconnects at once.
+        self.refuse();
+        self.close_all();
+    }
+
+    /// Ends [`blackhole`](Self::blackhole), [`refuse`](Self::refuse), [`cut`](Self::cut) and
     /// [`accept_and_hang`](Self::accept_and_hang).
     pub fn heal(&self) {
         self.shared.update(|state| state.modes.heal());
@@ -198,19 +205,19 @@ fn accept_all(listener: &TcpListener, shared: &Arc<SharedState>, links: &Connect
             break;
         }
         serving.retain(|thread| !thread.is_finished());
-        let refuse = shared.update(|state| {
+        // Under one lock, so that `Proxy::cut` misses no connection that was let in before it.
+        shared.update(|state| {
             state.connections += 1;
-            state.modes.refuse
-        });
-        match client {
-            Ok(client) if refuse => link::reset_on_close(&client),
-            Ok(client) => {
-                let link = Arc::new(ProxiedConnection::new(Arc::clone(shared), client));
-                links.add(&link);
-                serving.push(thread::spawn(move || serve(link)));
+            match client {
+                Ok(client) if state.modes.refuse => link::reset_on_close(&client),
+                Ok(client) => {
+                    let link = Arc::new(ProxiedConnection::new(Arc::clone(shared), client));
+                    links.add(&link);
+                    serving.push(thread::spawn(move || serve(link)));
+                }
+                Err(error) => eprintln!("fault proxy: cannot accept: {error}"),
             }
-            Err(error) => eprintln!("fault proxy: cannot accept: {error}"),
-        }
+        });
     }
     for thread in serving {
         let _ = thread.join();
