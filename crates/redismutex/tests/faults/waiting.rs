@@ -98,14 +98,17 @@ fn a_thousand_dead_waiters_cost_one_release(kind: Kind) {
     let bench = Bench::new(kind);
     let mutex = bench.mutex();
     let guard = mutex.acquire("k").unwrap();
+    let waiter = mutex.acquiring("k");
+    // A waiter checks its position once, in a request with all seven arguments. That request would
+    // remove dead waiters and be counted below, so it comes first.
+    let recheck = Matcher::test(|args| args.len() == 14 && args[2] == b"4");
+    assert!(bench.proxy.wait_for(&recheck, 1, PATIENCE));
     for n in 0..1000 {
         let token = format!("dead-{n}");
         let waiter = format!("60000 {} redismutex:nobody {n} {token}", token.len());
         let queue = "redismutex:{k}:queue";
         assert_eq!(bench.admin.cmd(&["ZADD", queue, &n.to_string(), &waiter]).int(), Some(1));
     }
-    let waiter = mutex.acquiring("k");
-    bench.queued("k", 1001);
     bench.proxy.clear_log();
     let released = Instant::now();
     guard.release().unwrap();
