@@ -68,7 +68,8 @@ fn one_failed_renewal_is_survived(kind: Kind) {
         let failed = bench.proxy.rule(Rule::when(extend_requests()).nth(1).then(action));
         let guard = mutex.acquire("k").unwrap();
         guard.await_renewal();
-        assert_eq!(failed.fired(), 1, "{action:?}");
+        // The renewal's copy may succeed before the proxy has the reply that it breaks.
+        assert!(failed.wait_fired(PATIENCE), "{action:?}");
         guard.release().unwrap();
     };
     thread::scope(|scope| {
@@ -126,10 +127,11 @@ fn a_renewal_that_is_answered_late_counts_from_its_sending(kind: Kind) {
             until.get_or_insert(Instant::now() + ms(600));
         }
         assert!(guard.is_valid());
-        let (before, remaining, after) =
-            (bench.admin.pttl("k"), guard.remaining(), bench.admin.pttl("k"));
-        // A renewal may run between two looks.
-        let most = ms(u64::try_from(before.max(after)).unwrap()) + ms(30);
+        let on_server = || ms(u64::try_from(bench.admin.pttl("k")).unwrap());
+        let (before, asked, remaining, after) =
+            (on_server(), Instant::now(), guard.remaining(), on_server());
+        // A renewal may run between two looks, and its TTL runs down until the last one.
+        let most = before.max(after + asked.elapsed()) + ms(30);
         assert!(remaining <= most, "{remaining:?} of {most:?}");
         thread::sleep(ms(5));
     }

@@ -77,7 +77,8 @@ fn login_that_has_ended_is_made_anew() {
         assert_eq!(calls.load(Ordering::SeqCst), 2, "one for each login");
         let refused = ended(renewals());
         await_renewal(|| guard.remaining());
-        assert!(refused.wait_fired(ms(0)));
+        // The renewal's copy may succeed before the proxy has sent the refusal.
+        assert!(refused.wait_fired(PATIENCE));
         guard.release().await.unwrap();
     });
 }

@@ -6,7 +6,7 @@ use redismutex::{Guard, RedisMutex};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::server::Profile;
 use redismutex_testkit::{Admin, Flavor, LONG_LEASE, PATIENCE, Proxy, Server, eventually};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 /// A server, and a proxy that keeps requests back.
@@ -41,10 +41,13 @@ impl Late {
 
     /// The server never ends the lease before the guard does.
     fn assert_covered(&self, guard: &Guard, when: &str) {
-        // In this order: time that passes in between is on the safe side.
-        let left = self.admin.pttl("k");
-        let believed = guard.remaining().as_millis() as i64;
+        // In this order: time that passes in between is on the safe side. A renewal after PTTL
+        // is not, so the end from before PTTL counts if it is earlier.
+        let end = Instant::now() + guard.remaining();
         let owner = self.admin.get("k");
+        let left = self.admin.pttl("k");
+        let until_end = end.saturating_duration_since(Instant::now());
+        let believed = guard.remaining().min(until_end).as_millis() as i64;
         let is_ours = owner.as_deref() == Some(guard.value());
         assert!(believed == 0 || is_ours && believed <= left, "{when}: {believed} of {left} ms");
     }
