@@ -89,7 +89,10 @@ impl Attacked {
                 proved = now;
             }
         }
-        self.turns.lock().unwrap().push((begun, proved, story));
+        // After a stall the lease may have ended before `begun`, within the turn of another holder.
+        if proved > begun {
+            self.turns.lock().unwrap().push((begun, proved, story));
+        }
         match self.rng.below(5) {
             0 => drop(timeout(self.ms(0, 30), guard.release()).await),
             1 => drop(guard),
