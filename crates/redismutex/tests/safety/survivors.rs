@@ -30,7 +30,10 @@ fn worker() {
         let _guard = if role == "holder" { Some(mutex.acquire("k").await.unwrap()) } else { None };
         for _ in 0..waiters {
             let mutex = mutex.clone();
-            tokio::spawn(async move { mutex.acquire("k").await.map(std::mem::forget) });
+            tokio::spawn(async move {
+                std::mem::forget(mutex.acquire("k").await.unwrap());
+                child::say("granted");
+            });
         }
         child::say("there");
         std::future::pending::<()>().await;
@@ -42,10 +45,13 @@ fn worker() {
 fn survivor_waits(processes: usize, waiters: usize, polls: bool) -> Duration {
     let server = Server::start();
     let admin = server.admin();
-    let queued = |count: usize| {
+    let queued = |count: usize, dying: &[child::Process]| {
         let length = || admin.cmd(&["ZCARD", "redismutex:{k}:queue"]).int();
-        let there = within(PATIENCE, || length() == Some(count as i64));
-        assert!(there, "{:?} in the queue, not {count}", length());
+        // A stall may end the short lease, and then a waiter leaves the queue with the lock.
+        let granted =
+            || dying.iter().flat_map(child::Process::said).filter(|it| it == "granted").count();
+        let there = within(PATIENCE, || length() == Some((count - granted()) as i64));
+        assert!(there, "{:?} in the queue and {} granted, not {count}", length(), granted());
     };
     let url = match polls {
         true => {
@@ -56,19 +62,17 @@ fn survivor_waits(processes: usize, waiters: usize, polls: bool) -> Duration {
         false => server.url(),
     };
     let many = waiters.to_string();
-    let dying: Vec<_> = (0..processes)
-        .map(|number| {
-            let role = if number == 0 { "holder" } else { "waiter" };
-            let process =
-                child::spawn("survivors::worker", role, &[("URL", &url), ("WAITERS", &many)]);
-            assert!(process.heard("there", PATIENCE));
-            queued((number + 1) * waiters);
-            process
-        })
-        .collect();
+    let mut dying = Vec::new();
+    for number in 0..processes {
+        let role = if number == 0 { "holder" } else { "waiter" };
+        let process = child::spawn("survivors::worker", role, &[("URL", &url), ("WAITERS", &many)]);
+        assert!(process.heard("there", PATIENCE));
+        dying.push(process);
+        queued((number + 1) * waiters, &dying);
+    }
     let survivor =
         Mutex::new(Kind::Blocking, url).expiry(LONG_LEASE).block(PATIENCE * 2).acquiring("k");
-    queued(processes * waiters + 1);
+    queued(processes * waiters + 1, &dying);
     // All know their places by then.
     std::thread::sleep(ms(1200));
     dying.iter().for_each(child::Process::kill9);
