@@ -53,7 +53,7 @@ fn names_the_remedy_and_leaves_nothing(kind: Kind, state: State) {
     let bench = state.bench(kind);
     let mutex = bench.direct().block(ms(300));
     // Met by a connection that is there already, and by one that is made now.
-    mutex.acquire("other").unwrap().release().unwrap();
+    mutex.clone().patient().acquire("other").unwrap().release().unwrap();
     let entered = state.enter(&bench);
     for mutex in [mutex, bench.direct().block(ms(300))] {
         let error = mutex.acquire("k").err().unwrap();
