@@ -215,7 +215,10 @@ fn server_without_data_pauses_for_those_who_knew_it() {
 fn pause_ends_with_the_longest_lease() {
     let server = Server::start();
     let longest = Duration::from_millis(300);
-    let (begun, (_, pause_ms)) = (Instant::now(), checks_era(&server, longest, "another history"));
+    // For a client that knows this history, the pause begins now. For others it begins at the
+    // server's start, and may be over.
+    let history = server.history();
+    let (begun, (_, pause_ms)) = (Instant::now(), checks_era(&server, longest, &history));
     assert!((1..=301).contains(&pause_ms), "{pause_ms}");
     eventually(|| matches!(acquire(&server, "a"), Reply::Bulk(_)));
     assert!(begun.elapsed() >= longest);
