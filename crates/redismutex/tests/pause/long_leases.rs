@@ -71,11 +71,13 @@ fn long_lease_is_confirmed_but_not_lengthened_without_renewal() {
     let waited = LONGEST / 3;
     thread::sleep(waited);
     confirmations.into_iter().for_each(eventually);
-    for guard in guards {
+    // Any two servers grant the quorum's lock: the third may not have been connected yet.
+    for (guard, needed) in guards.into_iter().zip([1, 2]) {
         assert!(guard.is_valid() && guard.lease().valid_for() < LONGEST);
         assert!((LONG / 2..LONG - waited).contains(&guard.remaining()), "{guard:?}");
-        let left = servers[0].admin().pttl(&guard.key().to_string());
-        assert!((500_000..599_000).contains(&left), "{left}");
+        let left = servers.each_ref().map(|it| it.admin().pttl(&guard.key().to_string()));
+        let kept = left.iter().filter(|left| (500_000..599_000).contains(*left)).count();
+        assert!(kept >= needed, "{left:?}");
         guard.release().unwrap();
     }
 }
