@@ -16,12 +16,17 @@ fn every_command_works(urls: &str) {
     let run = output(command(&["run", "--label", "me", &key, "--", "sh", "-c", &look]));
     run.code(0).stdout_has(&key).stdout_has("me");
     output(command(&["doctor"])).code(0);
-    let mut holder = start(command(&["run", "--expiry", SHORT_LEASE, &key, "--", "sleep", "600"]));
+    let dir = tempfile::tempdir().unwrap();
+    let up = dir.path().join("up");
+    let job = format!("echo > {}; exec sleep 600", up.display());
+    let mut holder = start(command(&["run", "--expiry", SHORT_LEASE, &key, "-c", &job]));
+    // A quorum also answers "busy" if two acquires split its votes and neither gets the lock.
+    assert!(eventually(|| up.exists()), "the holder does not begin");
     let is_busy = || {
         output(command(&["run", "--nonblock", "-E", "75", &key, "--", "true"])).status.code()
             == Some(75)
     };
-    assert!(eventually(is_busy), "the holder does not begin");
+    assert!(eventually(is_busy), "the lock is not busy");
     output(command(&["release", "--force", "--yes", &key])).code(0);
     output(command(&["run", "--wait", patience(), &key, "--", "true"])).code(0);
     assert!(eventually(|| holder.0.try_wait().unwrap().is_some()), "it goes on without the lock");
