@@ -107,8 +107,14 @@ fn a_waiter_that_is_killed_is_passed_over() {
     let mut held = bench.hold(&["--expiry", ENDLESS]);
     let mut first = start(bench.run(&["--expiry", ENDLESS], &["true"]));
     assert!(eventually(|| !bench.server.admin().keys_matching("*queue").is_empty()));
+    let admin = bench.server.admin();
+    let entries = admin.cmd(&["ZRANGE", &admin.keys_matching("*queue")[0], "0", "0"]);
+    let entry = entries.parts()[0].text().unwrap();
+    let channel = entry.split(' ').nth(3).unwrap();
     first.0.kill().unwrap();
     first.0.wait().unwrap();
+    // A server that reads the EOF and the release in one round still counts the subscriber.
+    assert!(eventually(|| admin.cmd(&["PUBSUB", "NUMSUB", channel]).parts()[1].int() == Some(0)));
     let mut second = start(bench.run(&["-w", patience()], &["echo", "second"]));
     held.process.signal(Signal::SIGTERM);
     held.process.end(None).code(143);
