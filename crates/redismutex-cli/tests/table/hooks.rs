@@ -23,7 +23,7 @@ fn hooks_run_at_start_and_by_how_it_ended() {
         let (options, log) = noting(&bench);
         let options: Vec<_> = options.iter().map(String::as_str).collect();
         // Nothing waits for the first one.
-        let script = format!("while [ ! -e {} ]; do sleep 0.02; done; exit {code}", log.display());
+        let script = format!("while [ ! -s {} ]; do sleep 0.02; done; exit {code}", log.display());
         output(bench.run(&options, &["sh", "-c", &script])).code(code);
         assert_eq!(read(&log), format!("start {}\n{said}\n", bench.key));
     }
@@ -53,7 +53,7 @@ fn hook_for_the_end_runs_when_the_guardian_was_killed() {
     let (options, log) = noting(&bench);
     let options: Vec<_> = options.iter().map(String::as_str).collect();
     let body = format!(
-        "while [ ! -e {} ]; do sleep 0.02; done; kill -9 $PPID; exec sleep 600",
+        "while [ ! -s {} ]; do sleep 0.02; done; kill -9 $PPID; exec sleep 600",
         log.display()
     );
     output(bench.run(&options, &["sh", "-c", &body])).code(70);
