@@ -8,6 +8,7 @@ use nix::unistd::Pid;
 use std::fs::File;
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -87,9 +88,15 @@ fn command_that_may_not_be_signalled_is_not_called_ended() {
     let bench = Bench::new("root");
     std::fs::set_permissions(bench.dir.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
     let (ours, become_root) = (bench.file("redismutex"), bench.file("setpriv"));
-    std::fs::copy(crate::support::binary(), &ours).unwrap();
-    std::fs::copy("/usr/bin/setpriv", &become_root).unwrap();
-    std::fs::set_permissions(&become_root, std::fs::Permissions::from_mode(0o4755)).unwrap();
+    // With `fs::copy`, a child that another test forks meanwhile would keep the file open for
+    // writing until its own exec, and ours would fail with ETXTBSY.
+    let install = |mode: &str, from: &Path, to: &Path| {
+        assert!(
+            Command::new("install").args(["-m", mode]).args([from, to]).status().unwrap().success()
+        );
+    };
+    install("755", crate::support::binary(), &ours);
+    install("4755", Path::new("/usr/bin/setpriv"), &become_root);
     let (up, go) = (bench.file("up"), bench.file("go"));
     let script = format!(
         "echo > {}; while [ ! -e {} ]; do sleep 0.05; done; exit 3",
