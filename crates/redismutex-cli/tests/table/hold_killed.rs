@@ -19,6 +19,12 @@ fn pid_in(bench: &Bench, name: &str) -> i32 {
     read(&file).trim().parse().unwrap()
 }
 
+/// A field of /proc/PID/status.
+fn status(pid: i32, name: &str) -> String {
+    let all = read(format!("/proc/{pid}/status").as_ref());
+    all.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().to_owned()
+}
+
 #[test]
 fn hold_outlasts_any_step_of_a_killed_shell() {
     let cases =
@@ -34,10 +40,15 @@ fn hold_outlasts_any_step_of_a_killed_shell() {
         command.current_dir(bench.dir.path());
         let mut shell = start(command);
         let step = pid_in(&bench, "step");
-        // Several polls of the holder, before and after the end of the shell.
-        std::thread::sleep(Duration::from_secs(1));
+        // The holder records the step at a poll that finds the shell asleep.
+        assert!(eventually(|| status(shell.pid(), "State:").starts_with('S')));
+        let holder = keepers(&bench)[0];
+        let sleeps = || status(holder, "voluntary_ctxt_switches:").parse::<u64>().unwrap();
+        let before = sleeps();
+        assert!(eventually(|| sleeps() >= before + 4), "the holder does not poll");
         shell.signal(Signal::SIGTERM);
         shell.end(None).code(143);
+        // Several polls after the end of the shell.
         std::thread::sleep(Duration::from_secs(1));
         let is_held = bench.server.admin().exists(&bench.key);
         kill(Pid::from_raw(step), Signal::SIGKILL).unwrap();

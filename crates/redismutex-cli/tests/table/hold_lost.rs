@@ -188,9 +188,10 @@ fn hold_lets_no_further_step_work_in_a_container() {
     }
     let bench = Bench::new("pid-1");
     let (up, over) = (bench.file("up"), bench.file("over"));
+    // The second step outlasts a stall of the holder, but would end before its SIGKILL after 5 s.
     let text = format!(
         "eval \"$(redismutex hold --expiry $SHORT_LEASE $K)\" || exit; echo > {}; \
-         sleep 600; sleep 1 && echo worked >> {1}; echo $$ >> {1}",
+         sleep 600; sleep 4 && echo worked >> {1}; echo $$ >> {1}",
         up.display(),
         over.display()
     );
