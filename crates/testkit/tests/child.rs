@@ -124,7 +124,13 @@ fn compete(socket: &str, history: &str, condition: &str) {
             asked = now_ns();
         }
         let deadline = asked + 290_000_000;
-        recorder.acquired("k", &owner, None, Some(deadline));
+        // Without exclusion, all three hold their first lease together, however late one starts.
+        let waits_for_all = condition != "NX" && round == 0;
+        recorder.acquired("k", &owner, None, (!waits_for_all).then_some(deadline));
+        if waits_for_all {
+            admin.cmd(&["INCR", "holders"]);
+            eventually(|| admin.get("holders").as_deref() == Some("3"));
+        }
         std::thread::sleep(Duration::from_millis(3));
         recorder.released("k", &owner);
         if deadline_ns(|| Duration::ZERO) < deadline {
