@@ -67,8 +67,10 @@ async def test_newest_task_of_a_process_computes_after_a_cancellation(server, co
     client = redis.asyncio.from_url(server.url)
     # With a long `delay`, a polling waiter counts as alive through a stall.
     mutex = aio.RedisMutex(client, transport=transport, delay=10, **LONG)
-    first = asyncio.ensure_future(mutex.get_or_compute(key, asyncio.Event().wait))
-    await eventually_async(lambda: conn.exists(key))
+    began = asyncio.Event()
+    first = asyncio.ensure_future(mutex.get_or_compute(key, lambda: began.set() or asyncio.Event().wait()))
+    # A caller that has not read its grant yet would pass the lock to a newer one.
+    await eventually_async(began.is_set)
     calls = []
     for name in b"oldest", b"middle", b"newest":
         calls.append(asyncio.ensure_future(mutex.get_or_compute(key, name.strip, 600)))

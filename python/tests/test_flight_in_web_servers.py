@@ -160,6 +160,9 @@ def pass_over_the_oldest_waiter(service, server):
     for count in range(3, 8):
         service.send("order", deadline=10 * PATIENCE, expiry=LONG_LEASE)
         eventually(lambda count=count: len(service.recorded("order.arrived")) == count)
+    # A worker may still be connecting. Its callers share one entry in the queue.
+    waiting_workers = {worker for worker, _ in service.recorded("order.arrived")[1:]}
+    eventually(lambda: queued(conn, "order") >= len(waiting_workers))
     service.fail_computation("order")
     _, seconds_left = eventually(lambda: service.recorded("order.began")[1:])[0]
     assert seconds_left > PATIENCE, "the oldest waiter computes"
