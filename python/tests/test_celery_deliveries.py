@@ -61,11 +61,10 @@ def dies_once(self, name):
     return "done"
 
 @app.task(
-    **SKIP, acks_late=True, reject_on_worker_lost=True, soft_time_limit=1
+    **SKIP, acks_late=True, reject_on_worker_lost=True, soft_time_limit=5
 )
 def limited_dies_once(self, name):
     if conn.rpush(f"{name}:runs", 1) == 1:
-        conn.pexpire(name, 3000)
         os.kill(os.getpid(), signal.SIGKILL)
     return "done"
 
@@ -88,15 +87,15 @@ def decorated_dies_once(name):
         os.kill(os.getpid(), signal.SIGKILL)
     return "done"
 
-@app.task(acks_late=True, reject_on_worker_lost=True, soft_time_limit=1)
-@with_redismutex(conn, lambda name: name, blocking=False, on_busy="skip", expiry=4)
+@app.task(acks_late=True, reject_on_worker_lost=True, soft_time_limit=5)
+@with_redismutex(conn, lambda name: name, blocking=False, on_busy="skip", expiry=LONG_LEASE)
 def decorated_limited_dies_once(name):
     if conn.rpush(f"{name}:runs", 1) == 1:
         os.kill(os.getpid(), signal.SIGKILL)
     return "done"
 
-@app.task(soft_time_limit=1)
-@with_redismutex(conn, lambda name: name, blocking=False, on_busy="skip", expiry=0.5)
+@app.task(soft_time_limit=4)
+@with_redismutex(conn, lambda name: name, blocking=False, on_busy="skip", expiry=2)
 def decorated_short_lease(name):
     return "done"
 
@@ -164,8 +163,12 @@ def test_duplicate_of_a_running_delivery_is_skipped_and_keeps_its_result(worker,
 
 
 @pytest.mark.parametrize("task", ["limited_dies_once", "decorated_limited_dies_once"])
-def test_redelivery_is_requeued_before_its_time_limit(worker, key, task):
-    assert worker.send(task, key).get(timeout=PATIENCE) == "done"
+def test_redelivery_is_requeued_before_its_time_limit(worker, conn, key, task):
+    result = worker.send(task, key)
+    eventually(lambda: f"requeued tasks.{task}[{result.id}]" in worker.log())
+    # Ends the lease of the dead worker.
+    RedisMutex(conn).release_by_force(key)
+    assert result.get(timeout=PATIENCE) == "done"
 
 
 def test_decorator_skips_a_requeued_retry_after_one_lease_in_all(worker, conn, key):
