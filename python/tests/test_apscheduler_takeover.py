@@ -14,7 +14,7 @@ from apscheduler.jobstores.redis import RedisJobStore
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
 
-from conftest import LONG_LEASE, PATIENCE, eventually, free_port
+from conftest import LONG_LEASE, PATIENCE, eventually, free_port, queued
 from redismutex import RedisMutex
 from redismutex.apscheduler import start_in_one_process
 
@@ -91,10 +91,14 @@ def test_fire_time_of_the_leader_does_not_run_again(start, leader, transport, tr
 
 
 def test_standby_that_starts_after_the_record_expired_does_not_run_it_again(start, conn, key):
-    job = {"trigger": "date", "run_date": in_seconds(0)}
-    first = start("first", job, expiry=1.5)
-    eventually(lambda: RUNS and not conn.exists(f"{key}:fired:0", f"{key}:fired:1"))
-    second = start("second", job, expiry=1.5)
+    job = {"trigger": "date", "run_date": in_seconds(-2 * LONG_LEASE)}
+    first = start("first", job, expiry=LONG_LEASE)
+    eventually(lambda: RUNS)
+    # As when the record expires, a lease after the run.
+    (record_key,) = conn.keys(f"{key}:fired:*")
+    assert 0 < conn.ttl(record_key) <= LONG_LEASE
+    conn.delete(record_key)
+    second = start("second", job, expiry=LONG_LEASE)
     eventually(lambda: not second.get_jobs())
     first.shutdown()
     settle(second)
@@ -190,6 +194,8 @@ def gunicorn(place, hook, url, key):
 def test_gunicorn_with_gevent(server, conn, key, tmp_path):
     with gunicorn(tmp_path, "post_worker_init(worker)", server.url, key) as process:
         try:
+            # The standby must have booted too: a worker loses a SIGTERM that precedes its handler.
+            eventually(lambda: queued(conn, key))
             eventually(lambda: conn.llen(f"{key}:ran") >= 10)
             assert len(set(conn.lrange(f"{key}:ran", 0, -1))) == 1
         finally:

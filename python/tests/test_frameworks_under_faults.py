@@ -124,6 +124,7 @@ start_in_one_process(scheduler, lock_url, expiry=SHORT_LEASE)
 print("started", flush=True)
 for number, due in enumerate(sys.stdin.readline().split() if adds == "True" else []):
     scheduler.add_job(job, "date", [number], run_date=datetime.fromtimestamp(float(due), timezone.utc))
+print("added", flush=True)
 sys.stdin.read()
 """
 )
@@ -150,6 +151,9 @@ def test_each_fire_time_runs_once_unless_its_leader_is_killed(own_server, store)
         for process in processes.values():
             process.stdin.write(" ".join(map(repr, due)).encode() + b"\n")
             process.stdin.flush()
+        # A process that is killed earlier would never add the later jobs to a shared store.
+        for process in processes.values():
+            assert process.stdout.readline() == b"added\n"
 
         # Jobs that a leader may have claimed and not ended when it was killed.
         at_risk = set()
