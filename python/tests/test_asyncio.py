@@ -173,7 +173,8 @@ async def test_an_acquisition_makes_a_task(mutex: RedisMutex, conn: redis.Strict
     with pytest.raises(asyncio.CancelledError):
         await task
     await guard.release()
-    assert leftovers(conn, key) == []
+    # A waiter that is cancelled during a request leaves the queue in the background.
+    await eventually_async(lambda: leftovers(conn, key) == [])
 
 
 async def heartbeat(guard: Any) -> None:

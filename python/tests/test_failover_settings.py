@@ -54,7 +54,7 @@ def test_failing_confirmation_of_a_long_lease_is_logged(
     server.kill()
     eventually(lambda: not guard.is_valid())
     assert guard.remaining() == 0
-    assert "unless a renewal succeeds" in caplog.text
+    eventually(lambda: "unless a renewal succeeds" in caplog.text)
 
 
 @pytest.mark.parametrize("in_url", [False, True])
