@@ -26,6 +26,11 @@ from redismutex.django import with_cache_lock
 from test_django import Project
 
 
+def user_warnings(caught):
+    """`pytest.warns` also records the `ResourceWarning` of a socket that is collected meanwhile."""
+    return [warning for warning in caught if warning.category is UserWarning]
+
+
 @pytest.mark.parametrize("kind", [list, tuple, collections.deque, lambda keys: dict.fromkeys(keys).keys()])
 async def test_collection_as_one_key_warns_at_the_callers_line(server, conn, key, kind):
     keys, mutex = kind([key, "b"]), RedisMutex(conn, expiry=LONG_LEASE)
@@ -37,7 +42,7 @@ async def test_collection_as_one_key_warns_at_the_callers_line(server, conn, key
     ):
         with pytest.warns(UserWarning, match="acquire_all") as caught:
             call()
-        assert [warning.filename for warning in caught] == [__file__]
+        assert [warning.filename for warning in user_warnings(caught)] == [__file__]
     with pytest.warns(UserWarning, match="acquire_all"):
         async with aio.RedisMutex(server.url).acquire(keys):
             assert conn.exists(str(keys))
@@ -117,7 +122,7 @@ def test_key_that_names_a_parameter_warns(decorator):
     for key in ("p:{user}", "p:{user.id}", "p:{user!r}", "p:{user[0]}", "p:{}", "p:{0}", "p:%(user)s", "p:$user"):
         with pytest.warns(UserWarning, match="is not a template") as caught:
             decorator(key)(lambda user: None)
-        assert len(caught) == 1
+        assert len(user_warnings(caught)) == 1
     for hash_tag in ("{users}:all", "{user-list}:all", "{7}:all", "user"):
         decorator(hash_tag)(lambda user: None)
 
@@ -126,7 +131,7 @@ def test_celery_warns_of_a_limit_for_each_set_of_arguments():
     limit = {"mutex_settings": {"limit": 2}}
     with pytest.warns(UserWarning, match="each set of arguments.*mutex_key=.*requeue") as caught:
         celery_task(lambda url: None, **limit)
-    assert len(caught) == 1
+    assert len(user_warnings(caught)) == 1
     celery_task(lambda url: None, mutex_key="api", **limit)
     celery_task(lambda: None, **limit)
     celery_task(lambda self: None, bind=True, **limit)

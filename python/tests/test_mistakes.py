@@ -22,13 +22,13 @@ from redismutex import LockLost, RedisMutex, aio, with_redismutex
 def test_ignored_setting_warns_where_it_is_written(server, kind, name, remedy):
     with pytest.warns(UserWarning, match=remedy) as caught:
         setattr(kind(server.url), name, 3)
-    assert caught[0].filename == __file__
+    assert caught.pop(UserWarning).filename == __file__
 
 
 def test_ignored_setting_warns_on_a_held_mutex(mutex, key):
     with mutex.acquire_lock(key) as held, pytest.warns(UserWarning, match="'expiry'") as caught:
         held.expirry = 3
-    assert caught[0].filename == __file__
+    assert caught.pop(UserWarning).filename == __file__
 
 
 def test_own_attributes_do_not_warn(conn):

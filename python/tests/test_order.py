@@ -48,9 +48,14 @@ def start_waiter(client, key, served, name):
     return thread
 
 
+def queue_at_once(took):
+    """A delay before queueing would lengthen each of these times, and a stalled server only one."""
+    return sorted(took)[-2] < 1.8
+
+
 @pytest.mark.parametrize("kind", [redis.StrictRedis, Subclassed])
 def test_client_waiters_are_served_in_order(server, conn, key, kind):
-    holder, served, threads = RedisMutex(conn, **PATIENT), [], []
+    holder, served, threads, took = RedisMutex(conn, **PATIENT), [], [], []
     guard = holder.acquire(key)
     for number in range(4):
         # Each has a pool of its own, as a process has.
@@ -58,7 +63,8 @@ def test_client_waiters_are_served_in_order(server, conn, key, kind):
         threads.append(start_waiter(client, key, served, number))
         with Stopwatch() as watch:
             eventually(lambda: queued(conn, key) == len(threads))
-        assert watch.seconds < 1.8
+        took.append(watch.seconds)
+    assert queue_at_once(took), took
     guard.release()
     with holder.acquire(key, block_time=PATIENCE):
         served.append("newcomer")
@@ -69,7 +75,7 @@ def test_client_waiters_are_served_in_order(server, conn, key, kind):
 
 
 async def test_asyncio_client_waiters_are_served_in_order(server, conn, key):
-    guard, served, tasks = RedisMutex(conn, **PATIENT).acquire(key), [], []
+    guard, served, tasks, took = RedisMutex(conn, **PATIENT).acquire(key), [], [], []
 
     async def wait(number):
         async with redis.asyncio.from_url(server.url) as client:
@@ -80,7 +86,8 @@ async def test_asyncio_client_waiters_are_served_in_order(server, conn, key):
         tasks.append(asyncio.ensure_future(wait(number)))
         with Stopwatch() as watch:
             await eventually_async(lambda: queued(conn, key) == len(tasks))
-        assert watch.seconds < 1.8
+        took.append(watch.seconds)
+    assert queue_at_once(took), took
     guard.release()
     await asyncio.gather(*tasks)
     assert served == [0, 1, 2, 3]

@@ -61,9 +61,12 @@ def test_same_key_in_another_database_is_another_lock(server, conn, key):
 
 def test_guard_outside_of_a_block_is_waited_for(mutex, key):
     """Another thread may release it."""
-    threading.Timer(0.1, mutex.acquire(key).release).start()
+    timer = threading.Timer(0.1, mutex.acquire(key).release)
+    timer.start()
     with mutex.acquire(key) as guard:
         assert guard.is_valid()
+    # The timer may still be reading its reply, on a connection that the `conn` fixture closes.
+    timer.join()
 
 
 async def test_task_started_in_a_block_waits_for_it(server, key):

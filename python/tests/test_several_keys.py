@@ -24,6 +24,7 @@ from redismutex import (
     RedisMutex,
     aio,
 )
+from test_shares import end_other_tasks
 
 SETTINGS = {**PATIENT, "delay": 0.05}
 
@@ -37,6 +38,7 @@ def mutex(conn, transport):
 async def awaited(server, transport):
     client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1)
     yield aio.RedisMutex(client, transport=transport, **SETTINGS)
+    await end_other_tasks()
     await client.connection_pool.disconnect()
 
 

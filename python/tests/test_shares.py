@@ -35,6 +35,15 @@ def make(conn, transport):
     return lambda **settings: RedisMutex(conn, transport=transport, **{**PATIENT, **settings})
 
 
+async def end_other_tasks():
+    """Ends the background releases, which would reconnect a closed pool and leave a socket open."""
+    await asyncio.sleep(0)
+    while others := asyncio.all_tasks() - {asyncio.current_task()}:
+        for task in others:
+            task.cancel()
+        await asyncio.wait(others)
+
+
 @pytest.fixture
 async def connect_aio():
     clients = []
@@ -44,12 +53,7 @@ async def connect_aio():
         return clients[-1]
 
     yield connect
-    # End the background releases first, or they would reconnect and leave a socket open.
-    await asyncio.sleep(0)
-    while others := asyncio.all_tasks() - {asyncio.current_task()}:
-        for task in others:
-            task.cancel()
-        await asyncio.wait(others)
+    await end_other_tasks()
     for client in clients:
         await client.connection_pool.disconnect()
 
@@ -386,6 +390,9 @@ def test_client_transport_keeps_its_shares_while_their_slot_moves(own_server, ke
     servers = [own_server("--cluster-enabled", "yes") for _ in range(2)]
     source, target = nodes = [redis.Redis("127.0.0.1", one.port, decode_responses=True) for one in servers]
     source.execute_command("CLUSTER", "ADDSLOTS", *range(16384))
+    # With equal epochs, the source may raise its own and win the slot back after the move.
+    for epoch, node in enumerate(nodes, 1):
+        node.execute_command("CLUSTER", "SET-CONFIG-EPOCH", epoch)
     source.execute_command("CLUSTER", "MEET", "127.0.0.1", servers[1].port)
     for node in nodes:
         eventually(lambda node=node: "cluster_state:ok" in node.execute_command("CLUSTER", "INFO"))

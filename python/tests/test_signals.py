@@ -61,17 +61,19 @@ def test_a_handler_s_exception_comes_out(conn: redis.StrictRedis, key: str) -> N
         raise Enough
 
     conn.set(key, "somebody", ex=LONG_LEASE)
+    mutex = RedisMutex(conn, **PATIENT)
     before = signal.signal(signal.SIGALRM, handler)
     try:
         begin = time.monotonic()
         with pytest.raises(Enough):
             signal.setitimer(signal.ITIMER_REAL, 0.2)
-            RedisMutex(conn, **PATIENT).acquire_lock(key)
+            mutex.acquire_lock(key)
         assert time.monotonic() - begin < PATIENCE
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
         signal.signal(signal.SIGALRM, before)
-    assert leftovers(conn, key) == [key]
+    # An interrupted waiter leaves the queue in the background.
+    eventually(lambda: leftovers(conn, key) == [key])
 
 
 def test_a_handler_that_returns_ends_nothing(conn: redis.StrictRedis, key: str) -> None:

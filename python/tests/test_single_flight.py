@@ -24,6 +24,7 @@ from conftest import (
     requests,
 )
 from redismutex import LockLost, MutexConfigError, MutexLockError, RedisMutex, aio, single_flight
+from test_shares import end_other_tasks
 
 # A waiter that gets no message sleeps for the whole lease, which is longer than a test waits.
 LONG = {"expiry": LONG_LEASE, "block_time": LONG_LEASE}
@@ -163,6 +164,7 @@ def test_cancelled_tasks_disturb_nobody(server, conn, key, transport):
             await asyncio.wait([task])
         assert await asyncio.wait_for(calls, PATIENCE) == [BINARY] * 10
         await eventually_async(lambda: not leftovers(conn, key))
+        await end_other_tasks()
         await client.connection_pool.disconnect()
 
     asyncio.run(main())

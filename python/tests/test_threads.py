@@ -227,8 +227,9 @@ def test_max_hold_ends_renewal(conn: redis.StrictRedis, key: str) -> None:
     """Both transports share one wait."""
     settings: Any = {"expiry": SHORT_LEASE, "max_hold": SHORT_LEASE * 1.5, "renew": True}
     guards = [RedisMutex(conn, transport=way, **settings).acquire(key + way) for way in ("native", "client")]
-    for has_grown in list(map(renewed, guards)):
-        eventually(has_grown)
+    first_end = time.monotonic() + SHORT_LEASE
+    # `renewed` may miss a renewal between two polls, and `max_hold` allows two at most.
+    eventually(lambda: all(max(first_end - time.monotonic(), 0) < guard.remaining() for guard in guards))
     assert all(guard.lost.wait(PATIENCE) for guard in guards)
     eventually(lambda: not conn.exists(*(guard.key for guard in guards)))
 
