@@ -225,12 +225,7 @@ fn runtimes_on_several_threads_share_a_connection() {
                 .acquire(&format!("free:{thread}:{task}"))
                 .await
                 .unwrap();
-            let (begun, key) = (Instant::now(), format!("held:{task}"));
-            let mut held = mutex.acquire(&key).await;
-            // Without a block time, the answer is awaited for only a second.
-            if matches!(held, Err(Error::Unavailable { .. })) && begun.elapsed() >= ms(1000) {
-                held = mutex.acquire(&key).await;
-            }
+            let held = mutex.acquire(&format!("held:{task}")).await;
             assert!(matches!(held, Err(Error::BlockTimeExceeded { .. })), "{held:?}");
             guard.release().await.unwrap();
         }
