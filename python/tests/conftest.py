@@ -273,6 +273,15 @@ async def eventually_async(holds: Callable[[], Any]) -> Any:
     return result
 
 
+async def end_other_tasks() -> None:
+    """Ends the background releases, which would reconnect a closed pool and leave a socket open."""
+    await asyncio.sleep(0)
+    while others := asyncio.all_tasks() - {asyncio.current_task()}:
+        for task in others:
+            task.cancel()
+        await asyncio.wait(others)
+
+
 class Stopwatch:
     """Counts the time of a `with` block in short sleeps, so that a stall counts as one of them. For
     an upper bound where the alternative is a fixed timeout, which no test can raise above PATIENCE."""

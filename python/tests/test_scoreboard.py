@@ -21,6 +21,8 @@ def test_redismutex_does_well(case: Any, monkeypatch: pytest.MonkeyPatch) -> Non
     # The published comparison is strict about time. Here only the outcome counts.
     monkeypatch.setattr(cases, "SLACK", PATIENCE)
     monkeypatch.setattr(cases, "ARRIVAL_GAP", 2)
+    monkeypatch.setattr(cases, "REPLY_DELAY", 1.5)
+    monkeypatch.setattr(cases, "OUTAGE_LEASE", 8)
     testbed = cases.Testbed([sys.executable, str(PLACE / "holder.py"), "redismutex"], dict(os.environ))
     try:
         does_well, seen = case(testbed)

@@ -14,7 +14,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import PATIENCE, PATIENT, SHORT_LEASE, eventually, eventually_async
+from conftest import PATIENCE, PATIENT, SHORT_LEASE, end_other_tasks, eventually, eventually_async
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -24,7 +24,6 @@ from redismutex import (
     RedisMutex,
     aio,
 )
-from test_shares import end_other_tasks
 
 SETTINGS = {**PATIENT, "delay": 0.05}
 

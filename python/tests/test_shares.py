@@ -15,7 +15,17 @@ import redis.asyncio
 from apscheduler.schedulers.background import BackgroundScheduler
 from celery.exceptions import Ignore
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, eventually, eventually_async, leftovers, renewed
+from conftest import (
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    end_other_tasks,
+    eventually,
+    eventually_async,
+    leftovers,
+    renewed,
+)
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -33,15 +43,6 @@ from redismutex.celery import MutexTask
 @pytest.fixture
 def make(conn, transport):
     return lambda **settings: RedisMutex(conn, transport=transport, **{**PATIENT, **settings})
-
-
-async def end_other_tasks():
-    """Ends the background releases, which would reconnect a closed pool and leave a socket open."""
-    await asyncio.sleep(0)
-    while others := asyncio.all_tasks() - {asyncio.current_task()}:
-        for task in others:
-            task.cancel()
-        await asyncio.wait(others)
 
 
 @pytest.fixture

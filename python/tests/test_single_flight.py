@@ -17,6 +17,7 @@ from conftest import (
     PATIENCE,
     PATIENT,
     SHORT_LEASE,
+    end_other_tasks,
     eventually,
     eventually_async,
     leftovers,
@@ -24,7 +25,6 @@ from conftest import (
     requests,
 )
 from redismutex import LockLost, MutexConfigError, MutexLockError, RedisMutex, aio, single_flight
-from test_shares import end_other_tasks
 
 # A waiter that gets no message sleeps for the whole lease, which is longer than a test waits.
 LONG = {"expiry": LONG_LEASE, "block_time": LONG_LEASE}

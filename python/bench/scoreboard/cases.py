@@ -26,6 +26,10 @@ KEY = "scoreboard"
 SLACK = 2.0
 #: Seconds between two waiters, in which the first must have asked for the lock.
 ARRIVAL_GAP = 0.15
+#: Seconds for which the grant of a cancelled acquire is held back.
+REPLY_DELAY = 0.5
+#: The lease in seconds that an outage of half its length must not end.
+OUTAGE_LEASE = 4
 
 
 class MissingFeature(Exception):
@@ -195,12 +199,12 @@ def cancelled_acquire(testbed: Testbed) -> Outcome:
     """An acquire that is cancelled in an event loop leaves no lock behind"""
     testbed.load_scripts()
     proxy = testbed.proxy()
-    proxy.delays_reply_if = testbed.is_taken
+    proxy.delays_reply_if, proxy.reply_delay = testbed.is_taken, REPLY_DELAY
     holder = testbed.holder(20, 2, "cancel", url=proxy.url)
     holder.go()
     said = holder.says()
     assert said == "cancelled", said
-    is_free = testbed.is_free(2)
+    is_free = testbed.is_free(4 * REPLY_DELAY)
     return is_free, "the lock is free" if is_free else "the lock is blocked until its lease ends"
 
 
@@ -254,11 +258,11 @@ def dead_holder(testbed: Testbed) -> Outcome:
 
 def broken_renewal(testbed: Testbed) -> Outcome:
     """A lock with renewal survives if the server cannot be reached for half of a lease"""
-    lease = 4
+    lease = OUTAGE_LEASE
     proxy = testbed.proxy()
     testbed.held(lease, task="renew", url=proxy.url)
-    # The outage lasts from 1 s to 3 s, so it hits a renewal at a third or two thirds of the lease.
-    time.sleep(1)
+    # The outage covers the middle of the lease, so it hits a renewal at a third or two thirds.
+    time.sleep(lease / 4)
     proxy.cut(lease / 2)
     time.sleep(lease)
     is_free = testbed.is_free()

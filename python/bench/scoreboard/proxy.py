@@ -20,8 +20,9 @@ class Proxy:
         self._connections: list[socket.socket] = []
         #: Checked for each reply. The first time it is true, the reply and connection are dropped.
         self.loses_reply_if: Optional[Callable[[], bool]] = None
-        #: Checked for each reply. The first time it is true, the reply is delayed by 0.5 s.
+        #: Checked for each reply. The first time it is true, the reply waits for `reply_delay`.
         self.delays_reply_if: Optional[Callable[[], bool]] = None
+        self.reply_delay = 0.0
         self._is_cut = False
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -67,7 +68,7 @@ class Proxy:
                 break
             if self.delays_reply_if and self.delays_reply_if():
                 self.delays_reply_if = None
-                time.sleep(0.5)
+                time.sleep(self.reply_delay)
             try:
                 client.sendall(data)
             except OSError:
