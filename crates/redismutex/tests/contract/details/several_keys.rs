@@ -16,12 +16,14 @@ fn keys_are_sorted_and_free_ones_are_requested_before_any_reply() {
     let mutex = connect(&proxy.url());
     mutex.acquire_all(["warm", "up"]).unwrap().release().unwrap();
     let names = |key: &'static [u8]| Matcher::test(move |words| words.iter().any(|it| it == key));
-    proxy.rule(Rule::when(names(b"B")).then(Action::HoldReply));
+    let held = proxy.rule(Rule::when(names(b"B")).then(Action::HoldReply));
     let mut guard = thread::scope(|scope| {
         let acquiring = scope.spawn(|| mutex.acquire_all(["c", "a", "B", "c"]).unwrap());
         assert!(
             proxy.wait_for(&names(b"a"), 1, PATIENCE) && proxy.wait_for(&names(b"c"), 1, PATIENCE)
         );
+        // `let_go` forwards only a reply that the proxy already holds.
+        assert!(held.wait_fired(PATIENCE));
         proxy.clear_rules();
         proxy.let_go();
         acquiring.join().unwrap()
