@@ -72,12 +72,13 @@ async fn second_request_gets_409_until_the_first_is_answered() {
         **second.extensions().get::<Arc<Error>>().unwrap(),
         Error::BlockTimeExceeded { .. }
     ));
-    let others = [sending(&app, "/b"), sending(&app, "/free"), sending(&app, "/free")];
-    for _ in &others {
+    // One by one, because `Notify` stores only one permit.
+    let mut others = Vec::new();
+    for path in ["/b", "/free", "/free"] {
+        others.push(sending(&app, path));
         job.begun.notified().await;
-        job.end.notify_one();
     }
-    job.end.notify_one();
+    job.end.notify_waiters();
     assert_eq!(first.await.unwrap().status(), StatusCode::OK);
     for other in others {
         assert_eq!(other.await.unwrap().status(), StatusCode::OK);
