@@ -183,6 +183,8 @@ fn holders_ask_a_server_for_its_history_together() {
     let held: Vec<_> =
         (0..LOCKS).map(|number| mutex.acquire(format!("key:{number}")).unwrap()).collect();
     let admin = servers[0].admin();
+    // The other two may have granted the locks before this server did.
+    eventually(|| admin.keys_matching("key:*").len() == held.len());
     // Each renewal calls PTTL, alone or in a batch.
     let [asked, renewed] = ["eval", "pttl"].map(|command| calls_of(&admin, command));
     admin.kill_clients();

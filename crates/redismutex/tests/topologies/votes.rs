@@ -188,7 +188,10 @@ fn server_with_two_names_has_one_vote() {
     let servers = start(2);
     let other_name = servers[0].url().replace("127.0.0.1", "localhost");
     let urls = [servers[0].url(), other_name, servers[1].url()];
+    // `connect` waits only for a majority, which must consist of the two names.
+    let paused = servers[1].pause();
     let refused = builder(&urls).connect().unwrap_err();
+    drop(paused);
     assert!(matches!(refused, Error::Config { .. }), "{refused:?}");
     assert!(refused.to_string().contains("are the same server"), "{refused}");
     // Without connecting first, the duplicate is found at the first request, and counts once.
