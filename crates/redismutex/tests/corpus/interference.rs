@@ -20,7 +20,8 @@ fn foreign_changes_of_the_key_are_noticed_and_not_undone(kind: Kind) {
     let interference: [(&[&str], Option<&str>); 9] = [
         (&["DEL", "k"], None),
         (&["UNLINK", "k"], None),
-        (&["PEXPIRE", "k", "1"], None),
+        // With any time left, a renewal right behind PEXPIRE would save the lock.
+        (&["PEXPIRE", "k", "0"], None),
         (&["RENAME", "k", "elsewhere"], None),
         (&["FLUSHDB"], None),
         (&["SWAPDB", "0", "5"], None),
@@ -41,9 +42,9 @@ fn foreign_changes_of_the_key_are_noticed_and_not_undone(kind: Kind) {
             "ours, and more" => format!("{value}x"),
             other => other.to_owned(),
         });
-        // Ours had an expiry when it was taken over: it may be over by now.
+        // Ours had an expiry when it was taken over: it may be over by now, or before APPEND.
         let found = bench.admin.get("k");
-        let lapsed = command[0] == "APPEND" && found.is_none();
+        let lapsed = command[0] == "APPEND" && matches!(found.as_deref(), None | Some("x"));
         assert!(found == expected || lapsed, "{command:?}: {found:?}");
         bench.admin.del("k");
         bench.direct().acquire("k").unwrap().release().unwrap();

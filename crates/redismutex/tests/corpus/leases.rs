@@ -190,7 +190,7 @@ fn a_release_that_meets_a_renewal_is_no_loss(kind: Kind) {
     for turn in 0..40 {
         let guard = mutex.acquire("k").unwrap();
         thread::sleep(ms(95 + turn % 12));
-        let (left, asked) = (guard.remaining(), Instant::now());
+        let (asked, left) = (Instant::now(), guard.remaining());
         let outcome = guard.release();
         // A busy machine may keep us from releasing until the lease is over; that would be a loss
         // indeed.

@@ -2,12 +2,13 @@
 //! without.
 
 use crate::support::{
-    Bench, Kind, Mutex, acquire_requests, ms, on_both_faces, release_requests, within,
+    Bench, Kind, Mutex, RENEWED_LEASE, acquire_requests, ms, on_both_faces, release_requests,
+    within,
 };
 use redismutex_testkit::proxy::Matcher;
 use redismutex_testkit::{PATIENCE, Server, eventually};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 on_both_faces! {
     one_request_takes_it_and_one_gives_it_back
@@ -75,21 +76,21 @@ fn a_slow_network_is_not_added_to_block_time_again_and_again(kind: Kind) {
 
 fn hundreds_of_waiters_survive_cut_connections_without_a_storm(kind: Kind) {
     // They have to be back before they can be cut off again.
-    storm(kind, 200, |bench| eventually(|| bench.admin.kill_clients() > 0));
+    storm(kind, 200, RENEWED_LEASE, |bench| eventually(|| bench.admin.kill_clients() > 0));
 }
 
 /// The queue is deleted too. Those far back in a long one would find out when they next look, after
 /// a minute at most; these few do within seconds.
 fn waiters_survive_a_flushed_server_without_a_storm(kind: Kind) {
-    storm(kind, 8, |bench| bench.admin.flush_all());
+    storm(kind, 8, ms(2000), |bench| bench.admin.flush_all());
 }
 
 /// Something happens to all waiters at once, several times; the server is not asked much more often
 /// for it, and all of them get their turn.
-fn storm(kind: Kind, count: usize, strike: impl Fn(&Bench)) {
+fn storm(kind: Kind, count: usize, expiry: Duration, strike: impl Fn(&Bench)) {
     const STRIKES: usize = 3;
     let bench = Bench::new(kind);
-    let mutex = bench.mutex().expiry(ms(2000));
+    let mutex = bench.mutex().expiry(expiry);
     let guard = mutex.acquire("k").unwrap();
     let waiters = crowd(&mutex, count);
     bench.queued("k", count as i64);
