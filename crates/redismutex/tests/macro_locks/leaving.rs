@@ -2,7 +2,7 @@
 
 use crate::{AppError, Bench};
 use redismutex::{Error, RedisMutex, blocking, with_redismutex};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
+use redismutex_testkit::{LONG_LEASE, Server};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -61,13 +61,9 @@ fn left_alone_too(mutex: &blocking::RedisMutex, server: &Server) -> Result<u32, 
 async fn work_under_the_lock_counts_if_the_server_is_gone() {
     let Bench { mutex, server, .. } = &Bench::new().await;
     assert_eq!(left_alone(mutex, server).await.unwrap(), 7);
-    server.restart();
-    let mutex = blocking::RedisMutex::builder(server.url())
-        .expiry(LONG_LEASE)
-        .block_time(PATIENCE)
-        .connect()
-        .unwrap();
-    assert_eq!(left_alone_too(&mutex, server).unwrap(), 7);
+    // The first mutex still retries its release, and could pause a restarted server.
+    let (mutex, _admin, server) = Bench::blocking();
+    assert_eq!(left_alone_too(&mutex, &server).unwrap(), 7);
 }
 
 #[with_redismutex(
