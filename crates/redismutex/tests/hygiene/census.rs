@@ -17,7 +17,7 @@ pub(crate) struct Census {
 impl Census {
     pub(crate) fn take(admin: &Admin) -> Self {
         Self {
-            threads: entries("/proc/self/task"),
+            threads: threads(),
             descriptors: entries("/proc/self/fd"),
             connections: admin.client_count(),
             server_memory: admin.used_memory(),
@@ -48,6 +48,17 @@ impl Census {
 
 fn entries(folder: &str) -> usize {
     fs::read_dir(folder).map_or(0, Iterator::count)
+}
+
+/// The threads of the library, of tokio and of this test, whose name an unnamed thread inherits.
+/// The harness may start those of the other tests at any time.
+fn threads() -> usize {
+    let own = fs::read_to_string("/proc/thread-self/comm").unwrap_or_default();
+    let tasks = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    tasks
+        .filter_map(|task| fs::read_to_string(task.path().join("comm")).ok())
+        .filter(|name| *name == own || name.starts_with("redismutex") || name.starts_with("tokio"))
+        .count()
 }
 
 fn resident_kib() -> usize {
