@@ -10,7 +10,7 @@ use crate::{EXPIRY, FAILOVER_EXPIRY};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::child::{self, Process};
 use redismutex_testkit::history::{Recorder, now_ns, read};
-use redismutex_testkit::{Admin, PATIENCE, Server, eventually};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server, eventually};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -59,7 +59,9 @@ pub(crate) struct Crowd {
 
 impl Crowd {
     pub(crate) fn new(size: usize, keys: &[&str], manner: &'static str) -> Self {
-        Self::at(Place::One(Server::start()), EXPIRY, size, keys, manner)
+        // A greedy process that lost its lease in a stall would make nobody wait.
+        let expiry = if manner == "greedy" { LONG_LEASE } else { EXPIRY };
+        Self::at(Place::One(Server::start()), expiry, size, keys, manner)
     }
 
     /// On servers that fail over.
@@ -88,11 +90,17 @@ impl Crowd {
 
     /// Lets them contend for so long, and judges.
     pub(crate) fn run(self, length: Duration, disturbances: &[Disturbance]) -> Verdict {
+        let watch = self.watch();
+        // Greedy processes all queue first, so that the last waits for the others' whole turns.
+        let gate = (self.manner == "greedy").then(|| watch.acquire(&self.keys[0]).unwrap());
         let end_ns = now_ns() + u64::try_from(length.as_nanos()).unwrap();
         let mut members: Vec<_> =
             (0..self.size).map(|number| self.member(number, end_ns)).collect();
         let stalls = std::thread::spawn(move || stalls_until(end_ns));
-        let watch = self.watch();
+        if let Some(gate) = gate {
+            eventually(|| watch.inspect(&self.keys[0]).unwrap().waiting == self.size as u64);
+            gate.release().unwrap();
+        }
         let (mut dice, mut stops, mut done) = (Dice::new(), Vec::new(), 0);
         let end = Instant::now() + length;
         while Instant::now() + self.expiry < end {

@@ -145,7 +145,8 @@ fn cheats(orders: &Orders, manner: &str) {
     child::say("ready");
     let recorder = Recorder::append(&orders.history).unwrap();
     for round in 0.. {
-        if orders.are_over() {
+        // A process that starts late still has one turn.
+        if round > 0 && orders.are_over() {
             break;
         }
         let note = Note::new(&recorder, &orders.keys[0], 0, round);
