@@ -56,7 +56,7 @@ pub(crate) fn command() -> Result {
 /// Builds the tests once, so that edits during the run have no effect.
 fn built_tests() -> Result<HashMap<String, PathBuf>> {
     let mut build = cargo();
-    build.args(["test", "--no-run", "-p", "redismutex"]);
+    build.args(["test", "--no-run"]).args(run::WORKSPACE.split_whitespace());
     for (_, binary, _) in COLUMNS {
         build.args(["--test", binary]);
     }

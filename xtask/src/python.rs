@@ -32,7 +32,8 @@ const BUILD: &str = "pip wheel --quiet --disable-pip-version-check --no-build-is
                      --wheel-dir target/wheels .";
 const BUILD_ARGS: &str = "--profile dev --compression-method stored";
 
-const PIP_INSTALL: &str = "pip install --quiet --disable-pip-version-check";
+/// Python compiles the modules that it imports, which are few of those installed.
+const PIP_INSTALL: &str = "pip install --quiet --disable-pip-version-check --no-compile";
 
 /// Older versions of redis-py, and the tests that must pass with each.
 const OLDER_CLIENTS: &[&str] = &["redis==3.5.3", "redis==5.3.1"];

@@ -34,24 +34,23 @@ pub(crate) fn built() -> Result<PathBuf> {
     Ok(us.parent().and_then(Path::parent).unwrap_or(Path::new("target")).to_owned())
 }
 
-/// A command that runs `name` in the workspace's root directory.
+/// A command that runs `name` in the workspace's root directory, without the `CARGO_PKG_*` and
+/// `CARGO_MANIFEST_*` variables that xtask inherits. Some build scripts watch those variables, so a
+/// Cargo that got them, as through pip, would rebuild half of the workspace.
 pub(crate) fn program(name: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(name);
     command.current_dir(root());
-    command
-}
-
-/// A `cargo` command without the `CARGO_PKG_*` and `CARGO_MANIFEST_*` variables that xtask
-/// inherits. Some build scripts watch those variables, and would rebuild half of the workspace.
-pub(crate) fn cargo() -> Command {
-    let mut cargo = program(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
-            cargo.env_remove(&name);
+            command.env_remove(&name);
         }
     }
-    cargo
+    command
+}
+
+pub(crate) fn cargo() -> Command {
+    program(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
 /// The command as a shell line, for messages.

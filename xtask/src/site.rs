@@ -80,7 +80,7 @@ fn generator() -> Result<std::path::PathBuf> {
     println!("  installing {GENERATOR}");
     run::quietly(program("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;
     let mut pip = program(venv.join("bin/pip"));
-    pip.args(["install", "--quiet", "--disable-pip-version-check"]);
+    pip.args(["install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
     run::quietly(pip.args(GENERATOR.split(' ')))?;
     write(&stamp, GENERATOR)?;
     Ok(venv.join("bin/zensical"))

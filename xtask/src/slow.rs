@@ -8,18 +8,14 @@ use crate::run::{self, Result, cargo, root};
 /// Kills holders and connections at random for `seconds`, and checks for overlapping holds. Then
 /// tests `once`, in the library and the command line, for 200 periods while hosts are killed.
 pub(crate) fn chaos(seconds: u64) -> Result {
-    run::run(&mut long_test("chaos", &["--release"], FOR_LONG, seconds))?;
-    run::run(&mut long_test("once", &["--release"], "", seconds))?;
-    let mut hosts = cargo();
-    hosts.args(["test", "-p", "redismutex-cli", "--test", "table", "--release"]);
-    run::run(hosts.args(["--", "--ignored", "--nocapture"]))
+    run::run(for_seconds(&mut test_binary("chaos"), FOR_LONG, seconds))?;
+    run::run(for_seconds(&mut test_binary("once"), "", seconds))?;
+    run::run(test_binary("table").args(IGNORED))
 }
 
 /// Checks that the command line ends a job in time on a busy host, and leaves no descendant.
 pub(crate) fn busy_host() -> Result {
-    let mut test = cargo();
-    test.args(["test", "-p", "redismutex-cli", "--test", "process_tree", "--"]);
-    run::run(test.args(["--ignored", "--nocapture", "--test-threads=1"]))
+    run::run(test_binary("process_tree").args(IGNORED).arg("--test-threads=1"))
 }
 
 /// Runs the chaos test for ten seconds, with an already built test `binary`.
@@ -32,23 +28,24 @@ pub(crate) fn chaos_at(topology: &str, seconds: u64) -> Result {
     if !["sentinel", "cluster", "quorum"].contains(&topology) {
         return Err(format!("--topology takes sentinel, cluster or quorum, not `{topology}`"));
     }
-    let mut test = long_test("chaos", &[], THROUGH_FAILOVERS, seconds);
-    run::run(test.env("CHAOS_TOPOLOGY", topology))
+    let mut test = test_binary("chaos");
+    run::run(for_seconds(&mut test, THROUGH_FAILOVERS, seconds).env("CHAOS_TOPOLOGY", topology))
 }
 
 const FOR_LONG: &str = "eight_processes_for_long";
 const THROUGH_FAILOVERS: &str = "eight_processes_through_failovers";
+const IGNORED: [&str; 2] = ["--ignored", "--nocapture"];
 
-/// An ignored test that runs for `seconds`. An empty `name` selects all ignored tests of the file.
-fn long_test(file: &str, profile: &[&str], name: &str, seconds: u64) -> Command {
+/// The test binary `name` as the gate builds it. Further arguments go to the binary.
+fn test_binary(name: &str) -> Command {
     let mut test = cargo();
-    test.args(["test", "-p", "redismutex", "--test", file]).args(profile).arg("--");
-    for_seconds(&mut test, name, seconds);
+    test.arg("test").args(run::WORKSPACE.split_whitespace()).args(["--test", name, "--"]);
     test
 }
 
+/// Selects the ignored test `name`, or all if it is empty, and lets it run for `seconds`.
 fn for_seconds<'a>(test: &'a mut Command, name: &str, seconds: u64) -> &'a mut Command {
-    test.args(["--ignored", "--nocapture", name]).env("CHAOS_SECONDS", seconds.to_string())
+    test.args(IGNORED).arg(name).env("CHAOS_SECONDS", seconds.to_string())
 }
 
 /// Runs seeds of the simulation, or replays one seed with a trace.
@@ -105,7 +102,9 @@ pub(crate) fn planned_failovers() -> Result {
 /// slot moves, for `seconds` each. The runs take turns, because together they starve a small host.
 pub(crate) fn share_failovers(seconds: u64) -> Result {
     println!("Columns: events | grants | limit exceeded | valid holders disowned | leases expired");
-    run::run(long_test("failovers", &[], "shares::", seconds).arg("--test-threads=1"))
+    run::run(
+        for_seconds(&mut test_binary("failovers"), "shares::", seconds).arg("--test-threads=1"),
+    )
 }
 
 /// Cuts the link between network namespaces, and writes into `docs/reliability.md` what that did to
@@ -127,10 +126,8 @@ pub(crate) fn partitions() -> Result {
 
 /// Runs the ignored failover tests whose names contain `name`, and returns the rows they print.
 fn failover_rows(name: &str, count: u64) -> Result<String> {
-    let mut test = cargo();
-    test.arg("test").args(run::WORKSPACE.split_whitespace());
-    test.args(["--test", "failovers", "--", name]);
-    test.args(["--ignored", "--nocapture", "--test-threads=1"]);
+    let mut test = test_binary("failovers");
+    test.args(IGNORED).args([name, "--test-threads=1"]);
     let (has_passed, text) = run::capture_stdout(test.env("FAILOVERS", count.to_string()))?;
     print!("{text}");
     if !has_passed {
