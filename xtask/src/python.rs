@@ -192,7 +192,9 @@ impl Venv {
         command
             .env("VIRTUAL_ENV", &self.0)
             .env("PATH", path.unwrap_or(old))
-            .env_remove("PYTHONHOME");
+            .env_remove("PYTHONHOME")
+            // `PIP_INSTALL` compiles nothing, so without a cache each process would.
+            .env_remove("PYTHONDONTWRITEBYTECODE");
         command
     }
 }
