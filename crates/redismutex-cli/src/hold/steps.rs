@@ -25,6 +25,8 @@ pub(super) struct StepFinder {
     foreground: Option<Process>,
     /// The steps that the last search found, after the shell was killed.
     found: Vec<Process>,
+    /// Those of `found` that may be `&` jobs which have had no CPU time to take on their signs.
+    undecided: Vec<Process>,
 }
 
 /// The signs of an `&` job: a shell starts it with SIGINT ignored and /dev/null as its input.
@@ -45,19 +47,19 @@ impl StepFinder {
         let is_copy = |it: &Process| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
         let (stack, marks) = (stack(shell).filter(|_| is_first), BackgroundJobSigns::of(shell));
+        let (found, undecided) = (Vec::new(), Vec::new());
         let finder =
-            Self { session, token, stack, shell: marks, foreground: None, found: Vec::new() };
+            Self { session, token, stack, shell: marks, foreground: None, found, undecided };
         (!is_interactive(shell)).then_some(finder)
     }
 
     /// If the shell is asleep, records its youngest child as the foreground step.
     pub(super) fn record(&mut self, shell: Process) {
-        let read = |what: &str| fs::read_to_string(format!("/proc/{}/{what}", shell.pid()));
-        let is_asleep = || read("status").is_ok_and(|status| status.contains("\nState:\tS"));
-        let was_asleep = is_asleep();
+        let was_asleep = is_asleep(shell);
         // The youngest child is last, even as a zombie, so an older `&` job is never taken for it.
-        let children = read(&format!("task/{}/children", shell.pid())).unwrap_or_default();
-        if was_asleep && is_asleep() {
+        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", shell.pid()))
+            .unwrap_or_default();
+        if was_asleep && is_asleep(shell) {
             let youngest = children.split_whitespace().last().and_then(|pid| pid.parse().ok());
             let is_step = |it: &Process| {
                 self.shell.ignores_sigint || !BackgroundJobSigns::of(*it).ignores_sigint
@@ -73,11 +75,26 @@ impl StepFinder {
 
     /// Whether a foreground command still runs. `&` jobs are left out, as they may outlive a shell.
     pub(super) fn has_running(&mut self) -> bool {
+        for process in std::mem::take(&mut self.undecided) {
+            let may_be_new = self.may_be_new_fork(process);
+            if self.is_in_background(process) {
+                self.found.retain(|it| *it != process);
+            } else if may_be_new {
+                self.undecided.push(process);
+            }
+        }
         // A search would delay the reaction to a loss, so it waits until the known steps are gone.
         if self.known().any(Process::is_alive) {
             return true;
         }
-        self.found = of_session(self.session).filter(|it| self.is_step(*it)).collect();
+        self.found.clear();
+        for process in of_session(self.session) {
+            let may_be_new = self.may_be_new_fork(process);
+            if self.is_step(process) {
+                self.found.push(process);
+                self.undecided.extend(may_be_new.then_some(process));
+            }
+        }
         !self.found.is_empty()
     }
 
@@ -96,6 +113,12 @@ impl StepFinder {
         } else {
             Kinship::Stranger
         }
+    }
+
+    /// A fork of the shell has its signs once it sleeps or runs another program. Ask this before
+    /// reading the signs.
+    fn may_be_new_fork(&self, process: Process) -> bool {
+        self.stack.is_some() && stack(process) == self.stack && !is_asleep(process)
     }
 
     fn is_step(&self, process: Process) -> bool {
@@ -133,6 +156,11 @@ impl BackgroundJobSigns {
             has_no_input: input.is_ok_and(|input| input.as_os_str() == "/dev/null"),
         }
     }
+}
+
+fn is_asleep(process: Process) -> bool {
+    let status = fs::read_to_string(format!("/proc/{}/status", process.pid()));
+    status.is_ok_and(|status| status.contains("\nState:\tS"))
 }
 
 fn environment(process: Process) -> Vec<u8> {

@@ -332,3 +332,19 @@ fn hold_does_not_wait_for_what_a_script_leaves_in_the_background() {
     let left = nix::unistd::Pid::from_raw(left.trim().parse().unwrap());
     nix::sys::signal::kill(left, nix::sys::signal::Signal::SIGKILL).unwrap();
 }
+
+#[test]
+fn hold_does_not_wait_for_a_background_job_that_is_scheduled_late() {
+    let bench = Bench::new("late");
+    // `set -m` gives the job no signs of `&`. It stays a runnable copy of the shell, like a fork
+    // that has had no CPU yet, and ignores SIGINT only after `go`.
+    let text = "eval \"$(redismutex hold --expiry $ENDLESS $K)\" || exit; set -m; \
+                (while [ -d $D ] && [ ! -e $D/go ]; do :; done; trap '' INT; \
+                while [ -d $D ]; do sleep 0.1; done) > /dev/null 2>&1 &";
+    output(script(&bench, "bash", text)).code(0);
+    // Several polls after the end of the shell.
+    std::thread::sleep(Duration::from_secs(1));
+    assert!(bench.server.admin().exists(&bench.key), "it may still be a step");
+    std::fs::write(bench.file("go"), "").unwrap();
+    output(bench.run(&["-w", patience()], &["true"])).code(0);
+}
