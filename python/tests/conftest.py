@@ -64,8 +64,9 @@ def server_binary() -> str:
 
 
 # A UDP socket on a port's number keeps other test processes from choosing it while nothing listens
-# there: before a server has started, and between its kill and its restart.
-_port_claims: dict[int, socket.socket] = {}
+# there. It stays until exit, because a client that outlives its test would take the next server on
+# that port for its own after a restart, and begin a pause there.
+_port_claims: list[socket.socket] = []
 
 
 def free_port() -> int:
@@ -82,13 +83,13 @@ def free_port() -> int:
         except OSError:
             claim.close()
         else:
-            _port_claims[port] = claim
+            _port_claims.append(claim)
             return port
 
 
 @atexit.register
 def _close_port_claims() -> None:
-    for claim in _port_claims.values():
+    for claim in _port_claims:
         claim.close()
 
 
@@ -142,8 +143,6 @@ class Server:
     def end(self) -> None:
         self.kill()
         shutil.rmtree(self.dir, ignore_errors=True)
-        if claim := _port_claims.pop(self.port, None):
-            claim.close()
 
 
 @pytest.fixture

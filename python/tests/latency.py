@@ -8,13 +8,15 @@ import socket
 import threading
 import time
 
+from conftest import free_port
+
 ONE_WAY_SECONDS = 0.02
 
 
 class LatencyProxy:
     def __init__(self, port):
         self._port = port
-        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._listener = socket.create_server(("127.0.0.1", free_port()))
         self._sockets = [self._listener]
         self.port = self._listener.getsockname()[1]
         self.url = f"redis://127.0.0.1:{self.port}/1"

@@ -9,13 +9,15 @@ import time
 from collections.abc import Callable
 from typing import Optional
 
+from conftest import free_port
+
 
 class Proxy:
     """Forwards all traffic, until a fault is set up."""
 
     def __init__(self, port: int) -> None:
         self._to = port
-        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._listener = socket.create_server(("127.0.0.1", free_port()))
         self.url = f"redis://127.0.0.1:{self._listener.getsockname()[1]}/1"
         self._connections: list[socket.socket] = []
         #: Checked for each reply. The first time it is true, the reply and connection are dropped.

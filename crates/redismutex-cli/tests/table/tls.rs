@@ -1,8 +1,9 @@
 //! Certificates and keys as `openssl` makes them and as people save them.
 
 use crate::support::{Said, eventually, output, program, read, start};
+use redismutex_testkit::server::Port;
 use redismutex_testkit::{Flavor, Server};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::Command;
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
@@ -65,8 +66,9 @@ impl Certificates {
     }
 }
 
+/// A port that stays reserved until the tests end.
 fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    Box::leak(Box::new(Port::reserve().unwrap())).number()
 }
 
 /// The other servers of the tests are built without TLS.

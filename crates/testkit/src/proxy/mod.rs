@@ -23,6 +23,7 @@ pub use handle::RuleHandle;
 pub use rule::{Action, Matcher, Rule, RuleBuilder};
 pub use shared::Direction;
 
+use crate::server::Port;
 use link::{ConnectionList, ProxiedConnection};
 use rule::ActiveRule;
 use shared::SharedState;
@@ -35,19 +36,21 @@ pub struct Proxy {
     links: Arc<ConnectionList>,
     address: SocketAddr,
     listener: Option<JoinHandle<()>>,
+    _port: Port,
 }
 
 impl Proxy {
     /// Listens on a free loopback port for connections to `target`.
     #[must_use]
     pub fn start(target: SocketAddr) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
+        let port = Port::reserve().expect("a free port");
+        let listener = port.listen().expect("the port is reserved");
         let address = listener.local_addr().expect("a bound socket has an address");
         let shared = Arc::new(SharedState::new(target));
         let links = Arc::<ConnectionList>::default();
         let accepting = (Arc::clone(&shared), Arc::clone(&links));
         let listener = thread::spawn(move || accept_all(&listener, &accepting.0, &accepting.1));
-        Self { shared, links, address, listener: Some(listener) }
+        Self { shared, links, address, listener: Some(listener), _port: port }
     }
 
     /// `redis://127.0.0.1:port/0`.

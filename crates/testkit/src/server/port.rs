@@ -1,7 +1,7 @@
 //! A loopback port that stays reserved across restarts of its server.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 
 use socket2::{Domain, Socket, Type};
 
@@ -10,16 +10,20 @@ use socket2::{Domain, Socket, Type};
 /// Another test could take a free port before the server starts or after it crashes, so a socket
 /// stays bound to the port. The socket never listens, so connections are refused while the server
 /// is down. Linux lets the server bind too, because both sockets set `SO_REUSEADDR`.
+///
+/// The port stays out of use for a minute after the drop. A client that still retries a release
+/// would take another test's server for its own after a restart, and begin a pause there.
 #[derive(Debug)]
 pub struct Port {
     number: u16,
-    _kept: Vec<Socket>,
+    kept: Vec<Socket>,
 }
 
 /// The offset from a node's port to its cluster bus port.
 const BUS_PORT_OFFSET: u16 = 10_000;
-/// How often to look for a free port whose bus port is free too. About four tries in five succeed.
+/// How often to look for a free port whose bus port is free too. Most tries succeed.
 const TRIES: usize = 100;
+const BACKLOG: i32 = 1024;
 
 impl Port {
     pub fn reserve() -> io::Result<Self> {
@@ -31,8 +35,8 @@ impl Port {
         for _ in 0..TRIES {
             let mut port = Self::reserve()?;
             let bus = port.number.checked_add(BUS_PORT_OFFSET).map(Self::reserve_number);
-            if let Some(Ok(bus)) = bus {
-                port._kept.extend(bus._kept);
+            if let Some(Ok(mut bus)) = bus {
+                port.kept.append(&mut bus.kept);
                 return Ok(port);
             }
         }
@@ -42,17 +46,39 @@ impl Port {
     /// Port 0 selects any free port.
     fn reserve_number(number: u16) -> io::Result<Self> {
         let kept = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        kept.bind(&loopback(number).into())?;
+        // Only after the bind, which would otherwise succeed on a port that another test reserves.
         kept.set_reuse_address(true)?;
-        kept.bind(&SocketAddr::from(([127, 0, 0, 1], number)).into())?;
         let address = kept.local_addr()?.as_socket().expect("an IP address");
         // Only Linux, and Wine on it, lets the server bind beside this socket. Elsewhere the port
         // stays unreserved.
         let kept = cfg!(any(target_os = "linux", windows)).then_some(kept).into_iter().collect();
-        Ok(Self { number: address.port(), _kept: kept })
+        Ok(Self { number: address.port(), kept })
     }
 
     #[must_use]
     pub fn number(&self) -> u16 {
         self.number
     }
+
+    pub(crate) fn listen(&self) -> io::Result<TcpListener> {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&loopback(self.number).into())?;
+        socket.listen(BACKLOG)?;
+        Ok(socket.into())
+    }
+}
+
+impl Drop for Port {
+    fn drop(&mut self) {
+        // A socket that was connected to itself ends in TIME_WAIT, which keeps its port taken.
+        if let Some(socket) = self.kept.first().filter(|_| cfg!(target_os = "linux")) {
+            let _ = socket.connect(&loopback(self.number).into());
+        }
+    }
+}
+
+fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], port))
 }

@@ -6,6 +6,7 @@ use crate::sys::clock;
 use crate::sys::threads::Threads;
 use redismutex_core::engine::Lane;
 use redismutex_testkit::Server;
+use redismutex_testkit::server::Port;
 use std::net::TcpListener;
 
 fn options() -> ConnectOptions {
@@ -50,7 +51,8 @@ fn every_address_is_tried_until_one_is_a_primary() {
     let replica = Server::replica_of(&primary);
     // Takes connections, and never says a word.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let gone = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let unused = Port::reserve().unwrap();
+    let gone = ([127, 0, 0, 1], unused.number()).into();
     let socket_addrs = [gone, replica.address(), silent.local_addr().unwrap(), primary.address()];
     let socket_addrs = socket_addrs.map(SockAddr::from);
     let threads = Threads::shared().unwrap();
