@@ -59,10 +59,10 @@ def test_release_that_meets_no_server_goes_on(own_server: Any, key: str, transpo
     server = own_server()
     client = server.client(socket_timeout=0.2)
     guard = RedisMutex(client, transport=transport, **PATIENT).acquire(key)
-    server.process.send_signal(19)
+    server.signal("SIGSTOP")
     with pytest.raises(MutexUnavailableError):
         guard.release()
-    server.process.send_signal(18)
+    server.signal("SIGCONT")
     eventually(lambda: not server.client().exists(key))
 
 

@@ -14,7 +14,7 @@ import valkey
 from redis.exceptions import LockError, LockNotOwnedError
 
 import redismutex
-from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, eventually, leftovers, queued, run_script
+from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, eventually, leftovers, queued, run_script, unix_only
 from redismutex import Lock, MutexConfigError, MutexLockError, RedisMutex, aio
 
 HOUR = 3600
@@ -165,6 +165,7 @@ with redismutex.Lock(sys.argv[1], sys.argv[2], 3600) as lock:
     assert run_script(script, server.url, key).stdout == "True False\n"
 
 
+@unix_only
 def test_forked_child_releases_a_lock_without_a_timeout(server, key):
     script = """
 import os, sys, warnings, redismutex

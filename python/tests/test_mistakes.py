@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from conftest import PATIENT, leftovers
+from conftest import PATIENT, leftovers, unix_only
 from redismutex import LockLost, RedisMutex, aio, with_redismutex
 
 
@@ -73,6 +73,7 @@ def test_key_of_a_guard_is_not_prefixed_twice(conn, key):
     guard.leak()
 
 
+@unix_only
 def test_trio_is_told_what_is_supported(server, key):
     mutex = aio.RedisMutex(server.url, **PATIENT)
 

@@ -16,7 +16,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import LIMITS, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, renewed
+from conftest import LIMITS, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, renewed, unix_only
 from redismutex import Done, LockLost, MutexConfigError, RedisMutex, Turn, aio, once
 
 # No test should meet the end of its period.
@@ -92,6 +92,7 @@ def test_exit_code_of_a_program_is_noted(conn: redis.StrictRedis, key: str, tran
     assert isinstance(done, Done) and done.last.exit_code == 7
 
 
+@unix_only
 def test_signal_that_ended_a_program_is_noted(conn: redis.StrictRedis, key: str, transport: Any) -> None:
     mutex = RedisMutex(conn, transport=transport, **PATIENT)
     with mutex.once(key, DAYS) as turn:

@@ -26,6 +26,7 @@ from conftest import (
     queued,
     requests,
     run_script,
+    unix_only,
 )
 from redismutex import RedisMutex, aio
 from surroundings import PATCH
@@ -177,6 +178,7 @@ os._exit(0)
 )
 
 
+@unix_only
 def test_forked_child_does_not_keep_the_subscription_of_its_dead_parent(quiet_server, quiet_conn, key):
     quiet_conn.set(key, "somebody", ex=LONG_LEASE)
     subprocess.run([sys.executable, "-c", FORKING, quiet_server.url, key], check=True, timeout=PATIENCE)

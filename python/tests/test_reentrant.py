@@ -13,7 +13,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import LIMITS, PATIENCE, PATIENT, eventually, leftovers, run_script
+from conftest import LIMITS, PATIENCE, PATIENT, eventually, leftovers, run_script, unix_only
 from redismutex import (
     LockLost,
     MutexConfigError,
@@ -181,6 +181,7 @@ with mutex.acquire(key), mutex.acquire(key):
 )
 
 
+@unix_only
 def test_forked_children_and_greenlets_do_not_inherit(server, key):
     done = run_script(CHILDREN, server.url, key)
     assert done.returncode == 0, done.stderr

@@ -16,7 +16,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, renewed
+from conftest import PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, renewed, unix_only
 from redismutex import MutexUnavailableError, RedisMutex, aio
 
 Admin = redis.StrictRedis
@@ -164,6 +164,7 @@ def test_passing_refusal_costs_no_lock(
     kept.release()
 
 
+@unix_only
 def test_silent_server_costs_no_lock_of_another(own_server: Callable[..., Server], key: str, make: Make) -> None:
     silent, well = own_server(), own_server()
     lost = make(silent, expiry=2, renew=True).acquire(key)

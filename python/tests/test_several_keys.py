@@ -14,7 +14,7 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import PATIENCE, PATIENT, SHORT_LEASE, end_other_tasks, eventually, eventually_async
+from conftest import PATIENCE, PATIENT, SHORT_LEASE, end_other_tasks, eventually, eventually_async, unix_only
 from redismutex import (
     BlockTimeExceedError,
     LockLost,
@@ -170,6 +170,7 @@ def test_opposite_orders_do_not_deadlock(mutex, keys):
     assert all(list(column) == sorted(set(column)) for column in zip(*fences))
 
 
+@unix_only
 def test_keyboard_interrupt_leaves_none_held(mutex, conn, keys, other):
     def interrupt():
         eventually(lambda: is_awaited(conn, keys[2]))

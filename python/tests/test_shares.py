@@ -25,6 +25,7 @@ from conftest import (
     eventually_async,
     leftovers,
     renewed,
+    unix_only,
 )
 from redismutex import (
     BlockTimeExceedError,
@@ -245,6 +246,7 @@ async def test_loss_signal_of_a_task_outlasts_the_downgrade(make_aio, conn, key)
     held.reset()
 
 
+@unix_only
 async def test_cancelled_downgrade_leaves_no_lock(own_server, connect_aio, transport, key):
     server = own_server()
     client = connect_aio(server)

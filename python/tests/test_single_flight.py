@@ -23,6 +23,7 @@ from conftest import (
     leftovers,
     queued,
     requests,
+    unix_only,
 )
 from redismutex import LockLost, MutexConfigError, MutexLockError, RedisMutex, aio, single_flight
 
@@ -82,7 +83,7 @@ def test_exactly_one_successor_computes_after_kill_9(server, conn, key):
     command = [sys.executable, "-c", script, server.url, key]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with ThreadPoolExecutor(4) as pool, subprocess.Popen(command, **pipes) as child:
-        assert child.stdout.readline() == b"computing\n"
+        assert child.stdout.readline().strip() == b"computing"
         child.kill()
         child.wait()
         mutexes = [RedisMutex(server.client(), transport="client", **LONG) for _ in range(3)]
@@ -214,6 +215,7 @@ mutex.get_or_compute(sys.argv[2], lambda: os.kill(os.getpid(), signal.SIGSTOP) o
 """
 
 
+@unix_only
 def test_stalled_caller_stores_nothing_and_learns_why(server, conn, key):
     with subprocess.Popen(
         [sys.executable, "-c", STALLED, server.url, key], stderr=subprocess.PIPE, text=True

@@ -2,7 +2,7 @@
 
 import uuid
 
-from conftest import run_script
+from conftest import run_script, unix_only
 from redismutex import RedisMutex
 
 
@@ -11,6 +11,7 @@ def test_token_is_a_version_4_uuid(server):
     assert (str(uuid.UUID(token)), uuid.UUID(token).version) == (token, 4)
 
 
+@unix_only
 def test_forked_child_does_not_repeat_a_token_of_its_parent():
     script = """
 import os

@@ -13,7 +13,17 @@ import pytest
 import redis
 import redis.asyncio
 
-from conftest import LONG_LEASE, PATIENCE, PATIENT, SHORT_LEASE, Server, eventually, leftovers, server_binary
+from conftest import (
+    LONG_LEASE,
+    PATIENCE,
+    PATIENT,
+    SHORT_LEASE,
+    Server,
+    eventually,
+    leftovers,
+    server_binary,
+    unix_only,
+)
 from redismutex import LockLost, MutexConfigError, RedisMutex, aio
 from test_transports import works
 
@@ -102,6 +112,7 @@ def knows(sentinel: redis.Sentinel) -> bool:
         return False
 
 
+@unix_only
 def test_sentinel(sentinel: tuple[int, redis.StrictRedis], key: str) -> None:
     port, primary = sentinel
     known = redis.Sentinel([("127.0.0.1", port)])
@@ -113,6 +124,7 @@ def test_sentinel(sentinel: tuple[int, redis.StrictRedis], key: str) -> None:
         RedisMutex(known.slave_for("it"))
 
 
+@unix_only
 async def test_sentinel_in_asyncio(sentinel: tuple[int, redis.StrictRedis], key: str) -> None:
     port, primary = sentinel
     known = redis.asyncio.Sentinel([("127.0.0.1", port)])
@@ -181,6 +193,7 @@ def cluster_failover(
 
 
 @pytest.mark.parametrize("kind", ["sentinel_failover", "cluster_failover"])
+@unix_only
 async def test_lock_of_a_task_outlives_a_failover(kind: str, request: pytest.FixtureRequest, key: str) -> None:
     url, fail_over = request.getfixturevalue(kind)
     mutex = aio.RedisMutex(url, renew=True, expiry=SHORT_LEASE, longest_lease=SHORT_LEASE, block_time=None)

@@ -28,6 +28,7 @@ from conftest import (
     leftovers,
     renewed,
     run_script,
+    unix_only,
 )
 from redismutex import (
     BlockTimeExceedError,
@@ -75,6 +76,7 @@ def works(mutex: RedisMutex, conn: Any, key: str) -> None:
     assert leftovers(conn, key) == []
 
 
+@unix_only
 async def test_native_where_the_connection_is_plain(server: Server, conn: redis.StrictRedis, key: str) -> None:
     for client in (
         conn,
@@ -93,6 +95,7 @@ async def test_native_where_the_connection_is_plain(server: Server, conn: redis.
 
 
 @pytest.mark.parametrize("scheme", ["redis", "valkey"])
+@unix_only
 def test_urls(server: Server, conn: redis.StrictRedis, key: str, scheme: str) -> None:
     mutex = RedisMutex(server.url.replace("redis:", scheme + ":"), **PATIENT)
     assert mutex.transport == "native"
@@ -331,6 +334,7 @@ SECRETS = [
 
 @pytest.mark.parametrize("url", SECRETS)
 @pytest.mark.parametrize("kind", [RedisMutex, aio.RedisMutex])
+@unix_only
 def test_no_password_is_shown(url: str, kind: Any) -> None:
     try:
         shown = repr(kind(url))

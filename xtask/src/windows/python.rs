@@ -18,10 +18,15 @@ const UNUSED: &[&str] = &["gunicorn", "maturin", "mypy", "pyright", "ruff", "uvl
 /// Indirect requirements on Windows. pip evaluates `sys_platform` markers for the host.
 const WINDOWS_ONLY: &[&str] = &["cffi", "colorama", "tzdata"];
 
-/// The files `python/tests/test_*.py` that run under Wine. Many of the others need Unix signals,
-/// `fork` or programs of the host.
-const SUITES: &[&str] =
-    &["asyncio", "event_loops", "holding", "readme_of_1_0_0", "seed", "threads", "tls", "windows"];
+/// The files `python/tests/test_*.py` that run under Wine. The others need Unix signals, `fork`, an
+/// installed wheel or programs of the host.
+const SUITES: &str = "apscheduler asyncio busy_errors clients contention decorators \
+    earlier_releases event_loops failover_settings fallbacks flight_faults hand_over holding \
+    keys_and_functions limits lock log min_hold mistakes mixed_fleet mocks once once_calendars \
+    one_acquisition options order pause pause_word readme_of_1_0_0 recursion reentrant released \
+    secrets seed server_states several_keys shares single_flight skip_log stale_replies telemetry \
+    threads tls tokens topologies transports wait_for_release windows without_scripts \
+    zone_fallback";
 
 /// The plugin is named because the package is copied into place, and so has no entry points.
 const PYTEST: &str = "-m pytest -q -rs -n 3 -p redismutex.pytest_plugin -p no:cacheprovider";
@@ -31,11 +36,11 @@ pub(super) fn test(toolchain: &Toolchain) -> Result {
     toolchain.prepare_wine()?;
     let python = install_python()?;
     install_package(toolchain, &python)?;
-    println!("  under Wine, on CPython {PYTHON}: {}", SUITES.join(", "));
+    println!("  under Wine, on CPython {PYTHON}: {SUITES}");
     println!("  left out: the other files in python/tests");
     let mut pytest = toolchain.wine();
     pytest.arg(python.join("python.exe")).args(PYTEST.split_whitespace());
-    pytest.args(SUITES.iter().map(|name| format!("python/tests/test_{name}.py")));
+    pytest.args(SUITES.split(' ').map(|name| format!("python/tests/test_{name}.py")));
     // conda keeps OpenSSL's libraries and its program in this directory.
     pytest.env("WINEPATH", format!("Z:{}", python.join("Library/bin").display()));
     pytest.env("OPENSSL_CONF", format!("Z:{}/xtask/src/windows/openssl.cnf", root().display()));
