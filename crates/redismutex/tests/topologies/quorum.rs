@@ -180,11 +180,12 @@ fn holders_ask_a_server_for_its_history_together() {
     const LOCKS: u64 = 100;
     let servers = start(3);
     let mutex = builder(&urls(&servers)).connect().unwrap();
+    // A server that is outvoted before it is connected gets no request, so make the first decide.
+    let paused = servers[2].pause();
     let held: Vec<_> =
         (0..LOCKS).map(|number| mutex.acquire(format!("key:{number}")).unwrap()).collect();
+    drop(paused);
     let admin = servers[0].admin();
-    // The other two may have granted the locks before this server did.
-    eventually(|| admin.keys_matching("key:*").len() == held.len());
     // Each renewal calls PTTL, alone or in a batch.
     let [asked, renewed] = ["eval", "pttl"].map(|command| calls_of(&admin, command));
     admin.kill_clients();
