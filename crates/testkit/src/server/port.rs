@@ -46,8 +46,10 @@ impl Port {
     /// Port 0 selects any free port.
     fn reserve_number(number: u16) -> io::Result<Self> {
         let kept = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        // Wine lets a proxy bind beside this socket only if `SO_REUSEADDR` was set before the bind.
+        // Linux would then let it succeed on a port that another test reserves.
+        kept.set_reuse_address(cfg!(windows))?;
         kept.bind(&loopback(number).into())?;
-        // Only after the bind, which would otherwise succeed on a port that another test reserves.
         kept.set_reuse_address(true)?;
         let address = kept.local_addr()?.as_socket().expect("an IP address");
         // Only Linux, and Wine on it, lets the server bind beside this socket. Elsewhere the port
