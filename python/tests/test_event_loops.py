@@ -18,6 +18,7 @@ from conftest import (
     PATIENCE,
     PATIENT,
     SHORT_LEASE,
+    WINDOWS,
     Server,
     eventually,
     eventually_async,
@@ -245,7 +246,8 @@ async def test_gathered_acquires_share_script_calls(quiet_server, quiet_conn, ke
     await (await mutex.acquire(key)).release()
     before = requests(quiet_conn)
     guards = await asyncio.gather(*(mutex.acquire(f"{key}:{number}") for number in range(1000)))
-    assert requests(quiet_conn) - before < 50
+    # On Windows another thread polls the sockets, so the size of a batch depends on timing.
+    assert requests(quiet_conn) - before < (250 if WINDOWS else 50)
     await asyncio.gather(*(guard.release() for guard in guards))
 
 
