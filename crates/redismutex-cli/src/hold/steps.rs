@@ -10,6 +10,10 @@ use nix::unistd::Pid;
 use std::fs;
 use std::os::unix::ffi::OsStringExt as _;
 
+/// How many searches in a row may wait for a process in the middle of `exec`. The limit is for busy
+/// strangers that look the same, such as those of another user.
+const SEARCHES_FOR_EXEC: u32 = 4;
+
 /// Recognises the foreground commands ("steps") of one shell, even after the shell is killed.
 #[derive(Clone)]
 pub(super) struct StepFinder {
@@ -27,6 +31,8 @@ pub(super) struct StepFinder {
     found: Vec<Process>,
     /// Those of `found` that may be `&` jobs which have had no CPU time to take on their signs.
     undecided: Vec<Process>,
+    /// The searches in a row that found no step.
+    empty_searches: u32,
 }
 
 /// The signs of an `&` job: a shell starts it with SIGINT ignored and /dev/null as its input.
@@ -47,9 +53,17 @@ impl StepFinder {
         let is_copy = |it: &Process| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
         let (stack, marks) = (stack(shell).filter(|_| is_first), BackgroundJobSigns::of(shell));
-        let (found, undecided) = (Vec::new(), Vec::new());
-        let finder =
-            Self { session, token, stack, shell: marks, foreground: None, found, undecided };
+        let (foreground, found, undecided, empty_searches) = (None, Vec::new(), Vec::new(), 0);
+        let finder = Self {
+            session,
+            token,
+            stack,
+            shell: marks,
+            foreground,
+            found,
+            undecided,
+            empty_searches,
+        };
         (!is_interactive(shell)).then_some(finder)
     }
 
@@ -88,14 +102,22 @@ impl StepFinder {
             return true;
         }
         self.found.clear();
+        let mut has_met_exec = false;
         for process in of_session(self.session) {
             let may_be_new = self.may_be_new_fork(process);
-            if self.is_step(process) {
+            // The second look is for an `exec` that has ended since the first.
+            let is_step = self.is_step(process) || {
+                has_met_exec |= may_be_in_exec(process) && !is_asleep(process);
+                self.is_step(process)
+            };
+            if is_step {
                 self.found.push(process);
                 self.undecided.extend(may_be_new.then_some(process));
             }
         }
-        !self.found.is_empty()
+        self.empty_searches =
+            if self.found.is_empty() { self.empty_searches.saturating_add(1) } else { 0 };
+        !self.found.is_empty() || has_met_exec && self.empty_searches <= SEARCHES_FOR_EXEC
     }
 
     /// Whether the process was started by the shell, and has lost its parent. `&` jobs count only
@@ -107,8 +129,7 @@ impl StepFinder {
         } else if is_work(stat.process) {
             let has_parent = Process::of(stat.parent).is_some_and(is_work);
             if has_parent { Kinship::Undecided } else { Kinship::Orphan }
-        } else if stack(stat.process).is_none() || environment(stat.process).is_empty() {
-            // A process in the middle of `exec` shows neither.
+        } else if may_be_in_exec(stat.process) {
             Kinship::Undecided
         } else {
             Kinship::Stranger
@@ -156,6 +177,11 @@ impl BackgroundJobSigns {
             has_no_input: input.is_ok_and(|input| input.as_os_str() == "/dev/null"),
         }
     }
+}
+
+/// A process in the middle of `exec` shows neither a stack nor an environment.
+fn may_be_in_exec(process: Process) -> bool {
+    stack(process).is_none() || environment(process).is_empty()
 }
 
 fn is_asleep(process: Process) -> bool {
