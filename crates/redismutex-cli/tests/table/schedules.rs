@@ -35,9 +35,14 @@ fn min_hold_beyond_longest_lease_is_kept() {
         let job = ["run", "-n", "-E", "75", "--min-hold", "5m", key, "echo", "ran"];
         run(&job).code(0).stdout_is("ran\n").stderr_is("");
         run(&job).code(75).stdout_is("");
-        let mutex = url.split(' ').next().map(redismutex::blocking::RedisMutex::builder).unwrap();
-        let left = mutex.connect().unwrap().holder(key).unwrap().unwrap().remaining.unwrap();
-        assert!((240..=300).contains(&left.as_secs()), "{left:?}");
+        // A voter that connects after the majority is not asked for the lock.
+        let left_at = |url| {
+            let mutex = redismutex::blocking::RedisMutex::builder(url).connect().unwrap();
+            mutex.holder(key).unwrap()?.remaining
+        };
+        let left: Vec<_> = url.split(' ').map(left_at).collect();
+        let kept = left.iter().flatten().filter(|it| (240..=300).contains(&it.as_secs()));
+        assert!(kept.count() > left.len() / 2, "{left:?}");
     }
 }
 
