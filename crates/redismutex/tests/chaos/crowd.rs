@@ -59,7 +59,7 @@ pub(crate) struct Crowd {
 
 impl Crowd {
     pub(crate) fn new(size: usize, keys: &[&str], manner: &'static str) -> Self {
-        // A greedy process that lost its lease in a stall would make nobody wait.
+        // With `EXPIRY`, a stall could end the lease of a greedy holder, and nobody would wait.
         let expiry = if manner == "greedy" { LONG_LEASE } else { EXPIRY };
         Self::at(Place::One(Server::start()), expiry, size, keys, manner)
     }
