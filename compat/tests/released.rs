@@ -2,12 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-#[path = "../1fc203ca/rust_api.rs"]
+#[path = "../rust_api.rs"]
 #[allow(dead_code, deprecated, reason = "compiling it is the test")]
-mod api_1fc203ca;
-#[path = "../dbbe4cf/rust_api.rs"]
-#[allow(dead_code, deprecated, reason = "compiling it is the test")]
-mod api_dbbe4cf;
+mod api;
 #[path = "released/block_time.rs"]
 mod block_time;
 #[path = "released/client.rs"]
@@ -204,6 +201,25 @@ impl Service {
         assert!(matches!(current.acquire(KEY), Err(Error::Unavailable { .. })));
         assert!(current.inspect(KEY).unwrap().settles.is_some());
     }
+
+    /// A released client begins the pause of a failover, and a current one ends it by a proof after
+    /// the failover has left the replication backlog.
+    fn assert_proof_outlasts_the_backlog(&self) {
+        self.old.admin().config_set("repl-backlog-size", "16kb");
+        let released = self.fail_over();
+        assert!(released.settle(&self.first_id).1 > 0);
+        for _ in 0..20 {
+            released.connection.cmd(&["SET", "data", &"x".repeat(100_000)]);
+        }
+        self.old.wait_until_caught_up(&self.new);
+        self.current_client().acquire(KEY).unwrap().release().unwrap();
+
+        // The parser of 1fc203ca takes the first item of the third field for the former id.
+        let lineage = released.connection.get("redismutex:{0}:lineage").unwrap();
+        let fields: Vec<_> = lineage.splitn(10, ' ').collect();
+        assert_eq!(fields[2].split(',').next(), Some(&*self.first_id), "{lineage}");
+        assert_eq!((fields[3], fields[9]), ("failover", "released"), "{lineage}");
+    }
 }
 
 /// dbbe4cf records nothing from which a proof could be made.
@@ -260,20 +276,16 @@ fn a_current_client_ends_the_pause_that_a_released_one_began_by_a_proof() {
 
 #[test]
 fn a_released_client_keeps_the_byte_count_that_outlasts_the_backlog() {
-    let service = Service::start(Release::V1fc203ca);
-    service.old.admin().config_set("repl-backlog-size", "16kb");
-    service.current_client().acquire(KEY).unwrap().release().unwrap();
-    let released = service.fail_over();
-    assert!(released.settle(&service.first_id).1 > 0);
-    for _ in 0..20 {
-        released.connection.cmd(&["SET", "data", &"x".repeat(100_000)]);
+    for release in Release::since(Release::V1fc203ca) {
+        let service = Service::start(release);
+        service.current_client().acquire(KEY).unwrap().release().unwrap();
+        service.assert_proof_outlasts_the_backlog();
     }
-    service.old.wait_until_caught_up(&service.new);
-    service.current_client().acquire(KEY).unwrap().release().unwrap();
+}
 
-    // The parser of 1fc203ca takes the first item of the third field for the former id.
-    let lineage = released.connection.get("redismutex:{0}:lineage").unwrap();
-    let fields: Vec<_> = lineage.splitn(10, ' ').collect();
-    assert_eq!(fields[2].split(',').next(), Some(&*service.first_id), "{lineage}");
-    assert_eq!((fields[3], fields[9]), ("failover", "released"), "{lineage}");
+#[test]
+fn a_current_client_proves_a_failover_with_the_byte_count_of_a_released_one() {
+    for release in Release::since(Release::V0588b954) {
+        Service::start(release).assert_proof_outlasts_the_backlog();
+    }
 }

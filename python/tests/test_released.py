@@ -5,7 +5,6 @@ import inspect
 import os
 import pkgutil
 import sys
-from pathlib import Path
 
 import redismutex
 from conftest import ROOT
@@ -76,8 +75,6 @@ def interface():
 
 def test_the_released_interface_stays():
     facts = set(interface())
-    if folder := os.environ.get("REDISMUTEX_RECORD"):
-        Path(folder, "python.txt").write_text("".join(f"{fact}\n" for fact in sorted(facts)))
     required = {
         path: set(names[1:-1].split()) for path, _, names in (it.partition(REQUIRES) for it in facts) if names
     }
@@ -86,7 +83,9 @@ def test_the_released_interface_stays():
         path, _, names = fact.partition(REQUIRES)
         return fact in facts or (names and path in required and required[path] <= set(names[1:-1].split()))
 
-    records = sorted(ROOT.glob("compat/*/python.txt"))
-    assert records
-    gone = [(it.parent.name, fact) for it in records for fact in it.read_text().splitlines() if not holds(fact)]
-    assert gone == []
+    record = ROOT / "compat/python.txt"
+    recorded = record.read_text().splitlines()
+    assert recorded
+    assert [fact for fact in recorded if not holds(fact)] == []
+    if "REDISMUTEX_RECORD" in os.environ:
+        record.write_text("".join(f"{fact}\n" for fact in sorted(facts.union(recorded))))

@@ -3,8 +3,15 @@
 use crate::{
     KEY, Release, ReleasedClient, companion, current_client, pushed_fence, wait_for_waiters,
 };
-use redismutex_testkit::{Server, eventually};
+use redismutex_testkit::{PATIENCE, Server, eventually};
 use std::time::Duration;
+
+/// Dates the first queue entry back to 1970, so that any block time in its id is over.
+fn age_first_waiter(server: &Server) {
+    let (admin, queue) = (server.admin(), companion("queue"));
+    let entry = admin.cmd(&["ZRANGE", &queue, "0", "0"]).parts()[0].text().unwrap();
+    assert_eq!(admin.cmd(&["ZADD", &queue, "CH", "0", &entry]).int(), Some(1));
+}
 
 #[test]
 fn released_scripts_pass_on_the_longest_id() {
@@ -28,16 +35,58 @@ fn released_scripts_pass_on_the_longest_id() {
 }
 
 #[test]
-fn released_waiter_is_never_too_old_for_its_turn() {
-    for release in Release::since(Release::V91ccbe9) {
+fn released_waiter_without_a_block_time_is_never_too_old_for_its_turn() {
+    for release in Release::since(Release::V91ccbe9).take_while(|it| *it < Release::V0588b954) {
         let server = Server::start();
         let guard = current_client(&server).acquire(KEY).unwrap();
         let subscriber = ReleasedClient::connect(release, &server, "old").enqueue(&server);
-        let (admin, queue) = (server.admin(), companion("queue"));
-        let entry = admin.cmd(&["ZRANGE", &queue, "0", "0"]).parts()[0].text().unwrap();
-        assert_eq!(admin.cmd(&["ZADD", &queue, "CH", "0", &entry]).int(), Some(1));
+        age_first_waiter(&server);
         let fence = guard.fence().unwrap().0;
         guard.release().unwrap();
         assert!(pushed_fence(&subscriber) > fence);
+    }
+}
+
+#[test]
+fn a_current_client_skips_a_released_waiter_after_its_block_time() {
+    for release in Release::since(Release::V0588b954) {
+        let server = Server::start();
+        let guard = current_client(&server).acquire(KEY).unwrap();
+        let [late, next] = ["late", "next"].map(|it| ReleasedClient::connect(release, &server, it));
+        let (late_subscriber, next_subscriber) = (late.enqueue(&server), next.enqueue(&server));
+        age_first_waiter(&server);
+        let fence = guard.fence().unwrap().0;
+        guard.release().unwrap();
+        assert!(pushed_fence(&next_subscriber) > fence);
+        assert!(!late.renew() && next.renew());
+
+        // This hint tells the skipped waiter to ask again, in case it is alive.
+        let hint = format!(" 0 0 0 4 late{KEY}");
+        let message = || late_subscriber.read(PATIENCE).unwrap().parts()[2].text().unwrap();
+        while !message().ends_with(&hint) {}
+    }
+}
+
+#[test]
+fn a_released_client_skips_a_current_waiter_after_its_block_time() {
+    for release in Release::since(Release::V0588b954) {
+        let server = Server::start();
+        let [holder, next] =
+            ["old", "next"].map(|it| ReleasedClient::connect(release, &server, it));
+        let current = current_client(&server);
+        holder.acquire(None).unwrap();
+        std::thread::scope(|scope| {
+            let late = scope.spawn(|| current.acquire(KEY).unwrap());
+            wait_for_waiters(&current, 1);
+            let subscriber = next.enqueue(&server);
+            age_first_waiter(&server);
+            assert!(holder.release() && next.renew());
+            let fence = pushed_fence(&subscriber);
+
+            // The skipped waiter is alive, so it queues again.
+            wait_for_waiters(&current, 1);
+            assert!(next.release());
+            assert!(late.join().unwrap().fence().unwrap().0 > fence);
+        });
     }
 }

@@ -5,9 +5,10 @@ use redismutex_testkit::{Admin, LONG_LEASE, Reply, Server};
 use std::path::Path;
 use std::time::Duration;
 
-/// The values of `$FENCE_RETENTION_MS` and `$QUEUE_ENTRY` in the recorded scripts.
+/// The values of `$FENCE_RETENTION_MS`, `$QUEUE_ENTRY` and `$GRANT_RECORD` in the recorded scripts.
 const FENCE_RETENTION_MS: u128 = 600_000;
 const QUEUE_ENTRY: &str = "^(%d+) (%d+) (%d+) (%S+) (%d+) ";
+const GRANT_RECORD: &str = "^(%d+) (%d+) ";
 
 /// A released version, named after its commit. The oldest comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,21 +19,23 @@ pub(crate) enum Release {
     Vdbbe4cf,
     /// The first release with shares, single flight and the proof of a lossless failover.
     V1fc203ca,
+    /// 2.1.0, the first release with block times in the queue, invalidation and byte counts.
+    V0588b954,
 }
 
 impl Release {
     /// `first` and all later releases. Prints each, so that a failure shows which one it was.
     pub(crate) fn since(first: Self) -> impl Iterator<Item = Self> {
-        let all = [Self::V91ccbe9, Self::Vdbbe4cf, Self::V1fc203ca].into_iter();
+        let all = [Self::V91ccbe9, Self::Vdbbe4cf, Self::V1fc203ca, Self::V0588b954].into_iter();
         all.filter(move |release| *release >= first).inspect(|release| println!("{release:?}"))
     }
 
     fn file(self, name: &str) -> String {
         let commit = format!("{self:?}").split_off(1);
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(commit).join("lua");
-        let read = |path| std::fs::read_to_string(path);
-        // An `--#include` line names the parts of shares without their folder.
-        read(folder.join(name)).or_else(|_| read(folder.join("share").join(name))).unwrap()
+        let read = |kind| std::fs::read_to_string(folder.join(kind).join(name)).ok();
+        // An `--#include` line names the parts of shares and flights without their folder.
+        ["", "share", "flight"].into_iter().find_map(read).unwrap()
     }
 
     /// A recorded script, put together from its files as the release did.
@@ -45,6 +48,7 @@ impl Release {
             Some(part) => self.script(part),
             None => line
                 .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
+                .replace("$GRANT_RECORD", GRANT_RECORD)
                 .replace("$FENCE_RETENTION_MS", &FENCE_RETENTION_MS.to_string()),
         };
         self.file(name).split_inclusive('\n').map(resolve).collect()
@@ -111,7 +115,8 @@ impl ReleasedClient {
         if self.release >= Release::V1fc203ca {
             args.extend(["released", self.scope]);
         }
-        let reply = self.eval("settle.lua", &[ERA.to_owned()], &args);
+        let name = if self.release >= Release::V0588b954 { "check_era.lua" } else { "settle.lua" };
+        let reply = self.eval(name, &[ERA.to_owned()], &args);
         (reply.parts()[0].text().unwrap(), reply.parts()[1].int().unwrap())
     }
 
@@ -146,7 +151,10 @@ impl ReleasedClient {
         let (subscriber, token, [lease, kept]) =
             (server.admin(), self.token, lease_and_retention());
         subscriber.cmd(&["SUBSCRIBE", &format!("redismutex:{token}")]);
-        let entry = format!("{lease} {kept} {} redismutex:{token} 1 {token}released", token.len());
+        // The digits before the last 14 are a block time, here of an hour.
+        let id = if self.release >= Release::V0588b954 { "360000000000000001" } else { "1" };
+        let length = token.len();
+        let entry = format!("{lease} {kept} {length} redismutex:{token} {id} {token}released");
         assert_eq!(self.acquire(Some(&entry)), None);
         subscriber
     }
@@ -171,9 +179,13 @@ impl ReleasedClient {
 
     /// Stores the result of a single flight. Returns whether this client held the lock.
     pub(crate) fn store(&self, result: &str) -> bool {
-        let keys = [queue_keys(), vec![companion("result")]].concat();
         let ttl = LONG_LEASE.as_millis().to_string();
-        self.eval("flight/store.lua", &keys, &[self.token, &ttl, result]) == Reply::Int(1)
+        self.eval("flight/store.lua", &result_keys(), &[self.token, &ttl, result]) == Reply::Int(1)
+    }
+
+    /// Deletes the result of a single flight, and keeps a running computation from storing one.
+    pub(crate) fn invalidate(&self) {
+        self.eval("flight/invalidate.lua", &result_keys(), &[&LONG_LEASE.as_millis().to_string()]);
     }
 
     /// The result of a single flight. Panics if there is none.
@@ -196,6 +208,10 @@ impl ReleasedClient {
 fn queue_keys() -> Vec<String> {
     let [queue, seen, grant] = ["queue", "seen", "grant"].map(companion);
     vec![KEY.to_owned(), queue, seen, grant]
+}
+
+fn result_keys() -> Vec<String> {
+    [queue_keys(), vec![companion("result")]].concat()
 }
 
 /// The lease, and how long its grant record is kept, in ms.

@@ -59,3 +59,39 @@ fn a_released_client_takes_an_overtaken_computation_for_no_result() {
         assert_eq!(result.unwrap(), b"old client's result");
     }
 }
+
+#[test]
+fn a_released_client_invalidates_the_result_and_the_computation_of_a_current_one() {
+    for release in Release::since(Release::V0588b954) {
+        let server = Server::start();
+        let released = ReleasedClient::connect(release, &server, "~flight:old");
+        let current = current_client(&server);
+        current.get_or_compute(KEY, LONG_LEASE, || "stored").unwrap();
+        released.invalidate();
+        let overtaken = || {
+            released.invalidate();
+            "overtaken"
+        };
+        assert_eq!(current.get_or_compute(KEY, LONG_LEASE, overtaken).unwrap(), b"overtaken");
+        assert_eq!(current.get_or_compute(KEY, LONG_LEASE, || "fresh").unwrap(), b"fresh");
+        assert_eq!(released.result(), "fresh");
+    }
+}
+
+#[test]
+fn a_current_client_invalidates_the_result_and_the_computation_of_a_released_one() {
+    for release in Release::since(Release::V0588b954) {
+        let server = Server::start();
+        let [first, second] = ["~flight:first", "~flight:second"]
+            .map(|token| ReleasedClient::connect(release, &server, token));
+        let current = current_client(&server);
+        first.acquire(None).unwrap();
+        assert!(first.store("stored") && first.release());
+        current.invalidate(KEY).unwrap();
+
+        second.acquire(None).unwrap();
+        current.invalidate(KEY).unwrap();
+        assert!(second.store("overtaken") && second.release());
+        assert_eq!(current.get_or_compute(KEY, LONG_LEASE, || "fresh").unwrap(), b"fresh");
+    }
+}

@@ -43,6 +43,12 @@ const CALLS: &[&str] = &[
     "run --json -n --also busy free true",
     "run --json --also other free true",
     "once --json --every 3285d --max-late 1 late true",
+    // The help leaves out these spellings of flock's options.
+    "run -o free true",
+    "run --close free true",
+    "run --nonblocking busy true",
+    // An invisible character at the end of a key causes a warning.
+    "run --json free\t true",
     "ls --json pool",
     "inspect --json pool",
     "pause --json",
@@ -173,17 +179,14 @@ fn interface() -> BTreeSet<String> {
 #[test]
 fn the_released_interface_stays() {
     let facts = interface();
-    if let Some(folder) = std::env::var_os("REDISMUTEX_RECORD") {
-        let lines: String = facts.iter().map(|fact| format!("{fact}\n")).collect();
-        std::fs::write(Path::new(&folder).join("cli.txt"), lines).unwrap();
-    }
-    let compat = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat");
-    let releases = std::fs::read_dir(compat).unwrap().map(|it| it.unwrap().path().join("cli.txt"));
-    let records: Vec<_> = releases.filter(|file| file.exists()).collect();
-    assert!(!records.is_empty());
-    for file in records {
-        let recorded = std::fs::read_to_string(&file).unwrap();
-        let gone: Vec<_> = recorded.lines().filter(|fact| !facts.contains(*fact)).collect();
-        assert!(gone.is_empty(), "in {}, and gone:\n{}", file.display(), gone.join("\n"));
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../compat/cli.txt");
+    let recorded: BTreeSet<_> =
+        std::fs::read_to_string(&file).unwrap().lines().map(str::to_owned).collect();
+    assert!(!recorded.is_empty());
+    let gone: Vec<_> = recorded.difference(&facts).map(String::as_str).collect();
+    assert!(gone.is_empty(), "in compat/cli.txt, and gone:\n{}", gone.join("\n"));
+    if std::env::var_os("REDISMUTEX_RECORD").is_some() {
+        let lines: String = recorded.union(&facts).map(|fact| format!("{fact}\n")).collect();
+        std::fs::write(file, lines).unwrap();
     }
 }

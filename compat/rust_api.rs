@@ -1,5 +1,5 @@
-//! Uses each public Rust item of this release with the signature that it had. The check is that
-//! this file compiles.
+//! Uses each public Rust item of every release with the signature that it had. The check is that
+//! this file compiles. A release adds lines here, and changes none.
 
 use redismutex::Error;
 use std::task::Waker;
@@ -59,6 +59,21 @@ mod blocking_builder {
     fn tls_roots(it: It, a: impl Into<Vec<u8>>) -> It {
         It::tls_roots(it, a)
     }
+    fn after_failover(it: It, a: redismutex::AfterFailover) -> It {
+        It::after_failover(it, a)
+    }
+    fn wait_for_release(it: It, a: bool) -> It {
+        It::wait_for_release(it, a)
+    }
+    fn fence_retention(it: It, a: Duration) -> It {
+        It::fence_retention(it, a)
+    }
+    fn min_hold(it: It, a: Duration) -> It {
+        It::min_hold(it, a)
+    }
+    fn on_unavailable(it: It, a: redismutex::OnUnavailable) -> It {
+        It::on_unavailable(it, a)
+    }
 }
 
 mod blocking_guard {
@@ -107,6 +122,9 @@ mod blocking_guard {
     }
     fn value(it: &It) -> &str {
         It::value(it)
+    }
+    fn downgrade(it: It) -> Result<It, redismutex::DowngradeError<It>> {
+        It::downgrade(it)
     }
 }
 
@@ -203,6 +221,69 @@ mod blocking_redis_mutex {
     fn with_value(it: It, a: impl Into<String>) -> It {
         It::with_value(it, a)
     }
+    fn acquire_all(
+        it: &It,
+        a: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<redismutex::blocking::MultiGuard, Error> {
+        It::acquire_all(it, a)
+    }
+    fn try_acquire_all(
+        it: &It,
+        a: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Option<redismutex::blocking::MultiGuard>, Error> {
+        It::try_acquire_all(it, a)
+    }
+    fn check_expiry(it: &It, a: Duration) -> Result<(), Error> {
+        It::check_expiry(it, a)
+    }
+    fn get_or_compute<T: Into<Vec<u8>>>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: Duration,
+        c: impl FnOnce() -> T,
+    ) -> Result<Vec<u8>, Error> {
+        It::get_or_compute(it, a, b, c)
+    }
+    fn try_get_or_compute<T: Into<Vec<u8>>, E: From<Error>>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: Duration,
+        c: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Vec<u8>, E> {
+        It::try_get_or_compute(it, a, b, c)
+    }
+    fn shared(it: It) -> It {
+        It::shared(it)
+    }
+    fn with_limit(it: It, a: impl Into<Option<u32>>) -> It {
+        It::with_limit(it, a)
+    }
+    fn with_permits(it: It, a: u32) -> It {
+        It::with_permits(it, a)
+    }
+    fn with_shared(it: It, a: bool) -> It {
+        It::with_shared(it, a)
+    }
+    fn with_wait_for_release(it: It, a: bool) -> It {
+        It::with_wait_for_release(it, a)
+    }
+    fn invalidate(it: &It, a: impl AsRef<[u8]>) -> Result<(), Error> {
+        It::invalidate(it, a)
+    }
+    fn try_get_or_compute_with_ttl<T: Into<Vec<u8>>, E: From<Error>>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: impl FnOnce(&[u8]) -> Duration,
+        c: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Vec<u8>, E> {
+        It::try_get_or_compute_with_ttl(it, a, b, c)
+    }
+    fn with_min_hold(it: It, a: Duration) -> It {
+        It::with_min_hold(it, a)
+    }
+    fn with_on_unavailable(it: It, a: redismutex::OnUnavailable) -> It {
+        It::with_on_unavailable(it, a)
+    }
 }
 
 mod blocking_server {
@@ -296,6 +377,9 @@ mod error {
     fn of_reply(a: impl AsRef<[u8]>, b: &str) -> It {
         It::of_reply(a, b)
     }
+    fn retry_after(it: &It) -> Option<Duration> {
+        It::retry_after(it)
+    }
 }
 
 mod builder {
@@ -351,6 +435,21 @@ mod builder {
     fn tls_roots(it: It, a: impl Into<Vec<u8>>) -> It {
         It::tls_roots(it, a)
     }
+    fn after_failover(it: It, a: redismutex::AfterFailover) -> It {
+        It::after_failover(it, a)
+    }
+    fn wait_for_release(it: It, a: bool) -> It {
+        It::wait_for_release(it, a)
+    }
+    fn fence_retention(it: It, a: Duration) -> It {
+        It::fence_retention(it, a)
+    }
+    fn min_hold(it: It, a: Duration) -> It {
+        It::min_hold(it, a)
+    }
+    fn on_unavailable(it: It, a: redismutex::OnUnavailable) -> It {
+        It::on_unavailable(it, a)
+    }
 }
 
 mod cause {
@@ -361,6 +460,9 @@ mod cause {
     }
     fn is_timeout(it: &It) -> bool {
         It::is_timeout(it)
+    }
+    fn retry_after(it: &It) -> Option<std::time::Duration> {
+        It::retry_after(it)
     }
 }
 
@@ -408,6 +510,9 @@ mod guard {
     fn value(it: &It) -> &str {
         It::value(it)
     }
+    async fn downgrade(it: It) -> Result<It, redismutex::DowngradeError<It>> {
+        It::downgrade(it).await
+    }
 }
 
 mod holder {
@@ -429,6 +534,9 @@ mod holder {
     }
     fn value(it: It) -> String {
         it.value
+    }
+    fn permits(it: &It) -> Option<u32> {
+        It::permits(it)
     }
 }
 
@@ -454,6 +562,9 @@ mod inspection {
     }
     fn waiting(it: It) -> u64 {
         it.waiting
+    }
+    fn shares(it: It) -> Option<redismutex::Shares> {
+        it.shares
     }
 }
 
@@ -483,6 +594,9 @@ mod last_run {
     fn tries(it: It) -> u32 {
         it.tries
     }
+    fn is_missed(it: &It) -> bool {
+        It::is_missed(it)
+    }
 }
 
 mod lease {
@@ -510,6 +624,12 @@ mod lease {
     }
     fn renewal_fault(it: &It) -> Option<redismutex::Cause> {
         It::renewal_fault(it)
+    }
+    fn lost_key(it: &It) -> Option<&redismutex::Key> {
+        It::lost_key(it)
+    }
+    fn valid_for(it: &It) -> Duration {
+        It::valid_for(it)
     }
 }
 
@@ -599,6 +719,69 @@ mod redis_mutex {
     fn with_value(it: It, a: impl Into<String>) -> It {
         It::with_value(it, a)
     }
+    fn acquire_all(
+        it: &It,
+        a: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> impl Future<Output = Result<redismutex::MultiGuard, Error>> + Send {
+        It::acquire_all(it, a)
+    }
+    fn try_acquire_all(
+        it: &It,
+        a: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> impl Future<Output = Result<Option<redismutex::MultiGuard>, Error>> + Send {
+        It::try_acquire_all(it, a)
+    }
+    fn check_expiry(it: &It, a: Duration) -> Result<(), Error> {
+        It::check_expiry(it, a)
+    }
+    async fn get_or_compute<T: Into<Vec<u8>>>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: Duration,
+        c: impl AsyncFnOnce() -> T,
+    ) -> Result<Vec<u8>, Error> {
+        It::get_or_compute(it, a, b, c).await
+    }
+    async fn try_get_or_compute<T: Into<Vec<u8>>, E: From<Error>>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: Duration,
+        c: impl AsyncFnOnce() -> Result<T, E>,
+    ) -> Result<Vec<u8>, E> {
+        It::try_get_or_compute(it, a, b, c).await
+    }
+    fn shared(it: It) -> It {
+        It::shared(it)
+    }
+    fn with_limit(it: It, a: impl Into<Option<u32>>) -> It {
+        It::with_limit(it, a)
+    }
+    fn with_permits(it: It, a: u32) -> It {
+        It::with_permits(it, a)
+    }
+    fn with_shared(it: It, a: bool) -> It {
+        It::with_shared(it, a)
+    }
+    fn with_wait_for_release(it: It, a: bool) -> It {
+        It::with_wait_for_release(it, a)
+    }
+    async fn invalidate(it: &It, a: impl AsRef<[u8]>) -> Result<(), Error> {
+        It::invalidate(it, a).await
+    }
+    async fn try_get_or_compute_with_ttl<T: Into<Vec<u8>>, E: From<Error>>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: impl FnOnce(&[u8]) -> Duration,
+        c: impl AsyncFnOnce() -> Result<T, E>,
+    ) -> Result<Vec<u8>, E> {
+        It::try_get_or_compute_with_ttl(it, a, b, c).await
+    }
+    fn with_min_hold(it: It, a: Duration) -> It {
+        It::with_min_hold(it, a)
+    }
+    fn with_on_unavailable(it: It, a: redismutex::OnUnavailable) -> It {
+        It::with_on_unavailable(it, a)
+    }
 }
 
 mod schedule {
@@ -614,6 +797,12 @@ mod schedule {
     }
     fn retries(it: It, a: u32) -> It {
         It::retries(it, a)
+    }
+    fn max_late(it: It, a: Duration) -> Result<It, Error> {
+        It::max_late(it, a)
+    }
+    fn tz(it: It, a: &str) -> Result<It, Error> {
+        It::tz(it, a)
     }
 }
 
@@ -658,9 +847,128 @@ mod waiter {
     }
 }
 
+mod blocking_multi_guard {
+    use super::*;
+
+    type It = redismutex::blocking::MultiGuard;
+
+    fn cancellation_token(it: &It) -> CancellationToken {
+        It::cancellation_token(it)
+    }
+    fn extend(it: &mut It, a: Duration) -> Result<(), Error> {
+        It::extend(it, a)
+    }
+    fn fence(it: &It, a: impl AsRef<[u8]>) -> Option<redismutex::Fence> {
+        It::fence(it, a)
+    }
+    fn guards(it: &It) -> &[redismutex::blocking::Guard] {
+        It::guards(it)
+    }
+    fn into_guards(it: It) -> Vec<redismutex::blocking::Guard> {
+        It::into_guards(it)
+    }
+    fn is_valid(it: &It) -> bool {
+        It::is_valid(it)
+    }
+    fn leak(it: It) {
+        It::leak(it);
+    }
+    fn lease(it: &It) -> redismutex::Lease {
+        It::lease(it)
+    }
+    fn lost(it: &It) {
+        It::lost(it);
+    }
+    fn lost_within(it: &It, a: Duration) -> bool {
+        It::lost_within(it, a)
+    }
+    fn release(it: It) -> Result<(), Error> {
+        It::release(it)
+    }
+    fn remaining(it: &It) -> Duration {
+        It::remaining(it)
+    }
+}
+
+mod multi_guard {
+    use super::*;
+
+    type It = redismutex::MultiGuard;
+
+    fn cancellation_token(it: &It) -> CancellationToken {
+        It::cancellation_token(it)
+    }
+    async fn extend(it: &mut It, a: Duration) -> Result<(), Error> {
+        It::extend(it, a).await
+    }
+    fn fence(it: &It, a: impl AsRef<[u8]>) -> Option<redismutex::Fence> {
+        It::fence(it, a)
+    }
+    fn guards(it: &It) -> &[redismutex::Guard] {
+        It::guards(it)
+    }
+    fn into_guards(it: It) -> Vec<redismutex::Guard> {
+        It::into_guards(it)
+    }
+    fn is_valid(it: &It) -> bool {
+        It::is_valid(it)
+    }
+    fn leak(it: It) {
+        It::leak(it);
+    }
+    fn lease(it: &It) -> redismutex::Lease {
+        It::lease(it)
+    }
+    fn lost(it: &It) -> impl Future<Output = ()> + Send + 'static + use<> {
+        It::lost(it)
+    }
+    async fn release(it: It) -> Result<(), Error> {
+        It::release(it).await
+    }
+    fn remaining(it: &It) -> Duration {
+        It::remaining(it)
+    }
+}
+
+mod downgrade_error {
+    use super::*;
+
+    type It = redismutex::DowngradeError;
+
+    fn error(it: &It) -> &Error {
+        It::error(it)
+    }
+    fn into_guard(it: It) -> Result<redismutex::Guard, Error> {
+        It::into_guard(it)
+    }
+    fn into_parts(it: It) -> (Error, Option<redismutex::Guard>) {
+        It::into_parts(it)
+    }
+    fn into_error(it: It) -> Error {
+        it.into()
+    }
+}
+
+mod shares {
+    type It = redismutex::Shares;
+
+    fn count(it: It) -> u64 {
+        it.count
+    }
+    fn holders(it: It) -> Vec<redismutex::Holder> {
+        it.holders
+    }
+    fn limit(it: It) -> Option<u32> {
+        it.limit
+    }
+    fn permits(it: It) -> u64 {
+        it.permits
+    }
+}
+
 mod enums {
     use super::*;
-    use redismutex::{AfterRestart, Cause, Key, LastRun, Loss, Once, Turn, Value};
+    use redismutex::{AfterFailover, AfterRestart, Cause, Key, LastRun, Loss, Once, Turn, Value};
 
     fn error(it: Error) {
         match it {
@@ -673,8 +981,28 @@ mod enums {
             _ => is([Error::Forked, Error::Interrupted]),
         }
     }
+    fn source(it: Error) {
+        if let Error::Unavailable { source, .. } = it {
+            is::<Cause>(source);
+        }
+    }
+    fn after_failover() -> [AfterFailover; 2] {
+        [AfterFailover::Pause, AfterFailover::GrantAtOnce]
+    }
     fn loss() -> [Loss; 3] {
         [Loss::Expired(Some(String::new())), Loss::MaxHold, Loss::TakenAway]
+    }
+    fn block_time_exceeded(it: Error) {
+        if let Error::BlockTimeExceeded { holder, held_for, waiting, is_computing, .. } = it {
+            is::<(Option<String>, Option<Duration>)>((holder, held_for));
+            is::<(Option<u64>, bool)>((waiting, is_computing));
+        }
+    }
+    fn after_failover_alias() -> AfterFailover {
+        AfterFailover::Settle
+    }
+    fn on_unavailable() -> [redismutex::OnUnavailable; 2] {
+        [redismutex::OnUnavailable::Fail, redismutex::OnUnavailable::Compute]
     }
 
     // These enums are exhaustive, so a new variant breaks a user's `match`.
@@ -720,6 +1048,12 @@ mod values {
     fn schedule(period: Duration) -> Result<(), Error> {
         Schedule::from(period).due_at(0).map(drop)
     }
+    fn max_result_bytes() -> usize {
+        redismutex::MAX_RESULT_BYTES
+    }
+    fn waiting(it: redismutex::Waiting) -> redismutex::Waiter {
+        it
+    }
 }
 
 mod traits {
@@ -736,6 +1070,7 @@ mod traits {
     fn copy<T: Copy>() {}
     fn default<T: Default>() {}
     fn error<T: std::error::Error>() {}
+    fn threads<T: Send + Sync + 'static>() {}
     fn descriptor<T: std::os::fd::AsFd>() {}
 
     fn all() {
@@ -751,15 +1086,67 @@ mod traits {
         display::<Fence>();
         display::<Cause>();
         display::<Loss>();
+        debug::<(MultiGuard, blocking::MultiGuard)>();
+        equal::<(Shares, AfterFailover)>();
+        copy::<AfterFailover>();
+        default::<AfterFailover>();
+        equal::<OnUnavailable>();
+        copy::<OnUnavailable>();
+        default::<OnUnavailable>();
         error::<Error>();
+        error::<Cause>();
+        error::<DowngradeError>();
+        error::<DowngradeError<blocking::Guard>>();
+        threads::<(RedisMutex, Builder, Guard, MultiGuard, Turn, Lease, Schedule, Error)>();
+        threads::<(blocking::RedisMutex, blocking::Guard, blocking::MultiGuard, blocking::Turn)>();
         descriptor::<event_loop::Connection>();
     }
 }
 
 mod attribute {
+    use super::*;
+    use redismutex as renamed;
+
     #[redismutex::with_redismutex(mutex, key = "report:{id}")]
     async fn report(mutex: &redismutex::RedisMutex, id: u32) -> Result<u32, redismutex::Error> {
         Ok(id)
+    }
+
+    #[redismutex::with_redismutex(
+        mutex,
+        key = "{{shop}}:{day:?}",
+        block_time = day,
+        delay = Duration::ZERO,
+        expiry = Duration::ZERO,
+        renew = true,
+        min_hold = Duration::ZERO,
+        max_hold = Duration::ZERO,
+        label = "label",
+        limit = 5,
+        permits = 2,
+        shared = false,
+        wait_for_release = false,
+        crate = renamed,
+    )]
+    async fn options(mutex: &redismutex::RedisMutex, day: Duration) -> Result<(), Error> {
+        Ok(())
+    }
+
+    struct Index {
+        mutex: redismutex::blocking::RedisMutex,
+        name: String,
+    }
+
+    impl Index {
+        #[redismutex::with_redismutex(self.mutex, key = "index:{self.name}", shared)]
+        fn search(&self) -> Result<(), Error> {
+            Ok(())
+        }
+
+        #[redismutex::with_redismutex(self.mutex, key = self.name.as_bytes())]
+        fn rebuild(&mut self) -> Result<(), Error> {
+            Ok(())
+        }
     }
 }
 
@@ -789,7 +1176,24 @@ mod tower {
         let layer = layer.wait(Duration::ZERO).retry_after(Duration::ZERO);
         Router::new().route("/{id}", axum::routing::get(handler)).layer(layer).with_state(mutex)
     }
+    fn layer<K: Clone>(it: MutexLayer<K>) -> impl Clone + std::fmt::Debug {
+        it
+    }
+    fn service(it: MutexService<(), ()>) -> impl Clone + std::fmt::Debug {
+        it
+    }
+}
+
+mod tower_service {
+    use redismutex_tower::MutexService;
+
+    // The type has no bounds on its parameters.
     fn service<S, K>(_: MutexService<S, K>) {}
+}
+
+#[allow(unused_imports, reason = "resolving the names is the check")]
+mod root_names {
+    use redismutex::{AfterRestart, Cause, Key, LastRun, Loss, Once, Turn, Value};
 }
 
 fn is<T>(_: T) {}
