@@ -5,7 +5,7 @@
 use super::overdue::{is_overdue, skips_overdue};
 use super::shares::{Holder, holders_of};
 use super::{Judge, holder_of, is_holder, waiters};
-use crate::plan::{Condition, FaultMix};
+use crate::plan::{Condition, FaultMix, Release};
 use crate::world::message::Call;
 use crate::world::{RequestObserver, World};
 use redismutex_core::protocol::{Command, Push, Request, Script, Share, Waiter, flight};
@@ -218,7 +218,7 @@ impl Judge {
             .split(|it| !is_flight(&it))
             .find(|run| run.iter().any(|(waiter, _)| waiter == new));
         let mut rivals = live.filter(|it| consecutive.is_some_and(|run| run.contains(it)));
-        // The scripts of shares and of earlier releases serve the oldest flight.
+        // The scripts of shares and those before 0588b954 serve the oldest flight.
         let is_of_share = match command {
             Command::Acquire { token, .. } | Command::Release { token, .. } => {
                 Share::of_token(token).is_some()
@@ -228,7 +228,7 @@ impl Judge {
         if let Some((newer, _)) = rivals.find(|(waiter, _)| began_us(waiter) > began_us(new))
             && !self.is_unordered
             && !is_of_share
-            && world.plan.release_of(world.caller).is_none()
+            && !world.plan.predates(world.caller, Release::V0588b954)
         {
             let text =
                 format!("{} is newer than the flight that got key{}", newer.token, before.key);

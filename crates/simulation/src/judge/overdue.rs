@@ -3,7 +3,7 @@
 //! P5: a vanished host gets no lock then. P11: no waiter is skipped before.
 
 use super::{Judge, one_way, seconds};
-use crate::plan::FaultMix;
+use crate::plan::{FaultMix, Release};
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::World;
 use redismutex_core::protocol::{Waiter, flight};
@@ -16,9 +16,9 @@ pub(super) fn is_overdue(world: &World, waiter: &Waiter, ticket: f64) -> bool {
     limit > 0 && now_us > ticket as u64 + (limit + 1) * 1_000_000
 }
 
-/// Whether the running script skips overdue waiters. Those of earlier releases do not.
+/// Whether the running script skips overdue waiters. Those before 0588b954 do not.
 pub(super) fn skips_overdue(world: &World) -> bool {
-    world.plan.release_of(world.caller).is_none()
+    !world.plan.predates(world.caller, Release::V0588b954)
 }
 
 impl Judge {

@@ -10,6 +10,7 @@
 //!   checked for it.
 //! - Or every second process runs the scripts of the first release with shares, with today's
 //!   engine. It takes shares and long leases, and proves failovers.
+//! - Or every second process runs the scripts of 2.1.0, and also joins and invalidates flights.
 //! - Leases are up to three times as long as `longest_lease`.
 //! - Every third process has `after_failover=grant_at_once`, on a key that only such processes use.
 //!   That key is exempt from P8, P11, P15 and P16; all other keys are not.
@@ -25,16 +26,19 @@ pub(crate) enum Release {
     /// Has no shares, proves no failover, and takes no lease above `longest_lease`.
     Vdbbe4cf,
     V1fc203ca,
+    /// The first to obey an invalidation, serve the newest flight, and skip overdue waiters.
+    V0588b954,
 }
 
 impl Release {
-    pub(crate) const ALL: [Self; 2] = [Self::Vdbbe4cf, Self::V1fc203ca];
+    pub(crate) const ALL: [Self; 3] = [Self::Vdbbe4cf, Self::V1fc203ca, Self::V0588b954];
 
     /// The folder of the scripts, from the root of the workspace.
     pub(crate) fn folder(self) -> &'static str {
         match self {
             Self::Vdbbe4cf => "compat/dbbe4cf/lua",
             Self::V1fc203ca => "compat/1fc203ca/lua",
+            Self::V0588b954 => "compat/0588b954/lua",
         }
     }
 }
@@ -54,9 +58,10 @@ impl Fleet {
     /// The divisors are primes that no other choice uses, so that all combinations occur.
     pub(super) fn of(seed: u64) -> Self {
         Self {
-            old_release: match seed % 11 % 3 {
-                1 => Some(Release::Vdbbe4cf),
-                2 => Some(Release::V1fc203ca),
+            old_release: match seed % 11 {
+                1 | 4 | 7 => Some(Release::Vdbbe4cf),
+                2 | 5 | 8 => Some(Release::V1fc203ca),
+                9 | 10 => Some(Release::V0588b954),
                 _ => None,
             },
             has_grant_at_once: seed % 13 % 4 == 2,
@@ -77,6 +82,11 @@ impl Plan {
     pub(crate) fn release_of(&self, process: usize) -> Option<Release> {
         let is_its_turn = (process as u64 + self.seed / 4).is_multiple_of(2);
         self.fleet.old_release.filter(|_| is_its_turn && !self.grants_at_once(process))
+    }
+
+    /// Whether a process runs scripts that are older than those of `release`.
+    pub(crate) fn predates(&self, process: usize, release: Release) -> bool {
+        self.release_of(process).is_some_and(|own| own < release)
     }
 
     pub(crate) fn runs_dbbe4cf(&self, process: usize) -> bool {
@@ -100,10 +110,10 @@ impl Plan {
         Self { has_flights: true, ..self }
     }
 
-    /// Whether a process joins and invalidates flights. A quorum refuses them, and the scripts of
-    /// earlier releases ignore an invalidation.
+    /// Whether a process joins and invalidates flights. A quorum refuses them, and the scripts
+    /// before 0588b954 ignore an invalidation.
     pub(crate) fn joins_flights(&self, process: usize) -> bool {
-        let may = self.release_of(process).is_none() && !self.grants_at_once(process);
+        let may = !self.predates(process, Release::V0588b954) && !self.grants_at_once(process);
         self.has_flights && self.fault_mix != FaultMix::Quorum && may
     }
 

@@ -6,9 +6,10 @@ use redismutex_testkit::{LoadedScript, Reply, SimulatedServer};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The values of `$FENCE_RETENTION_MS` and `$QUEUE_ENTRY` in the recorded scripts.
+/// The values of `$FENCE_RETENTION_MS`, `$QUEUE_ENTRY` and `$GRANT_RECORD` in the recorded scripts.
 const FENCE_RETENTION_MS: &str = "600000";
 const QUEUE_ENTRY: &str = "^(%d+) (%d+) (%d+) (%S+) (%d+) ";
+const GRANT_RECORD: &str = "^(%d+) (%d+) ";
 
 /// The old scripts that one server has compiled, by release, file name and failover check.
 #[derive(Default)]
@@ -39,12 +40,12 @@ impl OldScripts {
             Script::ShareOnly => ("share/share_only.lua", Gate::Off),
             Script::AcquireFlight(gate) => ("flight/acquire.lua", gate),
             Script::StoreResult => ("flight/store.lua", Gate::Off),
-            Script::Invalidate => unreachable!("no release has this script"),
+            Script::Invalidate => ("flight/invalidate.lua", Gate::Off),
         };
         self.load(machine, release, name, gate != Gate::Off)
     }
 
-    /// Runs the `settle.lua`, `prove.lua` or `restore.lua` of `release` in place of the command
+    /// Runs the `check_era.lua`, `prove.lua` or `restore.lua` of `release` in place of the command
     /// `argv`. Returns `None` if the command runs no script.
     pub(crate) fn eval(
         &mut self,
@@ -57,8 +58,9 @@ impl OldScripts {
             return None;
         }
         let (keys, args) = rest.split_at(std::str::from_utf8(count).ok()?.parse().ok()?);
+        let check_era = if release < Release::V0588b954 { "settle.lua" } else { "check_era.lua" };
         let name = match keys.last() {
-            _ if source.starts_with(b"-- check_era.lua") => "settle.lua",
+            _ if source.starts_with(b"-- check_era.lua") => check_era,
             _ if source.starts_with(b"-- prove.lua") => "prove.lua",
             // A restore is sent by its digest, so only its keys tell the kind of lock.
             Some(key) if key.ends_with(b":labels") => "share/restore.lua",
@@ -101,15 +103,16 @@ fn settle_args(args: &[Vec<u8>]) -> Vec<Vec<u8>> {
 
 fn assemble(release: Release, name: &str, has_gate: bool) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(release.folder());
-    let read = |path| std::fs::read_to_string(path);
-    // An `--#include` line names the parts of shares without their folder.
-    let text = read(folder.join(name)).or_else(|_| read(folder.join("share").join(name)));
-    let text = text.unwrap_or_else(|error| panic!("{release:?} has no {name}: {error}"));
+    let read = |kind| std::fs::read_to_string(folder.join(kind).join(name)).ok();
+    // An `--#include` line names the parts of shares and flights without their folder.
+    let text = ["", "share", "flight"].into_iter().find_map(read);
+    let text = text.unwrap_or_else(|| panic!("{release:?} has no {name}"));
     let expand = |line: &str| match line.trim().strip_prefix("--#include ") {
         Some("gate.lua") if !has_gate => String::new(),
         Some(part) => assemble(release, part, has_gate),
         None => line
             .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
+            .replace("$GRANT_RECORD", GRANT_RECORD)
             .replace("$FENCE_RETENTION_MS", FENCE_RETENTION_MS),
     };
     text.split_inclusive('\n').map(expand).collect()

@@ -128,6 +128,7 @@ impl World {
             Some(release) => {
                 self.tally.old_scripts += 1;
                 self.tally.scripts_of_1fc203ca += u64::from(release == Release::V1fc203ca);
+                self.tally.scripts_of_0588b954 += u64::from(release == Release::V0588b954);
                 self.servers[number].run_old(release, call)
             }
             None => self.servers[number].run(call),
