@@ -200,6 +200,7 @@ async def test_a_release_wins_over_an_extension(mutex: RedisMutex, conn: redis.S
     assert leftovers(conn, key) == []
 
 
+@pytest.mark.timed
 async def test_a_leak_wins_over_an_extension(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
     mutex.renew, mutex.expiry = True, 1
     begin = time.monotonic()
@@ -215,6 +216,7 @@ async def test_a_leak_wins_over_an_extension(mutex: RedisMutex, conn: redis.Stri
     assert time.monotonic() - begin >= 0.99
 
 
+@pytest.mark.timed
 async def test_an_extension_to_less_is_renewed_in_time(mutex: RedisMutex, key: str) -> None:
     mutex.renew = True
     async with mutex.acquire(key) as guard:
@@ -263,6 +265,7 @@ async def test_extensions_take_turns(mutex: RedisMutex, key: str) -> None:
         assert guard.remaining() > 500
 
 
+@pytest.mark.timed
 async def test_a_release_cancelled_before_its_turn_gives_back(own_server: Any, key: str) -> None:
     server = own_server()
     guard = await RedisMutex(server.url, **PATIENT).acquire(key)
@@ -334,6 +337,7 @@ async def test_the_body_s_error_comes_first(mutex: RedisMutex, conn: redis.Stric
             conn.delete(key)
 
 
+@pytest.mark.timed
 async def test_loss_by_the_clock(mutex: RedisMutex, key: str) -> None:
     async with mutex.acquire(key) as guard:
         assert not guard.lost.is_set()
@@ -346,6 +350,7 @@ async def test_loss_by_the_clock(mutex: RedisMutex, key: str) -> None:
         await guard.extend(5)
 
 
+@pytest.mark.timed
 async def test_loss_found_by_renewal(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
     mutex.expiry, mutex.renew = SHORT_LEASE, True
     guard = await mutex.acquire(key)

@@ -143,6 +143,7 @@ def test_second_acquire_is_refused_at_once(mutex: RedisMutex, conn: redis.Strict
     assert leftovers(conn, key) == []
 
 
+@pytest.mark.timed
 def test_second_acquire_works_once_the_first_has_expired(
     mutex: RedisMutex, conn: redis.StrictRedis, key: str
 ) -> None:
@@ -219,6 +220,7 @@ def test_two_locks_may_be_left_by_two_blocks(mutex: RedisMutex, conn: redis.Stri
     assert leftovers(conn, key) + leftovers(conn, key + "2") == []
 
 
+@pytest.mark.timed
 def test_thread_does_not_release_the_lock_of_another(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
     mutex.acquire_lock(key, expiry=0.3)
     taken, go = threading.Event(), threading.Event()

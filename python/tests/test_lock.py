@@ -127,6 +127,7 @@ def test_lock_with_a_timeout_outlives_its_object_and_its_process(make, server, c
     assert min(conn.ttl(key), conn.ttl(key + "2")) > HOUR - 600
 
 
+@pytest.mark.timed
 def test_short_timeout_ends_the_lock(make):
     lock = make(timeout=0.005, raise_on_release_error=False)
     with lock:
@@ -135,6 +136,7 @@ def test_short_timeout_ends_the_lock(make):
 
 
 @pytest.mark.parametrize("timeout", [None, 0])
+@pytest.mark.timed
 def test_lock_without_a_timeout_is_renewed_even_without_its_object(make, conn, key, timeout):
     lock = make(timeout=timeout, expiry=SHORT_LEASE)
     assert lock.acquire()

@@ -131,6 +131,7 @@ def test_waits_for_a_holder_that_releases(transport: str, conn: redis.StrictRedi
     assert leftovers(conn, key) == []
 
 
+@pytest.mark.timed
 def test_expired_before_the_release(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:
     mutex.expiry = 0.2
     mutex.acquire_lock(key)

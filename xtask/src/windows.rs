@@ -22,7 +22,7 @@ const SUITES: &[&str] = &["contract", "tls"];
 /// The tests of [`SUITES`] that are left out, and the reasons.
 const SKIPPED: &[(&str, &str)] = &[
     ("redis_6_2::", "another server version runs the same Windows code"),
-    ("valkey_9_1::", "another server version runs the same Windows code"),
+    ("redis_7_0::", "another server version runs the same Windows code"),
     ("quorum_of_four::", "one quorum is tested, to save time"),
     ("quorum_of_three_with_one_dead::", "one quorum is tested, to save time"),
 ];

@@ -226,16 +226,20 @@ fn a_server_that_is_not_there_is_code_69() {
     }
 }
 
-#[test]
-fn ls_shows_the_other_shards_and_fails_if_one_is_dead() {
-    let cluster = redismutex_testkit::Cluster::start();
-    let mutex = redismutex::blocking::RedisMutex::connect(cluster.url()).unwrap();
-    let key = cluster.key_at(&cluster.servers()[1]);
-    let _guard = mutex.with_expiry(LONG_LEASE).with_block_time(PATIENCE).acquire(&key).unwrap();
-    let dead = &cluster.servers()[0];
-    dead.kill9();
-    let came = call(&cluster.url(), &["ls"]);
-    assert!(came.code == 69 && came.out.contains(&key), "{came:?}");
-    assert!(came.err.contains("incomplete"), "{came:?}");
-    assert!(came.err.contains(&dead.address().to_string()), "{came:?}");
+mod cluster {
+    use super::*;
+
+    #[test]
+    fn ls_shows_the_other_shards_and_fails_if_one_is_dead() {
+        let cluster = redismutex_testkit::Cluster::start();
+        let mutex = redismutex::blocking::RedisMutex::connect(cluster.url()).unwrap();
+        let key = cluster.key_at(&cluster.servers()[1]);
+        let _guard = mutex.with_expiry(LONG_LEASE).with_block_time(PATIENCE).acquire(&key).unwrap();
+        let dead = &cluster.servers()[0];
+        dead.kill9();
+        let came = call(&cluster.url(), &["ls"]);
+        assert!(came.code == 69 && came.out.contains(&key), "{came:?}");
+        assert!(came.err.contains("incomplete"), "{came:?}");
+        assert!(came.err.contains(&dead.address().to_string()), "{came:?}");
+    }
 }

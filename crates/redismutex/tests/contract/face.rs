@@ -20,8 +20,7 @@ pub(crate) struct Setting {
 }
 
 impl Setting {
-    /// `None`: there is no such server on this machine, or this place does not promise the
-    /// behaviour, which is said.
+    /// `None`, with a notice, if this machine has no such server.
     pub(crate) fn on(place: Place, kind: Kind, behaviour: &str) -> Option<Self> {
         let running = Running::at(place, behaviour)?;
         Some(Self { running, kind })

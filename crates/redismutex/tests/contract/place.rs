@@ -17,24 +17,6 @@ pub(crate) enum Place {
     },
 }
 
-/// What several servers that vote do not promise, and why.
-const NOT_BY_A_QUORUM: &[(&str, &str)] = &[
-    ("first_come_first_served", "each server would keep an order of its own"),
-    ("a_try_does_not_overtake_the_queue", "there is no queue"),
-    ("the_next_has_it_when_release_returns", "nobody is handed the lock: waiters poll"),
-    ("holder_and_waiters_are_seen", "waiters stand in no queue where they could be seen"),
-    ("permits_never_exceed_the_limit", NO_SHARES),
-    ("the_smallest_limit_counts", NO_SHARES),
-    ("light_waiters_do_not_overtake_a_heavy_one", NO_SHARES),
-    ("waiters_that_give_up_or_die_block_nobody", NO_SHARES),
-    ("readers_enter_together_and_do_not_starve_a_writer", NO_SHARES),
-    ("each_share_has_its_own_lease", NO_SHARES),
-    ("waiters_do_not_poll_while_shares_are_renewed", NO_SHARES),
-    ("plain_locks_and_shares_exclude_each_other", NO_SHARES),
-    ("a_downgrade_admits_readers_and_no_writer", NO_SHARES),
-];
-const NO_SHARES: &str = "it refuses semaphores and read locks";
-
 /// Running servers, shared by all tests: their keys are random.
 pub(crate) enum Running {
     One(Server),
@@ -49,16 +31,8 @@ static STARTED: LazyLock<Mutex<Started>> = LazyLock::new(Mutex::default);
 
 impl Running {
     pub(crate) fn at(place: Place, behaviour: &str) -> Option<Arc<Self>> {
-        match place {
-            Place::One(flavor) => flavor.find_or_say(behaviour).map(drop)?,
-            Place::Quorum { .. } => {
-                let left_out = NOT_BY_A_QUORUM.iter().find(|(name, _)| *name == behaviour);
-                if let Some((name, why)) = left_out {
-                    println!("a quorum does not promise {name}: {why}");
-                    return None;
-                }
-            }
-            Place::Sentinel | Place::Cluster => {}
+        if let Place::One(flavor) = place {
+            flavor.find_or_say(behaviour)?;
         }
         let mut started = STARTED.lock().unwrap();
         if let Some((_, running)) = started.iter().find(|(known, _)| *known == place) {
