@@ -12,7 +12,10 @@ use crate::site;
 
 /// Runs all checks, the quickest first.
 pub(crate) fn command() -> Result {
-    quick()?;
+    check_files()?;
+    println!("  links between the documents");
+    site::check_links()?;
+    run_cargo("fmt --all --check")?;
     println!("  files in the packages");
     packages::check()?;
     check_dependencies()?;
@@ -29,14 +32,6 @@ pub(crate) fn command() -> Result {
     }
     // No `--bins`: the `redismutex` program's pages would overwrite those of the library.
     run_cargo(&format!("doc --quiet --no-deps {WORKSPACE} --lib --examples --bin xtask"))
-}
-
-/// Runs the checks that compile nothing.
-pub(crate) fn quick() -> Result {
-    check_files()?;
-    println!("  links between the documents");
-    site::check_links()?;
-    run_cargo("fmt --all --check")
 }
 
 fn run_cargo(line: &str) -> Result {

@@ -18,6 +18,7 @@ mod run;
 mod servers;
 mod site;
 mod slow;
+mod stops;
 mod test;
 mod windows;
 
@@ -40,11 +41,12 @@ cargo xtask <command>
     --seconds S             for that long (default 5)
     --picture FILE          write the timeline as SVG, too
 
-  test                    the gate: everything that must pass before a merge
-    --quick                 only the most important tests, in about two minutes
-    --only STEP             one step: servers, check, unit, doc, demo, chaos, wheel, python
+  test                    the main tests; changes nothing outside the checkout and the caches
+    --only STEP             one step: rust, wheel, python
     --matrix                instead: every topology on every server version, in a table
-  stress                  repeat the Rust and Python tests beside two busy loops
+  ci                      the rest of the gate; as root, it installs Debian's tools for the tests
+    --only STEP             one step: rust, chaos, demo, python, lint, check, doc
+  stress                  repeat `test` beside two busy loops, with stops of 3 s at random
     --rounds N              that many times (default 5)
   check                   format, clippy, docs, import direction
   msrv                    build the published crates with their minimum Rust version
@@ -91,7 +93,7 @@ cargo xtask <command>
   site                    the documents as a searchable site in target/site/
 
   servers                 fetch the test servers into target/servers/
-    --more                  also Redis 7.2 and 8.8 and Valkey 9.0, which `test` does not need
+    --more                  also Redis 7.2 and 8.8 and Valkey 9.0, which the gate does not need
 ";
 
 fn main() -> ExitCode {
@@ -119,16 +121,11 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             let options = demo_options(args)?;
             Box::new(move || demo::command(&options))
         }
-        "test" => {
-            let only = option(args, "--only")?;
-            let scope = match (only, args.contains("--quick"), args.contains("--matrix")) {
-                (None, false, false) => test::Scope::All,
-                (Some(step), false, false) => test::Scope::Only(step),
-                (None, true, false) => test::Scope::Quick,
-                (None, false, true) => test::Scope::Matrix,
-                _ => return Err("use only one of --only, --quick and --matrix".to_owned()),
-            };
-            Box::new(|| test::command(scope))
+        "test" if args.contains("--matrix") => Box::new(matrix::command),
+        "test" | "ci" => {
+            let suite = if command == "test" { test::Suite::Main } else { test::Suite::Rest };
+            let only = option::<String>(args, "--only")?;
+            Box::new(move || test::command(suite, only.as_deref()))
         }
         "stress" => {
             let rounds = option(args, "--rounds")?.unwrap_or(5);

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use crate::run::{self, Result, cargo, program, root};
-use crate::servers::{Flavor, fetch, on_path, version};
+use crate::servers::{Flavor, VARIABLE, fetch, on_path, version};
 
 /// A column's heading, test binary, and prefixes of test names.
 type Column = (&'static str, &'static str, &'static [&'static str]);
@@ -24,9 +24,6 @@ const COLUMNS: &[Column] = &[
 /// The columns that Kvrocks can run. The others need Sentinels, or Redis's cluster bus, replication
 /// or ACL.
 const KVROCKS_COLUMNS: &[&str] = &["one server", "quorum"];
-
-/// The environment variable that tells the tests which server program to start.
-const SERVER: &str = "REDISMUTEX_SERVER";
 
 /// Tests each server in turn, and fails if any test failed. Reports unavailable versions.
 pub(crate) fn command() -> Result {
@@ -86,7 +83,7 @@ fn row(
             continue;
         }
         let mut test = program(&tests[*binary]);
-        test.current_dir(root().join("crates/redismutex")).args(*prefixes).env(SERVER, server);
+        test.current_dir(root().join("crates/redismutex")).args(*prefixes).env(VARIABLE, server);
         let output = run::output(&mut test)?;
         let results = TestResults::read(&output);
         if !output.contains("test result: ok") || results.passed == 0 {
@@ -111,6 +108,7 @@ fn table_line<'a>(first: &str, cells: impl Iterator<Item = &'a str>) -> String {
 #[derive(Default)]
 struct TestResults {
     passed: usize,
+    not_applicable: usize,
     failed: Vec<String>,
 }
 
@@ -125,6 +123,7 @@ impl TestResults {
             };
             match outcome.trim() {
                 "ok" => results.passed += 1,
+                outcome if outcome.starts_with(run::NOT_APPLICABLE) => results.not_applicable += 1,
                 outcome if outcome.starts_with("ignored") => {}
                 _ => results.failed.push(name.to_owned()),
             }
@@ -134,6 +133,9 @@ impl TestResults {
 
     fn cell(&self) -> String {
         match (self.passed, self.failed.len()) {
+            (1.., 0) if self.not_applicable > 0 => {
+                format!("{}; {} do not apply", self.passed, self.not_applicable)
+            }
             (1.., 0) => self.passed.to_string(),
             (_, failed) => format!("{failed} FAILED"),
         }
@@ -151,5 +153,7 @@ mod tests {
         let results = TestResults::read(output);
         assert_eq!((results.passed, &*results.failed), (1, &["a::two".to_owned()][..]));
         assert_eq!(results.cell(), "1 FAILED");
+        let output = "test a::one ... ok\ntest a::two ... ignored, does not apply: no queue\n";
+        assert_eq!(TestResults::read(output).cell(), "1; 1 do not apply");
     }
 }

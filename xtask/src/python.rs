@@ -1,11 +1,12 @@
-//! The Python steps of `cargo xtask test`: builds the wheel and tests it in `target/venv`.
+//! The Python steps of the gate: builds the wheel and tests it in `target/venv`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 
 use crate::installs::artifact;
 use crate::run::{self, Result, WORKSPACE, cargo, on_path, program, root};
+use crate::test::Suite;
 
 /// Linters and type checks, run at the workspace's root with the environment's programs.
 const CHECKS: &[&str] = &[
@@ -18,13 +19,6 @@ const CHECKS: &[&str] = &[
      python/tests/typed_program.py",
     "python -m mypy.stubtest redismutex._core",
 ];
-
-/// Runs all tests. There are more pytest workers than cores, because the tests mostly wait.
-const TESTS: &str = "pytest -q -rs -n 6 --dist worksteal python/tests";
-
-const QUICK_TESTS: &str = "pytest -q -rs -n 6 python/tests/test_seed.py \
-                           python/tests/test_holding.py python/tests/test_asyncio.py \
-                           python/tests/test_released.py";
 
 /// Builds the wheel in the dev profile, which reuses the dependencies that were compiled for the
 /// Rust tests, and checks for overflows. Compressing a debug build would take seconds.
@@ -53,28 +47,47 @@ const JOB_QUEUES: &[(&str, &str)] = &[
     ("Taskiq", "taskiq-redis==1.2.4"),
 ];
 
-pub(crate) fn install() -> Result {
-    Venv::with_package().map(drop)
+/// Creates the environment, with the packages that `suite` needs.
+pub(crate) fn prepare(suite: Suite) -> Result {
+    Venv::with_requirements(suite).map(drop)
 }
 
-pub(crate) fn test() -> Result {
-    let venv = Venv::with_package()?;
-    println!("  {TESTS}");
-    pytest(&mut venv.command(TESTS))?;
+pub(crate) fn install() -> Result {
+    Venv::with_package(Suite::Main).map(drop)
+}
+
+pub(crate) fn main_tests() -> Result {
+    pytest(&mut suite_command(Suite::Main)?, false)
+}
+
+/// Runs the main tests: those with the mark `timed` undisturbed, and the others with stops.
+pub(crate) fn stress() -> Result {
+    let outcomes = [("timed", false), ("not timed", true)].map(|(marks, with_stops)| {
+        pytest(suite_command(Suite::Main)?.args(["-m", marks]), with_stops)
+    });
+    run::all_passed(outcomes.into_iter().filter_map(Result::err).collect())
+}
+
+pub(crate) fn other_tests() -> Result {
+    pytest(&mut suite_command(Suite::Rest)?, false)?;
+    let venv = Venv::with_package(Suite::Rest)?;
     venv.test_with(APSCHEDULER_4, WITH_APSCHEDULER_4)?;
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(client, WITH_OLDER))
 }
 
-/// Runs the tests of 1.0.0's behaviour, of holding a lock, of asyncio and of the released API.
-pub(crate) fn quick_test() -> Result {
-    Venv::with_package()?.run(QUICK_TESTS)
+fn suite_command(suite: Suite) -> Result<std::process::Command> {
+    let mut pytest = Venv::with_package(suite)?.command("pytest -q -rs --dist worksteal -n");
+    // There are more workers than cores, because the tests mostly wait.
+    pytest.arg(if suite == Suite::Main { "3" } else { "6" }).args(suite.pytest_files());
+    suite.choose_server(&mut pytest)?;
+    Ok(pytest)
 }
 
 /// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight
 /// in web servers with 30 s of load after each recovery.
 pub(crate) fn frameworks() -> Result {
     job_queues()?;
-    let mut pytest = Venv::with_package()?.command(
+    let mut pytest = Venv::with_package(Suite::Rest)?.command(
         "pytest -q -s python/tests/test_frameworks_under_faults.py \
          python/tests/test_flight_in_web_servers.py",
     );
@@ -83,7 +96,7 @@ pub(crate) fn frameworks() -> Result {
 
 /// Runs Celery's rate limit with 200 tasks, and each other job queue's recipe in its worker.
 fn job_queues() -> Result {
-    let venv = Venv::with_package()?;
+    let venv = Venv::with_package(Suite::Rest)?;
     let mut rate = venv.command("pytest -q -s python/tests/test_celery_rate.py");
     run::run(rate.env("REDISMUTEX_TEST_JOBS", "200"))?;
     JOB_QUEUES.iter().try_for_each(|(name, package)| {
@@ -93,13 +106,13 @@ fn job_queues() -> Result {
 }
 
 pub(crate) fn check() -> Result {
-    let venv = Venv::with_package()?;
+    let venv = Venv::with_package(Suite::Rest)?;
     CHECKS.iter().try_for_each(|line| venv.run(line))
 }
 
 /// Writes `docs/scoreboard.md`. This downloads the other lock libraries.
 pub(crate) fn scoreboard() -> Result {
-    let venv = Venv::with_package()?;
+    let venv = Venv::with_package(Suite::Rest)?;
     run::run(cargo().args([
         "build",
         "--quiet",
@@ -116,16 +129,20 @@ pub(crate) fn scoreboard() -> Result {
 struct Venv(PathBuf);
 
 impl Venv {
-    /// The virtual environment with a freshly built wheel installed. Only the first call builds.
-    fn with_package() -> Result<&'static Self> {
-        static VENV: OnceLock<Result<Venv>> = OnceLock::new();
-        let install = || {
-            let venv = Self::create()?;
-            venv.install_requirements()?;
-            venv.install_wheel(&venv.build_wheel()?)?;
-            Ok(venv)
-        };
-        VENV.get_or_init(install).as_ref().map_err(String::clone)
+    /// The environment for `suite`, with a freshly built wheel. Only the first call builds it.
+    fn with_package(suite: Suite) -> Result<Self> {
+        static INSTALLED: OnceLock<Result> = OnceLock::new();
+        let venv = Self::with_requirements(suite)?;
+        INSTALLED.get_or_init(|| venv.install_wheel(&venv.build_wheel()?)).clone()?;
+        Ok(venv)
+    }
+
+    fn with_requirements(suite: Suite) -> Result<Self> {
+        static INSTALLING: Mutex<()> = Mutex::new(());
+        let _turn = INSTALLING.lock().expect("no step panics");
+        let venv = Self::create()?;
+        venv.install_requirements(suite)?;
+        Ok(venv)
     }
 
     /// Creates the environment, unless it exists.
@@ -139,16 +156,20 @@ impl Venv {
         Ok(venv)
     }
 
-    fn install_requirements(&self) -> Result {
-        let file = root().join("python/requirements-test.txt");
-        let wanted = run::read_text(&file)?;
+    fn install_requirements(&self, suite: Suite) -> Result {
+        let all = run::read_text(&root().join("python/requirements-test.txt"))?;
+        let is_needed = |line: &&str| {
+            line.split_once("==").is_some_and(|(package, _)| suite.needs_package(package))
+        };
+        let wanted: Vec<_> = all.lines().filter(is_needed).collect();
         let stamp = self.0.join("installed.txt");
-        if fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
+        let installed = fs::read_to_string(&stamp).unwrap_or_default();
+        if wanted.iter().all(|wanted| installed.lines().any(|line| line == *wanted)) {
             return Ok(());
         }
-        println!("  installing the test requirements");
-        run::run(self.command(PIP_INSTALL).arg("-r").arg(&file))?;
-        run::write(&stamp, wanted)
+        println!("  installing {} packages", wanted.len());
+        run::run(self.command(PIP_INSTALL).args(&wanted))?;
+        run::write(&stamp, wanted.join("\n"))
     }
 
     fn build_wheel(&self) -> Result<PathBuf> {
@@ -179,7 +200,7 @@ impl Venv {
             run::run(self.command(PIP_INSTALL).arg("--target").arg(&place).arg(package))?;
         }
         println!("  {line}, with {package}");
-        pytest(self.command(line).env("PYTHONPATH", &place))
+        pytest(self.command(line).env("PYTHONPATH", &place), false)
     }
 
     /// The command `line`, with the environment activated for maturin and for subprocesses.
@@ -187,7 +208,7 @@ impl Venv {
         let (bin, mut words) = (self.0.join("bin"), line.split_whitespace());
         let mut command = program(bin.join(words.next().unwrap_or_default()));
         command.args(words);
-        let old = std::env::var_os("PATH").unwrap_or_default();
+        let old = run::search_path();
         let path = std::env::join_paths([bin].into_iter().chain(std::env::split_paths(&old)));
         command
             .env("VIRTUAL_ENV", &self.0)
@@ -199,8 +220,8 @@ impl Venv {
     }
 }
 
-fn pytest(command: &mut std::process::Command) -> Result {
-    let (outcome, text) = run::tests("python", command)?;
+fn pytest(command: &mut std::process::Command, with_stops: bool) -> Result {
+    let (outcome, text) = run::tests("python", command, with_stops)?;
     print!("{text}");
     outcome
 }

@@ -1,10 +1,16 @@
 //! Subprocesses and workspace paths.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::mpsc;
 use std::time::UNIX_EPOCH;
+
+use crate::stops;
 
 /// Errors are messages for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
@@ -13,6 +19,19 @@ pub(crate) type Result<T = ()> = std::result::Result<T, String>;
 /// because a different one would make Cargo compile the dependencies again.
 pub(crate) const WORKSPACE: &str = "--workspace --exclude redismutex-python \
     --features redismutex/metrics,redismutex/tokio-util,redismutex/tracing";
+
+/// The directory for Debian packages that are unpacked instead of installed.
+pub(crate) const UNPACKED: &str = "target/debian";
+
+/// How libtest reports a test that does not apply to its topology.
+pub(crate) const NOT_APPLICABLE: &str = "ignored, does not apply";
+
+/// Whether each child gets its own process group, where the terminal's signals do not reach it.
+pub(crate) static DETACHES_CHILDREN: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn all_passed(failures: Vec<String>) -> Result {
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+}
 
 pub(crate) fn root() -> PathBuf {
     // Cargo sets the variable at run time. The compiled-in path is for a binary that is run
@@ -39,7 +58,10 @@ pub(crate) fn built() -> Result<PathBuf> {
 /// Cargo that got them, as through pip, would rebuild half of the workspace.
 pub(crate) fn program(name: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(name);
-    command.current_dir(root());
+    command.current_dir(root()).env("PATH", search_path());
+    if DETACHES_CHILDREN.load(Ordering::Relaxed) {
+        command.process_group(0);
+    }
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -89,8 +111,20 @@ pub(crate) fn capture_stdout(command: &mut Command) -> Result<(bool, String)> {
 
 /// Runs a command of tests. Returns its stdout and stderr, also after a failure, whose output is
 /// kept in `target/failures/` too: a test that fails seldom may not fail again.
-pub(crate) fn tests(name: &str, command: &mut Command) -> Result<(Result, String)> {
-    let output = command.stdin(Stdio::null()).output().map_err(|e| cannot_start(command, &e))?;
+pub(crate) fn tests(
+    name: &str,
+    command: &mut Command,
+    with_stops: bool,
+) -> Result<(Result, String)> {
+    let temp = TempDir::create().map_err(|e| format!("cannot make a temporary directory: {e}"))?;
+    command.env("TMPDIR", &temp.0);
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let child = command.spawn().map_err(|e| cannot_start(command, &e))?;
+    let (id, (running, ended)) = (child.id(), mpsc::channel());
+    let stops = with_stops.then(|| std::thread::spawn(move || stops::repeat(id, &ended)));
+    let output = child.wait_with_output().map_err(|e| cannot_start(command, &e))?;
+    drop(running);
+    stops.map_or(Ok(()), |thread| thread.join().expect("the stops do not panic"))?;
     let text = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it)).concat();
     if output.status.success() {
         return Ok((Ok(()), text));
@@ -101,6 +135,33 @@ pub(crate) fn tests(name: &str, command: &mut Command) -> Result<(Result, String
     Ok((Err(format!("tests of {name} failed; the output is in {file}")), text))
 }
 
+/// A `TMPDIR` that is removed on drop, with what pytest and shared servers leave in it. It is not
+/// in `target/`, because the path of a Unix socket must be short.
+struct TempDir(PathBuf);
+
+impl TempDir {
+    fn create() -> std::io::Result<Self> {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        loop {
+            let name = format!("xtask-{}", NEXT.fetch_add(1, Ordering::Relaxed));
+            let path = std::env::temp_dir().join(name);
+            match fs::create_dir(&path) {
+                Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => continue,
+                outcome => outcome?,
+            }
+            // Some tests run programs as another user.
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o1777))?;
+            return Ok(Self(path));
+        }
+    }
+}
+
+impl Drop for TempDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
 /// Runs the command and returns its stdout and stderr, whatever its exit status.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output().map_err(|e| cannot_start(command, &e))?;
@@ -108,13 +169,21 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     Ok([out, stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat())
 }
 
+/// The `PATH`, followed by the programs in [`UNPACKED`].
+pub(crate) fn search_path() -> OsString {
+    let mut path = std::env::var_os("PATH").unwrap_or_default();
+    for dir in ["usr/bin", "usr/sbin"] {
+        path.push(":");
+        path.push(root().join(UNPACKED).join(dir));
+    }
+    path
+}
+
 pub(crate) fn on_path(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| is_executable(file))
+    std::env::split_paths(&search_path()).map(|dir| dir.join(name)).find(|file| is_executable(file))
 }
 
 pub(crate) fn is_executable(file: &Path) -> bool {
-    use std::os::unix::fs::PermissionsExt as _;
     file.metadata().is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
 }
 

@@ -5,6 +5,7 @@ mod lock;
 mod system;
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
 pub(crate) use conda::{Flavor, install_package, with_pip as python_with_pip};
 pub(crate) use lock::FileLock;
@@ -12,7 +13,31 @@ pub(crate) use system::{INSTALL, install_tools, on_path};
 
 use crate::run::{self, Result, root};
 
-/// Fetches the servers that `cargo xtask test` uses. Fails only if no server at all is available.
+/// The environment variable that tells the tests which server program to start.
+pub(crate) const VARIABLE: &str = "REDISMUTEX_SERVER";
+
+/// The server of `cargo xtask test`: the one that [`VARIABLE`] names, or else Valkey. If that
+/// cannot be fetched, the one on the `PATH`.
+pub(crate) fn main_server() -> Result<PathBuf> {
+    static SERVER: OnceLock<Result<PathBuf>> = OnceLock::new();
+    let choose = || {
+        let named = std::env::var_os(VARIABLE).filter(|path| !path.is_empty());
+        let server = named.map(PathBuf::from).map_or_else(|| fetch(&Flavor::VALKEY), Ok);
+        let server = server.or_else(|why| {
+            println!("  Valkey is not available: {why}");
+            on_path().ok_or_else(no_server)
+        })?;
+        println!("  {}", version(&server)?);
+        Ok(server)
+    };
+    SERVER.get_or_init(choose).clone()
+}
+
+fn no_server() -> String {
+    format!("no server at all to test against. This installs one: {INSTALL}")
+}
+
+/// Fetches the servers that the gate uses. Fails only if no server at all is available.
 pub(crate) fn command() -> Result {
     let fetched = [Flavor::VALKEY, Flavor::REDIS_6].map(|flavor| report(&flavor));
     match on_path() {
@@ -25,7 +50,7 @@ pub(crate) fn command() -> Result {
     if fetched.contains(&true) || on_path().is_some() {
         return Ok(());
     }
-    Err(format!("no server at all to test against. This installs one: {INSTALL}"))
+    Err(no_server())
 }
 
 /// `cargo xtask servers --more`: fetches the optional servers. Fails if one is unavailable.

@@ -6,10 +6,13 @@ Usage: install.py PACKAGE==VERSION DIRECTORY [PLATFORM]
 import asyncio
 import os
 import sys
+from pathlib import Path
 
-from rattler import BuildString, GenericVirtualPackage, PackageName, Subdir, Version, VirtualPackage, install, solve
+from rattler import BuildString, Gateway, GenericVirtualPackage, PackageName, Subdir, Version, VirtualPackage, install, solve
 
 CHANNEL = "https://conda.anaconda.org/conda-forge"
+# By default, rattler keeps its downloads in the home directory.
+CACHE = Path("target/conda-cache").resolve()
 
 
 async def main(package: str, directory: str, platform: str = "") -> None:
@@ -17,8 +20,8 @@ async def main(package: str, directory: str, platform: str = "") -> None:
     # The detected virtual packages describe this machine, and not Windows.
     windows = GenericVirtualPackage(PackageName("__win"), Version("10"), BuildString("0"))
     virtual = [windows] if target.is_windows else VirtualPackage.detect()
-    packages = await solve([CHANNEL], [package], platforms=[target, "noarch"], virtual_packages=virtual)
-    await install(packages, target_prefix=directory, platform=target)
+    packages = await solve([CHANNEL], [package], Gateway(CACHE), platforms=[target, "noarch"], virtual_packages=virtual)
+    await install(packages, target_prefix=directory, cache_dir=CACHE / "packages", platform=target)
 
 
 asyncio.run(main(*sys.argv[1:]))

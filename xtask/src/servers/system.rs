@@ -1,8 +1,9 @@
 //! The server and the tools that come from the distribution's packages.
 
+use std::fs;
 use std::path::PathBuf;
 
-use crate::run::{self, Result};
+use crate::run::{self, Result, root};
 
 /// The command that installs a server, for error messages.
 pub(crate) const INSTALL: &str = if cfg!(target_os = "macos") {
@@ -17,10 +18,8 @@ pub(crate) fn on_path() -> Option<PathBuf> {
 
 /// The programs that tests use, and their Debian packages.
 const TOOLS: &[(&str, &str)] = &[
-    ("redis-server", "redis-server"),
     ("ip", "iproute2"),
     ("faketime", "faketime"),
-    ("nutcracker", "nutcracker"),
     ("zsh", "zsh"),
     ("fish", "fish"),
     ("lua5.4", "lua5.4"),
@@ -28,27 +27,41 @@ const TOOLS: &[(&str, &str)] = &[
     ("ps", "procps"),
 ];
 
-/// As root, installs the missing [`TOOLS`] with apt. Otherwise only names them.
+/// The programs whose packages, of the same name, would enable a service. Each has the package
+/// that it needs installed.
+const SERVICES: &[(&str, &str)] = &[("redis-server", "redis-tools"), ("nutcracker", "libyaml-0-2")];
+
+/// As root, installs the missing [`TOOLS`] with apt, and unpacks the missing [`SERVICES`] into
+/// [`run::UNPACKED`]. Otherwise only names them.
 pub(crate) fn install_tools() -> Result {
-    let missing = TOOLS.iter().filter(|(program, _)| run::on_path(program).is_none());
-    let missing: Vec<&str> = missing.map(|(_, package)| *package).collect();
-    if missing.is_empty() {
+    let missing = |list: &[(&'static str, &'static str)]| -> (Vec<_>, Vec<_>) {
+        list.iter().copied().filter(|(program, _)| run::on_path(program).is_none()).unzip()
+    };
+    let ((_, tools), (services, dependencies)) = (missing(TOOLS), missing(SERVICES));
+    let packages = [&*tools, &*services].concat().join(" ");
+    if packages.is_empty() {
         return Ok(());
     }
-    let packages = missing.join(" ");
     if run::on_path("apt-get").is_none() || !rustix::process::geteuid().is_root() {
         println!("  tests that need these Debian packages are left out: {packages}");
         return Ok(());
     }
-    println!("  installing {packages}");
-    run::run(apt().arg("update"))?;
-    run::run(apt().args(["install", "-y", "--no-install-recommends"]).args(&missing))?;
-    if missing.contains(&"redis-server") {
-        // Stop the server that the package starts on the default port: a test that forgot to start
-        // its own would pass by using it.
-        let _ = run::quietly(run::program("service").args(["redis-server", "stop"]));
-    }
-    Ok(())
+    println!("  fetching {packages}");
+    run::quietly(apt().arg("update"))?;
+    let install = ["install", "-y", "--no-install-recommends"];
+    run::quietly(apt().args(install).args(tools).args(&dependencies))?;
+    // The dependencies are unpacked too, because `redis-server` is a relative link into its own.
+    services.iter().chain(&dependencies).try_for_each(|package| unpack(package))
+}
+
+fn unpack(package: &str) -> Result {
+    let downloads = root().join(run::UNPACKED).join("downloads");
+    let _ = fs::remove_dir_all(&downloads);
+    fs::create_dir_all(&downloads).map_err(|error| format!("{}: {error}", downloads.display()))?;
+    run::quietly(apt().args(["download", package]).current_dir(&downloads))?;
+    let archive = crate::installs::artifact(&downloads, "deb")?;
+    run::quietly(run::program("dpkg-deb").arg("--extract").arg(archive).arg(run::UNPACKED))
+        .map(drop)
 }
 
 fn apt() -> std::process::Command {

@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::Instant;
 
+use super::Suite;
 use crate::run::{self, Result, program};
 
 /// `JOBS` test binaries run at once, each with `THREADS` test threads.
@@ -30,15 +31,27 @@ const SLOWEST: &[&str] = &[
     "failovers",
     "faults",
     "server_states",
+    "mutants",
+    "promises",
 ];
 
 pub(super) struct TestBinary {
     /// The name of the Cargo target, such as `contract` for `tests/contract/main.rs`.
     pub(super) name: String,
-    /// Only tests with this in their name run.
-    pub(super) filter: &'static str,
+    /// Whether it has the unit tests of a library or a program.
+    pub(super) is_unit: bool,
+    /// The names of its tests, the ignored ones included.
+    pub(super) tests: Vec<String>,
     executable: PathBuf,
     package: PathBuf,
+}
+
+/// Tests of one binary that run in one process.
+pub(super) struct Batch {
+    pub(super) binary: &'static TestBinary,
+    pub(super) suite: Suite,
+    pub(super) tests: Vec<&'static str>,
+    pub(super) with_stops: bool,
 }
 
 /// Builds the test binaries that the command `cargo_test` selects, and returns the slowest first.
@@ -48,28 +61,33 @@ pub(super) fn build(cargo_test: &mut Command) -> Result<Vec<TestBinary>> {
     let output = output.ok().filter(|it| it.status.success()).ok_or("the tests do not build")?;
     let messages = String::from_utf8_lossy(&output.stdout);
     let mut binaries: Vec<_> = messages.lines().filter_map(TestBinary::parse).collect();
+    for binary in &mut binaries {
+        let list = run::quietly(binary.command().args(["--list", "--format=terse"]))?;
+        binary.tests.extend(list.lines().filter_map(|it| Some(it.strip_suffix(": test")?.into())));
+    }
     binaries
         .sort_by_key(|it| SLOWEST.iter().position(|name| *name == it.name).unwrap_or(usize::MAX));
     if binaries.is_empty() { Err("cargo named no test binary".to_owned()) } else { Ok(binaries) }
 }
 
-/// Runs all binaries, even after a failure.
-pub(super) fn run_all(binaries: &[TestBinary]) -> Result {
-    let (queue, failed) = (Mutex::new(binaries.iter()), Mutex::new(Vec::new()));
+/// Runs all batches, even after a failure.
+pub(super) fn run_all(batches: &[Batch]) -> Result {
+    // Without any name, a binary would run all its tests.
+    let batches = batches.iter().filter(|batch| !batch.tests.is_empty());
+    let (queue, failed) = (Mutex::new(batches), Mutex::new(Vec::new()));
     let next = || queue.lock().expect("no worker panics").next();
     std::thread::scope(|scope| {
         for _ in 0..JOBS {
             scope.spawn(|| {
-                while let Some(binary) = next() {
-                    if let Err(why) = binary.run() {
+                while let Some(batch) = next() {
+                    if let Err(why) = batch.run() {
                         failed.lock().expect("no worker panics").push(why);
                     }
                 }
             });
         }
     });
-    let failed = failed.into_inner().expect("no worker panics");
-    if failed.is_empty() { Ok(()) } else { Err(failed.join("\n")) }
+    run::all_passed(failed.into_inner().expect("no worker panics"))
 }
 
 impl TestBinary {
@@ -80,7 +98,8 @@ impl TestBinary {
         profile.contains("\"test\":true").then_some(())?;
         Some(Self {
             name: field("name")?.to_owned(),
-            filter: "",
+            is_unit: !message.contains(r#""kind":["test"]"#),
+            tests: Vec::new(),
             executable: field("executable")?.into(),
             package: Path::new(field("manifest_path")?).parent()?.to_owned(),
         })
@@ -92,24 +111,24 @@ impl TestBinary {
         command.current_dir(&self.package).env("CARGO_MANIFEST_DIR", &self.package);
         command
     }
+}
 
+impl Batch {
     fn run(&self) -> Result {
-        let (mut command, start) = (self.command(), Instant::now());
-        command.args(["--quiet", "--show-output", self.filter]).env("RUST_TEST_THREADS", THREADS);
-        let name =
-            format!("{} {}", self.package.file_name().unwrap_or_default().display(), self.name);
-        let (outcome, text) = run::tests(&name, &mut command)?;
+        let (mut command, start) = (self.binary.command(), Instant::now());
+        command.args(["--show-output", "--exact"]).args(&self.tests);
+        self.suite.choose_server(command.env("RUST_TEST_THREADS", THREADS))?;
+        let package = self.binary.package.file_name().unwrap_or_default().display();
+        let name = format!("{package} {}", self.binary.name);
+        let (outcome, text) = run::tests(&name, &mut command, self.with_stops)?;
         outcome.inspect_err(|_| println!("{}", &text[text.find("\nfailures:").unwrap_or(0)..]))?;
         let result =
             text.lines().rfind(|line| line.starts_with("test result:")).unwrap_or_default();
         let counts = result.split("; 0 measured").next().unwrap_or_default();
-        if counts.contains(" 0 passed") {
-            return match self.filter {
-                "" => Ok(()),
-                filter => Err(format!("{name} has no test that matches `{filter}`")),
-            };
-        }
         println!("  {name}: {counts}; {} s", start.elapsed().as_secs());
+        if let count @ 1.. = text.matches(run::NOT_APPLICABLE).count() {
+            println!("    {count} of the ignored tests do not apply to their topology");
+        }
         // Show the notices of tests that lack a server or a tool.
         let skipped = text.lines().filter(|it| {
             [": not run", "left out", "NOT TESTED"].iter().any(|mark| it.contains(mark))
@@ -127,9 +146,10 @@ mod tests {
 
     #[test]
     fn only_test_executables_are_taken_from_cargo_messages() {
-        let message = r#"{"reason":"compiler-artifact","manifest_path":"/p/Cargo.toml","target":{"name":"contract","test":true},"profile":{"test":true},"executable":"/t/contract-1"}"#;
+        let message = r#"{"reason":"compiler-artifact","manifest_path":"/p/Cargo.toml","target":{"kind":["test"],"name":"contract","test":true},"profile":{"test":true},"executable":"/t/contract-1"}"#;
         let binary = TestBinary::parse(message).expect("it is a test");
         assert_eq!((&*binary.name, binary.package.to_str()), ("contract", Some("/p")));
+        assert!(!binary.is_unit);
         assert!(
             TestBinary::parse(&message.replace(r#"{"test":true}"#, r#"{"test":false}"#)).is_none()
         );

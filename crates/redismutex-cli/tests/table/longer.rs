@@ -26,7 +26,7 @@ pub fn shells() -> impl Iterator<Item = &'static str> {
     installed(&["sh", "bash", "zsh"])
 }
 
-/// Those of `wanted` that this machine has. The gate installs all of them.
+/// Those of `wanted` that this machine has. `cargo xtask ci` installs all of them.
 pub fn installed(wanted: &[&'static str]) -> std::vec::IntoIter<&'static str> {
     let is_there = |shell: &&str| redismutex_testkit::is_installed(shell);
     let shells: Vec<_> = wanted.iter().copied().filter(is_there).collect();

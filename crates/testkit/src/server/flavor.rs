@@ -149,7 +149,10 @@ pub(crate) fn named_by(variable: &str) -> Option<PathBuf> {
 pub(crate) fn on_path(program: &str) -> Option<PathBuf> {
     // Under Wine, `PATH` lists Windows directories, and the servers are programs of the host.
     let dirs = env::var_os(if cfg!(windows) { "REDISMUTEX_HOST_PATH" } else { "PATH" })?;
-    env::split_paths(&dirs).map(|dir| dir.join(program)).find(|path| path.is_file())
+    // `cargo xtask ci` unpacks the packages that would enable a service.
+    let unpacked =
+        ["bin", "sbin"].map(|it| Path::new(WORKSPACE).join("target/debian/usr").join(it));
+    env::split_paths(&dirs).chain(unpacked).map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
 /// Whether a tool is on the `PATH`. If not, prints that its tests are left out, or panics if `CI`

@@ -41,8 +41,8 @@ fn simulated_failovers_keep_locks_exclusive_and_alive() {
     let all = sound(FaultMix::Failovers, 0..16);
     assert!(all.failovers > 100 && all.acquisitions > 500 && all.by_message > 200, "{all:?}");
     assert!(all.planned > 10 && all.proved > 10, "{all:?}");
-    assert!(all.scripts_of_1fc203ca > 10, "{all:?}");
-    let of_dbbe4cf = all.old_scripts - all.scripts_of_1fc203ca;
+    assert!(all.scripts_of_1fc203ca > 10 && all.scripts_of_0588b954 > 10, "{all:?}");
+    let of_dbbe4cf = all.old_scripts - all.scripts_of_1fc203ca - all.scripts_of_0588b954;
     let mixed = [of_dbbe4cf, all.long_acquisitions, all.unpaused_acquisitions, all.joined];
     assert!(mixed.iter().all(|count| *count > 10), "{all:?}");
 }

@@ -1,0 +1,108 @@
+//! Which tests `cargo xtask test` runs. `cargo xtask ci` runs exactly the others, so a new test is
+//! in the gate without being listed.
+//!
+//! A main test needs no system package, and has no upper bound on wall time that a stall breaks.
+
+use std::process::Command;
+
+use super::binaries::TestBinary;
+use crate::run::Result;
+use crate::servers;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Suite {
+    /// `cargo xtask test`.
+    Main,
+    /// `cargo xtask ci`.
+    Rest,
+}
+
+const ALL: &[&str] = &[""];
+
+/// The main tests besides the unit tests: Cargo's test targets, and prefixes of test names.
+const RUST: &[(&str, &[&str])] = &[
+    // The simulation.
+    ("promises", ALL),
+    ("failover", ALL),
+    ("flights", ALL),
+    ("external", ALL),
+    ("scripts", ALL),
+    ("mutants", ALL),
+    // The library.
+    ("contract", &["one_server::"]),
+    ("contract", &["sentinel::queue::", "sentinel::fence::", "sentinel::several_keys::"]),
+    ("contract", &["cluster::queue::", "cluster::fence::", "cluster::several_keys::"]),
+    ("released", ALL),
+    // The command line.
+    ("run_command", ALL),
+    ("run_lost", ALL),
+    ("run_signals", ALL),
+    ("table", &["busy::", "ends::", "shares::"]),
+    ("tools", &["look::", "released::"]),
+];
+
+/// The main files of `python/tests`.
+const PYTHON: &[&str] =
+    &["test_asyncio.py", "test_holding.py", "test_lock.py", "test_released.py", "test_seed.py"];
+
+/// The packages of `python/requirements-test.txt` that the wheel and the files of [`PYTHON`] need.
+const PYTHON_PACKAGES: &str = "apscheduler celery django gevent hiredis maturin opentelemetry-sdk \
+    pytest pytest-asyncio pytest-timeout pytest-xdist redis valkey";
+
+impl Suite {
+    pub(super) fn of(binary: &TestBinary, test: &str) -> Self {
+        let is_listed = rust_prefixes().any(|(target, it)| is_match(target, it, binary, test));
+        if binary.is_unit || is_listed { Self::Main } else { Self::Rest }
+    }
+
+    /// The arguments with which `cargo test` builds this suite's binaries.
+    pub(super) fn cargo_targets(self) -> Vec<&'static str> {
+        let listed = RUST.iter().flat_map(|(target, _)| ["--test", target]);
+        match self {
+            Self::Main => ["--lib", "--bins"].into_iter().chain(listed).collect(),
+            Self::Rest => Vec::new(),
+        }
+    }
+
+    /// The arguments with which pytest collects this suite.
+    pub(crate) fn pytest_files(self) -> Vec<String> {
+        let main = PYTHON.iter().map(|file| format!("python/tests/{file}"));
+        match self {
+            Self::Main => main.collect(),
+            Self::Rest => {
+                main.map(|file| format!("--ignore={file}")).chain(["python/tests".into()]).collect()
+            }
+        }
+    }
+
+    pub(crate) fn needs_package(self, name: &str) -> bool {
+        self == Self::Rest || PYTHON_PACKAGES.split(' ').any(|package| package == name)
+    }
+
+    /// The main tests use one server version on every machine. The others prefer the system's.
+    pub(crate) fn choose_server(self, tests: &mut Command) -> Result {
+        if self == Self::Main {
+            tests.env(servers::VARIABLE, servers::main_server()?);
+        }
+        Ok(())
+    }
+}
+
+/// Fails if an entry of [`RUST`] selects nothing, as after a module was renamed.
+pub(super) fn check(binaries: &[TestBinary]) -> Result {
+    let selects = |target, prefix, binary: &TestBinary| {
+        binary.tests.iter().any(|test| is_match(target, prefix, binary, test))
+    };
+    let is_stale = |&(target, prefix): &_| !binaries.iter().any(|it| selects(target, prefix, it));
+    rust_prefixes().find(is_stale).map_or(Ok(()), |(target, prefix)| {
+        Err(format!("no test of `{target}` begins with `{prefix}`: correct {}", file!()))
+    })
+}
+
+fn rust_prefixes() -> impl Iterator<Item = (&'static str, &'static str)> {
+    RUST.iter().flat_map(|(target, prefixes)| prefixes.iter().map(move |it| (*target, *it)))
+}
+
+fn is_match(target: &str, prefix: &str, binary: &TestBinary, test: &str) -> bool {
+    binary.name == target && test.starts_with(prefix)
+}

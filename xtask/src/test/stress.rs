@@ -1,0 +1,55 @@
+//! `cargo xtask stress`: the tests of `cargo xtask test` on a machine that is busy and stalls.
+
+use super::binaries::{self, Batch};
+use super::{Lanes, PREPARE_TEST, Step, Suite, WHEEL, batches, run_lanes, signals};
+use crate::run::{self, Result};
+use crate::{python, stops};
+
+const BUSY_LOOPS: usize = 2;
+
+/// A Rust test in a module with one of these names is not stopped. `timed` is for tests whose
+/// subject is an expiry or silence. Sentinel and a cluster would take a stop for a failure.
+const EXEMPT_MODULES: &[&str] = &["timed", "sentinel", "cluster"];
+
+const ROUND: Lanes = [
+    &[Step { name: "rust", about: "the main tests, with stops", run: rust_tests }],
+    &[Step { name: "python", about: "the main tests, with stops", run: python::stress }],
+];
+
+/// Runs every round, even after a failure.
+pub(crate) fn command(rounds: u32) -> Result {
+    signals::reset_for_children()?;
+    run::on_path("ps").ok_or("needs `ps`: install the package procps")?;
+    run_lanes(PREPARE_TEST, false)?;
+    run_lanes([&[WHEEL], &[]], false)?;
+    for _ in 0..BUSY_LOOPS {
+        // The threads end with this process.
+        std::thread::spawn(|| {
+            loop {
+                std::hint::spin_loop();
+            }
+        });
+    }
+    let mut failures = Vec::new();
+    for round in 1..=rounds {
+        println!("round {round} of {rounds}");
+        let failure = run_lanes(ROUND, false).err();
+        let verdict = if failure.is_some() { "FAILED" } else { "passed" };
+        println!("round {round} {verdict}, with {} stops", stops::take_count());
+        failures.extend(failure.map(|error| format!("round {round}: {error}")));
+    }
+    run::all_passed(failures).inspect(|()| println!("all {rounds} rounds passed"))
+}
+
+/// A stop hits a whole process, so the exempt tests of each binary get a process of their own.
+fn rust_tests() -> Result {
+    let split = |batch: Batch| {
+        let (exempt, others) = batch.tests.iter().partition(|test| is_exempt(test));
+        [Batch { tests: others, with_stops: true, ..batch }, Batch { tests: exempt, ..batch }]
+    };
+    binaries::run_all(&batches(Suite::Main)?.into_iter().flat_map(split).collect::<Vec<_>>())
+}
+
+fn is_exempt(test: &str) -> bool {
+    test.rsplit("::").skip(1).any(|module| EXEMPT_MODULES.contains(&module))
+}
