@@ -11,6 +11,7 @@ use redismutex::{AfterFailover, AfterRestart, Builder, OnUnavailable, RedisMutex
 use redismutex_core::protocol::{ShareSettings, flight};
 use redismutex_core::{
     DEFAULT_EXPIRY, Deployment, LONGEST, SHORTEST_EXPIRY, check_in_quorum, check_range,
+    reply_timeout_for_socket_timeout,
 };
 use std::time::Duration;
 
@@ -54,12 +55,16 @@ pub(crate) struct ServerSettings {
     tls_client: Option<(Vec<u8>, Vec<u8>)>,
     #[pyo3(from_py_with = deployment)]
     failover: Deployment,
+    socket_timeout: Option<f64>,
 }
 
 impl ServerSettings {
     /// The builder needs the `expiry`, because the pause after a restart may depend on it.
     pub(crate) fn builder(self, expiry: Option<Seconds>) -> Builder {
-        let deployment = Deployment { expiry: expiry.map(|it| it.0), ..self.failover };
+        let of_client = self.socket_timeout.and_then(reply_timeout_for_socket_timeout);
+        let reply_timeout = self.failover.reply_timeout.or(of_client);
+        let deployment =
+            Deployment { expiry: expiry.map(|it| it.0), reply_timeout, ..self.failover };
         let first = RedisMutex::builder(self.url).deployment(deployment);
         let mut builder = self.others.into_iter().fold(first, Builder::node);
         let login = (self.username, self.password);
@@ -101,6 +106,7 @@ fn deployment(dict: &Bound<'_, PyAny>) -> PyResult<Deployment> {
             .map(|at_once| if at_once { AfterFailover::GrantAtOnce } else { AfterFailover::Pause }),
         acknowledged_by: item!(dict["acknowledged_by"] as Option<u32>),
         fence_retention: item!(dict["fence_retention"] as Option<Seconds>).map(|it| it.0),
+        reply_timeout: item!(dict["reply_timeout"] as Option<Seconds>).map(|it| it.0),
     })
 }
 

@@ -1,4 +1,4 @@
-//! The settings that all clients of the same servers must agree on.
+//! The settings that belong to the servers of a mutex, not to one acquisition.
 
 use crate::settings::{SHORTEST_EXPIRY, check_range};
 use std::time::Duration;
@@ -45,7 +45,8 @@ impl AfterFailover {
     pub const Settle: Self = Self::Pause;
 }
 
-/// The settings that keep a server from granting a held lock again after it has lost data.
+/// The settings of a mutex's servers. Most keep a server from granting a held lock again after it
+/// has lost data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Deployment {
     /// The length of the failover pause, and so the longest time for which a holder relies on one
@@ -62,6 +63,8 @@ pub struct Deployment {
     pub acknowledged_by: Option<u32>,
     /// How long the server keeps the record of a grant after its lease has ended.
     pub fence_retention: Option<Duration>,
+    /// How long a call waits for a server that says nothing.
+    pub reply_timeout: Option<Duration>,
 }
 
 impl Deployment {
@@ -75,6 +78,7 @@ impl Deployment {
             after_failover: self.after_failover.or(other.after_failover),
             acknowledged_by: self.acknowledged_by.or(other.acknowledged_by),
             fence_retention: self.fence_retention.or(other.fence_retention),
+            reply_timeout: self.reply_timeout.or(other.reply_timeout),
         }
     }
 
@@ -124,6 +128,9 @@ impl Deployment {
     /// A message that names the value and the remedy.
     pub fn check(&self, fails_over: bool) -> Result<(), String> {
         check_range("longest_lease", self.longest(), SHORTEST_EXPIRY)?;
+        if let Some(timeout) = self.reply_timeout {
+            check_range("reply_timeout", timeout, SHORTEST_EXPIRY)?;
+        }
         let is_acknowledged = self.replicas() > 0;
         let conflict = match (self.after_restart, self.after_failover) {
             (_, Some(AfterFailover::GrantAtOnce)) if is_acknowledged => {

@@ -24,6 +24,7 @@ pub mod protocol;
 pub mod quorum;
 mod settings;
 pub mod text;
+mod time_limits;
 
 pub use connection_id::ConnectionId;
 pub use deployment::{AfterFailover, AfterRestart, Deployment};
@@ -33,4 +34,7 @@ pub use instant::Instant;
 pub use settings::{
     DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, LONGEST,
     OnUnavailable, SHORTEST_DELAY, SHORTEST_EXPIRY, Settings, check_in_quorum, check_range,
+};
+pub use time_limits::{
+    DEFAULT_REPLY_TIMEOUT, ReplyDeadline, TimeLimits, reply_timeout_for_socket_timeout,
 };

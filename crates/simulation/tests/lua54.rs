@@ -52,7 +52,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             caller_age: None,
         },
         Command::Renew { token: token(), expiry },
-        Command::Extend { token: token(), expiry: expiry / 2 },
+        Command::Extend { token: token(), expiry: expiry / 2, seen_end: None },
         Command::OnceBegin {
             token: token(),
             label: label(),
@@ -105,7 +105,7 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
         (acquire("c", Some(token("b"))), None),
         (renew, Some(Script::ShareOnly)),
         (release.clone(), Some(Script::ShareOnly)),
-        (Command::Extend { token: token("a"), expiry: expiry / 2 }, None),
+        (Command::Extend { token: token("a"), expiry: expiry / 2, seen_end: None }, None),
         (Command::Inspect { most: 10 }, None),
         (release, None),
     ]);

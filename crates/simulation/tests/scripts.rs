@@ -205,7 +205,7 @@ fn demoted_server_tells_nobody_that_the_lock_is_theirs() {
     for command in [
         acquire(expiry),
         Command::Renew { token: token.clone(), expiry },
-        Command::Extend { token: token.clone(), expiry },
+        Command::Extend { token: token.clone(), expiry, seen_end: None },
         Command::Release { token: token.clone(), entry: None, cuts_record: false },
     ] {
         for script in [None, Some(Script::LockOnly)] {
@@ -242,7 +242,7 @@ fn demoted_server_tells_nobody_that_a_share_is_theirs() {
             acquire(None),
             acquire(Some(token.clone())),
             Command::Renew { token: token.clone(), expiry },
-            Command::Extend { token: token.clone(), expiry },
+            Command::Extend { token: token.clone(), expiry, seen_end: None },
             Command::Release { token: token.clone(), entry: None, cuts_record: false },
             Command::Release {
                 token: Share::READER.token("unknown"),

@@ -180,6 +180,7 @@ class _CommonOptions(TypedDict, total=False):
     acknowledged_by: Optional[int]
     after_failover: Optional[AfterFailover]
     fence_retention: Optional[Seconds]
+    reply_timeout: Optional[Seconds]
 
 
 class _LimitOptions(_CommonOptions, total=False):
@@ -265,6 +266,7 @@ class Settings:
         min_hold: Seconds = 0,
         on_unavailable: OnUnavailable = "raise",
         fence_retention: Optional[Seconds] = None,
+        reply_timeout: Optional[Seconds] = None,
     ) -> None:
         """Connects at the first acquisition. Durations are seconds (`int` or `float`) or
         `timedelta`s.
@@ -347,6 +349,11 @@ class Settings:
         lease has ended; 600 by default, or as the URL says. Lower it if very many keys are each
         locked once. It must be at least as long as the pause after a failover or restart.
 
+        `reply_timeout`: for how many seconds a call waits for a server that says nothing; 3 by
+        default, or as the URL says. A `socket_timeout` above 5 in the client or the URL raises that
+        default. A call whose steps are being answered goes on for up to five times as long. Leases
+        do not depend on it.
+
         The next four settings concern failovers and restarts of the server, and may also be given
         in the URL. Use the same values in all clients, except for `after_failover`.
 
@@ -367,7 +374,9 @@ class Settings:
         if transport not in _TRANSPORTS:
             raise MutexConfigError(f"transport is one of {', '.join(_TRANSPORTS)}, not {transport!r}")
         self._wanted: TransportChoice = transport
-        self._failover = failover(longest_lease, after_restart, acknowledged_by, after_failover, fence_retention)
+        self._failover = failover(
+            longest_lease, after_restart, acknowledged_by, after_failover, fence_retention, reply_timeout
+        )
         self._share = share_options(limit, permits, shared)
         self._reentrant = switch("reentrant", reentrant)
         self._wait_for_release = switch("wait_for_release", wait_for_release)
@@ -528,6 +537,7 @@ NO_FAILOVER: FailoverSettings = {
     "acknowledged_by": None,
     "skips_pause": None,
     "fence_retention": None,
+    "reply_timeout": None,
 }
 
 
@@ -537,6 +547,7 @@ def failover(
     acknowledged_by: Optional[int] = None,
     after_failover: Optional[AfterFailover] = None,
     fence_retention: Optional[Seconds] = None,
+    reply_timeout: Optional[Seconds] = None,
 ) -> FailoverSettings:
     longest = _lease("longest_lease", longest_lease)
     for name, policy in (("after_restart", after_restart), ("after_failover", after_failover)):
@@ -552,11 +563,17 @@ def failover(
         "acknowledged_by": acknowledged_by,
         "skips_pause": skips_pause,
         "fence_retention": _lease("fence_retention", fence_retention),
+        "reply_timeout": _lease("reply_timeout", reply_timeout),
     }
 
 
 def refuse_through_client(settings: FailoverSettings, reason: str) -> None:
     """Raises `MutexConfigError` if a failover setting is given: the client transport has none."""
+    if settings["reply_timeout"] is not None:
+        raise MutexConfigError(
+            f"reply_timeout needs the native transport, but locks go through the client: {reason}. "
+            "Set the client's socket_timeout instead"
+        )
     if settings != NO_FAILOVER:
         raise MutexConfigError(
             "fence_retention, longest_lease, after_failover, after_restart and acknowledged_by need the native "

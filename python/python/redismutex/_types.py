@@ -56,7 +56,7 @@ class NativeSettings(TypedDict):
 
 
 class FailoverSettings(TypedDict):
-    """Failover settings. `None` defers to the URL, and then to the core's default."""
+    """The settings of a native connection. `None` defers to the URL, and then to the core's default."""
 
     longest_lease: Optional[float]
     #: Whether `after_restart` is `"grant_at_once"`.
@@ -65,6 +65,7 @@ class FailoverSettings(TypedDict):
     #: Whether `after_failover` is `"grant_at_once"`.
     skips_pause: Optional[bool]
     fence_retention: Optional[float]
+    reply_timeout: Optional[float]
 
 
 class ServerConfig(TypedDict):
@@ -79,6 +80,8 @@ class ServerConfig(TypedDict):
     tls_roots: Optional[bytes]
     tls_client: Optional[tuple[bytes, bytes]]
     failover: FailoverSettings
+    # The client's own limit, which may raise the default of `reply_timeout`.
+    socket_timeout: Optional[float]
     # `_core` ignores the fields from here on. `names` is the client's key mapping, if it has one.
     names: Optional[Callable[[Union[str, bytes]], bytes]]
     # The context-local proxy that the user passed, if any.

@@ -29,7 +29,7 @@ use std::time::Duration;
 /// read before the signal. Without /proc, as on macOS, the signal goes to the command's process
 /// group, or on a terminal only to the command.
 ///
-/// If the server does not answer the release, redismutex waits for 2 s or a signal and exits with
+/// If the server does not answer the release, redismutex waits for 3 s or a signal and exits with
 /// the command's code, and the lock expires. `once` tries to record its result until the lease
 /// ends.
 #[derive(Args, Default)]

@@ -8,7 +8,7 @@ use super::holding::claim::Claim;
 use super::quorum::waiting::QuorumWaiter;
 use super::waiting::local_queue::ReleaseNotice;
 use super::waiting::mailboxes::{Mail, MailboxGuard};
-use super::{Env, Event, EventKind, HeldLock, Lease, LocalCaller, Route, Servers, within};
+use super::{Env, Event, EventKind, HeldLock, Lane, Lease, LocalCaller, Route, Servers, within};
 use crate::machine::{Acquisition, Failure, Jitter, LeaseState, Requester, Step};
 use crate::protocol::{AcquireReply, BusyReply, Fault, LockKeys};
 use crate::{Instant, Settings};
@@ -242,6 +242,7 @@ async fn acquire_in_one_round<E: Env>(
         let now = env.now();
         let newest_follower = call.leader.as_ref().and_then(|it| it.newest_follower(None));
         newest_follower.into_iter().for_each(|started| acquisition.add_caller(now, started));
+        acquisition.set_limits(env.limits());
         match acquisition.step(now) {
             Step::Ask(request, until) => {
                 let entry = acquisition.queue_entry();
@@ -289,14 +290,19 @@ async fn acquire_in_one_round<E: Env>(
                     }
                 }
             }
-            Step::Subscribe(until) => {
+            Step::Subscribe(deadline) => {
                 if let Some(mailbox) = &mailbox {
                     // The old connection may have closed, so unbind the mailbox. An unbound mailbox
                     // is woken when the primary changes.
                     mailbox.relies_on(None);
                 }
-                let outcome = within(env, until, Box::pin(servers.subscribe(keys))).await;
-                let silent = || Err(Fault::unknown("no reply to SUBSCRIBE in time"));
+                let outcome = within(env, deadline.until, Box::pin(servers.subscribe(keys))).await;
+                let silent = || {
+                    let node = servers.node(keys);
+                    let connection = node.current(Lane::Callers);
+                    connection.iter().for_each(|it| node.suspect(it, now, Duration::MAX));
+                    Err(Fault::unknown("no reply to SUBSCRIBE in time"))
+                };
                 acquisition.subscribed(now, env.now(), outcome.unwrap_or_else(silent));
                 call.faults.record(acquisition.last_fault());
             }

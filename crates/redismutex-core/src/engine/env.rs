@@ -7,13 +7,10 @@ use super::waiting::inbox::Inbox;
 use crate::protocol::failover::confirmation::SentinelReading;
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Request, Script};
-use crate::{ConnectionId, Instant};
+use crate::{ConnectionId, Instant, TimeLimits};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Shorter than the time limit of an acquire that does not wait, so that its error names the cause.
-pub const SENTINEL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One of the two connections to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,11 +53,19 @@ pub trait Env: Clone + 'static {
     fn now(&self) -> Instant;
     /// A future that completes at `when`.
     fn sleep_until(&self, when: Instant) -> Self::Sleep;
+    /// The limits by which servers are judged.
+    fn limits(&self) -> TimeLimits {
+        TimeLimits::default()
+    }
     /// Connects and authenticates. Outside a cluster, a connection to a replica is an error.
     fn dial(&self, options: ConnectOptions) -> Self::Dial;
     /// What a connection attempt is waiting for, such as "the credentials"; empty if unknown.
     fn step(_dial: &Self::Dial) -> String {
         String::new()
+    }
+    /// When a step of a connection attempt was last answered.
+    fn last_reply(_dial: &Self::Dial) -> Option<Instant> {
+        None
     }
     /// Announces the connection that the current future waits for, so that a blocked thread can
     /// read it. `None`: the future waits for something else.
@@ -144,7 +149,7 @@ pub trait Connection: 'static {
         None
     }
     /// Asks all Sentinels for new readings. The reply has no content. It arrives when a reading
-    /// confirms the server, or after [`SENTINEL_QUERY_TIMEOUT`].
+    /// confirms the server, or after [`TimeLimits::sentinel_query`].
     fn ask_sentinels(&self) -> Reply {
         Reply::known(Err(Fault::not_sent("there are no Sentinels")), self.last_reply())
     }

@@ -23,13 +23,12 @@ mod test_env;
 mod timeout;
 mod transport;
 mod waiting;
+mod write;
 
 pub use acquire::flight::{Flight, join_flight};
 pub use acquire::{AcquireError, acquire, acquire_if_free, adopt};
 pub use downgrade::{DowngradeFailure, downgrade};
-pub use env::{
-    CallMode, ConnectOptions, Connection, Env, Lane, Promotion, SENTINEL_QUERY_TIMEOUT, ServerFacts,
-};
+pub use env::{CallMode, ConnectOptions, Connection, Env, Lane, Promotion, ServerFacts};
 pub use event::{Event, EventKind};
 pub use failover::operator::{PauseStatus, Primary, ReplicaSurvey};
 pub use failover::prover::prove_failovers;
@@ -51,3 +50,4 @@ pub use waiting::faults::WaitFaults;
 pub use waiting::flights::{LocalCaller, LocalFlights, Role};
 pub use waiting::inbox::Inbox;
 pub use waiting::mailboxes::{Mail, MailboxGuard, Mailboxes};
+pub use write::write;

@@ -3,11 +3,9 @@
 use super::failover::restorable_lease::RestorableLease;
 use super::holding::claim::after_first_poll;
 use super::{Dispatch, Env, EventKind, HeldLock, Lane, Lease, Servers};
-use crate::Instant;
-use crate::machine::{
-    Extension, ExtensionResult, REPLY_TIMEOUT, Release, ReleaseOutcome, ReleaseStep,
-};
+use crate::machine::{Extension, ExtensionResult, Release, ReleaseOutcome, ReleaseStep};
 use crate::protocol::Fault;
+use crate::{DEFAULT_REPLY_TIMEOUT, Instant};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,10 +32,11 @@ pub async fn release<E: Env>(held: HeldLock<E>) -> ReleaseOutcome {
     lease.end();
     claim.restore = is_valid.then(|| RestorableLease { lease: lease.clone(), releases: true });
     let mut renewal = Some(renewal);
-    let mut release = Release::new(now, deadline, loss);
+    let mut release = Release::new(now, deadline, loss, env.limits());
     let pending = claim.pending();
     let outcome = loop {
-        let asked = claim.ask(pending.request(env.now()), release.timeout_at());
+        let now = env.now();
+        let asked = claim.ask(pending.request(now), release.reply_deadline(now));
         let response = after_first_poll(asked, || drop(renewal.take())).await;
         if response.reply.as_ref().is_err_and(Fault::may_have_run) {
             // The release may have run and another client may hold the lock, so a retry must not
@@ -127,7 +126,7 @@ pub(super) async fn send_extension<E: Env>(
     let request = lease.request(&extension);
     // Wait for half of the time until the deadline, which leaves time to reconnect.
     let timeout = lease.valid_for(now) / 2;
-    let timeout = timeout.clamp(SHORTEST_EXTENSION_TIMEOUT, REPLY_TIMEOUT);
+    let timeout = timeout.clamp(SHORTEST_EXTENSION_TIMEOUT, DEFAULT_REPLY_TIMEOUT);
     let ask = servers.ask(Lane::Callers, request, lease.deadline().min(now + timeout));
     let ask = ask.made_for(Some(RestorableLease { lease: lease.clone(), releases: false }));
     let in_flight = ExtensionInFlight { env, lease, extension: Some(extension), ask };

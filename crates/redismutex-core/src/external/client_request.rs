@@ -261,7 +261,7 @@ fn commands(request: &Request) -> VecDeque<Task> {
         .into(),
         // A renewal must not shorten an extended lease.
         Command::Renew { token, expiry } => [change(token, expire(*expiry), Some(*expiry))].into(),
-        Command::Extend { token, expiry } => [change(token, expire(*expiry), None)].into(),
+        Command::Extend { token, expiry, .. } => [change(token, expire(*expiry), None)].into(),
         Command::Release { token, .. } => [change(token, words(&[b"DEL", lock]), None)].into(),
         Command::Inspect { .. } => {
             [Task::Send(words(&[b"GET", lock])), Task::Send(words(&[b"PTTL", lock]))].into()

@@ -122,7 +122,8 @@ impl Grant {
 
     /// Starts the release. The lease ends immediately.
     pub fn release(&self, now: Instant) -> Release {
-        let release = machine::Release::new(now, self.0.deadline(), self.0.loss_at(now));
+        let (deadline, loss) = (self.0.deadline(), self.0.loss_at(now));
+        let release = machine::Release::new(now, deadline, loss, crate::TimeLimits::default());
         self.0.end();
         Release { release, lease: self.0.clone(), state: Progress::SendAt(now) }
     }

@@ -1,13 +1,16 @@
 //! The writes that need no guard: to the result of a single flight, and to a lock by its token.
 
 use super::{Error, Reply, Step, keys_of};
-use crate::Instant;
-use crate::machine::reply_deadline;
+use crate::machine::CallTimer;
 use crate::protocol::flight::{MAX_RESULT_BYTES, check_ttl};
-use crate::protocol::{Command, Effect, Fault, OwnerReply, Request};
+use crate::protocol::{Command, Effect, Fault, OwnerReply, Request, Value};
+use crate::{Instant, ReplyDeadline, TimeLimits};
 use std::time::Duration;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How often a lease is asked to shorten at the end that the server has just named. After that it is
+/// shortened without the condition, because another client keeps moving that end.
+const MAX_CONDITIONAL_CUTS: u32 = 5;
 
 /// An idempotent write in progress.
 #[derive(Debug)]
@@ -15,6 +18,9 @@ pub struct RetriedWrite {
     request: Request,
     send_at: Instant,
     timeout_at: Instant,
+    /// `None` if the driver's own client keeps the time.
+    timer: Option<CallTimer>,
+    conditional_cuts: u32,
     /// Whether an attempt got no reply, and so may have been executed.
     may_have_run: bool,
     outcome: Option<Result<(), Error>>,
@@ -60,6 +66,9 @@ impl RetriedWrite {
     /// Sets the lease of the lock that `token` holds to `expiry`, or releases the lock if that is
     /// `None`. Transient faults are retried until `timeout_at`.
     ///
+    /// No guard accounts for a late copy of this request, so shortening a lease takes a second
+    /// request, which the server ignores once the lease has changed.
+    ///
     /// # Errors
     /// [`Error::Invalid`] for an invalid key.
     pub fn set_lease(
@@ -69,19 +78,31 @@ impl RetriedWrite {
         timeout_at: Instant,
     ) -> Result<Self, Error> {
         let command = match expiry {
-            Some(expiry) => Command::Extend { token: token.into(), expiry },
+            Some(expiry) => Command::Extend { token: token.into(), expiry, seen_end: Some(0) },
             None => Command::Release { token: token.into(), entry: None, cuts_record: true },
         };
         Ok(Self::new(Request { keys: keys_of(key)?, command }, timeout_at))
     }
 
     fn new(request: Request, timeout_at: Instant) -> Self {
-        Self { request, send_at: Instant(0), timeout_at, may_have_run: false, outcome: None }
+        let (send_at, timer, outcome) = (Instant(0), None, None);
+        Self {
+            request,
+            send_at,
+            timeout_at,
+            timer,
+            conditional_cuts: 0,
+            may_have_run: false,
+            outcome,
+        }
     }
 
-    /// Until when to wait for the reply to a request that is sent at `now`.
-    pub fn reply_deadline(&self, now: Instant) -> Instant {
-        reply_deadline(now, self.timeout_at)
+    /// The deadline of a request that is made at `now`.
+    pub(crate) fn reply_deadline(&mut self, now: Instant, limits: TimeLimits) -> ReplyDeadline {
+        if self.timer.is_none() && self.request.effect() != Effect::Records {
+            self.timeout_at = self.timeout_at.min(now + limits.retry_window());
+        }
+        self.timer.get_or_insert_with(|| CallTimer::new(limits, now, self.timeout_at)).deadline(now)
     }
 
     /// Returns the next action.
@@ -102,12 +123,21 @@ impl RetriedWrite {
         let key = self.request.keys.lock.clone();
         let is_release = self.request.effect() == Effect::Releases;
         self.may_have_run |= reply.as_ref().is_err_and(Fault::may_have_run);
+        if let (Command::Extend { seen_end, .. }, Ok(Value::Int(end @ 2..))) =
+            (&mut self.request.command, &reply)
+        {
+            self.conditional_cuts += 1;
+            *seen_end =
+                (self.conditional_cuts <= MAX_CONDITIONAL_CUTS).then_some(end.unsigned_abs());
+            return self.timer.iter_mut().for_each(CallTimer::on_reply);
+        }
         match reply.and_then(|value| OwnerReply::parse(&value)) {
             Ok(OwnerReply::Done) => self.outcome = Some(Ok(())),
             Ok(OwnerReply::NotOurs) if self.may_have_run && is_release => {
                 self.outcome = Some(Ok(()));
             }
             Ok(OwnerReply::NotOurs) => self.outcome = Some(Err(Error::Lost { key, reason: None })),
+            Err(fault) if self.timer.as_mut().is_some_and(|it| it.repeats_after(now, &fault)) => {}
             Err(fault) if fault.may_pass() && now < self.timeout_at => {
                 self.send_at = now + RETRY_PAUSE;
             }

@@ -6,13 +6,13 @@ mod event;
 
 pub use event::{Failure, GrantedLease, Message, Requester, Step, Subscription, WaiterId};
 
-use super::{Jitter, Response};
+use super::{CallTimer, Jitter, Response};
 use crate::lease::{self, ClockReading};
 use crate::protocol::{
     AcquireReply, BusyReply, Command, Fault, FaultKind, QueuePosition, Request, Share, entry_id,
     entry_with_retention, failover, flight,
 };
-use crate::{ConnectionId, Fence, Instant, LONGEST, OnUnavailable, Settings};
+use crate::{ConnectionId, Fence, Instant, LONGEST, OnUnavailable, Settings, TimeLimits};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,10 +26,8 @@ const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_secs(7);
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A waiter polls this long after the holder's lease ends, so that the key has expired.
 const AFTER_EXPIRY: Duration = Duration::from_millis(2);
-/// How long the last reply may take after the block time.
-const LAST_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection is closed if a reply takes longer than this.
-pub const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The server keeps a polling waiter for this long beyond three polls.
+const POLL_MARGIN: Duration = Duration::from_secs(1);
 /// A waiter checks its position again this long after it queued, to detect a stalled queue.
 const RECHECK_AFTER_ENQUEUE: Duration = Duration::from_millis(400);
 /// A waiter polls this long after a message that says "ask again" without giving a time.
@@ -39,11 +37,6 @@ const NEWER_CALLER_GAP: Duration = Duration::from_millis(50);
 /// The bounds of the back-off after faults.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-
-/// Until when to wait for a reply from `now`, in a call that ends at `timeout_at`.
-pub(crate) fn reply_deadline(now: Instant, timeout_at: Instant) -> Instant {
-    timeout_at.max(now + LAST_REPLY_TIMEOUT).min(now + REPLY_TIMEOUT)
-}
 
 /// How a waiter learns of a grant.
 #[derive(Clone, Debug)]
@@ -73,8 +66,10 @@ pub struct Acquisition {
     delay: Duration,
     block_time: Duration,
     timeout_at: Instant,
-    /// Until when faults and a failover pause are waited out.
-    retries_until: Instant,
+    /// Knows until when faults and a failover pause are waited out.
+    timer: CallTimer,
+    /// Whether the caller computes without the lock if the server is unavailable.
+    fails_fast: bool,
     /// For a single flight, when the newest caller that this waiter stands for began.
     newest_caller: Option<Instant>,
     /// Whether the server knows that. Each report makes it look newer by the request's delay.
@@ -87,7 +82,6 @@ pub struct Acquisition {
     last_busy: Option<LastBusyReply>,
     /// The end of the server's failover pause, during which it grants no free lock.
     paused_until: Option<Instant>,
-    faults: u32,
     last_fault: Option<Fault>,
     /// Whether a request was written and got no reply, so that it may still take the lock.
     is_in_doubt: bool,
@@ -112,6 +106,7 @@ impl Acquisition {
         let random = Jitter::new(&requester.token, requester.id.0);
         let is_flight = flight::is_token(&requester.token);
         let fails_fast = is_flight && settings.on_unavailable == OnUnavailable::Compute;
+        let retries_until = if fails_fast { now } else { now + settings.block_time };
         let mut this = Self {
             requester,
             expiry: settings.first_lease(),
@@ -119,7 +114,8 @@ impl Acquisition {
             delay: settings.delay(),
             block_time: settings.block_time,
             timeout_at: now + settings.block_time,
-            retries_until: if fails_fast { now } else { now + settings.block_time },
+            timer: CallTimer::new(TimeLimits::default(), now, retries_until),
+            fails_fast,
             newest_caller: is_flight.then_some(now),
             has_reported_caller: false,
             queued: WaitMode::NotQueued,
@@ -128,7 +124,6 @@ impl Acquisition {
             send_at: now,
             last_busy: None,
             paused_until: None,
-            faults: 0,
             last_fault: None,
             is_in_doubt: false,
             requests: 0,
@@ -137,10 +132,16 @@ impl Acquisition {
             distrusts_pushed_grants: false,
             check_interval: LONGEST_SLEEP,
         };
+        this.set_limits(TimeLimits::default());
         if let Some(channel) = channel.filter(|_| waits) {
             this.queued = WaitMode::Listens(this.entry(Ok(&channel)));
         }
         this
+    }
+
+    /// Sets the limits for the next requests.
+    pub(crate) fn set_limits(&mut self, limits: TimeLimits) {
+        self.timer.set_limits(if self.fails_fast { limits.for_optional_call() } else { limits });
     }
 
     /// Limits the time for which a grant counts without another reply.
@@ -163,7 +164,7 @@ impl Acquisition {
     pub fn add_caller(&mut self, now: Instant, started: Instant) {
         if self.newest_caller.is_some_and(|newest| started >= newest + NEWER_CALLER_GAP) {
             (self.newest_caller, self.has_reported_caller) = (Some(started), false);
-            if self.listens() && self.faults == 0 && self.paused_until.is_none() {
+            if self.listens() && self.timer.faults() == 0 && self.paused_until.is_none() {
                 self.send_at = self.send_at.min(now);
             }
         }
@@ -175,12 +176,10 @@ impl Acquisition {
             Some(Ok(granted)) => Step::Granted(*granted),
             Some(Err(failure)) => Step::Failed(failure.clone()),
             None if now < self.send_at => Step::Wait(self.send_at),
-            None if self.needs_subscription => {
-                Step::Subscribe(reply_deadline(now, self.retries_until))
-            }
+            None if self.needs_subscription => Step::Subscribe(self.timer.deadline(now)),
             None => {
                 self.requests += 1;
-                Step::Ask(self.request(now), reply_deadline(now, self.retries_until))
+                Step::Ask(self.request(now), self.timer.deadline(now))
             }
         }
     }
@@ -334,11 +333,11 @@ impl Acquisition {
     }
 
     fn busy(&mut self, sent: Instant, now: Instant, busy: BusyReply) {
-        self.faults = 0;
+        self.timer.on_reply();
         self.last_fault = None;
         self.has_reported_caller = self.listens();
         self.paused_until = busy.pause_left.map(|left| now + left);
-        if let Some(left) = busy.pause_left.filter(|_| sent >= self.retries_until) {
+        if let Some(left) = busy.pause_left.filter(|_| sent >= self.timer.retries_until()) {
             self.end = Some(Err(Failure::Unavailable(failover::fault(left))));
         } else if sent >= self.timeout_at {
             self.end = Some(Err(Failure::Busy));
@@ -366,23 +365,20 @@ impl Acquisition {
     }
 
     fn fault(&mut self, sent: Instant, now: Instant, mut fault: Fault) {
-        self.faults += 1;
         self.is_in_doubt |= fault.may_have_run();
         if self.is_in_doubt && fault.kind == FaultKind::NotSent {
             // An earlier request was sent, and may still take the lock.
             fault.kind = FaultKind::Unknown;
         }
-        let first = self.faults == 1 && fault.code.is_empty();
         if !fault.may_pass() {
             self.end = Some(Err(Failure::Permanent(fault)));
-        } else if first && now < self.retries_until.max(sent + LAST_REPLY_TIMEOUT) {
-            // A pooled connection may have died since its last use, so retry once without a pause.
+        } else if self.timer.repeats_after(now, &fault) {
             self.send_at = now;
-        } else if sent.max(now) >= self.retries_until {
+        } else if sent.max(now) >= self.timer.retries_until() {
             self.end = Some(Err(Failure::Unavailable(fault)));
         } else {
             self.last_fault = Some(fault);
-            let pause = (SHORTEST_PAUSE * 2u32.pow(self.faults.min(8))).min(LONGEST_PAUSE);
+            let pause = (SHORTEST_PAUSE * 2u32.pow(self.timer.faults().min(8))).min(LONGEST_PAUSE);
             self.send_at = (now + self.random.shorten(pause)).min(self.timeout_at);
         }
     }
@@ -437,7 +433,7 @@ impl Acquisition {
 
     /// How long the server keeps a polling waiter after each poll.
     fn window(&self) -> Duration {
-        self.delay * 3 + LAST_REPLY_TIMEOUT
+        self.delay * 3 + POLL_MARGIN
     }
 
     fn entry(&self, reached: Result<&str, Duration>) -> Arc<[u8]> {

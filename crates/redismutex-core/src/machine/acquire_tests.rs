@@ -284,8 +284,9 @@ fn subscription_has_the_time_limit_of_a_reply() {
     let mut acquisition = with_block_time(ms(200));
     asks(acquisition.step(START));
     answer(&mut acquisition, START, START, busy());
-    let Step::Subscribe(until) = acquisition.step(START) else { panic!() };
-    assert_eq!(until, START + LAST_REPLY_TIMEOUT);
+    let Step::Subscribe(deadline) = acquisition.step(START) else { panic!() };
+    let until = deadline.until;
+    assert_eq!(until, START + crate::DEFAULT_REPLY_TIMEOUT);
     acquisition.subscribed(START, until, Err(Fault::unknown("silence")));
     assert!(matches!(acquisition.step(until), Step::Failed(Failure::Unavailable(_))));
 }
@@ -307,9 +308,9 @@ proptest! {
         for _ in 0..1000 {
             let (kind, left, took) = events.next().unwrap_or((0, 100, 10));
             match acquisition.step(now) {
-                Step::Ask(_, until) => {
+                Step::Ask(_, deadline) => {
                     let sent = now;
-                    now = (now + ms(took)).min(until);
+                    now = (now + ms(took)).min(deadline.until);
                     answer(&mut acquisition, sent, now, match kind {
                         0 | 1 => busy_at(left, u32::from(kind), kind == 1),
                         2 => granted(),
@@ -336,7 +337,7 @@ proptest! {
                     return Ok(());
                 }
                 Step::Failed(_) => {
-                    prop_assert!(now <= START + ms(block_time) + LAST_REPLY_TIMEOUT * 2);
+                    prop_assert!(now <= START + ms(block_time + 2000).max(crate::DEFAULT_REPLY_TIMEOUT));
                     return Ok(());
                 }
             }

@@ -120,7 +120,10 @@ impl PendingRelease {
         let token = self.token.clone();
         let command = match now < self.kept_until {
             // The server counts whole milliseconds, so round up.
-            true => Command::Extend { token, expiry: now.until(self.kept_until) + MILLISECOND },
+            true => {
+                let expiry = now.until(self.kept_until) + MILLISECOND;
+                Command::Extend { token, expiry, seen_end: None }
+            }
             false => Command::Release {
                 token,
                 entry: self.entry.clone(),

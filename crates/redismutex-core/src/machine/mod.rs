@@ -4,6 +4,7 @@
 
 mod acquire;
 mod acquire_all;
+mod call_timer;
 mod cleanup;
 mod jitter;
 mod lease;
@@ -11,12 +12,11 @@ mod once;
 mod release;
 mod round_trip;
 
-pub(crate) use acquire::reply_deadline;
 pub use acquire::{
-    Acquisition, Failure, GrantedLease, Message, REPLY_TIMEOUT, Requester, Step, Subscription,
-    WaiterId,
+    Acquisition, Failure, GrantedLease, Message, Requester, Step, Subscription, WaiterId,
 };
 pub use acquire_all::{AcquireAll, AcquireAllStep};
+pub use call_timer::CallTimer;
 pub(crate) use cleanup::AFTER_LEASE;
 pub use cleanup::{Announcement, Doubt, DroppedGuard, PendingRelease};
 pub(crate) use jitter::Jitter;

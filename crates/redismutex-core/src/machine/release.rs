@@ -1,12 +1,10 @@
 //! The state machine of a release that a caller waits for.
 
-use super::LossReason;
-use crate::Instant;
+use super::{CallTimer, LossReason};
 use crate::protocol::{Fault, FaultKind, OwnerReply, Value};
+use crate::{Instant, ReplyDeadline, TimeLimits};
 use std::time::Duration;
 
-/// How long the caller waits for a release. After that the release is retried in the background.
-const CALLER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How a release ended.
@@ -44,7 +42,8 @@ pub enum ReleaseStep {
 #[derive(Debug)]
 pub struct Release {
     deadline: Instant,
-    timeout_at: Instant,
+    /// When the caller stops waiting, the release is retried in the background.
+    timer: CallTimer,
     /// Why the lock was lost, if that happened before the release began.
     loss: Option<LossReason>,
     /// The fault of an earlier attempt that may have been executed, if there was one.
@@ -53,13 +52,19 @@ pub struct Release {
 
 impl Release {
     /// Starts to release a lease that ends at `deadline`. `loss` is set if it is already lost.
-    pub fn new(now: Instant, deadline: Instant, loss: Option<LossReason>) -> Self {
-        Self { deadline, timeout_at: now + CALLER_TIMEOUT, loss, may_have_run: None }
+    pub fn new(
+        now: Instant,
+        deadline: Instant,
+        loss: Option<LossReason>,
+        limits: TimeLimits,
+    ) -> Self {
+        let timer = CallTimer::new(limits, now, now + limits.retry_window());
+        Self { deadline, timer, loss, may_have_run: None }
     }
 
-    /// When the caller stops waiting.
-    pub fn timeout_at(&self) -> Instant {
-        self.timeout_at
+    /// The deadline of a request that is made at `now`.
+    pub fn reply_deadline(&mut self, now: Instant) -> ReplyDeadline {
+        self.timer.deadline(now)
     }
 
     /// Handles a reply.
@@ -83,7 +88,9 @@ impl Release {
                     self.may_have_run = Some(fault.clone());
                 }
                 let again = now + RETRY_PAUSE;
-                if again < self.timeout_at {
+                if self.timer.repeats_after(now, &fault) {
+                    ReleaseStep::RetryAt(now)
+                } else if again < self.timer.retries_until() {
                     ReleaseStep::RetryAt(again)
                 } else {
                     ReleaseStep::Done(ReleaseOutcome::Unknown(fault))
@@ -110,7 +117,7 @@ mod tests {
     const NOT_OURS: Result<Value, Fault> = Ok(Value::Int(0));
 
     fn release() -> Release {
-        Release::new(NOW, NOW + Duration::from_secs(7), None)
+        Release::new(NOW, NOW + Duration::from_secs(7), None, TimeLimits::default())
     }
 
     fn lost(reason: LossReason) -> ReleaseStep {
@@ -147,7 +154,8 @@ mod tests {
     #[test]
     fn release_after_the_loss_says_lost_whatever_the_server_says() {
         for reply in [DONE, NOT_OURS] {
-            let mut release = Release::new(NOW, NOW, Some(LossReason::MaxHold));
+            let mut release =
+                Release::new(NOW, NOW, Some(LossReason::MaxHold), TimeLimits::default());
             assert_eq!(release.on_response(NOW, reply), lost(LossReason::MaxHold));
         }
     }
@@ -181,7 +189,7 @@ mod tests {
 
     #[test]
     fn release_is_left_to_the_background_when_no_reply_comes() {
-        let next = release().on_response(NOW + CALLER_TIMEOUT, Err(reset()));
+        let next = release().on_response(NOW + crate::DEFAULT_REPLY_TIMEOUT, Err(reset()));
         assert_eq!(next, ReleaseStep::Done(ReleaseOutcome::Unknown(reset())));
     }
 }

@@ -18,6 +18,11 @@ impl<'a> Args<'a> {
         Self { values, count: args.len() }
     }
 
+    pub(super) fn push(&mut self, arg: Arg<'a>) {
+        self.values[self.count] = arg;
+        self.count += 1;
+    }
+
     pub(super) fn into_values(self) -> impl ExactSizeIterator<Item = Arg<'a>> {
         self.values.into_iter().take(self.count)
     }

@@ -75,6 +75,7 @@ pub struct FaultDetails {
     /// which keeps the library's `Error` below the limit of `clippy::result_large_err`.
     pause_ms: [u8; 4],
     rules_out_outage: bool,
+    has_new_connection: bool,
 }
 
 impl Fault {
@@ -108,6 +109,16 @@ impl Fault {
     pub fn without_outage(mut self) -> Self {
         self.details.rules_out_outage = true;
         self
+    }
+
+    /// Marks the failure of a connection whose server has since accepted a new one.
+    pub(crate) fn with_new_connection(mut self) -> Self {
+        self.details.has_new_connection = true;
+        self
+    }
+
+    pub(crate) fn has_new_connection(&self) -> bool {
+        self.details.has_new_connection
     }
 
     /// The request was never written.

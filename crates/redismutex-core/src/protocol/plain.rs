@@ -91,7 +91,7 @@ impl Dialect {
                 compare_and_set(lock, token, token, *expiry),
                 words(&[b"PTTL", lock]),
             ],
-            Command::Renew { token, expiry } | Command::Extend { token, expiry } => {
+            Command::Renew { token, expiry } | Command::Extend { token, expiry, .. } => {
                 vec![compare_and_set(lock, token, token, *expiry)]
             }
             Command::Release { token, .. } => vec![self.delete(request, token)],

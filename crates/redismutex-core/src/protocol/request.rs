@@ -58,6 +58,9 @@ pub enum Command {
         token: Arc<str>,
         /// The length of the lease, counted from now.
         expiry: Duration,
+        /// If set, the lease is shortened only if it ends at this server time in milliseconds.
+        /// Otherwise the reply is its end.
+        seen_end: Option<u64>,
     },
     /// Release the lock, or leave the queue.
     Release {
@@ -210,7 +213,7 @@ impl Request {
         match &self.command {
             Command::Acquire { token, expiry, .. }
             | Command::Renew { token, expiry }
-            | Command::Extend { token, expiry } => Some((token, *expiry)),
+            | Command::Extend { token, expiry, .. } => Some((token, *expiry)),
             Command::Release { .. }
             | Command::Inspect { .. }
             | Command::OnceBegin { .. }
@@ -310,12 +313,15 @@ impl Request {
                 ];
                 Args::new(&all[..count])
             }
-            Command::Renew { token, expiry } | Command::Extend { token, expiry } => {
+            Command::Renew { token, expiry } | Command::Extend { token, expiry, .. } => {
                 let retention = Arg::Millis(*expiry + self.keys.fence_retention);
-                let all = [Arg::text(token), Arg::Millis(*expiry), retention, Arg::text("1")];
-                // A share has one script for both commands, and the last argument selects `Extend`.
-                let replaces = self.effect() == Effect::Replaces && self.is_for_share();
-                Args::new(&all[..3 + usize::from(replaces)])
+                let mut args = Args::new(&[Arg::text(token), Arg::Millis(*expiry), retention]);
+                // A share has one script for both commands, and this argument selects `Extend`.
+                if self.effect() == Effect::Replaces && self.is_for_share() {
+                    args.push(Arg::text("1"));
+                }
+                self.seen_end().into_iter().for_each(|end| args.push(end));
+                args
             }
             Command::Release { token, entry, cuts_record } => {
                 let waiter = Arg::Bytes(entry.as_deref().unwrap_or(b"-"));
@@ -356,6 +362,12 @@ impl Request {
             | Command::Invalidate => ("inspect", "", ""),
         };
         let expiry = self.lease().map_or(Duration::ZERO, |(_, expiry)| expiry);
-        Args::new(&[Arg::text(verb), Arg::text(token), Arg::Millis(expiry), Arg::text(giver)])
+        let last = self.seen_end().unwrap_or(Arg::text(giver));
+        Args::new(&[Arg::text(verb), Arg::text(token), Arg::Millis(expiry), last])
+    }
+
+    fn seen_end(&self) -> Option<Arg<'_>> {
+        let Command::Extend { seen_end, .. } = self.command else { return None };
+        seen_end.map(Arg::Number)
     }
 }

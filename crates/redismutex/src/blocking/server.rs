@@ -4,9 +4,9 @@ use super::RedisMutex;
 use crate::Error;
 use crate::runtime::os::OsEnv;
 use redismutex_core::engine::{Connection as _, Env as _, Lane, Node, within};
-use redismutex_core::machine::REPLY_TIMEOUT;
 use redismutex_core::protocol::{Fault, Value};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// One of the servers that store locks. From [`RedisMutex::servers`].
 ///
@@ -28,7 +28,8 @@ impl Server {
     pub(super) fn all_of(mutex: &RedisMutex) -> Result<Vec<Self>, Error> {
         let client = &mutex.0.client;
         client.ready()?;
-        in_time(mutex, async {
+        // Each step of connecting has its own limit for silence.
+        in_time(mutex, client.env().limits().slow_call(), async {
             client.servers.connect().await?;
             let server = |node| Self { mutex: mutex.clone(), node };
             Ok(client.servers.owners().into_iter().map(server).collect())
@@ -54,8 +55,10 @@ impl Server {
         &self,
         batch: &[impl AsRef<[W]>],
     ) -> Result<Vec<Result<Value, Error>>, Error> {
-        in_time(&self.mutex, async {
-            let connection = self.node.connection(Lane::Callers).await?;
+        let limits = self.node.env().limits();
+        let connection =
+            in_time(&self.mutex, limits.slow_call(), self.node.connection(Lane::Callers))?;
+        in_time(&self.mutex, limits.reply_timeout, async {
             self.node.env().waits_for(Some(connection.id()));
             let send = || batch.iter().map(|words| connection.command(words.as_ref())).collect();
             let replies: Vec<_> = connection.together(send);
@@ -77,10 +80,11 @@ impl Server {
 
 fn in_time<T>(
     mutex: &RedisMutex,
+    limit: Duration,
     asked: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Error> {
     let client = &mutex.0.client;
-    let until = client.env().now() + REPLY_TIMEOUT;
+    let until = client.env().now() + limit;
     mutex.wait(async {
         let silent = || Err(Fault::unknown(format!("no answer from {} in time", client.address())));
         let answer = within(client.env(), until, asked).await.unwrap_or_else(silent);

@@ -175,8 +175,9 @@ impl Guard {
     ///
     /// # Errors
     /// [`Error::Lost`] if it was no longer ours. [`Error::Unavailable`] if the server did not
-    /// answer for two seconds, [`Error::Denied`] if it does not let this user release; the release
-    /// is then retried in the background until the lease has ended.
+    /// answer within [`reply_timeout`](crate::Builder::reply_timeout), [`Error::Denied`] if it does
+    /// not let this user release; the release is then retried in the background until the lease
+    /// has ended.
     ///
     /// # Cancel safety
     /// If cancelled, the release continues in the background.

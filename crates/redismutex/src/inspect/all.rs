@@ -3,8 +3,6 @@
 use crate::mutex::inner::{MutexInner, keys_of};
 use crate::runtime::join::{connections, join_all};
 use crate::{Error, Inspection};
-use redismutex_core::engine::{Env as _, Lane};
-use redismutex_core::machine::REPLY_TIMEOUT;
 use redismutex_core::protocol::{
     Command, Gate, Inspection as InspectReply, LockKeys, Request, Script,
 };
@@ -17,7 +15,6 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
     mutex: &MutexInner,
     keys: &[K],
 ) -> Result<Vec<Result<Inspection, Error>>, Error> {
-    let servers = &mutex.client.servers;
     mutex.client.ready()?;
     if connections(&mutex.client).is_empty() {
         mutex.client.connect().await?;
@@ -26,11 +23,10 @@ pub(crate) async fn inspect_all<K: AsRef<[u8]>>(
         // Preloading avoids sending the script with every request. A refusal is harmless.
         drop(connection.command(&["SCRIPT", "LOAD", Script::Inspect(Gate::Off).source()]));
     }
-    let until = servers.env().now() + REPLY_TIMEOUT;
     let inspect = |keys: Result<Arc<LockKeys>, Error>| async move {
         let (keys, command) = (keys?, Command::Inspect { most: LISTED_WAITERS });
         let request = Request { keys: keys.clone(), command };
-        let reply = servers.ask(Lane::Callers, request, until).await.reply;
+        let reply = mutex.client.reply(request).await?;
         let seen = reply.and_then(|value| InspectReply::parse(&value));
         seen.map(Inspection::from).map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
     };

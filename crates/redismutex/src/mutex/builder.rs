@@ -221,6 +221,18 @@ macro_rules! builder_settings {
             self
         }
 
+        /// How long a call waits for a server that says nothing; 3 s unless set here or in the URL.
+        /// A `socket_timeout` above 5 s in the URL raises that default.
+        ///
+        /// A try and a release fail after this much silence, which includes repeating the request
+        /// on a new connection. A slow link does not count as silence: a call whose steps are being
+        /// answered goes on for up to five times as long. Leases and the signal of their loss do
+        /// not depend on this setting.
+        pub fn reply_timeout(mut self, timeout: Duration) -> Self {
+            self.0.deployment.reply_timeout = Some(timeout);
+            self
+        }
+
         /// The longest time that renewal keeps a lock before it is lost. No limit unless set.
         pub fn max_hold(mut self, max_hold: Duration) -> Self {
             self.0.settings.max_hold = Some(max_hold);
@@ -272,8 +284,8 @@ macro_rules! builder_settings {
         /// If it returns no user, the URL's user applies. When a login expires, as with a token,
         /// the mutex reconnects and calls it again. Its error is a message for the user.
         ///
-        /// `ask` runs on its own thread and must return within five seconds. The thread lives until
-        /// `ask` returns, so give any I/O in `ask` a timeout.
+        /// `ask` runs on its own thread and must return within five seconds, unless `reply_timeout`
+        /// is raised. The thread lives until `ask` returns, so give any I/O in `ask` a timeout.
         pub fn credentials(
             mut self,
             ask: impl Fn() -> Result<(Option<String>, Option<String>), String> + Send + Sync + 'static,

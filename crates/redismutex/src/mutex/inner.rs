@@ -7,7 +7,7 @@ use crate::runtime::os::OsEnv;
 use crate::runtime::telemetry::WaitMetrics;
 use crate::{Error, Inspection};
 use redismutex_core::engine::{
-    AcquireError, Env as _, HeldLock, Lane, acquire, acquire_if_free, adopt, lock, within,
+    self, AcquireError, Env as _, HeldLock, acquire, acquire_if_free, adopt, lock, within,
 };
 use redismutex_core::external::{ForcedRelease, RetriedWrite, Step};
 use redismutex_core::protocol::{
@@ -36,7 +36,6 @@ enum HolderQuery {
 }
 
 const LISTED_WAITERS: usize = 100;
-const HOLDER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl MutexInner {
     pub(crate) fn new(client: Arc<Client>, settings: Settings, default_expiry: Duration) -> Self {
@@ -80,7 +79,7 @@ impl MutexInner {
     pub(crate) async fn with_holder(&self, error: Error, token: &str) -> Error {
         let Error::BlockTimeExceeded { key, .. } = &error else { return error };
         let (env, inspection) = (self.client.env(), self.inspect(key.as_bytes()));
-        let inspection = within(env, env.now() + HOLDER_QUERY_TIMEOUT, inspection).await;
+        let inspection = within(env, env.now() + env.limits().late_reply(), inspection).await;
         error.with_holder(inspection.and_then(Result::ok), token)
     }
 
@@ -207,21 +206,9 @@ impl MutexInner {
         InspectReply::parse(&reply).ok()?.grant
     }
 
-    pub(crate) async fn write(&self, mut write: RetriedWrite) -> Result<(), Error> {
+    pub(crate) async fn write(&self, write: RetriedWrite) -> Result<(), Error> {
         self.client.ready()?;
-        let (env, servers) = (self.client.env(), &self.client.servers);
-        loop {
-            match write.step(env.now())? {
-                Step::Ask(mut request) => {
-                    self.set_fence_retention(&mut request.keys);
-                    let until = write.reply_deadline(env.now());
-                    let response = servers.ask(Lane::Callers, request, until).await;
-                    write.answered(env.now(), response.reply);
-                }
-                Step::Wait(pause) => env.sleep_until(env.now() + pause).await,
-                Step::Done(()) => return Ok(()),
-            }
-        }
+        Ok(engine::write(&self.client.servers, write, self.client.fence_retention).await?)
     }
 
     pub(crate) async fn release_by_force(&self, key: &[u8]) -> Result<bool, Error> {

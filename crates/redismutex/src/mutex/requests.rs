@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::runtime::client::Client;
 use redismutex_core::engine::{Env as _, Lane};
-use redismutex_core::machine::REPLY_TIMEOUT;
+use redismutex_core::machine::CallTimer;
 use redismutex_core::protocol::{Command, Fault, LockKeys, Request, Value};
 use std::sync::Arc;
 
@@ -32,14 +32,19 @@ impl Client {
     /// Sends the request, and retries once in case the idle connection had died.
     pub(crate) async fn reply(&self, request: Request) -> Result<Result<Value, Fault>, Error> {
         self.ready()?;
-        let servers = &self.servers;
-        let until = || servers.env().now() + REPLY_TIMEOUT;
-        let first = servers.ask(Lane::Callers, request.clone(), until()).await.reply;
-        match first {
-            Err(fault) if fault.may_pass() => {
-                Ok(servers.ask(Lane::Callers, request, until()).await.reply)
+        let env = self.env();
+        let mut timer = CallTimer::new(env.limits(), env.now(), env.now());
+        let ask = |deadline| self.servers.ask(Lane::Callers, request.clone(), deadline);
+        Ok(match ask(timer.deadline(env.now())).await.reply {
+            Err(fault) if timer.repeats_after(env.now(), &fault) || is_refusal_for_now(&fault) => {
+                ask(timer.deadline(env.now())).await.reply
             }
-            reply => Ok(reply),
-        }
+            reply => reply,
+        })
     }
+}
+
+/// Such as READONLY, after which the second request goes to the new primary.
+fn is_refusal_for_now(fault: &Fault) -> bool {
+    fault.may_pass() && !fault.code.is_empty()
 }

@@ -8,6 +8,7 @@ pub(crate) mod config;
 pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod dial;
+pub(crate) mod link;
 mod oneshot;
 mod rejection;
 mod resp;

@@ -6,6 +6,7 @@ use crate::net::config::{Address, Endpoint, Topology};
 use crate::net::connection::Connection;
 use crate::net::connector::identity::ClusterMembers;
 use crate::net::dial::DialTarget;
+use crate::net::link::Link;
 use crate::net::sentinel::SentinelClient;
 use crate::sys::reactor::TaskHandle;
 use crate::sys::threads::Threads;
@@ -22,8 +23,6 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// How long dropping the last handle waits for pending releases.
-const LAST_RELEASES_TIMEOUT: Duration = Duration::from_secs(1);
 const LAST_RELEASES_POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 /// The servers and background tasks that a mutex shares with its clones and guards.
@@ -54,7 +53,9 @@ impl Client {
         // A blocked caller can read only one connection, so the reactor reads those of a quorum.
         let needs_reactor = !is_alone && matches!(reader, ReaderChoice::Waiters);
         let reader = if needs_reactor { ReaderChoice::Reactor } else { reader };
-        let os = |target| OsEnv::new(threads.clone(), target, reader.clone());
+        let timeouts = voters.iter_mut().map(|it| it.access_mut().deployment.reply_timeout);
+        let link = Arc::new(Link::new(timeouts.flatten().max()));
+        let os = |target| OsEnv::new(threads.clone(), target, reader.clone(), link.clone());
         let route = |mut topology: Topology| {
             let deployment = topology.access_mut().deployment;
             let may_pause = deployment.after_restart.unwrap_or_default() == AfterRestart::Pause;
@@ -130,7 +131,8 @@ impl Client {
             threads.start()?;
             threads.reactor.spawn(RestartAfterPanic(Watchdog::new(self.servers.clone())));
             let follow = |(sentinels, node): &(Arc<SentinelClient>, Arc<Node<OsEnv>>)| {
-                let (connector, node) = (self.env().connector(), Arc::downgrade(node));
+                let (connector, node) =
+                    (self.env().connector(Lane::Background), Arc::downgrade(node));
                 let leave = move |finder| {
                     if let Some(node) = node.upgrade() {
                         node.replaced("the Sentinels name another primary", finder);
@@ -160,7 +162,7 @@ impl Client {
 
     /// Waits for pending releases, because the process may be about to exit.
     fn finish(&self) {
-        let until = self.env().now() + LAST_RELEASES_TIMEOUT;
+        let until = self.env().now() + self.env().limits().last_reply();
         while self.is_releasing() && self.env().now() < until {
             std::thread::sleep(LAST_RELEASES_POLL_INTERVAL);
         }

@@ -7,6 +7,7 @@ use crate::net::connector::Connector;
 use crate::net::connector::warnings::Warnings;
 use crate::net::dial::DialTarget;
 use crate::net::dial::attempt::{AttachCallback, ConnectAttempt};
+use crate::net::link::Link;
 use crate::sys::clock;
 use crate::sys::process::OwnerProcess;
 use crate::sys::sleep::Sleep;
@@ -14,7 +15,7 @@ use crate::sys::threads::Threads;
 use crate::sys::timer::{Alarm, Timer, TimerKey};
 use redismutex_core::engine::{ConnectOptions, Env, Event, EventKind, Lane, Lease, lock};
 use redismutex_core::protocol::Key;
-use redismutex_core::{ConnectionId, Instant};
+use redismutex_core::{ConnectionId, Instant, TimeLimits};
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -47,31 +48,37 @@ pub(crate) fn waited_for() -> Option<ConnectionId> {
 #[derive(Clone)]
 pub(crate) struct OsEnv(Arc<OsEnvInner>);
 
+#[derive(Clone)]
 struct OsEnvInner {
     threads: Arc<Threads>,
     target: DialTarget,
     reader: ReaderChoice,
     /// Shared by the nodes of a cluster.
     warnings: Arc<Warnings>,
+    /// Shared by all servers of a mutex.
+    link: Arc<Link>,
 }
 
 impl OsEnv {
-    pub(crate) fn new(threads: Arc<Threads>, target: DialTarget, reader: ReaderChoice) -> Self {
+    pub(crate) fn new(
+        threads: Arc<Threads>,
+        target: DialTarget,
+        reader: ReaderChoice,
+        link: Arc<Link>,
+    ) -> Self {
         let warnings = Arc::new(Warnings::new(|fault| {
             let (key, label) = (Key::new(b""), "".into());
             telemetry::report(Event { key, label, kind: EventKind::Degraded(fault) });
         }));
-        Self(Arc::new(OsEnvInner { threads, target, reader, warnings }))
+        Self(Arc::new(OsEnvInner { threads, target, reader, warnings, link }))
     }
 
     fn with_target(&self, target: DialTarget) -> Self {
-        let OsEnvInner { threads, reader, warnings, .. } = &*self.0;
-        let (threads, reader, warnings) = (threads.clone(), reader.clone(), warnings.clone());
-        Self(Arc::new(OsEnvInner { threads, target, reader, warnings }))
+        Self(Arc::new(OsEnvInner { target, ..(*self.0).clone() }))
     }
 
-    pub(crate) fn connector(&self) -> Connector {
-        Connector::new(&self.0.threads, self.0.warnings.clone())
+    pub(crate) fn connector(&self, lane: Lane) -> Connector {
+        Connector::new(&self.0.threads, self.0.warnings.clone(), self.0.link.clone(), lane)
     }
 
     pub(crate) fn threads(&self) -> &Threads {
@@ -106,6 +113,10 @@ impl Env for OsEnv {
         Sleep::new(when, self.0.threads.timer.clone())
     }
 
+    fn limits(&self) -> TimeLimits {
+        self.0.link.limits()
+    }
+
     fn dial(&self, opening: ConnectOptions) -> ConnectAttempt {
         let attach = match (opening.lane, &self.0.reader) {
             (Lane::Callers, ReaderChoice::External(driver)) => Some(driver()),
@@ -120,11 +131,16 @@ impl Env for OsEnv {
             (Lane::Callers, ReaderChoice::Waiters) => ActiveReader::Waiters,
             _ => ActiveReader::Reactor,
         };
-        ConnectAttempt::new(self.connector(), self.0.target.clone(), opening, read_by, attach)
+        let connector = self.connector(opening.lane);
+        ConnectAttempt::new(connector, self.0.target.clone(), opening, read_by, attach)
     }
 
     fn step(dial: &ConnectAttempt) -> String {
         dial.step()
+    }
+
+    fn last_reply(dial: &ConnectAttempt) -> Option<Instant> {
+        dial.last_reply()
     }
 
     fn waits_for(&self, connection: Option<ConnectionId>) {

@@ -1,11 +1,12 @@
 //! Calls `get_or_compute` and `invalidate` over the engine, as the library does.
 
-use crate::clients::env::{pause, with_timeout};
+use crate::clients::env::with_timeout;
 use crate::clients::worker::Worker;
 use crate::judge::Guard;
 use crate::time::ms;
-use redismutex_core::engine::{Env as _, Flight, Lane, Lease, Lost, join_flight, release};
-use redismutex_core::external::{RetriedWrite, Step};
+use redismutex_core::DEFAULT_FENCE_RETENTION;
+use redismutex_core::engine::{self, Env as _, Flight, Lease, Lost, join_flight, release};
+use redismutex_core::external::RetriedWrite;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -85,23 +86,11 @@ impl Worker {
     }
 
     /// Drives `write`, and sometimes cancels it. Returns whether it has succeeded.
-    async fn write(&self, key: usize, mut write: RetriedWrite) -> bool {
+    async fn write(&self, key: usize, write: RetriedWrite) -> bool {
         let env = &self.env;
         let begun = env.sim.with(|world| world.now);
-        let writing = async {
-            while let Ok(step) = write.step(env.now()) {
-                match step {
-                    Step::Ask(request) => {
-                        let until = write.reply_deadline(env.now());
-                        let response = self.servers.ask(Lane::Callers, request, until).await;
-                        write.answered(env.now(), response.reply);
-                    }
-                    Step::Wait(time) => pause(env, time).await,
-                    Step::Done(()) => return true,
-                }
-            }
-            false
-        };
+        let writing =
+            async { engine::write(&self.servers, write, DEFAULT_FENCE_RETENTION).await.is_ok() };
         let timeout = env.draw(|rng, _| rng.chance(0.1).then(|| rng.between(ms(1) / 20, ms(500))));
         let outcome = env.cancel_after(timeout, writing).await;
         env.judge(|judge, world| judge.on_write_end(world, key, begun));

@@ -3,7 +3,8 @@
 use crate::mutant::InjectedBug;
 use crate::time::{Nanos, SECOND, nanos};
 use crate::world::{Event, World};
-use redismutex_core::engine::{ReplySlot, SENTINEL_QUERY_TIMEOUT};
+use redismutex_core::TimeLimits;
+use redismutex_core::engine::ReplySlot;
 use redismutex_core::protocol::Value;
 use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use std::time::Duration;
@@ -57,7 +58,8 @@ impl World {
         let confirms = self.sentinel_readings(wire).iter().any(|it| it.confirms_until() > then);
         self.note(|_| format!("p{process} asks the Sentinels about {}: {confirms}", wire + 1));
         self.tally.unconfirmed += u64::from(!confirms);
-        let ends = if confirms { answered } else { self.now + nanos(SENTINEL_QUERY_TIMEOUT) };
+        let timeout = nanos(TimeLimits::default().sentinel_query());
+        let ends = if confirms { answered } else { self.now + timeout };
         self.schedule(answered, Event::SentinelsAnswer(SentinelQuery { process, slot, ends }));
         confirms
     }

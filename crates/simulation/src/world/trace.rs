@@ -42,7 +42,7 @@ pub(crate) fn describe(call: &Call, reply: &Reply, published: &[PublishedMessage
                 Command::Renew { token, expiry } => {
                     format!("renew {lock} {token} to {expiry:?}")
                 }
-                Command::Extend { token, expiry } => {
+                Command::Extend { token, expiry, .. } => {
                     format!("extend {lock} {token} to {expiry:?}")
                 }
                 Command::Release { token, entry, .. } => {

@@ -115,19 +115,21 @@ def from_url(url: str) -> ServerConfig:
 
 def from_quorum(connections: Any) -> ServerConfig:
     servers = [from_url(one) if is_url(one) else from_client(one) for one in connections]
-    urls = []
+    urls, timeouts = [], []
     for one, server in zip(connections, servers):
         if isinstance(server, UnsupportedClient):
             raise MutexConfigError(f"{describe(one)} cannot be one of several servers: {server.reason}")
         shared = ("credentials", "tls_roots", "tls_client", "names", "proxy")
         if any(server[name] is not None for name in shared):  # type: ignore[literal-required]
             raise MutexConfigError(f"{describe(one)} cannot be one of several servers: give its URL instead")
+        timeouts.append(server["socket_timeout"] or 0.0)
         login = (("username", server["username"]), ("password", server["password"]))
         parameters = "&".join(f"{name}={quote_plus(value)}" for name, value in login if value)
         urls.append(
             f"{server['url']}{'&' if '?' in server['url'] else '?'}{parameters}" if parameters else server["url"]
         )
-    return {**_server(urls[0]), "others": [_SecretStr(url) for url in urls[1:]]}
+    others: list[str] = [_SecretStr(url) for url in urls[1:]]
+    return {**_server(urls[0]), "others": others, "socket_timeout": max(timeouts)}
 
 
 def from_client(connection: Any, falls_back: bool = False) -> Union[ServerConfig, UnsupportedClient]:
@@ -169,7 +171,7 @@ def lock_place(connection: Any, server: Optional[ServerConfig]) -> tuple[object,
     """A value that is equal for connections with the same locks, on either transport, and the key
     mapping. The client object is the last resort, because Django makes a new one for each call."""
     if server is not None and server["proxy"] is None:
-        return identity({**server, "failover": NO_FAILOVER}), server["names"]
+        return _place(server), server["names"]
     profile = overrides.profile(connection)
     client = profile.client
     pool = getattr(client, "connection_pool", None) or client
@@ -177,8 +179,12 @@ def lock_place(connection: Any, server: Optional[ServerConfig]) -> tuple[object,
         return (type(client), id(client if overrides.single_connection_reason(client) else pool)), profile.names
     if pool not in _places:
         found = _from_settings(client)
-        _places[pool] = id(pool) if isinstance(found, UnsupportedClient) else identity(found)
+        _places[pool] = id(pool) if isinstance(found, UnsupportedClient) else _place(found)
     return _places[pool], profile.names
+
+
+def _place(server: ServerConfig) -> object:
+    return identity({**server, "failover": NO_FAILOVER, "socket_timeout": None})
 
 
 def has_fallen_back(server: Optional[ServerConfig]) -> bool:
@@ -215,6 +221,8 @@ def _from_endpoint(endpoint: Union[topology.Endpoint, str], module: str) -> Unio
     if _is_awaited(endpoint.settings.get("credential_provider")):
         return UnsupportedClient("its credentials have to be awaited")
     server = _server(("rediss" if endpoint.encrypted else "redis") + endpoint.url)
+    timeout = endpoint.settings.get("socket_timeout")
+    server["socket_timeout"] = float(timeout) if isinstance(timeout, (int, float)) else None
     try:
         _set_login(server, endpoint.settings)
     except UnicodeDecodeError:
@@ -324,6 +332,7 @@ def _server(url: str) -> ServerConfig:
         "tls_roots": None,
         "tls_client": None,
         "failover": NO_FAILOVER,
+        "socket_timeout": None,
         "names": None,
         "proxy": None,
         "fallback": None,

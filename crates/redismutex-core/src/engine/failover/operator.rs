@@ -5,7 +5,6 @@ use crate::engine::failover::eras::{EraTracker, HISTORY_FRESH_FOR};
 use crate::engine::failover::history::{FORMER_HOME_SLOTS, NO_REPLICATION_ID};
 use crate::engine::failover::prover::{prove, replica_addresses, replica_status, status_of};
 use crate::engine::{Connection, Env, Lane, Node, Route, Servers, within};
-use crate::machine::REPLY_TIMEOUT;
 use crate::protocol::failover::operator::{Amendment, StoredEra, amend, preview, send_source_once};
 use crate::protocol::failover::proof::ProvableFailover;
 use crate::protocol::failover::{
@@ -378,7 +377,8 @@ impl<E: Env> Primary<E> {
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-        let answer = within(self.node.env(), self.after(REPLY_TIMEOUT), work).await;
+        let env = self.node.env();
+        let answer = within(env, self.after(env.limits().reply_timeout), work).await;
         answer.unwrap_or_else(|| Err(Fault::unknown("no answer in time")))
     }
 

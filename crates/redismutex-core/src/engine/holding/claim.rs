@@ -1,10 +1,10 @@
 //! The cleanup guard of an acquisition, created before the first request is sent.
 
-use crate::Instant;
 use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::{Dispatch, Env, Lane, Lease, Servers};
 use crate::machine::{AFTER_LEASE, Announcement, Doubt, DroppedGuard, PendingRelease, Response};
 use crate::protocol::{LockKeys, Request};
+use crate::{Instant, ReplyDeadline};
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Weak};
 use std::task::Poll;
@@ -108,7 +108,7 @@ impl<E: Env> Claim<E> {
     }
 
     /// Sends a request. If the future is dropped, the claim keeps the request in flight.
-    pub(crate) async fn ask(&mut self, request: Request, until: Instant) -> Response {
+    pub(crate) async fn ask(&mut self, request: Request, until: ReplyDeadline) -> Response {
         let ask = self.servers.ask(Lane::Callers, request, until).made_for(self.restore.clone());
         let ask = self.ask.insert(Box::new(ask));
         let response = (&mut **ask).await;
@@ -158,6 +158,9 @@ impl<E: Env> Claim<E> {
     /// Ends the claim without a release, so that the lease expires.
     pub(crate) fn leak(mut self) {
         self.is_armed = false;
+        if self.pending.doubt != Doubt::None {
+            self.servers.leaked_in_doubt(self.pending.clone());
+        }
     }
 
     fn take(&mut self) -> bool {

@@ -18,7 +18,6 @@ use std::time::Duration;
 /// Renewals are duplicated (`Purpose::Spare`) only while at most this many requests are pending.
 const MAX_RENEWALS_WITH_SPARE: usize = 10;
 const MAX_IN_FLIGHT: usize = 2000;
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Renews leases and sends late releases. Ends when its mutex was dropped and no release is left.
 pub struct Watchdog<E: Env> {
@@ -72,7 +71,8 @@ impl<E: Env> Watchdog<E> {
         for DetachedRequest { ask, release } in self.servers.detached.take() {
             let work =
                 release.map_or(Purpose::Discard, |(id, pending)| Purpose::Release(id, pending));
-            self.in_flight.push_back(PendingRequest::new(ask, work, now, RELEASE_TIMEOUT));
+            let timeout = self.timeout_of(&work);
+            self.in_flight.push_back(PendingRequest::new(ask, work, now, timeout));
         }
         let began = !due.is_empty();
         // Renewals first: a late release harms less than a late renewal.
@@ -82,6 +82,17 @@ impl<E: Env> Watchdog<E> {
             self.start(id, job, now, has_few);
         }
         began
+    }
+
+    /// The timeout of a request that is no renewal. `reply_timeout` may only lengthen that of a
+    /// release: a timeout closes a connection that renewals use, and requests to a hung voter must
+    /// not pile up.
+    fn timeout_of(&self, work: &Purpose) -> Duration {
+        let limits = self.servers.env().limits();
+        match work {
+            Purpose::Release(..) => limits.for_connecting().late_reply(),
+            _ => limits.for_leases().late_reply(),
+        }
     }
 
     /// How many more jobs may start. Requests whose reply is not needed do not count.
@@ -120,7 +131,9 @@ impl<E: Env> Watchdog<E> {
                 (request, Purpose::Renew(id, lease, extension), timeout)
             }
             Job::Release(pending) => {
-                (pending.request(now), Purpose::Release(id, *pending), RELEASE_TIMEOUT)
+                let (request, work) = (pending.request(now), Purpose::Release(id, *pending));
+                let timeout = self.timeout_of(&work);
+                (request, work, timeout)
             }
         };
         let ask = self.servers.ask(Lane::Background, request, Instant::NEVER).made_for(holder);

@@ -1,6 +1,5 @@
 //! Sends one request to every server of a quorum, and collects the votes.
 
-use crate::Instant;
 use crate::engine::acquire::pause;
 use crate::engine::quorum::same_server::find_duplicate;
 use crate::engine::transport::exchange::Exchange;
@@ -10,6 +9,7 @@ use crate::engine::{Env, Lane};
 use crate::machine::Response;
 use crate::protocol::{Effect, Fault, Request};
 use crate::quorum::Ballot;
+use crate::{Instant, ReplyDeadline};
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -41,7 +41,7 @@ impl<E: Env> QuorumRequest<E> {
         lane: Lane,
         request: &Request,
         now: Instant,
-        deadline: Instant,
+        deadline: ReplyDeadline,
     ) -> Self {
         let exchange = |(index, route)| {
             Exchange::new(route, lane, request.clone(), now, deadline).of_voter(index)

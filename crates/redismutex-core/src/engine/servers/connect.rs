@@ -10,10 +10,6 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
-
-/// How long the last servers may take to connect once a majority has.
-const LAST_VOTERS_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) async fn connect<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(), Fault> {
     connect_to_majority(env, routes).await?;
@@ -53,7 +49,7 @@ async fn connect_to_majority<E: Env>(env: &E, routes: &[Route<E>]) -> Result<(),
                 Poll::Ready(Err(unreachable(connected, voters, std::mem::take(&mut faults))))
             }
             None if connected > voters / 2 => {
-                let until = env.now() + LAST_VOTERS_TIMEOUT;
+                let until = env.now() + env.limits().last_voters();
                 let sleep = sleep.get_or_insert_with(|| env.sleep_until(until));
                 Pin::new(sleep).poll(cx).map(Ok)
             }

@@ -4,13 +4,33 @@ use super::Servers;
 use super::dispatch::DetachedRequest;
 use crate::Instant;
 use crate::engine::transport::route::Route;
-use crate::engine::{Connection as _, Env, Event, EventKind, Lane};
-use crate::machine::{LossReason, PendingRelease, Response};
+use crate::engine::{Connection as _, Env, Event, EventKind, Lane, lock};
+use crate::machine::{AFTER_LEASE, LossReason, PendingRelease, Response};
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
+/// The capacity of `Servers::leaked`, whose locks may expire or be released by another process.
+const MAX_LEAKED: usize = 1000;
+
 impl<E: Env> Servers<E> {
+    pub(crate) fn leaked_in_doubt(&self, pending: PendingRelease) {
+        let mut leaked = lock(&self.leaked);
+        leaked.truncate(MAX_LEAKED - 1);
+        leaked.push_front(pending);
+    }
+
+    /// Called after the release of a lock that has no guard. If a late acquire of `token` may take
+    /// the lock again, the watchdog repeats the release, as it does for a guard.
+    pub(crate) fn released_by_token(&self, token: &str) {
+        let mut leaked = lock(&self.leaked);
+        let found = leaked.iter().position(|pending| &*pending.token == token);
+        let Some(pending) = found.and_then(|index| leaked.remove(index)) else { return };
+        let now = self.env.now();
+        let until = now + pending.longest_lease + AFTER_LEASE;
+        self.inbox.background.schedule_release(PendingRelease { until, ..pending }, now);
+    }
+
     /// Sends a release and does not wait for the reply. With an open connection, the request is
     /// written when this returns.
     pub fn release_detached(&self, mut pending: PendingRelease) {

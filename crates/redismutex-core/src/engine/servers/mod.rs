@@ -9,11 +9,12 @@ use crate::engine::quorum::waiting::ReleaseChannel;
 use crate::engine::transport::node::Node;
 use crate::engine::transport::route::Route;
 use crate::engine::{Env, Exchange, HeldLock, Inbox, Lane, LocalFlights, WaitFaults};
-use crate::machine::Subscription;
+use crate::machine::{PendingRelease, Subscription};
 use crate::protocol::{Fault, LockKeys, Request};
-use crate::{ConnectionId, Instant, LONGEST};
+use crate::{ConnectionId, LONGEST, ReplyDeadline};
 use dispatch::{DetachedQueue, Dispatch};
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The servers of one mutex: a single server, a cluster or a quorum. All requests start here.
@@ -24,6 +25,8 @@ pub struct Servers<E: Env> {
     voters: Vec<Route<E>>,
     pub(crate) detached: Arc<DetachedQueue<E>>,
     wait_faults: WaitFaults,
+    /// The newest locks without a guard whose first acquire is unanswered and may still run.
+    leaked: Mutex<VecDeque<PendingRelease>>,
     pub(crate) flights: LocalFlights<HeldLock<E>>,
 }
 
@@ -31,8 +34,8 @@ impl<E: Env> Servers<E> {
     /// `voters` must not be empty. `process` must be unique among all client processes.
     pub fn new(env: E, inbox: Arc<Inbox>, process: Arc<str>, voters: Vec<Route<E>>) -> Self {
         let detached = Arc::new(DetachedQueue::new(inbox.background.clone()));
-        let (wait_faults, flights) = Default::default();
-        Self { env, inbox, process, voters, detached, wait_faults, flights }
+        let (wait_faults, leaked, flights) = Default::default();
+        Self { env, inbox, process, voters, detached, wait_faults, leaked, flights }
     }
 
     /// The environment, for its clock and timers.
@@ -95,8 +98,13 @@ impl<E: Env> Servers<E> {
     }
 
     /// Sends `request`, and waits for the reply until `until`.
-    pub fn ask(&self, lane: Lane, request: Request, until: Instant) -> Dispatch<E> {
-        let now = self.env.now();
+    pub fn ask(
+        &self,
+        lane: Lane,
+        request: Request,
+        until: impl Into<ReplyDeadline>,
+    ) -> Dispatch<E> {
+        let (now, until) = (self.env.now(), until.into());
         if let [route] = &*self.voters {
             return Dispatch::One(Exchange::new(route, lane, request, now, until));
         }

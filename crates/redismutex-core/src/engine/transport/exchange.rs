@@ -1,6 +1,7 @@
 //! One request to one server: connecting, writing, and waiting for the reply.
 
 mod replied;
+mod silence;
 
 use crate::engine::failover::attempt::RequestAttempt as _;
 use crate::engine::failover::checks::FailoverChecks;
@@ -15,7 +16,8 @@ use crate::engine::{CallMode, Connection, Env, Lane, Reply};
 use crate::machine::Response;
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Effect, Fault, Gate, Request, Value};
-use crate::{ConnectionId, Instant};
+use crate::{ConnectionId, Instant, ReplyDeadline};
+use silence::SilenceTimer;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,8 +30,7 @@ pub struct Exchange<E: Env> {
     target: RoutedRequest<E>,
     failover: FailoverChecks,
     phase: Phase<E>,
-    deadline: Instant,
-    sleep: Option<E::Sleep>,
+    timer: SilenceTimer<E>,
     written_on: Option<ConnectionId>,
     digest_refused: Option<Fault>,
     /// Whether the request may have shared one script call with others.
@@ -62,7 +63,7 @@ impl<E: Env> Exchange<E> {
         lane: Lane,
         request: Request,
         now: Instant,
-        deadline: Instant,
+        deadline: ReplyDeadline,
     ) -> Self {
         let node = route.node(&request.keys);
         Self {
@@ -82,8 +83,7 @@ impl<E: Env> Exchange<E> {
                 sent: now,
             },
             failover: FailoverChecks::default(),
-            deadline,
-            sleep: None,
+            timer: SilenceTimer::new(now, deadline),
             written_on: None,
             digest_refused: None,
             may_be_batched: false,
@@ -119,6 +119,7 @@ impl<E: Env> Exchange<E> {
     /// Called when the quorum has decided without this server. From then on, a request that takes
     /// the lock or may shorten its lease is not written, because it could arrive after the release.
     pub(crate) fn outvoted(&mut self) {
+        self.timer.keep_connection();
         let RoutedRequest { request, node, dialect, sent, .. } = &self.target;
         let may_shorten = match request.effect() {
             Effect::Replaces => true,
@@ -248,6 +249,7 @@ impl<E: Env> Exchange<E> {
     }
 
     fn enter(&mut self, phase: Phase<E>) -> Option<Response> {
+        self.note_replies();
         self.phase = phase;
         None
     }
@@ -336,18 +338,18 @@ impl<E: Env> Future for Exchange<E> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response> {
         let this = self.get_mut();
-        while let Poll::Ready(response) = this.advance(cx) {
-            if let Some(response) = response {
-                return Poll::Ready(response);
+        loop {
+            let polled = match this.advance(cx) {
+                Poll::Pending => this.poll_silence(cx),
+                advanced => advanced,
+            };
+            match polled {
+                Poll::Ready(Some(response)) => return Poll::Ready(response),
+                Poll::Ready(None) => {}
+                Poll::Pending => break,
             }
         }
-        let (env, deadline) = (this.target.node.env(), this.deadline);
-        env.waits_for(this.connection().map(|connection| connection.id()));
-        if deadline == Instant::NEVER {
-            return Poll::Pending;
-        }
-        let sleep = this.sleep.get_or_insert_with(|| env.sleep_until(deadline));
-        ready!(Pin::new(sleep).poll(cx));
-        Poll::Ready(this.timed_out())
+        this.target.node.env().waits_for(this.connection().map(|connection| connection.id()));
+        Poll::Pending
     }
 }

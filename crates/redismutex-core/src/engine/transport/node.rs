@@ -19,9 +19,6 @@ use std::sync::{Arc, Mutex};
 use std::task::Wake;
 use std::time::Duration;
 
-/// A connection is closed if a request is waiting on it and no reply at all arrives for this long.
-const SILENT_CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// The capacity of `NodeState::lock_only`. Forgetting a key costs one refused request.
 const MAX_LOCK_ONLY_KEYS: usize = 10_000;
 
@@ -76,7 +73,7 @@ struct LaneState<E: Env> {
     /// tries again instead of getting the stale error.
     is_abandoned: bool,
     /// The connection that left a request without a reply, and since when. Kept across requests, so
-    /// that several short timeouts add up to `SILENT_CONNECTION_TIMEOUT`.
+    /// that several short timeouts add up.
     silent: Option<(ConnectionId, Instant)>,
 }
 
@@ -147,7 +144,12 @@ impl<E: Env> Node<E> {
 
     /// The connection of a lane, which is opened if necessary.
     pub fn connection(self: &Arc<Self>, lane: Lane) -> Connecting<E> {
-        Connecting::new(self.clone(), lane)
+        Connecting::new(self.clone(), lane, None)
+    }
+
+    /// Another connection than `silent`, which is closed once the new one is open.
+    pub(crate) fn replacement(self: &Arc<Self>, lane: Lane, silent: ConnectionId) -> Connecting<E> {
+        Connecting::new(self.clone(), lane, Some(silent))
     }
 
     /// The step that the current connection attempt waits for; empty if unknown or not connecting.
@@ -278,15 +280,15 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Closes `connection` if it has had no reply for `timeout`, counted from `sent` or from an
-    /// earlier unanswered request.
+    /// Closes `connection` if it has had no reply for `timeout`, or about a second if that is less.
+    /// That counts from `sent`, or from an earlier unanswered request.
     pub(crate) fn suspect(&self, connection: &E::Connection, sent: Instant, timeout: Duration) {
         let (now, last_reply) = (self.env.now(), connection.last_reply());
         if last_reply > sent {
             return;
         }
         let since = self.silent_since(connection.id(), sent, last_reply);
-        if since + timeout.min(SILENT_CONNECTION_TIMEOUT) <= now {
+        if since + timeout.min(self.env.limits().for_leases().late_reply()) <= now {
             connection.close(&format!("no reply for {:?}", since.until(now)));
         }
     }

@@ -1,17 +1,17 @@
 //! The inputs and outputs of an acquisition.
 
 use crate::protocol::{Fault, LockKeys, Push, Request};
-use crate::{ConnectionId, Fence, Instant};
+use crate::{ConnectionId, Fence, Instant, ReplyDeadline};
 use std::sync::Arc;
 
 /// The next action for the driver.
 #[derive(Debug)]
 pub enum Step {
     /// Send the request, and call [`on_response`](super::Acquisition::on_response) by the deadline.
-    Ask(Request, Instant),
+    Ask(Request, ReplyDeadline),
     /// Subscribe to the channel of this process, and call
     /// [`subscribed`](super::Acquisition::subscribed) by the deadline.
-    Subscribe(Instant),
+    Subscribe(ReplyDeadline),
     /// Wait for a message or for this instant.
     Wait(Instant),
     /// The lock was acquired.

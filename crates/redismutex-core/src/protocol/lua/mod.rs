@@ -90,6 +90,7 @@ fn part(name: &str) -> &'static str {
         "place.lua" => include_str!("place.lua"),
         "role.lua" => include_str!("role.lua"),
         "score.lua" => include_str!("score.lua"),
+        "stale_cut.lua" => include_str!("stale_cut.lua"),
         "waiters.lua" => include_str!("waiters.lua"),
         "era.lua" => include_str!("../failover/era.lua"),
         "gate.lua" => include_str!("../failover/gate.lua"),

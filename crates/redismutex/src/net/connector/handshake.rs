@@ -3,6 +3,7 @@
 use super::probe::{self, ReadOnlyProbe};
 use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
+use crate::sys::clock;
 use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
 use redismutex_core::protocol::failover::{self, ERA, info_field};
 use redismutex_core::protocol::{Fault, FaultKind, Gate, Script, Value};
@@ -23,22 +24,34 @@ pub(crate) enum HandshakeLevel {
     Bare,
 }
 
+/// The outcome of a handshake.
+#[derive(Default)]
+pub(crate) struct Handshake {
+    /// The faster of two round trips, because the server may have stalled during one.
+    pub(crate) round_trip: Duration,
+    /// The reply to the caller's `question`, if that was sent.
+    pub(crate) answer: Option<Reply>,
+}
+
 pub(crate) async fn run(
     connection: &Arc<Connection>,
     address: &Address,
     login: &Login,
     options: &ConnectOptions,
     level: HandshakeLevel,
-) -> Result<(), Fault> {
-    let is_plain = level != HandshakeLevel::Full;
+    question: Option<&[&str]>,
+) -> Result<Handshake, Fault> {
+    let (is_plain, begun) = (level != HandshakeLevel::Full, clock::now());
     let HelloInfo { role, is_standalone } = authenticate(connection, login, is_plain).await?;
+    let logged_in = clock::now();
+    let round_trip = begun.until(logged_in);
     let database = address.access.database.to_string();
     let select = (address.access.database != 0).then(|| connection.command(&["SELECT", &database]));
     if level == HandshakeLevel::Bare {
         if let Some(select) = select {
             sent(select).await?;
         }
-        return Ok(());
+        return Ok(Handshake { round_trip, answer: None });
     }
     let server = connection.command(&["INFO", "server"]);
     let may_be_replica = address.access.accepts_replica;
@@ -51,6 +64,7 @@ pub(crate) async fn run(
     let batch = if is_standalone { address.access.batch } else { Some(false) };
     connection.set_takes_batches(batch == Some(true));
     let client = batch.is_none().then(|| connection.command(&["CLIENT", "INFO"]));
+    let answer = question.map(|words| connection.command(words));
     if options.lane == Lane::Callers {
         // Preloading saves a `NOSCRIPT` round trip at first use. A refusal is harmless.
         for script in [Script::Acquire(Gate::Off), Script::Renew, Script::Release(Gate::Off)] {
@@ -64,7 +78,9 @@ pub(crate) async fn run(
     if let Some(select) = select {
         sent(select).await?;
     }
-    identify(connection, login, options, server, history).await?;
+    let server = optional_text(server).await?.unwrap_or_default();
+    let round_trip = round_trip.min(logged_in.until(clock::now()));
+    identify(connection, login, options, &server, history).await?;
     let asked_role = match asked_role {
         Some(reply) => optional(reply).await?.and_then(|reply| text(reply.list()?.first()?)),
         None => None,
@@ -89,7 +105,7 @@ pub(crate) async fn run(
     }
     match connection.is_closed() {
         true => Err(Fault::not_sent("it closed the connection")),
-        false => Ok(()),
+        false => Ok(Handshake { round_trip, answer }),
     }
 }
 
@@ -100,14 +116,13 @@ async fn identify(
     connection: &Connection,
     login: &Login,
     options: &ConnectOptions,
-    server: Reply,
+    server: &str,
     history: Option<([Reply; 2], ReadOnlyProbe)>,
 ) -> Result<(), Fault> {
-    let server = optional_text(server).await?.unwrap_or_default();
-    if let Some(run) = info_field(&server, "run_id:") {
+    if let Some(run) = info_field(server, "run_id:") {
         connection.server.get_or_init(|| run.to_owned());
     }
-    let number = |name| info_field(&server, name)?.parse::<u64>().ok();
+    let number = |name| info_field(server, name)?.parse::<u64>().ok();
     let uptime = number("uptime_in_seconds:");
     let mut facts = ServerFacts { uptime: uptime.map(Duration::from_secs), ..Default::default() };
     if let Some(([replication, era], read_only)) = history {

@@ -7,7 +7,7 @@ use super::handshake::optional_text;
 use super::warnings::Warnings;
 use crate::net::config::{Address, Endpoint, HostPort};
 use crate::net::connection::Connection;
-use redismutex_core::engine::{Connection as _, lock};
+use redismutex_core::engine::{Connection as _, Reply, lock};
 use redismutex_core::protocol::Fault;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -23,15 +23,26 @@ pub(crate) enum ExpectedServer<'a> {
     Node(&'a ClusterMembers),
 }
 
+const CLUSTER_NODES: &[&str] = &["CLUSTER", "NODES"];
+
 impl ExpectedServer<'_> {
+    /// The command whose reply `verify` needs, so that it can travel with the handshake.
+    pub(crate) fn question(&self) -> Option<&'static [&'static str]> {
+        matches!(self, Self::Node(_)).then_some(CLUSTER_NODES)
+    }
+
     pub(crate) async fn verify(
         &self,
         connection: &Connection,
         address: &Address,
+        answer: Option<Reply>,
         warnings: &Warnings,
     ) -> Result<(), Fault> {
         match (self, connection.server()) {
-            (Self::Node(members), _) => members.verify(connection, address, warnings).await,
+            (Self::Node(members), _) => {
+                let nodes = answer.unwrap_or_else(|| connection.command(CLUSTER_NODES));
+                members.verify(nodes, address, warnings).await
+            }
             (Self::Primary(ids), Some(run_id)) => ids.verify(connection, run_id).await,
             // Without a run id there is nothing to check. The engine warns that `INFO` is refused.
             _ => Ok(()),
@@ -120,11 +131,11 @@ impl ClusterMembers {
 
     async fn verify(
         &self,
-        connection: &Connection,
+        nodes: Reply,
         address: &Address,
         warnings: &Warnings,
     ) -> Result<(), Fault> {
-        let nodes = optional_text(connection.command(&["CLUSTER", "NODES"])).await?;
+        let nodes = optional_text(nodes).await?;
         let seed = self.seed_at(address);
         if !self.admit(nodes.as_deref().unwrap_or_default(), seed) {
             return Err(Fault::not_sent(match seed {

@@ -13,6 +13,7 @@ use self::warnings::Warnings;
 use super::config::{Address, Endpoint, HostPort, Login};
 use super::connection::Connection;
 use super::connection::stream::Stream;
+use super::link::Link;
 use super::oneshot::Oneshot;
 use crate::sys::clock;
 use crate::sys::pacing::ReconnectLimiter;
@@ -20,8 +21,9 @@ use crate::sys::reactor::Reactor;
 use crate::sys::sleep::Sleep;
 use crate::sys::threads::Threads;
 use crate::sys::timer::Timer;
-use redismutex_core::engine::{Connection as _, Inbox, lock};
+use redismutex_core::engine::{Connection as _, Inbox, Lane, lock};
 use redismutex_core::protocol::Fault;
+use redismutex_core::{Instant, TimeLimits};
 use rustix::fd::OwnedFd;
 use socket2::SockAddr;
 use std::future::poll_fn;
@@ -33,8 +35,14 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How far an attempt to connect has come.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// The current step, for error messages.
+    pub(crate) step: String,
+    /// When a step was last answered, which tells a slow link from a silent server.
+    pub(crate) last_reply: Option<Instant>,
+}
 
 /// Opens connections: connects the socket and performs the handshake.
 #[derive(Clone)]
@@ -43,19 +51,32 @@ pub(crate) struct Connector {
     pub(crate) timer: Timer,
     pub(super) pacing: Arc<ReconnectLimiter>,
     pub(super) warnings: Arc<Warnings>,
-    /// The current step of the attempt, for error messages.
-    pub(crate) step: Arc<Mutex<String>>,
+    pub(super) link: Arc<Link>,
+    lane: Lane,
+    pub(crate) progress: Arc<Mutex<Progress>>,
 }
 
 impl Connector {
-    pub(crate) fn new(threads: &Threads, warnings: Arc<Warnings>) -> Self {
+    pub(crate) fn new(
+        threads: &Threads,
+        warnings: Arc<Warnings>,
+        link: Arc<Link>,
+        lane: Lane,
+    ) -> Self {
         let Threads { reactor, timer, pacing, .. } = threads;
         let (reactor, timer, pacing) = (reactor.clone(), timer.clone(), pacing.clone());
-        Self { reactor, timer, pacing, warnings, step: Arc::default() }
+        Self { reactor, timer, pacing, warnings, link, lane, progress: Arc::default() }
+    }
+
+    pub(super) fn limits(&self) -> TimeLimits {
+        match self.lane {
+            Lane::Callers => self.link.limits().for_connecting(),
+            Lane::Background => self.link.limits().for_leases(),
+        }
     }
 
     pub(super) fn set_step(&self, step: &str) {
-        step.clone_into(&mut lock(&self.step));
+        step.clone_into(&mut lock(&self.progress).step);
     }
 
     /// Opens a connection that the reactor reads. The caller does the handshake.
@@ -88,20 +109,48 @@ impl Connector {
         .await
     }
 
-    /// Runs blocking code on a new thread, and waits at most `limit` for the result.
+    /// Runs `exchange`, a fixed series of requests on `connection`. `None` if the server is silent
+    /// for `limit`.
+    pub(super) async fn unless_silent<T>(
+        &self,
+        connection: &Connection,
+        limit: Duration,
+        exchange: impl Future<Output = T>,
+    ) -> Option<T> {
+        let (mut exchange, begun) = (pin!(exchange), clock::now());
+        poll_fn(|cx| {
+            let heard = connection.last_reply().max(begun);
+            if heard > begun {
+                self.answered(heard);
+            }
+            if let Poll::Ready(value) = exchange.as_mut().poll(cx) {
+                return Poll::Ready(Some(value));
+            }
+            // The reactor polls this task, and keeps the deadline after the `Sleep` is dropped.
+            pin!(Sleep::new(heard + limit, self.timer.clone())).poll(cx).map(|()| None)
+        })
+        .await
+    }
+
+    fn answered(&self, when: Instant) {
+        let last_reply = &mut lock(&self.progress).last_reply;
+        *last_reply = Some(when).max(*last_reply);
+    }
+
+    /// Runs blocking code on a new thread, and waits a limited time for the result.
     async fn run_blocking<T: Send + 'static>(
         &self,
         address: &Address,
         what: &str,
-        limit: Duration,
         run: impl FnOnce() -> Result<T, String> + Send + 'static,
     ) -> Result<T, Fault> {
         self.set_step(what);
+        let limit = self.limits().system_step();
         let run =
             || catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("it panicked".into()));
         let outcome = spawn_helper(run)
             .map_err(|error| unreachable(address, format!("no thread for {what}: {error}")))?;
-        match self.within(limit, outcome).await {
+        match self.within(limit, outcome).await.inspect(|_| self.answered(clock::now())) {
             Some(outcome) => outcome.map_err(|why| unreachable(address, format!("{what}: {why}"))),
             None => Err(unreachable(address, format!("{what} took longer than {limit:?}"))),
         }
@@ -112,7 +161,7 @@ impl Connector {
             return Ok(address.access.login.clone());
         }
         let access = address.access.clone();
-        self.run_blocking(address, "the credentials", CREDENTIALS_TIMEOUT, move || access.login())
+        self.run_blocking(address, "the credentials", move || access.login())
             .await
             .map_err(Fault::without_outage)
     }
@@ -134,7 +183,7 @@ impl Connector {
             Ok(socket_addrs) => Ok(in_dialing_order(socket_addrs)),
             Err(error) => Err(error.to_string()),
         };
-        self.run_blocking(address, &name, LOOKUP_TIMEOUT, look_up).await
+        self.run_blocking(address, &name, look_up).await
     }
 
     #[cfg(feature = "tls-rustls")]
@@ -147,7 +196,7 @@ impl Connector {
         // Use a helper thread, because reading the certificate files may block.
         let (host, tls) = (host.clone(), tls.clone());
         let session = move || crate::net::tls::Session::new(&host, &tls);
-        let session = self.run_blocking(address, "the certificates", LOOKUP_TIMEOUT, session).await;
+        let session = self.run_blocking(address, "the certificates", session).await;
         Ok(Stream::encrypted(socket, session.map_err(Fault::without_outage)?))
     }
 

@@ -13,8 +13,8 @@ use rustix::fd::OwnedFd;
 use socket2::{Domain, SockAddr};
 use std::time::Duration;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const KEEP_ALIVE: Duration = Duration::from_secs(30);
+/// An idle connection is probed this often, which keeps it in the table of a NAT.
+const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 impl Connector {
     pub(super) async fn socket(
@@ -22,12 +22,13 @@ impl Connector {
         socket_addr: &SockAddr,
         address: &Address,
     ) -> Result<OwnedFd, Fault> {
-        let opened = self.within(CONNECT_TIMEOUT, self.open_socket(socket_addr)).await;
-        let slow = || unreachable(address, format!("no answer within {CONNECT_TIMEOUT:?}"));
+        let limit = self.limits().one_address();
+        let opened = self.within(limit, self.open_socket(socket_addr)).await;
+        let slow = || unreachable(address, format!("no answer within {limit:?}"));
         let socket = opened.ok_or_else(slow)?.map_err(|error| unreachable(address, error))?;
         if socket_addr.domain() != Domain::UNIX {
             let _ = socket.set_tcp_nodelay(true);
-            detect_dead_peer(&socket, KEEP_ALIVE);
+            detect_dead_peer(&socket, KEEP_ALIVE, self.limits().system_step());
         }
         Ok(socket.into())
     }

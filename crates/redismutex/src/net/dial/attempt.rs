@@ -2,10 +2,11 @@
 
 use super::{DialResult, DialTarget};
 use crate::net::connection::{ActiveReader, Connection};
-use crate::net::connector::Connector;
+use crate::net::connector::{Connector, Progress};
 use crate::net::oneshot::Oneshot;
 use crate::sys::pacing::LastReplyGetter;
 use crate::sys::reactor::TaskHandle;
+use redismutex_core::Instant;
 use redismutex_core::engine::{ConnectOptions, Connection as _, lock};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,7 +21,7 @@ pub(crate) type AttachCallback = Box<dyn FnOnce(&Arc<Connection>) -> io::Result<
 pub(crate) struct ConnectAttempt {
     outcome: Arc<Oneshot<DialResult>>,
     task: Option<TaskHandle>,
-    step: Arc<Mutex<String>>,
+    progress: Arc<Mutex<Progress>>,
 }
 
 impl ConnectAttempt {
@@ -33,7 +34,7 @@ impl ConnectAttempt {
         read_by: ActiveReader,
         attach: Option<AttachCallback>,
     ) -> Self {
-        let (outcome, step) = (Oneshot::new(), connector.step.clone());
+        let (outcome, progress) = (Oneshot::new(), connector.progress.clone());
         let (reactor, put) = (connector.reactor.clone(), outcome.clone());
         let task = reactor.spawn(async move {
             let server = target.to_string();
@@ -48,11 +49,15 @@ impl ConnectAttempt {
             }
             close(put.put(opened.map(|connection| hand_over(connection, read_by, attach))));
         });
-        Self { outcome, task: Some(task), step }
+        Self { outcome, task: Some(task), progress }
     }
 
     pub(crate) fn step(&self) -> String {
-        lock(&self.step).clone()
+        lock(&self.progress).step.clone()
+    }
+
+    pub(crate) fn last_reply(&self) -> Option<Instant> {
+        lock(&self.progress).last_reply
     }
 }
 

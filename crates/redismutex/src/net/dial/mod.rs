@@ -4,7 +4,7 @@ pub(crate) mod attempt;
 
 use super::config::{Address, Endpoint, HostPort, Login};
 use super::connection::Connection;
-use super::connector::handshake::{self, HandshakeLevel};
+use super::connector::handshake::{self, Handshake, HandshakeLevel};
 use super::connector::identity::{ClusterMembers, ExpectedServer};
 use super::connector::{Connector, unreachable};
 use super::sentinel::SentinelClient;
@@ -14,9 +14,6 @@ use redismutex_core::protocol::{Fault, FaultKind};
 use socket2::SockAddr;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
-
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const NO_RESP3: &str = "the server does not speak RESP3: waiters poll";
 const UNKNOWN_ENDPOINT: &str = "the cluster announces no endpoint for this node: set \
@@ -125,21 +122,23 @@ async fn open_at(
         connector.set_step("the handshake");
         let mut level = Full;
         let handshake = async {
+            let mut shaken = Handshake::default();
             for next in levels {
                 level = *next;
-                handshake::run(&connection, address, peer.login, options, level).await?;
+                let question = identity.question();
+                shaken = handshake::run(&connection, address, peer.login, options, level, question)
+                    .await?;
             }
-            identity.verify(&connection, address, &connector.warnings).await
+            connector.link.measured(shaken.round_trip);
+            identity.verify(&connection, address, shaken.answer, &connector.warnings).await
         };
         let hint =
             address.access.tls.as_ref().map(|_| " (if this port has no TLS, write redis://)");
+        let limit = connector.limits().reply_timeout;
         let silent = || {
-            Fault::not_sent(format!(
-                "no handshake within {HANDSHAKE_TIMEOUT:?}{}",
-                hint.unwrap_or_default()
-            ))
+            Fault::not_sent(format!("no handshake within {limit:?}{}", hint.unwrap_or_default()))
         };
-        let outcome = connector.within(HANDSHAKE_TIMEOUT, handshake).await;
+        let outcome = connector.unless_silent(&connection, limit, handshake).await;
         let Err(fault) = outcome.unwrap_or_else(|| Err(silent())) else {
             if !connection.takes_messages() {
                 connector.warnings.once(NO_RESP3, address);

@@ -8,6 +8,7 @@ use redismutex_core::engine::Lane;
 use redismutex_testkit::Server;
 use redismutex_testkit::server::Port;
 use std::net::TcpListener;
+use std::time::Duration;
 
 fn options() -> ConnectOptions {
     let (channels, inbox) = (Vec::new(), Arc::default());
@@ -29,7 +30,7 @@ fn each_weaker_guarantee_is_reported_once() {
     for (server, expected) in [(Server::start(), &[][..]), (limited, &["RESP3"])] {
         let (report, reported) = std::sync::mpsc::channel();
         let warnings = Warnings::new(move |fault| report.send(fault.message).unwrap());
-        let connector = Connector::new(&threads, Arc::new(warnings));
+        let connector = Connector::new(&threads, Arc::new(warnings), Arc::default(), Lane::Callers);
         let host = HostPort { host: "127.0.0.1".into(), port: server.address().port() };
         let address = Address { endpoint: Endpoint::Tcp(host), access: Default::default() };
         let (target, options) = (DialTarget::Server(Arc::new(address)), options());
@@ -57,7 +58,8 @@ fn every_address_is_tried_until_one_is_a_primary() {
     let socket_addrs = socket_addrs.map(SockAddr::from);
     let threads = Threads::shared().unwrap();
     threads.start().unwrap();
-    let connector = Connector::new(&threads, Arc::new(Warnings::new(drop)));
+    let connector =
+        Connector::new(&threads, Arc::new(Warnings::new(drop)), Arc::default(), Lane::Callers);
     let address = Address { endpoint: Endpoint::Unix("unused".into()), access: Default::default() };
     let (options, login) = (options(), Login::default());
     let peer = Destination { address: &address, login: &login, identity: ExpectedServer::Any };
@@ -69,4 +71,22 @@ fn every_address_is_tried_until_one_is_a_primary() {
     assert!(refused.is_from_replica(), "it says more than silence: {refused}");
     let connection = open(&socket_addrs).unwrap_or_else(|fault| panic!("{fault}"));
     connection.close("the test is over");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn idle_connection_is_probed_more_often_than_a_nat_forgets_it() {
+    use rustix::net::sockopt::{tcp_keepidle, tcp_keepintvl};
+    let (server, threads) = (Server::start(), Threads::shared().unwrap());
+    threads.start().unwrap();
+    let connector =
+        Connector::new(&threads, Arc::new(Warnings::new(drop)), Arc::default(), Lane::Callers);
+    let host = HostPort { host: "127.0.0.1".into(), port: server.address().port() };
+    let address = Address { endpoint: Endpoint::Tcp(host), access: Default::default() };
+    let (socket_addr, inbox) = (server.address().into(), Arc::default());
+    let opened = connector.connect(&socket_addr, &address, &inbox);
+    let (connection, _open) =
+        park_until(clock::now() + Duration::from_secs(30), opened).unwrap().unwrap();
+    let gaps = [tcp_keepidle(connection.socket()), tcp_keepintvl(connection.socket())];
+    assert!(gaps.iter().all(|gap| gap.unwrap() < Duration::from_secs(30)), "{gaps:?}");
 }

@@ -8,7 +8,7 @@ use crate::net::connector::Connector;
 use crate::net::connector::handshake::{field, text};
 use crate::sys::clock;
 use redismutex_core::Instant;
-use redismutex_core::engine::{Connection as _, Reply, SENTINEL_QUERY_TIMEOUT, lock};
+use redismutex_core::engine::{Connection as _, Reply, lock};
 use redismutex_core::protocol::Value;
 use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use std::future::poll_fn;
@@ -90,7 +90,7 @@ impl PrimaryWatchers for WatchedPrimary {
                 this.sentinels.askers.add(cx.waker());
                 if this.is_confirmed() { Poll::Ready(()) } else { Poll::Pending }
             });
-            this.connector.within(SENTINEL_QUERY_TIMEOUT, confirmed).await;
+            this.connector.within(this.connector.limits().sentinel_query(), confirmed).await;
             // Empty the list, which grows while no Sentinel answers.
             this.sentinels.askers.clone().wake();
             slot.fill(Ok(Value::Nil), clock::now());

@@ -21,7 +21,6 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Poll, Wake as _};
 use std::time::Duration;
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the other Sentinels after the first answer. They may have a newer epoch.
 const LAST_SENTINELS_TIMEOUT: Duration = Duration::from_millis(100);
 /// Replaces `LAST_SENTINELS_TIMEOUT` in the first attempt. It is longer because `listen` is not yet
@@ -90,7 +89,7 @@ impl SentinelClient {
         let grace = match &*lock(&self.view) {
             // If the Sentinels disagree, wait for all, because the one that differs may be the
             // slowest.
-            view if view.is_disputed() => ANSWER_TIMEOUT,
+            view if view.is_disputed() => connector.limits().one_address(),
             view if view.is_new() => FIRST_SENTINELS_TIMEOUT,
             _ => LAST_SENTINELS_TIMEOUT,
         };
@@ -141,7 +140,8 @@ impl SentinelClient {
         sentinel: &Connection,
         host: &HostPort,
     ) -> Result<SentinelReport, Fault> {
-        let answer = connector.within(ANSWER_TIMEOUT, self.query(sentinel, host)).await;
+        let limit = connector.limits().one_address();
+        let answer = connector.unless_silent(sentinel, limit, self.query(sentinel, host)).await;
         let answer =
             answer.ok_or_else(|| timed_out(host))?.map_err(|fault| at_sentinel(host, fault))?;
         let service = &self.service;
@@ -200,24 +200,24 @@ impl SentinelClient {
         host: &HostPort,
     ) -> Result<(Arc<Connection>, CloseOnDrop), Fault> {
         let address = self.address_of(host);
-        let opened = async {
-            let mut why =
-                Fault::not_sent(format!("the name of the Sentinel at {host} has no address"));
-            for socket_addr in connector.resolve(&address).await? {
-                let connected = connector.connect(&socket_addr, &address, &Arc::default()).await;
-                let Ok((sentinel, open)) = connected.map_err(|fault| why = fault) else { continue };
-                match handshake::authenticate(&sentinel, &address.access.login, false).await {
-                    Ok(_) => return Ok((sentinel, open)),
-                    Err(fault) => {
-                        let scheme = "rediss+sentinel";
-                        let fault = handshake::suggest_tls(fault, &sentinel, &address, scheme);
-                        why = at_sentinel(host, fault);
-                    }
+        let mut why = Fault::not_sent(format!("the name of the Sentinel at {host} has no address"));
+        for socket_addr in connector.resolve(&address).await? {
+            let connected = connector.connect(&socket_addr, &address, &Arc::default()).await;
+            let Ok((sentinel, open)) = connected.map_err(|fault| why = fault) else { continue };
+            let login = handshake::authenticate(&sentinel, &address.access.login, false);
+            why = match connector
+                .unless_silent(&sentinel, connector.limits().one_address(), login)
+                .await
+            {
+                Some(Ok(_)) => return Ok((sentinel, open)),
+                Some(Err(fault)) => {
+                    let scheme = "rediss+sentinel";
+                    at_sentinel(host, handshake::suggest_tls(fault, &sentinel, &address, scheme))
                 }
-            }
-            Err(why)
-        };
-        connector.within(ANSWER_TIMEOUT, opened).await.unwrap_or_else(|| Err(timed_out(host)))
+                None => timed_out(host),
+            };
+        }
+        Err(why)
     }
 
     /// Listens to every Sentinel, and calls `on_switch` when one names another primary. This is
@@ -263,7 +263,8 @@ impl SentinelClient {
                 false => Ok(None),
             }
         };
-        let Some(Ok(subscribed)) = connector.within(ANSWER_TIMEOUT, subscribe).await else {
+        let limit = connector.limits().one_address();
+        let Some(Ok(subscribed)) = connector.within(limit, subscribe).await else {
             return;
         };
         if subscribed.is_none() {

@@ -6,7 +6,7 @@
 use crate::net::config::pem::Pem;
 use crate::net::config::{ClientCertificate, Login, TlsSettings, Verification};
 use percent_encoding::percent_decode_str;
-use redismutex_core::{AfterFailover, AfterRestart, Deployment};
+use redismutex_core::{AfterFailover, AfterRestart, Deployment, reply_timeout_for_socket_timeout};
 use std::time::Duration;
 
 /// Parameters of other clients that do not affect locking.
@@ -26,7 +26,6 @@ const IGNORED: &[&str] = &[
     "socket_connect_timeout",
     "socket_keepalive",
     "socket_read_size",
-    "socket_timeout",
     "socket_type",
     "timeout",
     // ioredis
@@ -63,7 +62,8 @@ const IGNORED: &[&str] = &[
 const SUPPORTED: &str = "db user username pass password sentinel_user sentinel_username \
     sentinel_password ssl tls sentinel_ssl master_name ssl_server_name ssl_cert_reqs \
     ssl_check_hostname ssl_ca_certs ssl_ca_data ssl_certfile ssl_keyfile longest_lease \
-    acknowledged_by after_failover after_restart fence_retention batch encoding";
+    acknowledged_by after_failover after_restart fence_retention reply_timeout socket_timeout \
+    batch encoding";
 
 /// The settings from a URL's query string.
 #[derive(Default)]
@@ -89,7 +89,7 @@ pub(super) struct Query {
 /// The error message quotes no value and no unknown name, as either may be part of a password.
 pub(super) fn parse(words: &str) -> Result<Query, String> {
     let mut query = Query::default();
-    let (mut chain, mut key, mut check_name) = (None, None, None);
+    let (mut chain, mut key, mut check_name, mut socket_timeout) = (None, None, None, None);
     for (word, position) in words.split('&').filter(|word| !word.is_empty()).zip(1..) {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         let text = || decoded(name, &value.replace('+', " "));
@@ -146,6 +146,15 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
                 let before = &mut query.deployment.fence_retention;
                 *before = merge("values of fence_retention", *before, retention)?;
             }
+            "reply_timeout" => {
+                let timeout = Some(seconds(name, &text()?)?);
+                let before = &mut query.deployment.reply_timeout;
+                *before = merge("values of reply_timeout", *before, timeout)?;
+            }
+            // It belongs to redis-py, so a value that is no number is left to that client.
+            "socket_timeout" => {
+                socket_timeout = value.parse().ok().and_then(reply_timeout_for_socket_timeout);
+            }
             "batch" => {
                 query.batch = merge("values of batch", query.batch, Some(flag(name, &text()?)?))?;
             }
@@ -173,6 +182,7 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
             _ => return Err(unknown(name, position)),
         }
     }
+    query.deployment.reply_timeout = query.deployment.reply_timeout.or(socket_timeout);
     if check_name == Some(false) && query.tls.checks == Verification::All {
         query.tls.checks = Verification::AuthorityOnly;
     }
@@ -195,8 +205,8 @@ fn unknown(name: &str, position: usize) -> String {
         "its parameter number {position} is unknown: leave it out, or write & as %26 in a password \
          (known are db, username, password, ssl_cert_reqs, ssl_check_hostname, ssl_ca_certs, \
          ssl_certfile, ssl_keyfile, ssl_server_name, sentinel_username, sentinel_password, \
-         sentinel_ssl, batch, fence_retention, longest_lease, after_failover, after_restart and \
-         acknowledged_by)"
+         sentinel_ssl, batch, reply_timeout, fence_retention, longest_lease, after_failover, \
+         after_restart and acknowledged_by)"
     )
 }
 

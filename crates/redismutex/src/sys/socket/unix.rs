@@ -25,20 +25,19 @@ const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 #[cfg(target_vendor = "apple")]
 const NO_SIGNAL: SendFlags = SendFlags::empty();
 
-/// The connection is closed if the peer has not acknowledged sent data for this long.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-const UNACKNOWLEDGED_TIMEOUT_MS: u32 = 5_000;
-
 /// Returns two sockets that are connected to each other.
 pub(crate) fn pair() -> io::Result<(LocalStream, LocalStream)> {
     LocalStream::pair()
 }
 
-/// Enables keep-alive probes on a TCP socket that has been idle for `idle`.
-pub(crate) fn detect_dead_peer(socket: &socket2::Socket, idle: Duration) {
-    let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle));
+/// Probes a TCP socket whenever it has been idle for `idle`. On Linux, the connection is closed if
+/// the peer has not acknowledged sent data for `unacknowledged`.
+pub(crate) fn detect_dead_peer(socket: &socket2::Socket, idle: Duration, unacknowledged: Duration) {
+    // Linux waits for the interval, 75 s by default, even after a probe that was answered.
+    let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(idle));
+    let _millis = unacknowledged.as_millis().min(i32::MAX as u128) as u32;
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    let _ = rustix::net::sockopt::set_tcp_user_timeout(socket, UNACKNOWLEDGED_TIMEOUT_MS);
+    let _ = rustix::net::sockopt::set_tcp_user_timeout(socket, _millis);
 }
 
 /// A connected socket. One thread may read it while another writes to it.

@@ -42,7 +42,11 @@ pub(crate) fn pair() -> io::Result<(LocalStream, LocalStream)> {
 }
 
 /// Enables keep-alive probes on a TCP socket that has been idle for `idle`.
-pub(crate) fn detect_dead_peer(socket: &socket2::Socket, idle: Duration) {
+pub(crate) fn detect_dead_peer(
+    socket: &socket2::Socket,
+    idle: Duration,
+    _unacknowledged: Duration,
+) {
     let probes = TcpKeepalive::new().with_time(idle).with_interval(KEEP_ALIVE_INTERVAL);
     let _ = socket.set_tcp_keepalive(&probes);
 }

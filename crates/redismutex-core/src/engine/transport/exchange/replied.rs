@@ -183,8 +183,14 @@ impl<E: Env> Exchange<E> {
     }
 
     pub(super) fn fail(&self, fault: Fault) -> Response {
-        let RoutedRequest { request, route, node, sent, .. } = &self.target;
+        let RoutedRequest { request, route, node, lane, sent, .. } = &self.target;
         let now = node.env().now();
+        let is_replaced = self.connection().is_some_and(|it| it.is_closed())
+            && fault.code.is_empty()
+            && node.current(*lane).is_some();
+        if is_replaced {
+            return Response::fault(*sent, now, self.written_on, fault.with_new_connection());
+        }
         let is_silent = matches!(fault.kind, FaultKind::NotSent | FaultKind::Unknown);
         if self.is_wanted && (is_silent || &*fault.code == "CLUSTERDOWN") {
             // Another server may know the slot's new owner.

@@ -1,11 +1,11 @@
 //! Opens the connections of a server, with back-off. All callers share one attempt.
 
 use super::{Node, NodeState};
-use crate::Instant;
 use crate::engine::sync::lock;
 use crate::engine::{ConnectOptions, Connection, Env, Lane};
 use crate::protocol::plain::Dialect;
 use crate::protocol::{Fault, FaultKind};
+use crate::{ConnectionId, Instant};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,11 +37,12 @@ impl<E: Env> Node<E> {
         &self,
         lane: Lane,
         joined: u64,
+        silent: Option<ConnectionId>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Arc<E::Connection>, Fault>> {
         let mut state = lock(&self.state);
         loop {
-            if let Some(connection) = state.live(lane) {
+            if let Some(connection) = state.live(lane).filter(|it| Some(it.id()) != silent) {
                 return Poll::Ready(Ok(connection));
             }
             let it = state.lane(lane);
@@ -63,7 +64,7 @@ impl<E: Env> Node<E> {
                     // If the attempt has failed while no caller waited, a new one begins.
                     let was_abandoned = std::mem::take(&mut it.is_abandoned);
                     let outcome = std::task::ready!(Pin::new(dial).poll(&mut shared));
-                    if outcome.as_ref().is_err_and(Fault::may_be_outage) {
+                    if silent.is_none() && outcome.as_ref().is_err_and(Fault::may_be_outage) {
                         let begun = it.last_dial;
                         state.down_since = state.down_since.or(begun);
                     }
@@ -71,8 +72,12 @@ impl<E: Env> Node<E> {
                         state.lane(lane).dial = None;
                         continue;
                     }
+                    let old = state.live(lane).filter(|_| outcome.is_ok());
                     let replaced = self.dialled(&mut state, lane, outcome);
                     drop(state);
+                    if let Some(old) = old {
+                        old.close("it was silent, and a new one was answered");
+                    }
                     if let Some(replaced) = replaced {
                         replaced.close("its node is at another server now");
                     }
@@ -108,9 +113,10 @@ impl<E: Env> Node<E> {
         state.lane(lane).last_dial = Some(now);
         let is_short = state.lane(lane).last_opened.is_some_and(|it| now < it + SHORT_LIVED);
         let is_repeated = self.dials.fetch_add(1, Ordering::Relaxed) > 0 || is_short;
-        let channels = match lane {
-            Lane::Callers => state.channels.iter().cloned().collect(),
-            Lane::Background => Vec::new(),
+        // Beside an open connection, a subscription would deliver each grant twice.
+        let channels = match (lane, state.live(lane)) {
+            (Lane::Callers, None) => state.channels.iter().cloned().collect(),
+            _ => Vec::new(),
         };
         let options = ConnectOptions {
             lane,
@@ -177,11 +183,22 @@ pub struct Connecting<E: Env> {
     lane: Lane,
     /// How many attempts had ended when this future began to wait.
     joined: Option<u64>,
+    /// The open connection that is to be replaced.
+    silent: Option<ConnectionId>,
 }
 
 impl<E: Env> Connecting<E> {
-    pub(super) fn new(node: Arc<Node<E>>, lane: Lane) -> Self {
-        Self { node, lane, joined: None }
+    pub(super) fn new(node: Arc<Node<E>>, lane: Lane, silent: Option<ConnectionId>) -> Self {
+        Self { node, lane, joined: None, silent }
+    }
+
+    /// When a step of the attempt was last answered.
+    pub(crate) fn last_reply(&self) -> Option<Instant> {
+        self.joined?;
+        match &lock(&self.node.state).lane(self.lane).dial {
+            Some(DialState::Connecting(dial)) => E::last_reply(dial),
+            _ => None,
+        }
     }
 }
 
@@ -189,8 +206,8 @@ impl<E: Env> Future for Connecting<E> {
     type Output = Result<Arc<E::Connection>, Fault>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let (node, lane) = (self.node.clone(), self.lane);
-        if let Some(connection) = node.current(lane) {
+        let (node, lane, silent) = (self.node.clone(), self.lane, self.silent);
+        if let Some(connection) = node.current(lane).filter(|it| Some(it.id()) != silent) {
             node.env.uses(&connection);
             return Poll::Ready(Ok(connection));
         }
@@ -201,7 +218,7 @@ impl<E: Env> Future for Connecting<E> {
             lane.attempts
         });
         node.env.waits_for(None);
-        node.poll_connection(lane, joined, cx)
+        node.poll_connection(lane, joined, silent, cx)
             .map(|outcome| outcome.inspect(|it| node.env.uses(it)))
     }
 }
@@ -212,11 +229,15 @@ impl<E: Env> Drop for Connecting<E> {
             return;
         }
         let mut state = lock(&self.node.state);
+        let is_connected = state.live(self.lane).is_some();
         let it = state.lane(self.lane);
         it.waiting -= 1;
+        // The connection that was to be replaced has answered after all, or its caller has left.
+        let needless = it.dial.take_if(|_| is_connected && it.waiting == 0);
         it.is_abandoned |= it.waiting == 0 && it.dial.is_some();
         let wakers = it.wakers.clone();
         drop(state);
+        drop(needless);
         // This future may have been driving the attempt, so wake the other callers to take over.
         wakers.wake();
     }

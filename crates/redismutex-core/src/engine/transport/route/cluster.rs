@@ -6,7 +6,6 @@ use crate::engine::failover::eras::{EraTracker, ServerKind};
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
 use crate::engine::{Connection, Env, Lane, Node, within};
-use crate::machine::REPLY_TIMEOUT;
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Fault, Value};
 use std::collections::BTreeMap;
@@ -35,7 +34,8 @@ impl<E: Env> Cluster<E> {
         env.waits_for(Some(connection.id()));
         let closed = || Fault::not_sent("nothing was sent");
         let reply = self.ask_for_slots(connection).ok_or_else(closed)?;
-        let read = within(env, env.now() + REPLY_TIMEOUT, poll_fn(|cx| reply.poll(cx))).await;
+        let until = env.now() + env.limits().reply_timeout;
+        let read = within(env, until, poll_fn(|cx| reply.poll(cx))).await;
         let silent = || Fault::not_sent(format!("no reply from {} in time", env.address()));
         match &read.ok_or_else(silent)?.0 {
             Ok(Value::List(ranges)) if ranges.is_empty() => {

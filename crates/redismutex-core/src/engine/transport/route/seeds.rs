@@ -1,6 +1,7 @@
 //! Connects to the seeds (the servers in a cluster's URL), any of which may be dead or silent.
 
 use super::Cluster;
+use crate::Instant;
 use crate::engine::sync::lock;
 use crate::engine::transport::node::{Connecting, NodeConnection};
 use crate::engine::{Env, Lane, Node};
@@ -53,6 +54,11 @@ impl<E: Env> SeedDialer<E> {
             self.attempts.push((number, node.clone(), node.connection(self.lane)));
             self.delay = Some(seed.sleep_until(seed.now() + NEXT_SEED_DELAY));
         }
+    }
+
+    /// When a step of any attempt was last answered.
+    pub(crate) fn last_reply(&self) -> Option<Instant> {
+        self.attempts.iter().filter_map(|(.., attempt)| attempt.last_reply()).max()
     }
 
     /// Records a seed's failure, so that the next seed is tried at once. A permanent fault, such as

@@ -4,7 +4,8 @@
 -- ARGV[1] token   owner token of the holder
 -- ARGV[2] expiry  ms from now; replaces the remaining time, even if that is longer
 -- ARGV[3] kept    ms for which the grant record is kept
--- returns 1 it lasts for expiry, 0 not ours
+-- ARGV[4] seen_end  optional: the condition for shortening the lease (see stale_cut.lua)
+-- returns 1 it lasts for expiry, 0 not ours, or the end of a lease that was not shortened
 
 --#include keys.lua
 
@@ -16,6 +17,8 @@ if type(written) == 'table' then return written end
 --#include role.lua
 if holder ~= ARGV[1] then return 0 end
 local before = call('PTTL', lock)
+local left, expiry, seen_end = before, ARGV[2], ARGV[4]
+--#include stale_cut.lua
 call('PEXPIRE', lock, ARGV[2])
 if before >= 0 and before <= tonumber(ARGV[2]) then return 1 end
 

@@ -6,7 +6,7 @@
 -- ARGV[1] verb    acquire, adopt, renew, extend, release or inspect
 -- ARGV[2] token   owner token
 -- ARGV[3] expiry  ms
--- ARGV[4] giver   adopt: the current owner token of the lock
+-- ARGV[4] giver   adopt: the current owner token of the lock; extend: as extend.lua's seen_end
 -- returns what the script of that verb returns
 
 -- Redis 6 needs this to write after it has read the clock; newer servers do it anyway.
@@ -33,4 +33,6 @@ if verb == 'acquire' or verb == 'adopt' then
 end
 if holder ~= token then return 0 end
 if verb == 'release' then return pcall('DEL', lock) end
+local left, seen_end = call('PTTL', lock), tonumber(giver)
+--#include stale_cut.lua
 return pcall('PEXPIRE', lock, expiry)

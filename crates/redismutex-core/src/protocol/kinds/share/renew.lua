@@ -6,7 +6,8 @@
 -- ARGV[2] expiry    ms from now
 -- ARGV[3] kept      ms for which the grant record is kept
 -- ARGV[4] replaces  present: the lease lasts for expiry even if that shortens it
--- returns 1 it lasts for expiry at least, 0 not ours
+-- ARGV[5] seen_end  optional: the condition for shortening the lease (see stale_cut.lua)
+-- returns 1 it lasts for expiry at least, 0 not ours, or the end of a lease that was not shortened
 
 --#include keys.lua
 --#include clock.lua
@@ -24,15 +25,21 @@ if has_queue then
 end
 
 --#include group.lua
-local is_ours = holds(token)
+local is_ours, kept_end = holds(token), nil
 if is_ours and not ARGV[4] then
   lengthen(token, expiry)
 elseif is_ours then
-  replace_lease(token, expiry)
+  local left = is_group and call('ZSCORE', shares, token) - now - 1 or call('PTTL', lock)
+  local seen_end = ARGV[5]
+  -- In a function, because `save` has to run even if the lease stays as it is.
+  kept_end = (function()
+    --#include stale_cut.lua
+  end)()
+  if not kept_end then replace_lease(token, expiry) end
 end
 if has_queue and not pause_left then
   --#include admit.lua
   admit()
 end
 save()
-return is_ours and 1 or 0
+return kept_end or is_ours and 1 or 0

@@ -3,7 +3,6 @@
 //! The reactor cannot wait for it, because before Windows 10 version 2004 `WSAPoll` does not report
 //! that a `connect` has failed. The standard library waits with `select`, which does.
 
-use super::CONNECT_TIMEOUT;
 use crate::net::connector::{Connector, spawn_helper};
 use socket2::{SockAddr, Socket};
 use std::io::{self, ErrorKind};
@@ -14,7 +13,8 @@ impl Connector {
     pub(super) async fn open_socket(&self, socket_addr: &SockAddr) -> io::Result<Socket> {
         let socket_addr = socket_addr.as_socket().ok_or(ErrorKind::Unsupported)?;
         // The caller's timeout comes first and names the cause. This one only ends the thread.
-        let connect = move || TcpStream::connect_timeout(&socket_addr, 2 * CONNECT_TIMEOUT);
+        let limit = 2 * self.limits().one_address();
+        let connect = move || TcpStream::connect_timeout(&socket_addr, limit);
         Ok(spawn_helper(connect)?.await?.into())
     }
 }

@@ -1,0 +1,124 @@
+//! Judges a missing reply: waits on while the server answers anything, tries a new connection
+//! beside a silent one, and gives up at the deadline.
+
+use super::{Exchange, Phase};
+use crate::engine::failover::phase::CheckPhase;
+use crate::engine::transport::node::Connecting;
+use crate::engine::{Connection, Env};
+use crate::machine::Response;
+use crate::{Instant, ReplyDeadline};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+/// A blocked caller that reads the silent connection is not woken by the new one, so it polls.
+const REPLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The timing of one [`Exchange`].
+pub(super) struct SilenceTimer<E: Env> {
+    deadline: ReplyDeadline,
+    begun: Instant,
+    /// The last reply since `begun` from any server on the request's way.
+    heard: Option<Instant>,
+    /// The attempt to replace a silent connection. The old one stays open meanwhile: if the server
+    /// or the link is only slow, its reply comes first, and nothing has to be repeated.
+    replacement: Option<Connecting<E>>,
+    sleep: Option<E::Sleep>,
+    /// Whether the connection was read after `sleep` had ended.
+    has_read: bool,
+}
+
+impl<E: Env> SilenceTimer<E> {
+    pub(super) fn new(begun: Instant, deadline: ReplyDeadline) -> Self {
+        Self { deadline, begun, heard: None, replacement: None, sleep: None, has_read: false }
+    }
+
+    pub(super) fn keep_connection(&mut self) {
+        (self.deadline.reconnect_after, self.replacement) = (None, None);
+    }
+
+    fn reconnect_at(&self) -> Option<Instant> {
+        Some(self.heard.unwrap_or(self.begun) + self.deadline.reconnect_after?)
+    }
+}
+
+impl<E: Env> Exchange<E> {
+    /// Records the last reply that the current phase has seen.
+    pub(super) fn note_replies(&mut self) {
+        let heard = match &self.phase {
+            Phase::Seeking(seeds) => seeds.last_reply(),
+            Phase::Connecting(connecting) => connecting.last_reply(),
+            _ => self.connection().map(|connection| connection.last_reply()),
+        };
+        let timer = &mut self.timer;
+        if heard > Some(timer.heard.unwrap_or(timer.begun)) {
+            (timer.heard, timer.replacement) = (heard, None);
+        }
+    }
+
+    /// Returns the response at the deadline, or `None` if the phase is to be polled again.
+    pub(super) fn poll_silence(&mut self, cx: &mut Context<'_>) -> Poll<Option<Response>> {
+        if self.timer.deadline.until == Instant::NEVER {
+            return Poll::Pending;
+        }
+        if self.poll_replacement(cx).is_ready() {
+            return Poll::Ready(None);
+        }
+        let (env, timer) = (self.target.node.env(), &mut self.timer);
+        let first_check = timer.reconnect_at().unwrap_or(Instant::NEVER).min(timer.deadline.until);
+        ready!(Pin::new(timer.sleep.get_or_insert_with(|| env.sleep_until(first_check))).poll(cx));
+        timer.has_read = !timer.has_read;
+        if timer.has_read {
+            // The reply may be waiting unread, if this process or its executor was stopped.
+            self.connection().into_iter().for_each(|connection| connection.read_if_idle());
+            return Poll::Ready(None);
+        }
+        self.note_replies();
+        let (now, until) =
+            (self.target.node.env().now(), self.timer.deadline.after(self.timer.heard));
+        if now >= until {
+            return Poll::Ready(Some(self.timed_out()));
+        }
+        let next_check = self.reconnect_if_due(now).min(until);
+        self.timer.sleep = Some(self.target.node.env().sleep_until(next_check));
+        Poll::Ready(None)
+    }
+
+    /// Begins to replace a connection that has been silent for too long. Returns when to check
+    /// again.
+    fn reconnect_if_due(&mut self, now: Instant) -> Instant {
+        let Some(reconnect_at) = self.timer.reconnect_at() else { return Instant::NEVER };
+        if now < reconnect_at {
+            return reconnect_at;
+        }
+        let awaits_others = matches!(
+            self.phase,
+            Phase::Failover(_, CheckPhase::AskingSentinels(..) | CheckPhase::Proving)
+        );
+        match self.connection().map(|it| it.id()).filter(|_| !awaits_others) {
+            Some(silent) => {
+                let replace = || self.target.node.replacement(self.target.lane, silent);
+                self.timer.replacement.get_or_insert_with(replace);
+                now + REPLACEMENT_POLL_INTERVAL
+            }
+            None => now + self.timer.deadline.reconnect_after.unwrap_or_default(),
+        }
+    }
+
+    /// Ready when the attempt has ended. If it has succeeded, the node has closed the old
+    /// connection, so the request fails and its caller repeats it.
+    fn poll_replacement(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.timer.replacement.is_some() {
+            self.note_replies();
+        }
+        let Some(replacement) = &mut self.timer.replacement else { return Poll::Pending };
+        if let Some(heard) = replacement.last_reply() {
+            let deadline = &mut self.timer.deadline;
+            let answered_until = heard + self.target.node.env().limits().last_reply();
+            deadline.until = deadline.until.max(answered_until.min(deadline.cap));
+        }
+        drop(ready!(Pin::new(replacement).poll(cx)));
+        self.timer.keep_connection();
+        Poll::Ready(())
+    }
+}

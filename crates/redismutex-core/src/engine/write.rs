@@ -1,0 +1,35 @@
+//! Drives a write that needs no guard.
+
+use super::{Env, Lane, Servers};
+use crate::external::{Error, RetriedWrite, Step};
+use crate::protocol::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Runs `write` to its end. `fence_retention` is the setting of the mutex.
+///
+/// # Errors
+/// Those of [`RetriedWrite::step`].
+pub async fn write<E: Env>(
+    servers: &Servers<E>,
+    mut write: RetriedWrite,
+    fence_retention: Duration,
+) -> Result<(), Error> {
+    let env = servers.env();
+    loop {
+        match write.step(env.now())? {
+            Step::Ask(mut request) => {
+                Arc::make_mut(&mut request.keys).fence_retention = fence_retention;
+                let deadline = write.reply_deadline(env.now(), env.limits());
+                let command = request.command.clone();
+                let response = servers.ask(Lane::Callers, request, deadline).await;
+                if let Command::Release { token, .. } = &command {
+                    servers.released_by_token(token);
+                }
+                write.answered(env.now(), response.reply);
+            }
+            Step::Wait(pause) => env.sleep_until(env.now() + pause).await,
+            Step::Done(()) => return Ok(()),
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The deadlines of the requests of one call, and the rule for repeating a request.
+
+use crate::protocol::Fault;
+use crate::{Instant, ReplyDeadline, TimeLimits};
+
+/// Times one call, such as an acquisition or a release. On a silent server the call ends
+/// `reply_timeout` after its start, or a moment after `retries_until` if that is later.
+#[derive(Clone, Debug)]
+pub struct CallTimer {
+    limits: TimeLimits,
+    started: Instant,
+    retries_until: Instant,
+    /// The deadline of the last request; `None` before the first.
+    last_until: Option<Instant>,
+    /// Whether the next request is a repeat that has only the time which its first copy has left.
+    shares_deadline: bool,
+    /// The number of faults since the last reply.
+    faults: u32,
+}
+
+impl CallTimer {
+    /// The caller retries transient faults until `retries_until`.
+    pub fn new(limits: TimeLimits, started: Instant, retries_until: Instant) -> Self {
+        Self { limits, started, retries_until, last_until: None, shares_deadline: false, faults: 0 }
+    }
+
+    /// Replaces the limits, which change when a handshake measures the round trip.
+    pub(crate) fn set_limits(&mut self, limits: TimeLimits) {
+        self.limits = limits;
+    }
+
+    pub(crate) fn retries_until(&self) -> Instant {
+        self.retries_until
+    }
+
+    pub(crate) fn faults(&self) -> u32 {
+        self.faults
+    }
+
+    /// The deadline of a request that is made at `now`.
+    pub fn deadline(&mut self, now: Instant) -> ReplyDeadline {
+        let (limits, timeout) = (self.limits, self.limits.reply_timeout);
+        let call_end = self.retries_until.max(self.started + timeout);
+        let own = call_end.min(now + timeout).max(now + limits.last_reply());
+        let shared = self.last_until.filter(|_| std::mem::take(&mut self.shares_deadline));
+        let until = shared.unwrap_or(own);
+        let is_first = self.last_until.replace(until).is_none();
+        ReplyDeadline {
+            until,
+            after_reply: if is_first { timeout } else { limits.last_reply() },
+            cap: self.started + limits.slow_call(),
+            reconnect_after: (self.faults == 0).then(|| limits.late_reply()),
+        }
+    }
+
+    pub(crate) fn on_reply(&mut self) {
+        self.faults = 0;
+    }
+
+    /// Counts a fault, and returns whether to repeat its request at once. That is done once for a
+    /// fault of the connection, which may have died since its last use while the server is well.
+    pub fn repeats_after(&mut self, now: Instant, fault: &Fault) -> bool {
+        self.faults += 1;
+        if self.faults > 1 || !fault.code.is_empty() || !fault.may_pass() {
+            return false;
+        }
+        if fault.has_new_connection() || now < self.retries_until {
+            return true;
+        }
+        self.shares_deadline = self.last_until.is_some_and(|until| now < until);
+        self.shares_deadline
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    fn at(ms: u64) -> Instant {
+        Instant(0) + Duration::from_millis(1_000_000 + ms)
+    }
+
+    fn call(block_ms: u64) -> CallTimer {
+        CallTimer::new(TimeLimits::default(), at(0), at(block_ms))
+    }
+
+    fn broke() -> Fault {
+        Fault::unknown("the connection broke")
+    }
+
+    #[test]
+    fn try_on_a_silent_server_ends_at_the_reply_timeout_with_its_repeat() {
+        let mut timer = call(0);
+        assert_eq!(timer.deadline(at(0)).after(None), at(3000));
+        assert!(!timer.clone().repeats_after(at(3000), &broke()), "no time is left");
+        assert!(timer.repeats_after(at(2900), &broke()));
+        let repeat = timer.deadline(at(2900));
+        assert_eq!((repeat.after(None), repeat.reconnect_after), (at(3000), None));
+        assert!(!timer.repeats_after(at(2950), &broke()), "one repeat is enough");
+    }
+
+    #[test]
+    fn first_attempt_goes_on_while_it_is_answered_up_to_the_cap() {
+        let deadline = call(0).deadline(at(0));
+        assert_eq!(deadline.after(Some(at(2500))), at(5500));
+        assert_eq!(deadline.after(Some(at(14_000))), at(15_000));
+    }
+
+    #[test]
+    fn request_is_repeated_on_a_new_connection_however_long_that_took_to_open() {
+        let mut timer = call(0);
+        timer.deadline(at(0));
+        assert!(timer.repeats_after(at(3500), &broke().with_new_connection()));
+        assert_eq!(timer.deadline(at(3500)).after(None), at(4500));
+    }
+
+    #[test]
+    fn wait_ends_a_second_after_its_block_time_or_at_the_reply_timeout() {
+        for (block_ms, end_ms) in [(5000, 6000), (500, 3000)] {
+            let mut timer = call(block_ms);
+            timer.deadline(at(0));
+            assert_eq!(timer.deadline(at(block_ms)).after(None), at(end_ms));
+        }
+    }
+
+    #[test]
+    fn reply_of_the_server_is_not_a_reason_to_repeat_at_once() {
+        assert!(!call(5000).repeats_after(at(1), &Fault::of_server("LOADING the data")));
+    }
+}
