@@ -12,4 +12,5 @@ mod connections;
 mod holding;
 #[path = "../support/mod.rs"]
 mod support;
+mod time_limits;
 mod waiting;

@@ -1,0 +1,91 @@
+"""A relay whose connections can be slow, forgotten as by a NAT, or delivered late."""
+
+from __future__ import annotations
+
+import contextlib
+import queue
+import socket
+import threading
+import time
+from typing import Optional
+
+from conftest import PATIENCE, eventually
+from latency import LatencyProxy, send, spawn
+
+
+class Flow:
+    """One connection through a `Relay`."""
+
+    def __init__(self, established: float) -> None:
+        self.established = established
+        self.passes = threading.Event()
+        self.passes.set()
+        self.last_reply = b""
+
+
+class Relay(LatencyProxy):
+    def __init__(self, port: int, round_trip: float = 0.0) -> None:
+        super().__init__(port)
+        self.url = f"redis://127.0.0.1:{self.port}/1"
+        #: What the clients have sent, in the pieces in which it was read.
+        self.requests: list[bytes] = []
+        self._held: Optional[Flow] = None
+        self._round_trip = round_trip
+        self._flows: list[Flow] = []
+        self._wanted: Optional[bytes] = None
+        self._closes = False
+
+    def forget_flows(self) -> None:
+        """Silences the open connections. New ones work."""
+        for flow in self._flows:
+            flow.passes.clear()
+
+    def hold_next(self, containing: bytes, closes: bool = False) -> None:
+        """Holds the next request with these bytes until `deliver`. Its client hears nothing more on
+        that connection, or with `closes` sees it end."""
+        self._wanted, self._closes = containing, closes
+
+    def deliver(self) -> None:
+        """Lets the held request reach the server, and waits until it has run."""
+        flow = self._held
+        assert flow is not None, "no request was held"
+        flow.last_reply = b""
+        flow.passes.set()
+        assert not eventually(lambda: flow.last_reply).startswith(b"-NOSCRIPT")
+
+    def _accept(self) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                client, _ = self._listener.accept()
+                self._sockets.append(client)
+                server = socket.create_connection(("127.0.0.1", self._port))
+                self._sockets.append(server)
+                # TCP's handshake takes a round trip too.
+                self._flows.append(Flow(established=time.monotonic() + self._round_trip))
+                spawn(self._forward, self._flows[-1], client, server, True)
+                spawn(self._forward, self._flows[-1], server, client, False)
+
+    def _forward(self, flow: Flow, source: socket.socket, target: socket.socket, is_request: bool) -> None:
+        chunks: queue.SimpleQueue[Optional[tuple[float, bytes]]] = queue.SimpleQueue()
+        spawn(send, chunks, target)
+        with contextlib.suppress(OSError):
+            target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(65536):
+                if is_request:
+                    self._note_request(flow, source, data)
+                else:
+                    flow.last_reply = data
+                if not flow.passes.wait(2 * PATIENCE):
+                    return
+                chunks.put((max(time.monotonic(), flow.established) + self._round_trip / 2, data))
+        # A close would keep `deliver` from seeing the reply.
+        if flow is not self._held:
+            chunks.put(None)
+
+    def _note_request(self, flow: Flow, client: socket.socket, data: bytes) -> None:
+        self.requests.append(data)
+        if self._wanted is not None and self._wanted in data:
+            self._wanted, self._held = None, flow
+            flow.passes.clear()
+            if self._closes:
+                client.shutdown(socket.SHUT_WR)
