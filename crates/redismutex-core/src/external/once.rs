@@ -51,7 +51,7 @@ pub struct Once {
 enum LockState {
     Acquiring(Box<Acquisition>),
     Held(Grant),
-    Releasing(Release),
+    Releasing(Box<Release>),
     /// The grant was returned in [`OnceOutcome::Run`].
     Returned(Grant),
 }
@@ -126,7 +126,7 @@ impl Once {
                     }
                 }
                 (OnceStep::Release { .. }, LockState::Held(grant)) => {
-                    self.lock = LockState::Releasing(grant.release(now));
+                    self.lock = LockState::Releasing(Box::new(grant.release(now)));
                 }
                 (OnceStep::Release { .. }, LockState::Releasing(release)) => {
                     match release.step(now) {

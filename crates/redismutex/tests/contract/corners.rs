@@ -109,7 +109,7 @@ fn block_time_is_kept_while_connecting() {
     let proxy = Proxy::start(server.address());
     proxy.accept_and_hang();
     let builder = blocking::RedisMutex::builder(proxy.url()).block_time(ms(200)).delay(ms(100));
-    let mutex = builder.build().unwrap();
+    let mutex = builder.reply_timeout(ms(1000)).build().unwrap();
     let begun = Instant::now();
     let outcome = mutex.acquire("key");
     assert!(matches!(outcome, Err(Error::Unavailable { .. })), "{outcome:?}");

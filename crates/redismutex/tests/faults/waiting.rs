@@ -153,7 +153,8 @@ fn unanswered_subscription_does_not_delay_the_end_of_a_wait(kind: Kind) {
     let guard = bench.direct().acquire("k").unwrap();
     bench.proxy.rule(Rule::when(Matcher::command("SUBSCRIBE")).then(Action::DropRequest));
     let begun = Instant::now();
-    let outcome = bench.mutex().block(ms(300)).acquire("k").map(drop);
+    let mutex = Mutex::new(kind, format!("redis://{}?reply_timeout=1", bench.proxy.address()));
+    let outcome = mutex.block(ms(300)).acquire("k").map(drop);
     assert!(matches!(outcome, Err(Error::Unavailable { .. })), "{outcome:?}");
     let waited = begun.elapsed();
     assert!(waited < ms(300 + 2000), "{waited:?}: what one answer may take beyond the end");

@@ -108,9 +108,18 @@ impl<E: Env> Claim<E> {
     }
 
     /// Sends a request. If the future is dropped, the claim keeps the request in flight.
-    pub(crate) async fn ask(&mut self, request: Request, until: ReplyDeadline) -> Response {
+    pub(crate) fn ask(
+        &mut self,
+        request: Request,
+        until: ReplyDeadline,
+    ) -> impl Future<Output = Response> {
+        // Outside the future, which would otherwise store both arguments.
         let ask = self.servers.ask(Lane::Callers, request, until).made_for(self.restore.clone());
-        let ask = self.ask.insert(Box::new(ask));
+        self.response(Box::new(ask))
+    }
+
+    async fn response(&mut self, ask: Box<Dispatch<E>>) -> Response {
+        let ask = self.ask.insert(ask);
         let response = (&mut **ask).await;
         self.was_written |= ask.was_written();
         self.has_queue = matches!(&**ask, Dispatch::One(exchange) if exchange.has_queue());
