@@ -45,7 +45,7 @@ def plain(value: Any) -> str:
 
 def rust_default(name: str) -> str:
     """Where the core states no default, the setting is an unset `Option`."""
-    core = source("redismutex-core/src/settings.rs", "redismutex-core/src/deployment.rs")
+    core = source(*(f"redismutex-core/src/{file}.rs" for file in ("settings", "deployment", "time_limits")))
     fields = core.split("impl Default for Settings")[1].split("\n}")[0]
     found = (
         re.search(rf"const DEFAULT_{name.upper()}: Duration = (.*);", core)

@@ -10,7 +10,7 @@ use crate::machine::{
     Subscription, WaiterId,
 };
 use crate::protocol::{AcquireReply, Fault, FaultKind, flight};
-use crate::{Instant, Settings};
+use crate::{Instant, Settings, TimeLimits};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +35,13 @@ impl QueuePosition {
         let stalled = self.since.until(self.sent_at) / SLEEP_DIVISOR;
         self.sent_at + stalled.max(SLEEP_PER_WAITER * self.ahead.min(100)).max(SHORTEST_SLEEP)
     }
+}
+
+/// The driver's client has its own timeouts and retries, so only a quick fault is repeated here.
+fn new_machine(requester: &Requester, settings: &Settings, now: Instant) -> machine::Acquisition {
+    let mut machine = machine::Acquisition::new(requester.clone(), settings, now, None);
+    machine.set_limits(TimeLimits::default().for_optional_call());
+    machine
 }
 
 /// An acquisition in progress. Ends with a [`Grant`].
@@ -108,7 +115,7 @@ impl Acquisition {
         let mut this = Self::new(key, unique_token, settings, true, now)?;
         // The token is set afterwards, because no other acquisition may have its prefix.
         this.requester.token = flight::token(unique_token);
-        this.machine = machine::Acquisition::new(this.requester.clone(), settings, now, None);
+        this.machine = new_machine(&this.requester, settings, now);
         this.look(now);
         Ok(this)
     }
@@ -133,7 +140,7 @@ impl Acquisition {
         let requester = Requester { keys, token, label, id: WaiterId::NONE, previous_token };
         let queues = has_scripts && !settings.block_time.is_zero();
         let mut acquisition = Self {
-            machine: machine::Acquisition::new(requester.clone(), settings, now, None),
+            machine: new_machine(&requester, settings, now),
             requester,
             settings: settings.clone(),
             started: now,
