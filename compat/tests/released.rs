@@ -32,7 +32,8 @@ fn current_client(server: &Server) -> RedisMutex {
 }
 
 fn connect(url: String) -> RedisMutex {
-    let builder = RedisMutex::builder(url).block_time(PATIENCE).expiry(LONG_LEASE);
+    let builder =
+        RedisMutex::builder(url).block_time(PATIENCE).reply_timeout(PATIENCE).expiry(LONG_LEASE);
     builder.label("current").connect().unwrap()
 }
 

@@ -19,6 +19,7 @@ import uuid
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Callable
+from urllib.parse import urlencode
 
 import pytest
 import redis
@@ -94,10 +95,15 @@ def _close_port_claims() -> None:
 
 
 class Server:
-    """One server of our own: on a free port and on a unix socket."""
+    """One server of our own: on a free port and on a unix socket.
 
-    def __init__(self, *options: str) -> None:
+    The clients and the URL of a `patient` server wait for PATIENCE for a reply. They say so by
+    `socket_timeout`, which both transports obey, whereas `reply_timeout` needs the native one.
+    """
+
+    def __init__(self, *options: str, patient: bool = False) -> None:
         self.options = options
+        self.timeouts: dict[str, Any] = {"socket_timeout": PATIENCE} if patient else {}
         self.dir = tempfile.mkdtemp(prefix="redismutex-test-")
         self.path = f"{self.dir}/s"
         self.port = free_port()
@@ -128,10 +134,13 @@ class Server:
 
     @property
     def url(self) -> str:
-        return f"redis://127.0.0.1:{self.port}/1"
+        return self.url_with()
+
+    def url_with(self, **parameters: Any) -> str:
+        return f"redis://127.0.0.1:{self.port}/1?{urlencode({**self.timeouts, **parameters})}".rstrip("?")
 
     def client(self, **kwargs: Any) -> redis.StrictRedis:
-        return redis.StrictRedis(host="127.0.0.1", port=self.port, db=1, **kwargs)
+        return redis.StrictRedis(host="127.0.0.1", port=self.port, db=1, **{**self.timeouts, **kwargs})
 
     def signal(self, name: str) -> None:
         self.process.send_signal(name if WINDOWS else getattr(signal, name))
@@ -157,18 +166,18 @@ def local_place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 @pytest.fixture(scope="session")
 def server() -> Iterator[Server]:
-    server = Server()
+    server = Server(patient=True)
     yield server
     server.end()
 
 
 @pytest.fixture
 def own_server() -> Iterator[Callable[..., Server]]:
-    """Starts servers that one test alone may kill."""
+    """Starts servers that one test alone may kill or stop. Their clients have the default limits."""
     started: list[Server] = []
 
-    def start(*options: str) -> Server:
-        started.append(Server(*options))
+    def start(*options: str, patient: bool = False) -> Server:
+        started.append(Server(*options, patient=patient))
         return started[-1]
 
     yield start
@@ -189,7 +198,7 @@ def conn(server: Server) -> Iterator[redis.StrictRedis]:
 def quiet_server(own_server: Callable[..., Server]) -> Server:
     """For tests that count a server's requests or connections. On the shared server, earlier tests
     still release in the background: an interrupted request is released until its lease ends."""
-    return own_server()
+    return own_server(patient=True)
 
 
 @pytest.fixture

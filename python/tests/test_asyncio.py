@@ -36,7 +36,7 @@ from redismutex.aio import RedisMutex
 
 @pytest.fixture
 async def client(server: Server) -> AsyncIterator[redis.asyncio.Redis]:
-    client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1)
+    client = redis.asyncio.Redis(host="127.0.0.1", port=server.port, db=1, **server.timeouts)
     yield client
     # What is given back in the background would open a connection of a client that is closed.
     background = asyncio.all_tasks() - {asyncio.current_task()}

@@ -59,10 +59,12 @@ def jobs(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[A
     """The tasks, and a worker with two processes that runs them."""
     place: Path = tmp_path_factory.mktemp("celery")
     (place / "redismutex_test_jobs.py").write_text(JOBS)
-    environment = {**os.environ, "TEST_URL": server.url}
+    # The broker refuses the parameters of `server.url`.
+    url = server.url.partition("?")[0]
+    environment = {**os.environ, "TEST_URL": url}
     command = [sys.executable, "-m", "celery", "-A", "redismutex_test_jobs", "worker", "-c", "2", "-l", "warning"]
     with pytest.MonkeyPatch.context() as patch, (place / "log").open("w") as log:
-        patch.setenv("TEST_URL", server.url)
+        patch.setenv("TEST_URL", url)
         patch.syspath_prepend(str(place))
         import redismutex_test_jobs
 

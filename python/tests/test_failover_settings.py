@@ -61,7 +61,7 @@ def test_failing_confirmation_of_a_long_lease_is_logged(
 async def test_default_expiry_is_no_longer_than_the_longest_lease(
     server: Server, conn: redis.StrictRedis, key: str, in_url: bool
 ) -> None:
-    url, settings = (server.url + "?longest_lease=5", {}) if in_url else (server.url, {"longest_lease": 5})
+    url, settings = (server.url_with(longest_lease=5), {}) if in_url else (server.url, {"longest_lease": 5})
     assert RedisMutex(url, **settings).expiry == 5
     assert RedisMutex(url, longest_lease=2).expiry == 2
     assert RedisMutex(server.url, longest_lease=2, expiry=9).expiry == 9
@@ -94,7 +94,7 @@ async def test_after_failover_grant_at_once_skips_only_its_own_pause(
     own_server: Callable[..., Server], key: str, in_url: bool
 ) -> None:
     server = own_server()
-    url = server.url + ("?after_failover=grant_at_once" if in_url else "")
+    url = server.url_with(after_failover="grant_at_once") if in_url else server.url
     settings = PATIENT if in_url else {**PATIENT, "after_failover": "grant_at_once"}
     careful = RedisMutex(server.url, expiry=LONG_LEASE, block_time=1)
     careful.acquire(key, block_time=PATIENCE).release()

@@ -104,7 +104,7 @@ def test_extend_adds_once_if_it_is_retried(server, key):
                 raise redis.ConnectionError("the reply was lost")
             return reply
 
-    conn = LosesAReply(port=server.port, db=1)
+    conn = LosesAReply(port=server.port, db=1, **server.timeouts)
     with Lock(conn, key, HOUR) as lock:
         conn.loses = True
         lock.extend(HOUR)
@@ -203,7 +203,7 @@ async def test_block_calls_the_release_of_a_subclass(server, key):
 
 
 def test_assigned_client_is_used(make, server, key):
-    lock, other = make(), redis.StrictRedis(port=server.port, db=2)
+    lock, other = make(), redis.StrictRedis(port=server.port, db=2, **server.timeouts)
     lock.redis = other
     with lock:
         assert other.get(key) == lock.local.token
@@ -250,7 +250,7 @@ def test_own_settings_are_keywords(make, conn, key):
 
 
 def test_outage_raises_and_a_failover_pause_is_busy(own_server, key):
-    server = own_server()
+    server = own_server(patient=True)
     lock = Lock(server.client(), key, HOUR, longest_lease=600)
     with lock:
         pass
@@ -269,7 +269,7 @@ def test_outage_raises_and_a_failover_pause_is_busy(own_server, key):
 
 
 def test_valkey_client_gets_the_exceptions_of_valkey(server, key):
-    conn = valkey.Valkey(port=server.port, db=1)
+    conn = valkey.Valkey(port=server.port, db=1, **server.timeouts)
     with pytest.raises(valkey.exceptions.LockNotOwnedError), conn.lock(key, HOUR, lock_class=Lock):
         conn.delete(key)
 

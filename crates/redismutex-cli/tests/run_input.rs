@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 fn once(tool: &Tool, words: &[&str]) -> Command {
     let mut command = bare();
-    command.env("REDISMUTEX_URL", tool.server.url()).env_remove("CRON_TZ").arg("once").args(words);
+    command.env("REDISMUTEX_URL", tool.url()).env_remove("CRON_TZ").arg("once").args(words);
     command
 }
 
@@ -58,7 +58,7 @@ fn many_keys_cost_linear_time() {
     let cpu_seconds = |count: usize| {
         let mut shell = Command::new("sh");
         shell.args(["-c", r#""$@" && times"#, "sh", env!("CARGO_BIN_EXE_redismutex"), "run"]);
-        shell.env("REDISMUTEX_URL", tool.server.url());
+        shell.env("REDISMUTEX_URL", tool.url());
         let output = shell.args((1..count).map(|key| format!("--also={key}")));
         let output = output.args(["--expiry", "60s", "0", "true"]).output().unwrap();
         assert!(output.status.success(), "{output:?}");

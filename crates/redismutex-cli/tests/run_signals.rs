@@ -10,7 +10,7 @@ fn what_nohup_ignores_stays_ignored() {
     let run =
         tool.command(&["k", "-c", "echo on; kill -HUP $PPID; kill -HUP $$; sleep 0.3; exit 5"]);
     let mut nohup = std::process::Command::new("nohup");
-    nohup.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", tool.server.url());
+    nohup.arg(run.get_program()).args(run.get_args()).env("REDISMUTEX_URL", tool.url());
     let ended = nohup.stdin(std::process::Stdio::null()).output().unwrap();
     assert_eq!(code(ended.status), Some(5), "{}", err(&ended));
 }

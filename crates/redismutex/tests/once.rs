@@ -27,6 +27,7 @@ fn mutex(server: &Server) -> RedisMutex {
         .label("here")
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .unwrap()
 }
@@ -71,6 +72,7 @@ async fn async_face_runs_once_and_tells_the_next_time() {
     let mutex = redismutex::RedisMutex::builder(server.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .await
         .unwrap();

@@ -75,7 +75,13 @@ fn certificates() -> (String, String, String) {
 async fn a_private_authority_is_trusted_when_told_to() {
     let Some(server) = Encrypted::start() else { return };
     let builder = RedisMutex::builder(server.url()).tls_roots(server.authority.clone());
-    let mutex = builder.expiry(RENEWED_LEASE).block_time(PATIENCE).connect().await.unwrap();
+    let mutex = builder
+        .expiry(RENEWED_LEASE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
+        .connect()
+        .await
+        .unwrap();
     let guard = mutex.acquire("key").await.unwrap();
     let waiter = tokio::spawn({
         let mutex = mutex.clone();
@@ -109,7 +115,11 @@ fn planned_failover_is_proved_over_tls() {
     let sentinel = ManualSentinel::start(([127, 0, 0, 1], old.port).into());
     let url = sentinel.url().replace("redis+sentinel://127.0.0.1", "rediss+sentinel://localhost");
     let builder = blocking::RedisMutex::builder(url + "?sentinel_ssl=false");
-    let builder = builder.expiry(LONG_LEASE).longest_lease(BEYOND_PATIENCE).block_time(PATIENCE);
+    let builder = builder
+        .expiry(LONG_LEASE)
+        .longest_lease(BEYOND_PATIENCE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE);
     let mutex = builder.tls_roots(old.authority.clone() + &new.authority).connect().unwrap();
     mutex.acquire("key").unwrap().release().unwrap();
 
@@ -123,7 +133,8 @@ fn planned_failover_is_proved_over_tls() {
 fn threads_share_an_encrypted_connection() {
     let Some(server) = Encrypted::start() else { return };
     let builder = blocking::RedisMutex::builder(server.url()).tls_roots(server.authority.clone());
-    let mutex = builder.expiry(LONG_LEASE).block_time(PATIENCE).connect().unwrap();
+    let mutex =
+        builder.expiry(LONG_LEASE).block_time(PATIENCE).reply_timeout(PATIENCE).connect().unwrap();
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -173,7 +184,7 @@ fn authority_file_in_the_url_is_read_at_each_connection() {
     let url = format!("{}?ssl_ca_certs={}", server.url(), file.display());
     let (stranger, _, _) = certificates();
     std::fs::write(&file, stranger).unwrap();
-    let mutex = blocking::RedisMutex::builder(url).block_time(PATIENCE);
+    let mutex = blocking::RedisMutex::builder(url).block_time(PATIENCE).reply_timeout(PATIENCE);
     let mutex = mutex.expiry(LONG_LEASE).build().unwrap();
     assert!(mutex.try_acquire("key").is_err(), "it is signed by another authority");
     std::fs::write(&file, &server.authority).unwrap();
@@ -191,7 +202,13 @@ async fn insecure_trusts_whoever_answers() {
 async fn ten_thousand_requests_at_once_pass_through_encryption() {
     let Some(server) = Encrypted::start() else { return };
     let builder = RedisMutex::builder(server.url()).tls_roots(server.authority.clone());
-    let mutex = builder.expiry(LONG_LEASE).block_time(PATIENCE).connect().await.unwrap();
+    let mutex = builder
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
+        .connect()
+        .await
+        .unwrap();
     let taking: Vec<_> = (0..10_000)
         .map(|number| {
             let mutex = mutex.clone();

@@ -60,4 +60,6 @@ pub use server::{Flavor, Server, host_path};
 pub use simulated::{
     LoadedScript, Members, PublishedMessage, Replication, SimulatedServer, with_lua54,
 };
-pub use wait::{BEYOND_PATIENCE, LONG_LEASE, PATIENCE, RENEWED_LEASE, eventually, next_renewal};
+pub use wait::{
+    BEYOND_PATIENCE, LONG_LEASE, PATIENCE, RENEWED_LEASE, eventually, next_renewal, patient,
+};

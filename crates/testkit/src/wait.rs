@@ -19,6 +19,14 @@ pub const RENEWED_LEASE: Duration = Duration::from_secs(6);
 /// a lease comes after [`PATIENCE`].
 pub const BEYOND_PATIENCE: Duration = Duration::from_secs(600);
 
+/// `url` with [`PATIENCE`] as its `reply_timeout`, for a test whose subject is not silence.
+#[must_use]
+pub fn patient(url: impl Into<String>) -> String {
+    let url = url.into();
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{separator}reply_timeout={}", PATIENCE.as_secs())
+}
+
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Polls `ask` until it returns `Ok`. Panics after [`PATIENCE`], with `what` and the last error.

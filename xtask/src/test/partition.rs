@@ -27,7 +27,6 @@ const RUST: &[(&str, &[&str])] = &[
     ("flights", ALL),
     ("external", ALL),
     ("scripts", ALL),
-    ("mutants", ALL),
     // The library.
     ("contract", &["one_server::"]),
     ("contract", &["sentinel::queue::", "sentinel::fence::", "sentinel::several_keys::"]),

@@ -7,7 +7,7 @@ pub(crate) mod limits;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redismutex_testkit::{Admin, Server};
+use redismutex_testkit::{Admin, Server, patient};
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -32,6 +32,10 @@ impl Tool {
         Self { server: Server::start() }
     }
 
+    pub(crate) fn url(&self) -> String {
+        patient(self.server.url())
+    }
+
     pub(crate) fn admin(&self) -> Admin {
         self.server.admin()
     }
@@ -39,7 +43,7 @@ impl Tool {
     /// `redismutex run WORDS...`
     pub(crate) fn command<A: AsRef<OsStr>>(&self, words: &[A]) -> Command {
         let mut command = bare();
-        command.env("REDISMUTEX_URL", self.server.url()).arg("run").args(words);
+        command.env("REDISMUTEX_URL", self.url()).arg("run").args(words);
         command
     }
 

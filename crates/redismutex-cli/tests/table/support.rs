@@ -5,7 +5,7 @@
 mod limits;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
-use redismutex_testkit::{Admin, Server, random_key_named};
+use redismutex_testkit::{Admin, Server, patient, random_key_named};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -30,7 +30,7 @@ impl Bench {
     /// The program with this server in its environment.
     pub fn program(&self, args: &[&str]) -> Command {
         let mut command = program(args);
-        command.env("REDISMUTEX_URL", self.server.url());
+        command.env("REDISMUTEX_URL", patient(self.server.url()));
         command
     }
 

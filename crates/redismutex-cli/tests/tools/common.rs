@@ -82,7 +82,10 @@ impl Drop for Logged {
 
 /// Somebody who holds and waits, by the library.
 pub(crate) fn client(server: &Server, label: &str) -> RedisMutex {
-    let builder = RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE);
+    let builder = RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE);
     builder.label(label).connect().unwrap()
 }
 

@@ -1,7 +1,7 @@
 //! `ls`, `inspect`, `wait` and `release`.
 
 use crate::common::{call, client, held, program, ran_once, until, url_of};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, patient};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read as _};
 use std::process::Stdio;
@@ -14,7 +14,7 @@ fn json(line: &str) -> Value {
 #[test]
 fn ls_tells_who_holds_what_and_how_many_wait() {
     let server = Server::start();
-    let url = server.url();
+    let url = patient(server.url());
     let nothing = call(&url, &["ls"]);
     assert_eq!((nothing.code, nothing.out.lines().count()), (0, 1), "{nothing:?}");
 
@@ -53,12 +53,12 @@ fn ls_with_a_pattern_shows_plain_clients_and_no_data() {
     admin.cmd(&["SET", "other", "token"]);
     let _ours = held(&server, "jobs:ours", "me");
 
-    let all = call(&server.url(), &["ls"]).out;
+    let all = call(&patient(server.url()), &["ls"]).out;
     assert!(all.contains("jobs:ours") && !all.contains("jobs:plain"), "{all}");
-    let matching = call(&server.url(), &["ls", "jobs:*", "--json"]).out;
+    let matching = call(&patient(server.url()), &["ls", "jobs:*", "--json"]).out;
     let keys: Vec<_> = matching.lines().map(|line| json(line)["key"].to_string()).collect();
     assert_eq!(keys, ["\"jobs:ours\"", "\"jobs:plain\""]);
-    let everything = call(&server.url(), &["ls", "*"]).out;
+    let everything = call(&patient(server.url()), &["ls", "*"]).out;
     assert!(!everything.contains("redismutex:{"), "companions are no locks: {everything}");
     assert!(everything.lines().any(|it| it.starts_with("other") && it.contains("forever")));
     assert_eq!(admin.info("commandstats", "cmdstat_keys"), None, "KEYS stops the server for all");
@@ -70,7 +70,7 @@ fn ls_shows_the_last_runs_of_once() {
     for (key, code) in [("cron/report", 3), ("{eu}mail", 0)] {
         ran_once(&server, key, "web-1:7 send", code);
     }
-    let url = server.url();
+    let url = patient(server.url());
     for (args, keys) in [
         (&["ls"][..], &["cron/report", "{eu}mail"][..]),
         (&["ls", "cron/*"], &["cron/report"]),
@@ -101,10 +101,12 @@ fn no_value_is_shown() {
         &["inspect", "session:8", "--json"],
     ];
     for args in calls {
-        let shown = call(&server.url(), args).out;
+        let shown = call(&patient(server.url()), args).out;
         assert!(!shown.contains("a-secret") && !shown.contains(lock.value()), "{args:?}: {shown}");
     }
-    assert!(call(&server.url(), &["inspect", "session:7"]).out.contains("another program"));
+    assert!(
+        call(&patient(server.url()), &["inspect", "session:7"]).out.contains("another program")
+    );
 }
 
 #[test]
@@ -112,11 +114,11 @@ fn a_key_that_may_not_be_read_hides_no_others() {
     let server = Server::start();
     let _locks = [held(&server, "ours:a", "me"), held(&server, "theirs:b", "them")];
     let rules = ["~ours:*", "~redismutex:{*", "&*", "+@all"];
-    let came = call(&url_of(&server, "half", &rules), &["ls"]);
+    let came = call(&patient(url_of(&server, "half", &rules)), &["ls"]);
     assert!(came.code == 0 && came.out.contains("ours:a"), "{came:?}");
     assert!(!came.out.contains("theirs:b"), "{came:?}");
     let blind = ["~redismutex:{*", "&*", "+@all"];
-    let came = call(&url_of(&server, "blind", &blind), &["ls"]);
+    let came = call(&patient(url_of(&server, "blind", &blind)), &["ls"]);
     assert!(came.code == 70 && came.err.contains("NOPERM"), "{came:?}");
 }
 
@@ -126,7 +128,7 @@ fn ls_finds_locks_among_many_other_keys() {
     let fill = "for i = 1, 5000 do redis.call('SET', 'data:' .. i, i) end";
     server.admin().cmd(&["EVAL", fill, "0"]);
     let _lock = held(&server, "needle", "me");
-    let listed = call(&server.url(), &["ls"]).out;
+    let listed = call(&patient(server.url()), &["ls"]).out;
     assert_eq!(listed.lines().count(), 2, "{listed}");
 }
 
@@ -134,7 +136,7 @@ fn ls_finds_locks_among_many_other_keys() {
 fn ls_watches_until_nobody_reads() {
     let server = Server::start();
     let _lock = held(&server, "build", "me");
-    let mut command = program(&server.url(), &["ls", "--watch=0.05", "--json"]);
+    let mut command = program(&patient(server.url()), &["ls", "--watch=0.05", "--json"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     for _ in 0..3 {
@@ -152,7 +154,7 @@ fn a_label_cannot_steer_the_terminal() {
     let server = Server::start();
     let _lock = held(&server, "build\u{1b}[2J", "\u{1b}]0;owned\u{7}");
     for args in [&["ls"][..], &["inspect", "build\u{1b}[2J"]] {
-        let shown = call(&server.url(), args).out;
+        let shown = call(&patient(server.url()), args).out;
         assert!(shown.contains("owned") && !shown.contains(['\u{1b}', '\u{7}']), "{shown:?}");
     }
 }
@@ -160,7 +162,7 @@ fn a_label_cannot_steer_the_terminal() {
 #[test]
 fn inspect_shows_the_holder_and_the_waiters_in_order() {
     let server = Server::start();
-    let url = server.url();
+    let url = patient(server.url());
     let first = held(&server, "build", "first");
     thread::scope(|scope| {
         for (place, label) in ["second", "third"].into_iter().enumerate() {
@@ -187,7 +189,7 @@ fn inspect_shows_the_holder_and_the_waiters_in_order() {
 #[test]
 fn wait_ends_when_it_is_free_or_time_is_up_and_takes_nothing() {
     let server = Server::start();
-    let url = server.url();
+    let url = patient(server.url());
     assert_eq!(call(&url, &["wait", "build"]).code, 0);
     let lock = held(&server, "build", "me");
     assert_eq!(call(&url, &["wait", "build", "-w", "0"]).code, 1);
@@ -204,7 +206,7 @@ fn wait_ends_when_it_is_free_or_time_is_up_and_takes_nothing() {
 #[test]
 fn release_by_force_is_meant_or_does_not_happen() {
     let server = Server::start();
-    let url = server.url();
+    let url = patient(server.url());
     let lock = held(&server, "build", "web-1:7 make");
     assert_eq!(call(&url, &["release", "build"]).code, 2, "without --force");
     let unasked = call(&url, &["release", "--force", "build"]);
@@ -232,12 +234,12 @@ mod cluster {
     #[test]
     fn ls_shows_the_other_shards_and_fails_if_one_is_dead() {
         let cluster = redismutex_testkit::Cluster::start();
-        let mutex = redismutex::blocking::RedisMutex::connect(cluster.url()).unwrap();
+        let mutex = redismutex::blocking::RedisMutex::connect(patient(cluster.url())).unwrap();
         let key = cluster.key_at(&cluster.servers()[1]);
         let _guard = mutex.with_expiry(LONG_LEASE).with_block_time(PATIENCE).acquire(&key).unwrap();
         let dead = &cluster.servers()[0];
         dead.kill9();
-        let came = call(&cluster.url(), &["ls"]);
+        let came = call(&patient(cluster.url()), &["ls"]);
         assert!(came.code == 69 && came.out.contains(&key), "{came:?}");
         assert!(came.err.contains("incomplete"), "{came:?}");
         assert!(came.err.contains(&dead.address().to_string()), "{came:?}");

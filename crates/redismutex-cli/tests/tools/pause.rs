@@ -108,7 +108,8 @@ fn pause_is_shown_before_and_after_it_begins_and_is_ended_only_with_confirmation
 fn pause_after_an_eviction_names_it() {
     let sentinels = Sentinels::builder().replicas(0).start();
     let (url, admin) = (sentinels.url(), sentinels.primary().admin());
-    let mutex = RedisMutex::builder(&url).block_time(PATIENCE).connect().unwrap();
+    let mutex =
+        RedisMutex::builder(&url).block_time(PATIENCE).reply_timeout(PATIENCE).connect().unwrap();
     mutex.acquire("key").unwrap().release().unwrap();
     admin.config_set("maxmemory-policy", "volatile-lru");
     admin.config_set("maxmemory", "1");

@@ -4,7 +4,7 @@ use crate::common::{call, client, program, ran_once};
 use crate::pause::plant_foreign_era;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually, patient};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -139,7 +139,7 @@ fn add_interrupted_wait(url: &str, facts: &mut BTreeSet<String>) {
 
 fn interface() -> BTreeSet<String> {
     let (server, mut facts) = (Server::start(), BTreeSet::new());
-    let url = server.url();
+    let url = patient(server.url());
     let help = call(&url, &["--help"]).out;
     let commands = help.split("\n\n").find(|part| part.starts_with("Commands:")).unwrap();
     let commands = commands.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
@@ -171,7 +171,7 @@ fn interface() -> BTreeSet<String> {
 
     let server = Server::start();
     plant_foreign_era(&server, "redismutex:{0}:era");
-    let url = format!("{}?longest_lease=1h", server.url());
+    let url = patient(format!("{}?longest_lease=1h", server.url()));
     add_calls(&url, "in a pause, ", CALLS_IN_PAUSE, &mut facts);
     facts
 }

@@ -33,6 +33,7 @@ fn a_queue_of_another_type_keeps_nobody_from_releasing() {
     let mutex = blocking::RedisMutex::builder(server.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .unwrap();
     let guard = mutex.acquire(&key).unwrap();
@@ -123,8 +124,11 @@ async fn first_waiter_takes_over_from_dead_holder_despite_long_delay() {
     let first = RedisMutex::builder(server.url()).renew(false).block_time(ms(1000)).delay(ms(100));
     let first = first.expiry(ms(2000)).connect().await.unwrap();
     first.with_block_time(PATIENCE).acquire(&key).await.unwrap().leak();
-    let builder =
-        RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE).delay(PATIENCE);
+    let builder = RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
+        .delay(PATIENCE);
     let second = builder.connect().await.unwrap();
     let begun = Instant::now();
     let guard = second.acquire(&key).await.unwrap();

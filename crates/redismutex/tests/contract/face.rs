@@ -35,7 +35,7 @@ impl Setting {
         matches!(*self.running, Running::Quorum(_))
     }
 
-    /// A mutex with a lease and a block time that no stall ends.
+    /// A mutex with a lease, a block time and a reply timeout that no stall ends.
     pub(crate) async fn mutex(&self) -> AnyMutex {
         self.mutex_with(LONG_LEASE, PATIENCE).await
     }
@@ -48,12 +48,14 @@ impl Setting {
                 let builder = RedisMutex::builder(&urls[0]);
                 let builder = urls[1..].iter().fold(builder, |builder, url| builder.node(url));
                 let builder = builder.expiry(expiry).block_time(block_time).delay(delay);
+                let builder = builder.reply_timeout(PATIENCE);
                 AnyMutex::Async(builder.connect().await.unwrap())
             }
             Kind::Blocking => {
                 let builder = blocking::RedisMutex::builder(&urls[0]);
                 let builder = urls[1..].iter().fold(builder, |builder, url| builder.node(url));
                 let builder = builder.expiry(expiry).block_time(block_time).delay(delay);
+                let builder = builder.reply_timeout(PATIENCE);
                 AnyMutex::Blocking(aside(move || builder.connect()).await.unwrap())
             }
         }

@@ -145,13 +145,7 @@ pub(crate) async fn lock_is_handed_over_to_one(setting: &Setting) {
     let value = giver.value();
     let worker = mutex.adopt(&key, &value).await.unwrap();
     assert!(worker.fence() > giver.fence());
-    // `adopt` waits only a second for its reply.
-    let is_refused = async || loop {
-        match mutex.adopt(&key, &value).await {
-            Err(Error::Unavailable { cause, .. }) if cause.is_timeout() => {}
-            outcome => break is_lost(&outcome),
-        }
-    };
+    let is_refused = async || is_lost(&mutex.adopt(&key, &value).await);
     assert!(is_refused().await);
     assert!(giver.lost_within(PATIENCE).await);
     assert!(is_lost(&giver.release().await));

@@ -15,6 +15,7 @@ fn a_failover_may_grant_twice_and_the_fences_tell() {
     let first = RedisMutex::builder(old.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .unwrap()
         .acquire(&key)
@@ -23,6 +24,7 @@ fn a_failover_may_grant_twice_and_the_fences_tell() {
     let second = RedisMutex::builder(new.url())
         .expiry(RENEWED_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .unwrap()
         .acquire(&key)
@@ -38,6 +40,7 @@ fn an_evicted_lock_may_be_granted_twice() {
     let mutex = RedisMutex::builder(server.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .unwrap();
     let first = mutex.acquire(&key).unwrap();

@@ -12,8 +12,12 @@ fn runtime() -> tokio::runtime::Runtime {
 #[test]
 fn a_mutex_outlives_the_runtime_it_began_in() {
     let server = Server::start();
-    let mutex =
-        RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE).build().unwrap();
+    let mutex = RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
+        .build()
+        .unwrap();
     for _ in 0..3 {
         runtime().block_on(async {
             let guard = mutex.acquire("key").await.unwrap();
@@ -28,6 +32,7 @@ fn a_guard_outlives_the_runtime_it_began_in() {
     let mutex = RedisMutex::builder(server.url())
         .expiry(RENEWED_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .build()
         .unwrap();
     let guard = runtime().block_on(mutex.acquire("key")).unwrap();
@@ -60,8 +65,12 @@ fn guard_is_used_in_another_runtime_than_it_began_in() {
 #[test]
 fn any_executor_will_do() {
     let server = Server::start();
-    let mutex =
-        RedisMutex::builder(server.url()).expiry(LONG_LEASE).block_time(PATIENCE).build().unwrap();
+    let mutex = RedisMutex::builder(server.url())
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
+        .build()
+        .unwrap();
     // No tokio on this thread: a reader thread takes its place.
     let mut acquiring = std::pin::pin!(mutex.acquire("key"));
     let waker = std::task::Waker::noop();

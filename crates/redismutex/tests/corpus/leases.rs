@@ -225,7 +225,10 @@ fn a_blocked_executor_does_not_stall_renewal() {
     let server = Server::start();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let builder = RedisMutex::builder(server.url()).expiry(RENEWED_LEASE).block_time(PATIENCE);
+        let builder = RedisMutex::builder(server.url())
+            .expiry(RENEWED_LEASE)
+            .block_time(PATIENCE)
+            .reply_timeout(PATIENCE);
         let mutex = builder.connect().await.unwrap();
         let guard = mutex.acquire("k").await.unwrap();
         // What no task of an executor should do, and some do.

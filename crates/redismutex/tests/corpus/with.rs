@@ -8,7 +8,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 async fn mutex(server: &Server, expiry: Duration) -> RedisMutex {
-    let builder = RedisMutex::builder(server.url()).expiry(expiry).block_time(PATIENCE);
+    let builder = RedisMutex::builder(server.url())
+        .expiry(expiry)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE);
     builder.connect().await.unwrap()
 }
 
@@ -59,6 +62,7 @@ fn a_panic_under_the_lock_goes_on_and_gives_back() {
     let mutex = blocking::RedisMutex::builder(server.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .unwrap();
     let panicked = catch_unwind(AssertUnwindSafe(|| {
@@ -75,6 +79,7 @@ fn blocking_work_that_outlives_its_lock_is_told() {
     let mutex = blocking::RedisMutex::builder(server.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .unwrap();
     let outcome = mutex.with("k", |guard| {
@@ -103,6 +108,7 @@ fn blocking_work_keeps_its_value_if_the_server_is_gone() {
     let mutex = blocking::RedisMutex::builder(server.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .unwrap();
     let value = mutex.with("k", |_| server.kill9());
@@ -113,7 +119,10 @@ fn blocking_work_keeps_its_value_if_the_server_is_gone() {
 #[test]
 fn work_that_outlived_its_lease_is_lost_if_the_server_is_gone() {
     let server = Server::start();
-    let builder = blocking::RedisMutex::builder(server.url()).expiry(ms(400)).block_time(PATIENCE);
+    let builder = blocking::RedisMutex::builder(server.url())
+        .expiry(ms(400))
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE);
     let mutex = builder.connect().unwrap();
     let outcome = mutex.with("k", |guard| {
         server.kill9();

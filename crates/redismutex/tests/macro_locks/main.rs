@@ -26,6 +26,7 @@ impl Bench {
         let mutex = RedisMutex::builder(server.url())
             .expiry(LONG_LEASE)
             .block_time(PATIENCE)
+            .reply_timeout(PATIENCE)
             .connect()
             .await
             .unwrap();
@@ -37,6 +38,7 @@ impl Bench {
         let mutex = redismutex::blocking::RedisMutex::builder(server.url())
             .expiry(LONG_LEASE)
             .block_time(PATIENCE)
+            .reply_timeout(PATIENCE)
             .connect()
             .unwrap();
         (mutex, server.admin(), server)

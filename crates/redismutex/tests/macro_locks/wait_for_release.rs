@@ -28,6 +28,7 @@ async fn the_macro_does_not_read_the_reply() {
     let mutex = RedisMutex::builder(server.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .await
         .unwrap();
@@ -72,6 +73,7 @@ fn a_known_loss_is_an_error() {
     let mutex = blocking::RedisMutex::builder(server.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .connect()
         .unwrap()
         .with_wait_for_release(false);

@@ -72,7 +72,7 @@ fn old_primary_is_not_believed() {
     eventually(|| !primary.admin().exists("another"));
     // The new one waits for leases that it has not heard of.
     let new = builder(&replica).connect().unwrap();
-    let error = new.try_until_answered("key").unwrap_err();
+    let error = new.try_acquire("key").unwrap_err();
     assert!(error.to_string().contains("replicas that acknowledged_by asks for follow"), "{error}");
 }
 
@@ -96,7 +96,7 @@ fn user_who_may_touch_the_lock_only_needs_replicas_too() {
     let url = format!("redis://narrow:secret@{}/0", server.address());
     let builder = RedisMutex::builder(url).acknowledged_by(1).expiry(LEASE);
     let mutex = builder.longest_lease(LEASE).connect().unwrap();
-    let error = mutex.try_until_answered("key").unwrap_err();
+    let error = mutex.try_acquire("key").unwrap_err();
     assert!(error.to_string().contains("0 of the 1 replicas"), "{error}");
 }
 

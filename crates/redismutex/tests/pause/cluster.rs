@@ -1,6 +1,6 @@
 //! Failovers of a shard that forget the last grants.
 
-use crate::{Place, TryUntilAnswered, living_keep_their_locks};
+use crate::{Place, living_keep_their_locks};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
@@ -49,7 +49,7 @@ fn server_of_a_cluster_that_restarts_without_data_gets_its_locks_back() {
     // At first it says that the cluster is down.
     let is_back = || admin.cmd(&["GET", &key]).text().as_deref() == Some(guard.value());
     eventually(is_back);
-    let tried = crate::connect(cluster.url()).try_until_answered(cluster.key_at(server));
+    let tried = crate::connect(cluster.url()).try_acquire(cluster.key_at(server));
     assert!(
         matches!(tried, Err(Error::Unavailable { .. })),
         "it may have forgotten more: {tried:?}"
@@ -72,11 +72,11 @@ fn client_that_never_asked_for_the_slots_waits_too() {
     let new = cluster.failover(old, Failover::Takeover);
     // The first request to the new primary starts its pause.
     eventually(|| {
-        let tried = mutex.try_until_answered(cluster.key_at(new));
+        let tried = mutex.try_acquire(cluster.key_at(new));
         tried.is_err_and(|error| error.to_string().contains("paused for"))
     });
     let url = format!("redis+cluster://127.0.0.1:{}", new.port());
     let late = crate::builder(url).build().unwrap();
-    let tried = late.try_until_answered(&key);
+    let tried = late.try_acquire(&key);
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "two holders: {tried:?}");
 }

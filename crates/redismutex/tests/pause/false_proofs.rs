@@ -29,7 +29,7 @@ fn primary_that_was_demoted_before_the_promotion_proves_nothing() {
     let relay = Server::replica_of(&old);
     let new = Server::replica_of(&relay);
     let sentinel = ManualSentinel::start(old.address());
-    let mutex = crate::connect(sentinel.url());
+    let mutex = crate::connect_impatient(sentinel.url());
     takes_a_free_lock(&mutex, "lost");
     new.wait_until_caught_up(&old);
     let _stopped = relay.pause();

@@ -1,6 +1,5 @@
 //! A mutex with `after_failover=grant_at_once` skips the pause, and other mutexes keep theirs.
 
-use crate::TryUntilAnswered;
 use redismutex::blocking::{Builder, RedisMutex};
 use redismutex::{AfterFailover, Error};
 use redismutex_testkit::cluster::Failover;
@@ -19,13 +18,12 @@ fn skips_only_its_own_pause(builder: Builder, [key, other]: [&str; 2], forget: i
         mutex.acquire(key).unwrap().release().unwrap();
     }
     forget();
-    let is_paused = |key| {
-        careful.try_until_answered(key).is_err_and(|error| error.to_string().contains("paused for"))
-    };
+    let is_paused =
+        |key| careful.try_acquire(key).is_err_and(|error| error.to_string().contains("paused for"));
     eventually(|| is_paused(key));
 
     let guard = hasty.acquire(key).unwrap();
-    assert!(connect().try_until_answered(key).unwrap().is_none());
+    assert!(connect().try_acquire(key).unwrap().is_none());
     eventually(next_renewal(|| guard.remaining()));
     guard.release().unwrap();
     assert!(is_paused(key) && is_paused(other));

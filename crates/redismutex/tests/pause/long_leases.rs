@@ -16,7 +16,7 @@ const LONGEST: Duration = RENEWED_LEASE;
 /// The pause that `mutex` meets at `key`.
 fn pause(mutex: &RedisMutex, key: &str) -> Duration {
     let is_paused = |error: Error| error.to_string().contains("paused for");
-    eventually(|| mutex.try_until_answered(key).is_err_and(is_paused));
+    eventually(|| mutex.try_acquire(key).is_err_and(is_paused));
     mutex.inspect(key).unwrap().settles.unwrap()
 }
 

@@ -23,17 +23,31 @@ mod service;
 use answered::TryUntilAnswered;
 use redismutex::Error;
 use redismutex::blocking::{Builder, RedisMutex};
+use redismutex_core::DEFAULT_REPLY_TIMEOUT;
 use redismutex_testkit::{BEYOND_PATIENCE, LONG_LEASE, PATIENCE, Server, eventually};
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// A mutex whose leases outlast a stall, and whose pauses outlast its block time.
 fn builder(url: impl Into<String>) -> Builder {
-    RedisMutex::builder(url).expiry(LONG_LEASE).longest_lease(BEYOND_PATIENCE).block_time(PATIENCE)
+    RedisMutex::builder(url)
+        .expiry(LONG_LEASE)
+        .longest_lease(BEYOND_PATIENCE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
 }
 
 fn connect(url: impl Into<String>) -> RedisMutex {
     builder(url).connect().unwrap()
+}
+
+/// With the default `reply_timeout`, for a test in which a server is silent.
+fn impatient(url: impl Into<String>) -> Builder {
+    builder(url).reply_timeout(DEFAULT_REPLY_TIMEOUT)
+}
+
+fn connect_impatient(url: impl Into<String>) -> RedisMutex {
+    impatient(url).connect().unwrap()
 }
 
 /// A primary that is about to die, and two clients.
@@ -70,7 +84,7 @@ fn living_keep_their_locks<'a>(place: &Place, dies: impl FnOnce(&mut dyn FnMut()
 
     eventually(|| new.admin().get(held).as_deref() == Some(guard.value()));
     assert!(guard.is_valid());
-    let error = other.try_until_answered(free).unwrap_err();
+    let error = other.try_acquire(free).unwrap_err();
     assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
     assert!(error.to_string().contains("paused for"), "{error}");
     let left = other.inspect(free).unwrap().settles.unwrap();

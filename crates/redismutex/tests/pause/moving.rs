@@ -1,6 +1,5 @@
 //! A server fails while a slot moves key by key.
 
-use crate::TryUntilAnswered;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::cluster::Failover;
 use redismutex_testkit::{Cluster, LONG_LEASE, PATIENCE, Server, eventually};
@@ -22,7 +21,7 @@ fn hold(mutex: &RedisMutex, key: &str) -> Instant {
 }
 
 fn is_granted_after(mutex: &RedisMutex, key: &str, end: Instant) {
-    eventually(|| match mutex.try_until_answered(key) {
+    eventually(|| match mutex.try_acquire(key) {
         Err(error) => error.to_string().contains("forgotten grants"),
         // A stall may outlast the lease and the pause.
         Ok(guard) => {
@@ -97,7 +96,7 @@ fn slot_that_speaks_for_its_server_waits_for_its_move() {
     let (moving, key) = (cluster.begin_move(cluster.slot(&home), target), home + ":job");
     mutex.acquire(&key).unwrap().release().unwrap();
     moving.move_keys();
-    let error = mutex.try_until_answered(&key).unwrap_err();
+    let error = mutex.try_acquire(&key).unwrap_err();
     assert!(error.to_string().contains("until the move has ended"), "{error}");
     moving.end();
     mutex.acquire(&key).unwrap().release().unwrap();
@@ -110,7 +109,8 @@ fn replicas_confirm_both_servers_of_a_move() {
     let (key, lease) = (cluster.key_at(source), Duration::from_secs(3));
     let _moving = cluster.begin_move(cluster.slot(&key), target);
     let builder = RedisMutex::builder(cluster.url()).expiry(lease).longest_lease(lease);
-    let mutex = builder.acknowledged_by(1).block_time(PATIENCE).connect().unwrap();
+    let mutex =
+        builder.acknowledged_by(1).block_time(PATIENCE).reply_timeout(PATIENCE).connect().unwrap();
     drop(mutex.acquire(&key).unwrap());
 }
 
@@ -182,7 +182,7 @@ fn paused_server_that_gets_a_new_home_slot_goes_on_pausing() {
     let (mutex, [key, free]) = (connect(&cluster), [(); 2].map(|()| cluster.key_at(server)));
     let end = hold(&mutex, &key);
     server.restart_empty();
-    eventually(|| mutex.try_until_answered(&free).unwrap_err().to_string().contains("paused for"));
+    eventually(|| mutex.try_acquire(&free).unwrap_err().to_string().contains("paused for"));
     move_slot_of(&cluster, &home, server);
     is_granted_after(&connect(&cluster), &key, end);
 }
@@ -196,7 +196,7 @@ fn slots_move_without_a_pause_in_a_cluster_that_never_failed() {
     eventually(|| uptime(target).parse::<u64>().unwrap() > 6);
     let try_as_new_client = |key: &str| {
         let mutex = RedisMutex::builder(cluster.url()).longest_lease(lease).connect().unwrap();
-        mutex.try_until_answered(key).unwrap().unwrap().release().unwrap();
+        mutex.try_acquire(key).unwrap().unwrap().release().unwrap();
     };
     // In slot 3300 of the source, which ranks too low to speak for a server.
     let key = "b";

@@ -1,6 +1,5 @@
 //! Changes of the primary that lose nothing cost no pause.
 
-use crate::TryUntilAnswered;
 use redismutex_testkit::cluster::Failover;
 use redismutex_testkit::{Cluster, RENEWED_LEASE, Sentinels, Server, eventually};
 use std::thread;
@@ -22,7 +21,7 @@ fn cluster_failover_and_back_pauses_no_free_lock() {
         primary = cluster.failover(former, Failover::Planned);
         former.wait_until_linked(primary);
         takes_a_free_lock(&mutex, &used);
-        assert!(mutex.try_until_answered(&held).unwrap().is_none());
+        assert!(mutex.try_acquire(&held).unwrap().is_none());
         cluster.wait_until_linked(&cluster.shard(primary), &used);
     }
     takes_a_free_lock(&crate::connect(cluster.url()), &idle);
@@ -56,11 +55,11 @@ fn proof_frees_slots_that_were_used_before_a_replica_confirmed_the_new_primary()
     let cluster = Cluster::builder().replicas(1).start();
     let former = &cluster.servers()[0];
     let keys: [_; 12] = std::array::from_fn(|_| cluster.key_at(former));
-    let unacknowledged = crate::connect(cluster.url());
+    let unacknowledged = crate::connect_impatient(cluster.url());
     keys.iter().step_by(2).for_each(|key| takes_a_free_lock(&unacknowledged, key));
     age_records(former);
     former.wait_until_linked(cluster.failover(former, Failover::Planned));
-    let mutex = &crate::builder(cluster.url()).acknowledged_by(1).connect().unwrap();
+    let mutex = &crate::impatient(cluster.url()).acknowledged_by(1).connect().unwrap();
     let stopped = former.pause();
     thread::scope(|scope| {
         // An acquire that begins while another one is in WAIT goes straight to its own slot.
@@ -80,7 +79,7 @@ fn first_replica_pauses_no_free_lock() {
     let before = sentinels.primary().history();
     let _replica = Server::replica_of(sentinels.primary());
     assert_ne!(sentinels.primary().history(), before);
-    mutex.try_until_answered("key").unwrap().unwrap().release().unwrap();
+    mutex.try_acquire("key").unwrap().unwrap().release().unwrap();
 }
 
 #[test]
@@ -91,7 +90,7 @@ fn failover_command_under_sentinel_keeps_holders_and_pauses_no_free_lock() {
     age_records(&service.first);
     service.sentinel.fail_over(&service.first, &service.second);
     takes_a_free_lock(&other, "free");
-    assert!(other.try_until_answered("held").unwrap().is_none());
+    assert!(other.try_acquire("held").unwrap().is_none());
     thread::scope(|scope| {
         let waiter = scope.spawn(|| takes_a_free_lock(&other, "held"));
         guard.release().unwrap();
@@ -105,7 +104,7 @@ fn try_acquire_of_a_new_client_waits_for_the_proof() {
     takes_a_free_lock(&service.connect(), "key");
     service.sentinel.fail_over(&service.first, &service.second);
     let (mutex, begun) = (service.connect(), Instant::now());
-    match mutex.try_until_answered("key") {
+    match mutex.try_acquire("key") {
         Ok(guard) => guard.unwrap().release().unwrap(),
         // The try waits for half a second, which a stall can outlast.
         Err(error) => assert!(begun.elapsed() >= Duration::from_millis(500), "{error}"),

@@ -29,7 +29,12 @@ fn connect(server: &Server) -> RedisMutex {
 
 /// A mutex for a test that waits for the end of a lease or of the pause, which is as long.
 fn connect_with(url: String, lease: Duration) -> RedisMutex {
-    RedisMutex::builder(url).expiry(lease).block_time(PATIENCE).connect().unwrap()
+    RedisMutex::builder(url)
+        .expiry(lease)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
+        .connect()
+        .unwrap()
 }
 
 fn key(number: usize) -> String {
@@ -78,7 +83,7 @@ fn restart(back: Back, count: usize) {
             Back::Empty => server.restart_empty(),
             Back::OldData => server.restart(),
         }
-        let tried = free.try_until_answered("free");
+        let tried = free.try_acquire("free");
         assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
         let admin = server.admin();
         eventually(|| {
@@ -201,14 +206,13 @@ fn newcomer_asks_a_server_that_came_back_with_old_data() {
     far.acquire("key").unwrap().release().unwrap();
     server.restart_empty();
     eventually(|| {
-        far.try_until_answered("key")
-            .is_ok_and(|it| it.is_some_and(|guard| guard.release().is_ok()))
+        far.try_acquire("key").is_ok_and(|it| it.is_some_and(|guard| guard.release().is_ok()))
     });
     server.admin().cmd(&["SAVE"]);
     let _guard = far.acquire("key").unwrap();
     proxy.accept_and_hang();
     server.restart();
-    let tried = connect(server.url()).try_until_answered("key");
+    let tried = connect(server.url()).try_acquire("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }
 
@@ -219,7 +223,7 @@ fn newcomer_asks_a_server_that_restarted_twice_within_a_second() {
     let now_us = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
     let record = format!("{:040x} {now_us} {now_us} 60000 1", 1);
     server.admin().cmd(&[b"SET", ERA, record.as_bytes()]);
-    let tried = connect(&server).try_until_answered("key");
+    let tried = connect(&server).try_acquire("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }
 
@@ -235,7 +239,7 @@ fn client_with_short_leases_waits_for_those_of_others() {
     let (short, long) = (connect(Duration::from_secs(3)), connect(LONG_LEASE));
     server.restart_empty();
     let refuses = |mutex: &RedisMutex| {
-        let tried = mutex.try_until_answered("key");
+        let tried = mutex.try_acquire("key");
         tried.is_err_and(|error| error.to_string().contains("paused for"))
     };
     eventually(|| refuses(&short));
@@ -255,7 +259,7 @@ fn newcomer_asks_a_server_that_was_loading_when_it_connected() {
     let loading = Action::Refuse("LOADING Redis is loading the dataset in memory");
     proxy.rule(Rule::when(Matcher::command("GET")).first(1).then(loading));
     let newcomer = crate::connect(proxy.url());
-    let tried = newcomer.try_until_answered("key");
+    let tried = newcomer.try_acquire("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }
 

@@ -1,6 +1,6 @@
 //! Failovers under Sentinels that forget the last grants.
 
-use crate::{Place, TryUntilAnswered, living_keep_their_locks};
+use crate::{Place, living_keep_their_locks};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Sentinels, Server, eventually};
@@ -62,7 +62,7 @@ fn restart_without_data_takes_no_lock_away() {
     sentinels.primary().restart_empty();
     for guard in &held {
         let key = guard.key().to_string();
-        let tried = other.try_until_answered(&key);
+        let tried = other.try_acquire(&key);
         assert!(matches!(tried, Ok(None) | Err(Error::Unavailable { .. })), "{key}: {tried:?}");
     }
     let is_back = |key: &str| sentinels.primary().admin().exists(key);
@@ -87,7 +87,7 @@ fn uptime_of_the_new_primary_shortens_no_pause() {
         admin.cmd(&["SENTINEL", "REMOVE", Sentinels::SERVICE]);
         admin.cmd(&["SENTINEL", "MONITOR", Sentinels::SERVICE, "127.0.0.1", &port, "2"]);
     }
-    let pauses = || mutex.try_until_answered("key").unwrap_err().to_string().contains("paused for");
+    let pauses = || mutex.try_acquire("key").unwrap_err().to_string().contains("paused for");
     eventually(pauses);
     let pause = mutex.inspect("key").unwrap().settles.unwrap() + granted.elapsed();
     assert!(pause >= LEASE, "it grants the lock {pause:?} after the old primary did");

@@ -1,6 +1,5 @@
 //! A replicated service whose roles a test changes by hand, and checks of the failover pause.
 
-use crate::TryUntilAnswered;
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::server::Builder;
@@ -49,7 +48,7 @@ pub(crate) fn takes_a_free_lock(mutex: &RedisMutex, key: &str) {
 /// Checks that `key` is paused, and still is after a time in which a proof would have been found.
 pub(crate) fn assert_paused(mutex: &RedisMutex, key: &str) {
     let is_paused = || {
-        let tried = mutex.try_until_answered(key);
+        let tried = mutex.try_acquire(key);
         assert!(matches!(tried, Err(Error::Unavailable { .. })), "{key} is not paused: {tried:?}");
         mutex.inspect(key).is_ok_and(|state| state.settles.is_some())
     };

@@ -34,8 +34,13 @@ fn guard(tried: &Tried) -> &Guard {
 }
 
 async fn connect(url: String) -> RedisMutex {
-    let mutex =
-        RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE).connect().await.unwrap();
+    let mutex = RedisMutex::builder(url)
+        .expiry(LONG_LEASE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
+        .connect()
+        .await
+        .unwrap();
     mutex.acquire("first").await.unwrap().release().await.unwrap();
     mutex
 }

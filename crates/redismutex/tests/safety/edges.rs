@@ -164,6 +164,7 @@ fn panicking_waker_ends_no_renewal_and_no_other_wait() {
         let mutex = RedisMutex::builder(bench.server.url())
             .expiry(RENEWED_LEASE)
             .block_time(PATIENCE)
+            .reply_timeout(PATIENCE)
             .build()
             .unwrap();
         let (taken, kept) =

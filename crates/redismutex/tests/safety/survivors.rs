@@ -25,7 +25,8 @@ fn worker() {
     let waiters: usize = std::env::var("WAITERS").unwrap().parse().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let builder = RedisMutex::builder(url).expiry(LEASE).block_time(PATIENCE);
+        let builder =
+            RedisMutex::builder(url).expiry(LEASE).block_time(PATIENCE).reply_timeout(PATIENCE);
         let mutex = builder.connect().await.unwrap();
         let _guard = if role == "holder" { Some(mutex.acquire("k").await.unwrap()) } else { None };
         for _ in 0..waiters {

@@ -24,5 +24,5 @@ use redismutex::blocking::{Builder, RedisMutex};
 use redismutex_testkit::{LONG_LEASE, PATIENCE};
 
 fn builder(url: impl Into<String>) -> Builder {
-    RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE)
+    RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE).reply_timeout(PATIENCE)
 }

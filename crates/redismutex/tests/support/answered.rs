@@ -1,11 +1,11 @@
-//! `try_acquire` for tests whose subject is the answer, not its time.
+//! `try_acquire` for tests that keep the default `reply_timeout`, because a server is silent.
 
 use redismutex::Error;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex_testkit::eventually;
 
 pub(crate) trait TryUntilAnswered {
-    /// The server's answer to `try_acquire`, which by itself waits only a second for it.
+    /// The server's answer to `try_acquire`, which by itself waits only `reply_timeout`.
     fn try_until_answered(&self, key: impl AsRef<[u8]>) -> Result<Option<Guard>, Error>;
 }
 

@@ -5,7 +5,7 @@
 use redismutex::{Error, Fence, blocking};
 pub(crate) use redismutex_testkit::RENEWED_LEASE;
 use redismutex_testkit::proxy::Matcher;
-use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, eventually};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Proxy, Server, eventually, patient};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -253,14 +253,14 @@ impl Bench {
         Self { kind, proxy: Proxy::start(server.address()), admin: server.admin(), server }
     }
 
-    /// A patient mutex behind the proxy.
+    /// A patient mutex behind the proxy, which may be silent: `reply_timeout` has its default.
     pub(crate) fn mutex(&self) -> Mutex {
         Mutex::new(self.kind, self.proxy.url()).patient()
     }
 
     /// A patient mutex that the proxy does not disturb.
     pub(crate) fn direct(&self) -> Mutex {
-        Mutex::new(self.kind, self.server.url()).patient()
+        Mutex::new(self.kind, patient(self.server.url())).patient()
     }
 
     /// Waits until `count` waiters stand in the queue of `key`.

@@ -1,6 +1,5 @@
 //! A cluster whose primaries fail over, stop and die.
 
-use crate::answered::TryUntilAnswered;
 use crate::{Waiter, builder, connect, hand_on, ms, until_replicated};
 use redismutex::Error;
 use redismutex_testkit::cluster::Failover;
@@ -74,6 +73,7 @@ fn mutex_is_used_in_one_runtime_after_the_other() {
     let mutex = redismutex::RedisMutex::builder(cluster.url())
         .expiry(LONG_LEASE)
         .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
         .build()
         .unwrap();
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -160,7 +160,7 @@ fn every_kind_of_failover_takes_guards_and_waiters_along() {
 fn stopped_shard_disturbs_no_lock_on_another() {
     let cluster = Cluster::builder().replicas(1).start();
     let [stopped, sound, ..] = cluster.servers() else { panic!("three primaries") };
-    let mutex = builder(&[cluster.url()]).expiry(LONG_LEASE / 2).connect().unwrap();
+    let mutex = crate::impatient(&[cluster.url()]).expiry(LONG_LEASE / 2).connect().unwrap();
     let (there, here) = (cluster.key_at(stopped), cluster.key_at(sound));
     let moved = mutex.acquire(&there).unwrap();
     let stays = mutex.acquire(&here).unwrap();
@@ -199,7 +199,7 @@ fn stopped_shard_disturbs_no_lock_on_another() {
 #[test]
 fn waiter_leaves_a_stopped_primary_long_before_the_lease_ends() {
     let cluster = Cluster::builder().replicas(1).start();
-    let builder = builder(&[cluster.url()]);
+    let builder = crate::impatient(&[cluster.url()]);
     let [holder, waiting] = [(); 2].map(|()| builder.clone().connect().unwrap());
     let guard = holder.acquire("key").unwrap();
     let waiter = Waiter::of(&waiting, "key");
@@ -221,7 +221,11 @@ fn first_host_of_the_url_may_stand_still() {
     let cluster = Cluster::start();
     let (stopped, other) = (Server::start(), &cluster.servers()[0]);
     let _paused = stopped.pause();
-    let mutex = connect(&format!("redis+cluster://{},{}", stopped.address(), other.address()));
+    let mutex = crate::connect_impatient(&format!(
+        "redis+cluster://{},{}",
+        stopped.address(),
+        other.address()
+    ));
     assert_eq!(mutex.servers().unwrap().len(), 3);
 }
 
@@ -234,7 +238,7 @@ fn first_try_of_a_mutex_that_is_not_connected_finds_a_host_that_answers() {
     let alive = &cluster.servers()[0];
     for hosts in [[&stopped, &dead, alive], [&dead, &also_dead, alive]] {
         let hosts = hosts.map(|server| server.address().to_string()).join(",");
-        let mutex = builder(&[format!("redis+cluster://{hosts}")]).build().unwrap();
+        let mutex = crate::impatient(&[format!("redis+cluster://{hosts}")]).build().unwrap();
         mutex.try_acquire("key").unwrap().unwrap().release().unwrap();
     }
 }
@@ -260,13 +264,13 @@ fn host_that_has_left_the_cluster_is_passed_over() {
     left.admin().cmd(&["CLUSTER", "RESET", "HARD"]);
     let url = format!("redis+cluster://{},{}", left.address(), member.address());
     assert_eq!(connect(&url).servers().unwrap().len(), 3);
-    assert!(builder(&[url]).build().unwrap().try_until_answered("key").unwrap().is_some());
+    assert!(builder(&[url]).build().unwrap().try_acquire("key").unwrap().is_some());
 }
 
 #[test]
 fn stopped_shard_hides_no_lock_on_another() {
     let cluster = Cluster::start();
-    let mutex = connect(&cluster.url());
+    let mutex = crate::connect_impatient(&cluster.url());
     let keys = [0, 1, 2].map(|shard| cluster.key_at(&cluster.servers()[shard]));
     let _guards = keys.each_ref().map(|key| mutex.acquire(key).unwrap());
     let _paused = cluster.servers()[1].pause();

@@ -1,7 +1,6 @@
 //! Addresses that Sentinels or a cluster announce, and that lead to another server than they mean.
 //! A proxy stands for the address, and is turned to its next owner.
 
-use crate::answered::TryUntilAnswered;
 use crate::{builder, connect, ms};
 use redismutex::Error;
 use redismutex_testkit::server::Builder;
@@ -48,7 +47,7 @@ fn pair_of_sentinels(primary: &Server) -> (Server, Server, Proxy) {
 /// The error of an attempt to lock, which must not succeed.
 fn refusal(url: &str, key: &str) -> String {
     let mutex = builder(&[url.to_owned()]).build().unwrap();
-    let error = mutex.try_until_answered(key).map(|guard| guard.is_some()).unwrap_err();
+    let error = mutex.try_acquire(key).map(|guard| guard.is_some()).unwrap_err();
     assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
     error.to_string()
 }
@@ -238,7 +237,7 @@ fn unknown_endpoint_is_not_taken_for_the_same_host() {
         // Without the slot map, the first request is redirected to `?`.
         let unconnected = builder(std::slice::from_ref(&url)).build().unwrap();
         for mutex in [connect(&url), unconnected] {
-            mutex.try_until_answered(key).unwrap().unwrap().release().unwrap();
+            mutex.try_acquire(key).unwrap().unwrap().release().unwrap();
         }
     }
 }

@@ -20,6 +20,7 @@ mod votes;
 mod wire;
 
 use redismutex::blocking::{Builder, Guard, RedisMutex};
+use redismutex_core::DEFAULT_REPLY_TIMEOUT;
 use redismutex_testkit::{BEYOND_PATIENCE, PATIENCE, Server, eventually};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -35,11 +36,24 @@ const BEFORE_NEXT_POLL: Duration = ms(5000);
 fn builder(urls: &[String]) -> Builder {
     let builder = urls[1..].iter().fold(RedisMutex::builder(&urls[0]), |it, url| it.node(url));
     // No renewal, and no end of a lease or of a pause, comes to the help of a test.
-    builder.longest_lease(BEYOND_PATIENCE).expiry(BEYOND_PATIENCE).block_time(PATIENCE)
+    builder
+        .longest_lease(BEYOND_PATIENCE)
+        .expiry(BEYOND_PATIENCE)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
 }
 
 fn connect(url: &str) -> RedisMutex {
     builder(&[url.to_owned()]).connect().unwrap()
+}
+
+/// With the default `reply_timeout`, for a test in which a server is silent.
+fn impatient(urls: &[String]) -> Builder {
+    builder(urls).reply_timeout(DEFAULT_REPLY_TIMEOUT)
+}
+
+fn connect_impatient(url: &str) -> RedisMutex {
+    impatient(&[url.to_owned()]).connect().unwrap()
 }
 
 /// Somebody who waits for a lock, seen to stand in the queue.

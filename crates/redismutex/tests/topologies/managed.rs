@@ -1,6 +1,5 @@
 //! Managed servers and proxies, which keep commands from their users.
 
-use crate::answered::TryUntilAnswered;
 use crate::{builder, ms};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
@@ -15,7 +14,7 @@ use std::time::Instant;
 /// The lock is exclusive, is renewed, waited for and given back.
 fn locks(mutex: &RedisMutex, key: &str) {
     let mut guard = mutex.acquire(key).unwrap();
-    assert!(mutex.try_until_answered(key).unwrap().is_none());
+    assert!(mutex.try_acquire(key).unwrap().is_none());
     eventually(next_renewal(|| guard.remaining()));
     guard.extend(BEYOND_PATIENCE).unwrap();
     let (waiting, name) = (mutex.clone(), key.to_owned());

@@ -36,7 +36,7 @@ fn silent_server_costs_an_acquire_next_to_nothing() {
     let proxy = || servers.iter().map(|it| Proxy::start(it.address())).collect::<Vec<_>>();
     let proxies = [proxy(), proxy()];
     let [whole, mutex] = proxies.each_ref().map(|proxies| {
-        builder(&proxies.iter().map(Proxy::url).collect::<Vec<_>>()).connect().unwrap()
+        crate::impatient(&proxies.iter().map(Proxy::url).collect::<Vec<_>>()).connect().unwrap()
     });
     mutex.acquire("key").unwrap().release().unwrap();
     proxies[1][0].blackhole(Direction::Both);
@@ -179,7 +179,7 @@ fn outvoted_acquire_wakes_no_waiter() {
 fn holders_ask_a_server_for_its_history_together() {
     const LOCKS: u64 = 100;
     let servers = start(3);
-    let mutex = builder(&urls(&servers)).connect().unwrap();
+    let mutex = crate::impatient(&urls(&servers)).connect().unwrap();
     // A server that is outvoted before it is connected gets no request, so make the first decide.
     let paused = servers[2].pause();
     let held: Vec<_> =

@@ -59,7 +59,7 @@ fn planned_failover_takes_guards_and_waiters_along() {
 /// listens there, and a holder knows that its key is another's.
 fn times_after_the_message(fail: impl FnOnce(&Sentinels)) -> [Duration; 3] {
     let sentinels = Sentinels::start();
-    let (mutex, other) = (connect(&sentinels.url()), connect(&sentinels.url()));
+    let [mutex, other] = [(); 2].map(|()| crate::connect_impatient(&sentinels.url()));
     let (kept, gone) = (mutex.acquire("kept").unwrap(), mutex.acquire("gone").unwrap());
     let waiter = Waiter::of(&other, "kept");
     let new = sentinels.replicas()[0];
@@ -120,7 +120,7 @@ fn stopped_primary_that_resumes_is_not_believed() {
     assert!(matches!(refused, Error::Denied { .. }), "{refused:?}");
     assert!(refused.to_string().contains("sentinel_password"), "{refused}");
 
-    let mutex = connect(&with_login("word"));
+    let mutex = crate::connect_impatient(&with_login("word"));
     let held = mutex.acquire("held").unwrap();
     let old = sentinels.primary();
     until_replicated(sentinels.replicas()[0], "held");
@@ -129,7 +129,7 @@ fn stopped_primary_that_resumes_is_not_believed() {
     let new = sentinels.replacement_of(old);
     eventually(is_renewed);
     paused.resume();
-    let fresh = connect(&with_login("word"));
+    let fresh = crate::connect_impatient(&with_login("word"));
     // The former primary would grant these at once. The new one may have forgotten grants, and
     // waits.
     for turn in 0..20 {
@@ -150,7 +150,7 @@ fn killed_primary_is_left_though_a_sentinel_is_silent() {
     let sentinels = Sentinels::start();
     let _silent = sentinels.sentinels()[0].pause();
     let begun = Instant::now();
-    let (mutex, other) = (connect(&sentinels.url()), connect(&sentinels.url()));
+    let [mutex, other] = [(); 2].map(|()| crate::connect_impatient(&sentinels.url()));
     assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
     let held = mutex.acquire("held").unwrap();
     let waiter = Waiter::of(&other, "held");

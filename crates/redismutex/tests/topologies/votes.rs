@@ -1,6 +1,5 @@
 //! The votes that several servers give, lose and get back.
 
-use crate::answered::TryUntilAnswered;
 use crate::quorum::{start, urls};
 use crate::{Waiter, builder, connect, hand_on, ms};
 use redismutex::Error;
@@ -16,7 +15,7 @@ use std::time::Instant;
 #[test]
 fn vote_of_a_server_that_stood_still_is_given_back() {
     let servers = start(3);
-    let mutex = builder(&urls(&servers)).connect().unwrap();
+    let mutex = crate::impatient(&urls(&servers)).connect().unwrap();
     mutex.acquire("before").unwrap().release().unwrap();
     let paused = servers[2].pause();
     servers[..2].iter().for_each(Server::kill9);
@@ -87,7 +86,7 @@ fn renewal_brings_the_vote_that_was_missing() {
         (with_cluster, "of a cluster", cluster.owner_of_key("of a cluster")),
         (urls(&servers), "of a server", &servers[2]),
     ] {
-        let mutex = builder(&urls).expiry(RENEWED_LEASE).connect().unwrap();
+        let mutex = crate::impatient(&urls).expiry(RENEWED_LEASE).connect().unwrap();
         let late = last.admin();
         late.cmd(&["SET", key, "the holder before"]);
         let held = mutex.acquire(key).unwrap();
@@ -106,7 +105,7 @@ fn renewal_brings_the_vote_that_was_missing() {
 #[test]
 fn server_that_was_out_of_reach_for_a_whole_lease_votes_again() {
     let servers = start(3);
-    let mutex = builder(&urls(&servers)).expiry(RENEWED_LEASE).connect().unwrap();
+    let mutex = crate::impatient(&urls(&servers)).expiry(RENEWED_LEASE).connect().unwrap();
     let held = mutex.acquire("key").unwrap();
     let back = servers[2].admin();
     eventually(|| back.exists("key"));
@@ -160,7 +159,7 @@ fn server_that_forgot_a_lock_does_not_vote() {
     assert!(!matches!(tried, Ok(Some(_))), "two holders");
     assert!(held.is_valid());
     servers[0].kill9();
-    let error = other.try_until_answered("another").unwrap_err();
+    let error = other.try_acquire("another").unwrap_err();
     assert!(error.to_string().contains("paused for"), "{error}");
 }
 
@@ -190,12 +189,12 @@ fn server_with_two_names_has_one_vote() {
     let urls = [servers[0].url(), other_name, servers[1].url()];
     // `connect` waits only for a majority, which must consist of the two names.
     let paused = servers[1].pause();
-    let refused = builder(&urls).connect().unwrap_err();
+    let refused = crate::impatient(&urls).connect().unwrap_err();
     drop(paused);
     assert!(matches!(refused, Error::Config { .. }), "{refused:?}");
     assert!(refused.to_string().contains("are the same server"), "{refused}");
     // Without connecting first, the duplicate is found at the first request, and counts once.
-    let mutex = builder(&urls).build().unwrap();
+    let mutex = crate::impatient(&urls).build().unwrap();
     let guard = mutex.acquire("key").unwrap();
     assert!(servers.iter().all(|server| server.admin().exists("key")));
     guard.release().unwrap();
@@ -210,7 +209,7 @@ fn late_extension_of_an_outvoted_server_makes_no_majority() {
     let servers = start(3);
     let proxy = Proxy::start(servers[2].address());
     let urls = [servers[0].url(), servers[1].url(), proxy.url()];
-    let mutex = builder(&urls).renew(false).connect().unwrap();
+    let mutex = crate::impatient(&urls).renew(false).connect().unwrap();
     eventually(|| {
         let _before = mutex.acquire("before").unwrap();
         servers.iter().all(|it| it.admin().exists("before"))

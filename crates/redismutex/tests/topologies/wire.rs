@@ -62,7 +62,7 @@ fn reply_that_fits_no_request_grants_no_held_lock() {
         "%1\r\n+proto\r\n:3\r\n",
     ];
     let server = Server::start();
-    let _held = connect(&server.url()).acquire("held").unwrap();
+    let _held = crate::connect_impatient(&server.url()).acquire("held").unwrap();
     for (round, stray) in strays.into_iter().enumerate() {
         let pending = Arc::new(Mutex::new(None));
         let inject = pending.clone();
@@ -70,7 +70,7 @@ fn reply_that_fits_no_request_grants_no_held_lock() {
             true => text.to_owned(),
             false => format!("{}{text}", inject.lock().unwrap().take().unwrap_or("")),
         });
-        let mutex = connect(&url);
+        let mutex = crate::connect_impatient(&url);
         let paused = server.pause();
         *pending.lock().unwrap() = Some(stray);
         let [_, held] = [format!("free:{round}"), "held".to_owned()].map(|key| {

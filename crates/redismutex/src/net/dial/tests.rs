@@ -1,14 +1,19 @@
 use super::*;
 use crate::net::config::HostPort;
 use crate::net::connector::warnings::Warnings;
+use crate::net::link::Link;
 use crate::runtime::block_on::park_until;
 use crate::sys::clock;
 use crate::sys::threads::Threads;
 use redismutex_core::engine::Lane;
-use redismutex_testkit::Server;
 use redismutex_testkit::server::Port;
+use redismutex_testkit::{PATIENCE, Server};
 use std::net::TcpListener;
 use std::time::Duration;
+
+fn patient_link() -> Arc<Link> {
+    Arc::new(Link::new(Some(PATIENCE)))
+}
 
 fn options() -> ConnectOptions {
     let (channels, inbox) = (Vec::new(), Arc::default());
@@ -30,7 +35,7 @@ fn each_weaker_guarantee_is_reported_once() {
     for (server, expected) in [(Server::start(), &[][..]), (limited, &["RESP3"])] {
         let (report, reported) = std::sync::mpsc::channel();
         let warnings = Warnings::new(move |fault| report.send(fault.message).unwrap());
-        let connector = Connector::new(&threads, Arc::new(warnings), Arc::default(), Lane::Callers);
+        let connector = Connector::new(&threads, Arc::new(warnings), patient_link(), Lane::Callers);
         let host = HostPort { host: "127.0.0.1".into(), port: server.address().port() };
         let address = Address { endpoint: Endpoint::Tcp(host), access: Default::default() };
         let (target, options) = (DialTarget::Server(Arc::new(address)), options());
@@ -45,32 +50,38 @@ fn each_weaker_guarantee_is_reported_once() {
     }
 }
 
-/// A name with several addresses, as behind a failover that is told by DNS.
-#[test]
-fn every_address_is_tried_until_one_is_a_primary() {
-    let primary = Server::start();
-    let replica = Server::replica_of(&primary);
-    // Takes connections, and never says a word.
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let unused = Port::reserve().unwrap();
-    let gone = ([127, 0, 0, 1], unused.number()).into();
-    let socket_addrs = [gone, replica.address(), silent.local_addr().unwrap(), primary.address()];
-    let socket_addrs = socket_addrs.map(SockAddr::from);
-    let threads = Threads::shared().unwrap();
-    threads.start().unwrap();
-    let connector =
-        Connector::new(&threads, Arc::new(Warnings::new(drop)), Arc::default(), Lane::Callers);
-    let address = Address { endpoint: Endpoint::Unix("unused".into()), access: Default::default() };
-    let (options, login) = (options(), Login::default());
-    let peer = Destination { address: &address, login: &login, identity: ExpectedServer::Any };
-    let open = |socket_addrs| {
-        let options = open_any(&connector, socket_addrs, &peer, &options);
-        park_until(clock::now() + Duration::from_secs(30), options).expect("it ends")
-    };
-    let refused = open(&socket_addrs[..3]).err().expect("none of them grants locks");
-    assert!(refused.is_from_replica(), "it says more than silence: {refused}");
-    let connection = open(&socket_addrs).unwrap_or_else(|fault| panic!("{fault}"));
-    connection.close("the test is over");
+mod timed {
+    use super::*;
+
+    /// A name with several addresses, as behind a failover that is told by DNS.
+    #[test]
+    fn every_address_is_tried_until_one_is_a_primary() {
+        let primary = Server::start();
+        let replica = Server::replica_of(&primary);
+        // Takes connections, and never says a word.
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let unused = Port::reserve().unwrap();
+        let gone = ([127, 0, 0, 1], unused.number()).into();
+        let socket_addrs =
+            [gone, replica.address(), silent.local_addr().unwrap(), primary.address()];
+        let socket_addrs = socket_addrs.map(SockAddr::from);
+        let threads = Threads::shared().unwrap();
+        threads.start().unwrap();
+        let connector =
+            Connector::new(&threads, Arc::new(Warnings::new(drop)), Arc::default(), Lane::Callers);
+        let address =
+            Address { endpoint: Endpoint::Unix("unused".into()), access: Default::default() };
+        let (options, login) = (options(), Login::default());
+        let peer = Destination { address: &address, login: &login, identity: ExpectedServer::Any };
+        let open = |socket_addrs| {
+            let options = open_any(&connector, socket_addrs, &peer, &options);
+            park_until(clock::now() + Duration::from_secs(30), options).expect("it ends")
+        };
+        let refused = open(&socket_addrs[..3]).err().expect("none of them grants locks");
+        assert!(refused.is_from_replica(), "it says more than silence: {refused}");
+        let connection = open(&socket_addrs).unwrap_or_else(|fault| panic!("{fault}"));
+        connection.close("the test is over");
+    }
 }
 
 #[test]
@@ -80,7 +91,7 @@ fn idle_connection_is_probed_more_often_than_a_nat_forgets_it() {
     let (server, threads) = (Server::start(), Threads::shared().unwrap());
     threads.start().unwrap();
     let connector =
-        Connector::new(&threads, Arc::new(Warnings::new(drop)), Arc::default(), Lane::Callers);
+        Connector::new(&threads, Arc::new(Warnings::new(drop)), patient_link(), Lane::Callers);
     let host = HostPort { host: "127.0.0.1".into(), port: server.address().port() };
     let address = Address { endpoint: Endpoint::Tcp(host), access: Default::default() };
     let (socket_addr, inbox) = (server.address().into(), Arc::default());

@@ -152,7 +152,8 @@ fn ttl_may_depend_on_the_result() {
 #[test]
 fn frozen_server_costs_no_value_and_few_waits() {
     let server = Server::start();
-    let mutex = connect(&server.url()).with_on_unavailable(OnUnavailable::Compute);
+    let builder = RedisMutex::builder(server.url()).block_time(PATIENCE).expiry(LONG_LEASE);
+    let mutex = builder.on_unavailable(OnUnavailable::Compute).connect().unwrap();
     connect(&server.url()).get_or_compute("kept", TTL, || "stored").unwrap();
     let (begun, mut frozen) = (Instant::now(), None);
     let freeze = || {

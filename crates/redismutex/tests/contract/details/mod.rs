@@ -15,7 +15,12 @@ use std::time::Duration;
 
 /// A mutex whose waits and leases outlast a stall of the machine.
 fn connect(url: &str) -> RedisMutex {
-    RedisMutex::builder(url).block_time(PATIENCE).expiry(LONG_LEASE).connect().unwrap()
+    RedisMutex::builder(url)
+        .block_time(PATIENCE)
+        .reply_timeout(PATIENCE)
+        .expiry(LONG_LEASE)
+        .connect()
+        .unwrap()
 }
 
 #[test]
