@@ -90,6 +90,19 @@ impl Failure {
         self.code
     }
 
+    /// The failure to start a process or a thread, which `what` names.
+    pub(crate) fn cannot_start(what: &str, error: &io::Error) -> Self {
+        let remedy = match error.kind() {
+            io::ErrorKind::WouldBlock => ": raise `ulimit -u`, or the cgroup's limit on tasks",
+            _ => "",
+        };
+        Self::new(OTHER, format!("cannot start {what}: {error}{remedy}"))
+    }
+
+    pub(crate) fn no_thread(error: &io::Error) -> Self {
+        Self::cannot_start("a thread", error)
+    }
+
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(USAGE, message)
     }
@@ -109,7 +122,7 @@ impl From<redismutex::Error> for Failure {
         let message = match &error {
             // Only the cause is shown, because the library's prefix would add nothing.
             Error::Unavailable { key: None, cause, .. } => cause.to_string(),
-            _ => crate::server::blame_empty_file(&error).unwrap_or_else(|| error.to_string()),
+            _ => crate::login_hint::blame_empty_file(&error).unwrap_or_else(|| error.to_string()),
         };
         Self::new(code, message)
     }

@@ -8,6 +8,7 @@ mod fallbacks;
 mod hold;
 mod identity;
 mod local;
+mod login_hint;
 mod parse;
 mod process;
 mod report;
@@ -16,6 +17,7 @@ mod server;
 mod signals;
 mod text;
 mod tools;
+mod unstoppable;
 
 use args::Command;
 use std::process::ExitCode;
@@ -31,8 +33,10 @@ fn main() -> ExitCode {
 
 fn dispatch(command: Command) -> u8 {
     // The background run of `redismutex hold` has the same arguments, and must not warn again.
-    if let Some(warning) = command.key_warning().filter(|_| !env::is_background_hold()) {
-        report::warn(&warning, command.has_json_errors());
+    if !env::is_background_hold() {
+        for warning in command.key_warning().into_iter().chain(unstoppable::warning(&command)) {
+            report::warn(&warning, command.has_json_errors());
+        }
     }
     if matches!(command, Command::Run(_) | Command::Once(_) | Command::Lead(_) | Command::Hold(_)) {
         fallbacks::print_warnings(command.has_json_errors());

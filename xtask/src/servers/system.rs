@@ -25,6 +25,8 @@ const TOOLS: &[(&str, &str)] = &[
     ("lua5.4", "lua5.4"),
     ("openssl", "openssl"),
     ("ps", "procps"),
+    ("sudo", "sudo"),
+    ("setcap", "libcap2-bin"),
 ];
 
 /// The programs whose packages, of the same name, would enable a service. Each has the package

@@ -17,15 +17,20 @@ use std::time::Duration;
 /// wrapper, evaluate it within 5 s; the evaluation fails with 79 if the lock is gone.
 ///
 /// When the shell exits or is killed, its foreground step keeps the lock, and jobs started with `&`
-/// do not. A step with `</dev/null`, an empty environment or its own session is recognized only if
-/// it has run for 250 ms and is last in its pipeline. The release comes shortly afterwards, so
-/// release the lock in the script if the next command must find it free.
+/// do not. A step with `</dev/null`, an empty environment, its own session or another user is
+/// recognized only if it has run for 250 ms and is last in its pipeline. The release comes shortly
+/// afterwards, so release the lock in the script if the next command must find it free.
 ///
-/// On a loss, an interactive shell survives and only its jobs end. Descendants whose parent has
-/// exited are found by the owner token in their environment, and on a busy host may get TERM late.
-/// One that has cleared its environment or left the session can be missed. Killing a background
-/// process of `hold` counts as a loss within 2 s. If signal 9 hits all of them at once, the script
-/// runs on and the lock expires.
+/// On a loss, an interactive shell survives and only its jobs end. A process of another user cannot
+/// be stopped, and is named on the shell's standard error. Killing a background process of `hold`
+/// counts as a loss within 2 s. If signal 9 hits all of them at once, the script runs on and the
+/// lock expires.
+///
+/// `hold` is not the parent of the script, so it has to guess which processes are the script's, and
+/// that guess is never complete. Where it matters that the job stops, use `redismutex run`. A
+/// descendant whose parent has exited is found by the owner token in its environment, and on a busy
+/// host may get TERM late. It is missed if it has cleared its environment, has overwritten it to
+/// set its own title, has left the session, belongs to another user, or is hidden in /proc.
 #[derive(Args)]
 pub(crate) struct HoldArgs {
     /// The name of the lock.

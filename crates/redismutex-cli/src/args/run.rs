@@ -26,8 +26,14 @@ use std::time::Duration;
 /// After a loss, the command is signalled first and then its descendants. What is forked meanwhile
 /// gets TERM when its parent has exited, and KILL in any case, so a handler for TERM must wait for
 /// the cleanup that it starts. On a Linux kernel without `CONFIG_PROC_CHILDREN`, all of /proc is
-/// read before the signal. Without /proc, as on macOS, the signal goes to the command's process
-/// group, or on a terminal only to the command.
+/// read after the command has had its signal. A descendant of a process that /proc hides may be
+/// found only when that process has exited. Without /proc, as on macOS, the signal goes to the
+/// command's process group, or on a terminal only to the command.
+///
+/// A process of another user, such as one behind `sudo`, cannot be signalled, and is named in a
+/// message: write `sudo redismutex run` instead. After TERM the lock is kept until that process has
+/// ended, but not after a loss or past --max-hold. `lead` and `once --repeat` wait for its end
+/// before they start the command again.
 ///
 /// If the server does not answer the release, redismutex waits for 3 s or a signal and exits with
 /// the command's code, and the lock expires. `once` tries to record its result until the lease

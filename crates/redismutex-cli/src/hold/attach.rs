@@ -8,7 +8,8 @@ use super::backup::BackupProcess;
 use super::shell::Shell;
 use crate::env::VALUE;
 use crate::exit::{Failure, LOST};
-use crate::process::{Process, session_id};
+use crate::process::{parent_id, session_id};
+use crate::{report, unstoppable};
 use redismutex_core::engine::lock;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
@@ -18,6 +19,7 @@ use std::time::Duration;
 /// The hidden subcommand that the shell runs.
 pub(super) const ATTACH: &str = "__attach";
 pub(super) const SOCKET: &str = "REDISMUTEX_HOLD_SOCKET";
+/// The reply of the holder. A warning for the user may follow it.
 const ACCEPTED: &str = "ok\n";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const LONGEST_REQUEST: u64 = 256;
@@ -59,28 +61,32 @@ pub(super) fn listen(watched: Arc<Mutex<WatchedShells>>) -> io::Result<String> {
 
 fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()> {
     stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
-    let mut token = String::new();
-    BufReader::new(stream.take(LONGEST_REQUEST)).read_line(&mut token).ok()?;
+    let mut request = String::new();
+    BufReader::new(stream.take(LONGEST_REQUEST)).read_line(&mut request).ok()?;
+    let (token, claimed_parent) = request.trim_end().rsplit_once(' ')?;
     // Any user can connect to an abstract socket, so the peer must know the owner token.
-    (token.trim_end() == std::env::var(VALUE).ok()?).then_some(())?;
+    (token == std::env::var(VALUE).ok()?).then_some(())?;
     let peer = peer(stream)?;
     // A parent in another session is init, and losing the lock would kill all its descendants.
     let shares_session = |parent: &i32| *parent > 0 && session_id(*parent) == session_id(peer);
-    let shell = Shell::of(Process::parent_of(peer).filter(shares_session)?)?;
+    // The peer's own word is for a /proc that hides it. In another PID namespace it would be wrong.
+    let parent = parent_id(peer).or(claimed_parent.parse().ok());
+    let shell = Shell::of(parent.filter(shares_session)?)?;
+    let warning = unstoppable::of_shell(shell.process.pid()).unwrap_or_default();
     let mut watched = lock(watched);
     if watched.is_closed {
         return None;
     }
     if !watched.is_attached {
         // The process watched so far may be just a wrapper of `hold`, so drop it if it has exited.
-        watched.shells.retain(|it| it.process.is_alive());
+        watched.shells.retain(|it| it.is_alive());
     }
-    if watched.shells.iter().all(|it| it.process != shell.process) {
+    if watched.shells.iter().all(|it| it.process.pid() != shell.process.pid()) {
         watched.shells.push(shell);
     }
     watched.back_up();
     watched.is_attached = true;
-    stream.write_all(ACCEPTED.as_bytes()).ok()
+    stream.write_all(format!("{ACCEPTED}{warning}").as_bytes()).ok()
 }
 
 /// Runs `__attach`: asks the holder process to keep the lock for our parent, which is the shell.
@@ -88,10 +94,14 @@ pub(super) fn attach() -> Result<(), Failure> {
     let ask = || {
         let variable = |name| std::env::var(name).unwrap_or_default();
         let mut stream = UnixStream::connect_addr(&address(&variable(SOCKET))?)?;
-        stream.write_all(format!("{}\n", variable(VALUE)).as_bytes())?;
+        let shell = std::os::unix::process::parent_id();
+        stream.write_all(format!("{} {shell}\n", variable(VALUE)).as_bytes())?;
         io::read_to_string(stream)
     };
-    if ask().is_ok_and(|reply| reply == ACCEPTED) {
+    if let Some(warning) = ask().unwrap_or_default().strip_prefix(ACCEPTED) {
+        if !warning.is_empty() {
+            report::warn(warning, false);
+        }
         return Ok(());
     }
     Err(Failure::new(

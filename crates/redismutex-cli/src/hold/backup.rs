@@ -3,6 +3,7 @@
 //! If the holder is killed, the guardian keeps the lock until this process has exited too. So the
 //! lock is not released while the shells are still working.
 
+use super::BACKGROUND;
 use super::shell::{Shell, terminate_all};
 use crate::env::HOLD_FOR;
 use crate::exit::Failure;
@@ -22,7 +23,8 @@ impl BackupProcess {
         let mut command = Command::new(current_exe()?);
         // `StepFinder` skips processes with `HOLD_FOR`, so this one does not count as a step.
         command.arg(BACKUP).env(HOLD_FOR, "");
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut child = child.map_err(|error| Failure::cannot_start(BACKGROUND, &error))?;
         child.stdout.as_mut().map(|out| out.read_exact(&mut [0])).transpose()?;
         Ok(Self(child))
     }

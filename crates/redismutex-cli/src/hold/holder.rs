@@ -6,6 +6,7 @@ use super::backup::{self, BACKUP, BackupProcess};
 use super::shell::{SHELL_POLL_INTERVAL, Shell, is_running, terminate_all};
 use super::{END_MARK, HOLDER, RELEASE_SIGNAL, script};
 use crate::env::{self, VALUE};
+use crate::exit::Failure;
 use crate::process::has_procfs;
 use crate::signals::Signals;
 use nix::libc::SIGTERM;
@@ -47,11 +48,7 @@ pub(crate) fn step() -> Option<u8> {
 
 /// Runs until the lock is released or the process with PID `shell` (0 for none) exits. With
 /// `may_attach`, that PID is just the parent of `hold`, and the real shell connects later.
-fn hold(
-    shell: i32,
-    may_attach: bool,
-    watched: &Arc<Mutex<WatchedShells>>,
-) -> Result<(), crate::exit::Failure> {
+fn hold(shell: i32, may_attach: bool, watched: &Arc<Mutex<WatchedShells>>) -> Result<(), Failure> {
     let signals = Signals::catch_all()?;
     let shells = Vec::from_iter((shell > 0).then(|| Shell::of(shell)).flatten());
     let backup = (shell > 0).then(BackupProcess::start).transpose()?;
@@ -65,7 +62,8 @@ fn hold(
         code.extend(script::export(HOLDERS, holders().as_bytes()));
     }
     if may_attach {
-        code.extend(script::attach(&std::env::current_exe()?, &attach::listen(watched.clone())?));
+        let socket = attach::listen(watched.clone()).map_err(|error| Failure::no_thread(&error))?;
+        code.extend(script::attach(&std::env::current_exe()?, &socket));
     }
     code.push(END_MARK);
     io::stdout().write_all(&code)?;

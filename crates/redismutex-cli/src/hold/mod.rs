@@ -6,6 +6,7 @@
 mod attach;
 mod backup;
 mod holder;
+mod notice;
 pub(crate) mod release;
 mod script;
 mod shell;
@@ -19,15 +20,15 @@ use crate::exit::{self, Failure, OTHER};
 use crate::identity::current_exe;
 use crate::process::{Process, has_procfs, session_id};
 use crate::run;
-use crate::signals::Signals;
+use crate::signals::{Signals, restore_for_children};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Write as _};
-use std::os::unix::net::UnixStream;
+use std::io::{self, IsTerminal as _, PipeReader, Read as _, Write as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{ChildStdout, Stdio};
+use std::thread;
 use std::time::Duration;
 
 const HOLDER: &str = "__holder";
@@ -40,6 +41,7 @@ const END_MARK: u8 = 0;
 const KILL_AFTER: Duration = Duration::from_secs(5);
 /// Extra time for the holder to kill the shell and print the reason, before it is killed itself.
 const HOLDER_MARGIN: Duration = Duration::from_secs(5);
+const BACKGROUND: &str = "a background process of `hold`";
 const WHICH_SHELL: &str = "cannot find the calling shell without /proc: use `hold --pid $$`";
 
 /// Prints the variables once the lock is held, or else a command that makes `eval` fail.
@@ -81,18 +83,24 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
     let mut command = std::process::Command::new(current_exe()?);
     command.args(std::env::args_os().skip(1)).env(HOLD_FOR, shell.to_string());
     // A separate process group keeps Ctrl-C from reaching the background run.
-    command.process_group(0).stdout(Stdio::piped());
+    let (output, their_output) = io::pipe()?;
+    command.process_group(0).stdout(their_output);
     // The background run gets a pipe for its standard error, because a caller that reads ours to
     // EOF would block until the release. This process copies the pipe, and later the holder reads
     // it.
     let (mut errors, theirs) = io::pipe()?;
     command.stdin(errors.try_clone()?).stderr(theirs);
     let signals = Signals::catch()?;
-    let mut run = command.spawn()?;
-    // Close the write end of the pipe that `command` still owns, or the relay would never see EOF.
+    // The holder learns of a loss and of a release by these signals, whatever the script ignores.
+    [Signal::SIGTERM, RELEASE_SIGNAL]
+        .into_iter()
+        .try_for_each(|it| restore_for_children(it as i32))?;
+    let relay = thread::Builder::new().spawn(move || io::copy(&mut errors, &mut io::stderr()));
+    let relay = relay.map_err(|error| Failure::no_thread(&error))?;
+    let mut run = command.spawn().map_err(|error| Failure::cannot_start(BACKGROUND, &error))?;
+    // Close the write ends of the pipes that `command` still owns, or EOF would never come.
     drop(command);
-    let relay = std::thread::spawn(move || io::copy(&mut errors, &mut io::stderr()));
-    let mut output = match read_output(run.stdout.take(), &signals)? {
+    let mut output = match read_output(output, &signals) {
         Ok(output) => output,
         // A signal ended the wait. Return its exit code, so that `hold` can make `eval` fail.
         Err(signal) => {
@@ -125,25 +133,21 @@ fn start(args: &HoldArgs) -> Result<u8, Failure> {
 }
 
 /// Reads the holder's output up to its end mark, or returns the signal that came first.
-fn read_output(out: Option<ChildStdout>, signals: &Signals) -> io::Result<Result<Vec<u8>, i32>> {
-    let (done, closed_when_done) = UnixStream::pair()?;
-    let reader = std::thread::spawn(move || {
-        let mut output = Vec::new();
-        // A read error needs no handling: the caller notices the missing end mark.
-        let _ = out.map(|out| BufReader::new(out).read_until(END_MARK, &mut output));
-        drop(closed_when_done);
-        output
-    });
-    loop {
-        signals.wait(Some(&done), None);
+fn read_output(mut out: PipeReader, signals: &Signals) -> Result<Vec<u8>, i32> {
+    let (mut output, mut bytes) = (Vec::new(), [0; 4096]);
+    while output.last() != Some(&END_MARK) {
+        let is_readable = signals.wait(Some(out.as_fd()), None);
         if let Some(signal) = signals.first_pending() {
-            return Ok(Err(signal));
+            return Err(signal);
         }
-        if reader.is_finished() {
-            return Ok(Ok(reader.join().unwrap_or_default()));
+        // A read error needs no handling: the caller notices the missing end mark.
+        match is_readable.then(|| out.read(&mut bytes)) {
+            Some(Ok(count @ 1..)) => output.extend(&bytes[..count]),
+            Some(_) => break,
+            None => {}
         }
-        std::thread::yield_now();
     }
+    Ok(output)
 }
 
 /// Refuses to watch init, because losing the lock terminates the watched process's descendants.

@@ -4,7 +4,7 @@ use super::holder::HOLDERS;
 use super::{HOLDER_NAME, RELEASE_SIGNAL};
 use crate::env::HELD;
 use crate::exit::{Failure, LOST, UNAVAILABLE};
-use crate::process::numbers_in;
+use crate::process::procfs;
 use crate::report::holders::is_held_by;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
@@ -44,13 +44,14 @@ pub(crate) fn release_local(key: &[u8], value: Option<&str>) -> Result<bool, Fai
     };
     let Some(holder) = holder else { return Ok(false) };
     let (sender, receiver) = mpsc::channel();
-    std::thread::spawn(move || {
+    let release = move || {
         // The holder's standard input is the background run's standard error. It reaches EOF when
         // the run has released the lock and exited.
         let errors = fs::File::open(format!("/proc/{holder}/fd/0"));
         let _ = kill(holder, RELEASE_SIGNAL);
         sender.send(errors.and_then(io::read_to_string))
-    });
+    };
+    std::thread::Builder::new().spawn(release).map_err(|error| Failure::no_thread(&error))?;
     let output = receiver.recv_timeout(HOLDER_TIMEOUT);
     // If the pipe cannot be read, the holder has exited. The caller then asks the server.
     let Ok(output) = output.map_err(|_| Failure::new(UNAVAILABLE, NO_ANSWER))? else {
@@ -129,12 +130,12 @@ fn find(key: &[u8], value: &str) -> Option<Pid> {
     let wanted =
         [[b"REDISMUTEX_KEY=", key].concat(), [b"REDISMUTEX_VALUE=", value.as_bytes()].concat()];
     let is_it = |pid: &i32| {
-        let name = fs::read(format!("/proc/{pid}/comm")).unwrap_or_default();
+        let name = procfs::read(*pid, "comm").unwrap_or_default();
         name.trim_ascii() == HOLDER_NAME.to_bytes()
-            && fs::read(format!("/proc/{pid}/environ")).is_ok_and(|all| {
+            && procfs::read(*pid, "environ").is_some_and(|all| {
                 let has = |wanted: &Vec<u8>| all.split(|byte| *byte == 0).any(|it| it == wanted);
                 wanted.iter().all(has)
             })
     };
-    numbers_in("/proc").find(is_it).map(Pid::from_raw)
+    procfs::pids().find(is_it).map(Pid::from_raw)
 }

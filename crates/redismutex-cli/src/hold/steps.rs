@@ -3,10 +3,10 @@
 
 use super::HOLDER_NAME;
 use crate::env::{HOLD_FOR, VALUE};
-use crate::process::{Kinship, Process, ProcessStat, of_session, session_id};
-use crate::signals::mask_of;
+use crate::process::procfs::{self, Stat};
+use crate::process::{Kinship, Process, of_session, parent_id, session_id};
+use crate::signals::is_in_mask;
 use nix::libc::SIGINT;
-use nix::unistd::Pid;
 use std::fs;
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -17,12 +17,12 @@ const SEARCHES_FOR_EXEC: u32 = 4;
 /// Recognises the foreground commands ("steps") of one shell, even after the shell is killed.
 #[derive(Clone)]
 pub(super) struct StepFinder {
-    session: Pid,
+    session: i32,
     /// The owner token, which steps inherit in their environment.
     token: Vec<u8>,
     /// The start address of the shell's stack. Subshells share it, and ASLR makes it differ in
     /// other processes.
-    stack: Option<String>,
+    stack: Option<u64>,
     shell: BackgroundJobSigns,
     /// The child that the shell was waiting for at the last poll. It counts as a step even if its
     /// environment, session or standard input suggest otherwise.
@@ -49,7 +49,7 @@ impl StepFinder {
         let token = std::env::var_os(VALUE).filter(|token| !token.is_empty())?.into_vec();
         // If `shell` is a subshell, its siblings have the same stack address and may be waiting for
         // this lock. So the address is used only if no process but its own children shares it.
-        let is_own = |it: &Process| Process::parent_of(it.pid()) == Some(shell.pid());
+        let is_own = |it: &Process| parent_id(it.pid()) == Some(shell.pid());
         let is_copy = |it: &Process| *it != shell && stack(*it) == stack(shell);
         let is_first = of_session(session).filter(is_copy).all(|it| is_own(&it));
         let (stack, marks) = (stack(shell).filter(|_| is_first), BackgroundJobSigns::of(shell));
@@ -71,8 +71,8 @@ impl StepFinder {
     pub(super) fn record(&mut self, shell: Process) {
         let was_asleep = is_asleep(shell);
         // The youngest child is last, even as a zombie, so an older `&` job is never taken for it.
-        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", shell.pid()))
-            .unwrap_or_default();
+        let children = procfs::read(shell.pid(), &format!("task/{}/children", shell.pid()));
+        let children = String::from_utf8(children.unwrap_or_default()).unwrap_or_default();
         if was_asleep && is_asleep(shell) {
             let youngest = children.split_whitespace().last().and_then(|pid| pid.parse().ok());
             let is_step = |it: &Process| {
@@ -122,14 +122,14 @@ impl StepFinder {
 
     /// Whether the process was started by the shell, and has lost its parent. `&` jobs count only
     /// `with_jobs`.
-    pub(super) fn kinship(&self, stat: &ProcessStat, with_jobs: bool) -> Kinship {
+    pub(super) fn kinship(&self, process: Process, with_jobs: bool) -> Kinship {
         let is_work = |it| if with_jobs { self.is_descendant(it) } else { self.is_step(it) };
-        if stat.session != self.session.as_raw() {
+        if session_id(process.pid()) != Some(self.session) {
             Kinship::Stranger
-        } else if is_work(stat.process) {
-            let has_parent = Process::of(stat.parent).is_some_and(is_work);
+        } else if is_work(process) {
+            let has_parent = parent_id(process.pid()).and_then(Process::of).is_some_and(is_work);
             if has_parent { Kinship::Undecided } else { Kinship::Orphan }
-        } else if may_be_in_exec(stat.process) {
+        } else if may_be_in_exec(process) {
             Kinship::Undecided
         } else {
             Kinship::Stranger
@@ -155,7 +155,7 @@ impl StepFinder {
         let environment = environment(process);
         let has = |text: &[u8]| environment.windows(text.len()).any(|it| it == text);
         let keeps_a_lock = || {
-            let name = fs::read(format!("/proc/{}/comm", process.pid())).unwrap_or_default();
+            let name = procfs::read(process.pid(), "comm").unwrap_or_default();
             [HOLDER_NAME.to_bytes(), b"lock-guardian"].contains(&name.trim_ascii())
         };
         has(&self.token) && !has(HOLD_FOR.as_bytes()) && !keeps_a_lock()
@@ -170,10 +170,10 @@ impl StepFinder {
 
 impl BackgroundJobSigns {
     fn of(process: Process) -> Self {
-        let pid = process.pid().to_string();
+        let pid = process.pid();
         let input = fs::read_link(format!("/proc/{pid}/fd/0"));
         Self {
-            ignores_sigint: mask_of(&pid, "SigIgn:") >> (SIGINT - 1) & 1 == 1,
+            ignores_sigint: is_in_mask(pid, "SigIgn:", SIGINT),
             has_no_input: input.is_ok_and(|input| input.as_os_str() == "/dev/null"),
         }
     }
@@ -185,25 +185,21 @@ fn may_be_in_exec(process: Process) -> bool {
 }
 
 fn is_asleep(process: Process) -> bool {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.pid()));
-    status.is_ok_and(|status| status.contains("\nState:\tS"))
+    Stat::of(process.pid()).is_some_and(|stat| stat.state() == "S")
 }
 
 fn environment(process: Process) -> Vec<u8> {
-    fs::read(format!("/proc/{}/environ", process.pid())).unwrap_or_default()
+    procfs::read(process.pid(), "environ").unwrap_or_default()
 }
 
-/// The `startstack` field of /proc/PID/stat, if readable.
-fn stack(process: Process) -> Option<String> {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", process.pid())).ok()?;
-    let (_, rest) = stat.rsplit_once(") ")?;
-    rest.split(' ').nth(25).filter(|at| *at != "0").map(str::to_owned)
+fn stack(process: Process) -> Option<u64> {
+    Stat::of(process.pid())?.stack()
 }
 
 /// Whether the shell has no script argument and reads from a terminal.
 pub(super) fn is_interactive(shell: Process) -> bool {
-    let line = fs::read(format!("/proc/{}/cmdline", shell.pid())).unwrap_or_default();
+    let line = procfs::read(shell.pid(), "cmdline").unwrap_or_default();
     let input = fs::read_link(format!("/proc/{}/fd/0", shell.pid())).unwrap_or_default();
     let mut args = line.split(|byte| *byte == 0).filter(|arg| !arg.is_empty()).skip(1);
-    args.all(|arg| arg.starts_with(b"-")) && input.starts_with("/dev/pts")
+    !line.is_empty() && args.all(|arg| arg.starts_with(b"-")) && input.starts_with("/dev/pts")
 }

@@ -80,7 +80,7 @@ pub(crate) fn close_inherited(read: &[&Path]) {
         number?.to_str()?.parse().ok()
     };
     let kept: Vec<i32> = read.iter().filter_map(number_of).collect();
-    let numbers: Vec<i32> = crate::process::numbers_in("/proc/self/fd").collect();
+    let numbers: Vec<i32> = crate::process::procfs::numbers_in("/proc/self/fd").collect();
     for number in numbers.into_iter().filter(|number| *number > 2 && !kept.contains(number)) {
         // Fails harmlessly for the descriptor that `read_dir` has already closed.
         let _ = nix::unistd::close(number);

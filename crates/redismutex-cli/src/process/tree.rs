@@ -5,11 +5,10 @@
 //! cost that does not depend on the rest of the host. A process that was forked meanwhile becomes
 //! an orphan when its parent exits, so orphans are looked for afterwards, until none is left.
 
-use super::{ChildLists, POLL_INTERVAL, Process, ProcessStat, has_procfs, numbers_in};
-use super::{session_id, signal_to, stat_of};
+use super::handle::{self, Handle, Refusal};
+use super::{Process, exists, group_id, has_procfs, parent_id, procfs, session_id};
 use nix::libc::{SIGCONT, SIGKILL, SIGTERM};
-use nix::unistd::Pid;
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
 /// This many processes are listed before any of them is signalled. In a tree of that size, what a
@@ -28,7 +27,7 @@ pub(crate) enum Orphans {
     /// Among our children, since we are a subreaper. Daemons, which leave the session, are spared.
     Adopted,
     /// Among all processes of the host, with this test.
-    Recognised(Box<dyn FnMut(&ProcessStat) -> Kinship>),
+    Recognised(Box<dyn FnMut(Process) -> Kinship>),
 }
 
 /// Whether a process is an orphan of a [`ProcessTree`]. The closest kinship sorts first.
@@ -40,162 +39,254 @@ pub(crate) enum Kinship {
     Stranger,
 }
 
-/// Some root processes and their descendants. Without /proc, only the roots.
+struct Member {
+    handle: Handle,
+    state: Delivery,
+}
+
+/// What has become of the last signals at one process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    Due,
+    Sent,
+    Refused,
+}
+
+/// Some root processes and their descendants. Without /proc, only the roots and their groups.
 pub(crate) struct ProcessTree {
-    roots: Vec<Process>,
     orphans: Orphans,
     /// A process group that is left alone.
     spared_group: Option<i32>,
-    /// The descendants found so far, parents first. Some may have exited.
-    members: Vec<Process>,
+    /// The process group that our own child leads, which one system call signals as a whole.
+    group: Option<i32>,
+    /// Whether `group` has just had the signals, so that its processes must not get them again.
+    has_signalled_group: bool,
+    /// The processes found so far. Some may have exited.
+    members: HashMap<i32, Member>,
+    /// The keys of `members`, parents first.
+    order: Vec<i32>,
     /// The PIDs of all descendants ever found. A group or session with such an ID is the tree's.
-    member_pids: HashSet<i32>,
+    descendant_pids: HashSet<i32>,
     /// The signals that were last sent, which an orphan gets when it is found.
     signals: Vec<i32>,
-    /// The processes that have been sent `signals`.
-    signalled: HashSet<Process>,
-    /// Those of `signalled` that belong to another user.
-    refused: HashSet<Process>,
+    /// How many processes have been sent signals so far.
+    sent_count: usize,
+    refusals: Vec<Refusal>,
+    hidden: BTreeSet<i32>,
     /// The PIDs that the search for orphans need not read again.
     searched: HashSet<i32>,
 }
 
 impl ProcessTree {
-    pub(crate) fn new(roots: impl IntoIterator<Item = Process>, orphans: Orphans) -> Self {
-        Self {
-            roots: roots.into_iter().collect(),
+    pub(crate) fn new(roots: impl IntoIterator<Item = Handle>, orphans: Orphans) -> Self {
+        let mut tree = Self {
             orphans,
             spared_group: None,
-            members: Vec::new(),
-            member_pids: HashSet::new(),
+            group: None,
+            has_signalled_group: false,
+            members: HashMap::new(),
+            order: Vec::new(),
+            descendant_pids: HashSet::new(),
             signals: Vec::new(),
-            signalled: HashSet::new(),
-            refused: HashSet::new(),
+            sent_count: 0,
+            refusals: Vec::new(),
+            hidden: BTreeSet::new(),
             searched: HashSet::new(),
-        }
+        };
+        roots.into_iter().for_each(|root| tree.insert(root));
+        tree
     }
 
-    pub(crate) fn sparing(self, group: Pid) -> Self {
-        Self { spared_group: Some(group.as_raw()), ..self }
+    pub(crate) fn sparing(self, group: i32) -> Self {
+        Self { spared_group: Some(group), ..self }
+    }
+
+    /// Names the group of our child, which is then signalled even after the child has been reaped.
+    pub(crate) fn with_group(self, group: Option<i32>) -> Self {
+        Self { group, ..self }
     }
 
     /// Adds the children of `parent`, which is itself no part of the tree.
     pub(crate) fn add_children_of(&mut self, parent: i32) {
-        let children = ChildLists::default().of(parent);
-        self.member_pids.extend(&children);
-        self.members.extend(children.into_iter().filter_map(Process::of));
+        for child in ChildLists::default().of(parent) {
+            self.admit(child);
+        }
+    }
+
+    /// Call this after reaping a child, whose PID may then go to another process.
+    pub(crate) fn forget(&mut self, pid: i32) {
+        self.members.remove(&pid);
     }
 
     /// Sends `signals` once to each process. With none, only records the descendants.
-    ///
-    /// # Errors
-    /// `EPERM` if a root belongs to another user. The other processes are still signalled.
-    pub(crate) fn signal(&mut self, signals: &[i32]) -> nix::Result<()> {
+    pub(crate) fn signal(&mut self, signals: &[i32]) {
         self.signals = signals.to_vec();
-        self.signalled.clear();
-        self.refused.clear();
-        self.signal_new();
-        let is_refused = self.roots.iter().any(|root| self.refused.contains(root));
-        if is_refused { Err(nix::Error::EPERM) } else { Ok(()) }
+        self.members.values_mut().for_each(|member| member.state = Delivery::Due);
+        if has_procfs() || self.group.is_none() {
+            let children = self.members.values().map(|it| &it.handle).filter(|it| it.is_child());
+            let leads =
+                |child: &&Handle| child.is_alive() && group_id(child.pid()) == Some(child.pid());
+            self.group = children.filter(leads).map(Handle::pid).next();
+        }
+        self.descend(self.order.iter().copied().collect(), self.group);
+        self.signal_orphans();
+        self.has_signalled_group = false;
     }
 
-    /// Sends SIGTERM, and SIGCONT so that stopped processes handle it. Fails as [`Self::signal`].
-    pub(crate) fn terminate(&mut self) -> nix::Result<()> {
-        self.signal(&[SIGTERM, SIGCONT])
+    /// Sends SIGTERM, and SIGCONT so that stopped processes handle it.
+    pub(crate) fn terminate(&mut self) {
+        self.signal(&[SIGTERM, SIGCONT]);
     }
 
-    /// Sends SIGKILL, and returns when no process is left. Fails as [`Self::signal`].
-    pub(crate) fn kill(&mut self) -> nix::Result<()> {
-        let sent = self.signal(&[SIGKILL]);
+    /// Sends SIGKILL, and returns when no process is left that could be signalled.
+    pub(crate) fn kill(&mut self) {
+        self.signal(&[SIGKILL]);
         let deadline = Instant::now() + KILL_TIMEOUT;
         // A killed process forks no more, but its last child is found only once it has exited.
-        // Without /proc there is nothing to find, and a zombie would count as alive.
-        while has_procfs() && self.pursue_while(Self::may_signal) && Instant::now() < deadline {
+        let is_dying = |member: &Member| member.state != Delivery::Refused;
+        while has_procfs() && self.pursue_while(is_dying) && Instant::now() < deadline {
             std::thread::sleep(KILL_POLL_INTERVAL);
         }
-        sent
     }
 
-    /// After [`Self::terminate`], waits for all processes to exit, and kills them at `kill_at`.
-    pub(crate) fn wait_or_kill(&mut self, kill_at: Instant) {
-        while self.pursue() {
-            if Instant::now() >= kill_at {
-                // Nothing more can be done about another user's processes.
-                let _ = self.kill();
-                return;
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
+    /// The signals that were refused since the last call.
+    pub(crate) fn take_refusals(&mut self) -> Vec<Refusal> {
+        std::mem::take(&mut self.refusals)
+    }
+
+    /// The descendants that /proc hides. Their children may be hidden too, and then only a subreaper
+    /// finds them.
+    pub(crate) fn hidden(&self) -> &BTreeSet<i32> {
+        &self.hidden
     }
 
     /// Sends the last signals to the processes that have not had them, even to the new children of
     /// a process that has.
     pub(crate) fn signal_new(&mut self) {
-        let known = self.roots.iter().copied().chain(std::mem::take(&mut self.members));
-        let known = known.map(|it| (it.pid, Some(it))).collect();
-        self.descend(known);
+        self.descend(self.order.iter().copied().collect(), None);
         self.signal_orphans();
     }
 
     /// Sends the last signals to new orphans. Returns whether any process may still be running.
     pub(crate) fn pursue(&mut self) -> bool {
-        self.pursue_while(|_, _| true)
+        // Without /proc, the group is all that is known of the descendants.
+        self.group.take_if(|group| !exists(-*group));
+        self.pursue_while(|_| true) || !has_procfs() && self.group.is_some()
     }
 
-    fn pursue_while(&mut self, counts: fn(&Self, &Process) -> bool) -> bool {
-        while self.members.pop_if(|it| !it.is_alive()).is_some() {}
+    /// [`Self::pursue`] after [`Self::terminate`]. Kills the processes once `kill_at` has come.
+    pub(crate) fn pursue_or_kill(&mut self, kill_at: Instant) -> bool {
+        if Instant::now() >= kill_at && self.signals != [SIGKILL] {
+            self.kill();
+        }
+        self.pursue()
+    }
+
+    fn pursue_while(&mut self, counts: fn(&Member) -> bool) -> bool {
+        while let Some(pid) = self.order.last().copied().filter(|pid| self.alive(*pid).is_none()) {
+            self.order.pop();
+            self.members.remove(&pid);
+        }
         // This comes before the search, because a process leaves its orphans as it exits.
-        let mut known = self.members.iter().rev().chain(&self.roots);
-        let is_alive = known.any(|it| counts(self, it) && it.is_alive());
+        let is_alive = self.order.iter().rev().any(|pid| self.alive(*pid).is_some_and(counts));
         self.signal_orphans() || is_alive
     }
 
-    fn may_signal(&self, process: &Process) -> bool {
-        !self.refused.contains(process)
+    fn alive(&self, pid: i32) -> Option<&Member> {
+        self.members.get(&pid).filter(|member| member.handle.is_alive())
     }
 
-    /// Signals the queued processes and their descendants. An entry is a PID, with the process that
-    /// it must still belong to if that is known.
-    fn descend(&mut self, mut queue: VecDeque<(i32, Option<Process>)>) {
+    fn has_had_signals(&self, pid: i32) -> bool {
+        self.alive(pid).is_some_and(|member| member.state != Delivery::Due)
+    }
+
+    fn insert(&mut self, handle: Handle) {
+        self.order.push(handle.pid());
+        self.members.insert(handle.pid(), Member { handle, state: Delivery::Due });
+    }
+
+    /// Makes the descendant that has this PID now a member.
+    fn admit(&mut self, pid: i32) {
+        if self.alive(pid).is_none()
+            && !self.spares(pid)
+            && let Some(process) = Process::of(pid)
+        {
+            self.descendant_pids.insert(pid);
+            self.hidden.extend(process.start_ticks().is_none().then_some(pid));
+            self.insert(Handle::open(process));
+        }
+    }
+
+    /// Signals the queued members and their descendants, and with the first of them `group`.
+    fn descend(&mut self, mut queue: VecDeque<i32>, mut group: Option<i32>) {
         let (mut lists, mut visited) = (ChildLists::default(), HashSet::new());
-        while !queue.is_empty() {
+        let mut unlisted = Vec::new();
+        loop {
             let mut batch = Vec::new();
             while batch.len() < BATCH_SIZE
-                && let Some((pid, expected)) = queue.pop_front()
+                && let Some(pid) = queue.pop_front()
             {
-                let found = Process::of(pid).filter(|it| expected.is_none_or(|known| known == *it));
-                let Some(process) = found.filter(|it| !self.spares(*it) && visited.insert(*it))
-                else {
+                if self.alive(pid).is_none() || self.spares(pid) || !visited.insert(pid) {
                     continue;
-                };
+                }
                 // Children are listed before the signal, because it may make orphans of them.
-                queue.extend(lists.of(pid).into_iter().map(|child| (child, None)));
-                batch.push(process);
+                match procfs::children(pid) {
+                    Some(children) => self.enqueue(children, &mut queue),
+                    None => unlisted.push(pid),
+                }
+                batch.push(pid);
             }
-            batch.into_iter().for_each(|process| self.send(process));
+            group.take().into_iter().for_each(|group| self.signal_group(group));
+            batch.into_iter().for_each(|pid| self.send(pid));
+            if queue.is_empty() {
+                // This search grows with the host, so it comes after all that needs none.
+                unlisted.retain(|pid| self.alive(*pid).is_some());
+                unlisted.drain(..).for_each(|pid| self.enqueue(lists.of(pid), &mut queue));
+            }
+            if queue.is_empty() {
+                return;
+            }
         }
     }
 
-    fn spares(&self, process: Process) -> bool {
-        self.spared_group.is_some() && process.group() == self.spared_group
+    fn enqueue(&mut self, children: Vec<i32>, queue: &mut VecDeque<i32>) {
+        for child in children {
+            self.admit(child);
+            queue.push_back(child);
+        }
     }
 
-    fn send(&mut self, process: Process) {
-        if !self.roots.contains(&process) {
-            self.members.push(process);
-            self.member_pids.insert(process.pid);
-        }
-        let refuses = |number: &i32| signal_to(Pid::from_raw(process.pid), *number).is_err();
-        if self.signalled.insert(process) && self.signals.iter().any(refuses) {
-            self.refused.insert(process);
-        }
+    fn spares(&self, pid: i32) -> bool {
+        self.spared_group.is_some() && group_id(pid) == self.spared_group
+    }
+
+    fn signal_group(&mut self, group: i32) {
+        let sent = self.signals.iter().try_for_each(|number| handle::send(-group, *number));
+        self.has_signalled_group = sent.is_ok();
+        // While a member is known, its own refusal names it better.
+        self.refusals.extend(sent.err().filter(|_| self.alive(group).is_none()));
+    }
+
+    fn send(&mut self, pid: i32) {
+        let is_in_group = self.has_signalled_group && group_id(pid) == self.group;
+        let Some(member) = self.members.get_mut(&pid).filter(|it| it.state == Delivery::Due) else {
+            return;
+        };
+        let sent = self.signals.iter().try_for_each(|number| match is_in_group {
+            // A signal to a group succeeds even if only one of its processes accepts it.
+            true => handle::check(pid, *number),
+            false => member.handle.signal(*number),
+        });
+        member.state = if sent.is_ok() { Delivery::Sent } else { Delivery::Refused };
+        self.refusals.extend(sent.err());
+        self.sent_count += 1;
     }
 
     /// Signals the orphans and their descendants. Returns whether there were any, or may be more.
     fn signal_orphans(&mut self) -> bool {
-        let known = self.signalled.len();
+        let known = self.sent_count;
         let is_complete = (0..MOST_SEARCH_PASSES).any(|_| self.search());
-        !is_complete || self.signalled.len() > known
+        !is_complete || self.sent_count > known
     }
 
     /// Looks at each new candidate once. Returns whether none of them can have forked meanwhile.
@@ -203,20 +294,20 @@ impl ProcessTree {
         let candidates: Vec<i32> = match self.orphans {
             Orphans::Ignored => Vec::new(),
             Orphans::Adopted => ChildLists::default().of(std::process::id().cast_signed()),
-            Orphans::Recognised(_) => numbers_in("/proc").collect(),
+            Orphans::Recognised(_) => procfs::pids().collect(),
         };
         // PIDs that are gone are forgotten, because they will be reused.
         let searched = std::mem::take(&mut self.searched);
         let mut is_complete = true;
         // The youngest come first, because a process that forks and exits is soon gone.
         for pid in candidates.into_iter().rev() {
-            if !searched.contains(&pid) {
-                match stat_of(pid).map(|stat| (stat.process, self.kinship(&stat))) {
-                    Some((_, Kinship::Undecided)) => continue,
-                    Some((_, Kinship::Stranger)) => {}
-                    Some((process, Kinship::Orphan)) if self.signalled.contains(&process) => {}
-                    Some((process, Kinship::Orphan)) => {
-                        self.descend([(pid, Some(process))].into());
+            if !searched.contains(&pid) && !self.has_had_signals(pid) {
+                match Process::of(pid).and_then(|process| self.kinship(process)) {
+                    Some(Kinship::Undecided) => continue,
+                    Some(Kinship::Stranger) => {}
+                    Some(Kinship::Orphan) => {
+                        self.admit(pid);
+                        self.descend([pid].into(), None);
                         is_complete = false;
                     }
                     // It has exited, and may have left a child that is not among the candidates.
@@ -228,23 +319,34 @@ impl ProcessTree {
         is_complete
     }
 
-    fn kinship(&mut self, stat: &ProcessStat) -> Kinship {
-        let is_in_known_group =
-            [stat.group, stat.session].iter().any(|it| self.member_pids.contains(it));
-        match &mut self.orphans {
-            Orphans::Adopted if is_in_known_group => Kinship::Orphan,
-            Orphans::Adopted if session_id(0) == Some(Pid::from_raw(stat.session)) => {
+    /// `None` if the process has exited.
+    fn kinship(&mut self, process: Process) -> Option<Kinship> {
+        let (group, session) = (group_id(process.pid)?, session_id(process.pid)?);
+        let is_in_known_group = [group, session].iter().any(|it| self.descendant_pids.contains(it));
+        let parent = parent_id(process.pid).filter(|parent| *parent > 0);
+        let has_signalled_parent = parent.is_some_and(|parent| self.has_had_signals(parent));
+        Some(match &mut self.orphans {
+            Orphans::Adopted if is_in_known_group || session_id(0) == Some(session) => {
                 Kinship::Orphan
             }
             Orphans::Adopted | Orphans::Ignored => Kinship::Stranger,
-            Orphans::Recognised(recognise) => match Process::of(stat.parent) {
-                Some(parent) if self.signalled.contains(&parent) => Kinship::Undecided,
-                Some(parent) if is_in_known_group && parent.group() == Some(stat.group) => {
-                    Kinship::Undecided
-                }
-                _ if is_in_known_group => Kinship::Orphan,
-                _ => recognise(stat),
-            },
-        }
+            Orphans::Recognised(_) if has_signalled_parent => Kinship::Undecided,
+            Orphans::Recognised(_) if is_in_known_group => {
+                let has_parent = parent.and_then(group_id) == Some(group);
+                if has_parent { Kinship::Undecided } else { Kinship::Orphan }
+            }
+            Orphans::Recognised(recognise) => recognise(process),
+        })
+    }
+}
+
+/// Lists children from their parent's entry in /proc, or else from the entries of all processes.
+#[derive(Default)]
+struct ChildLists(Option<HashMap<i32, Vec<i32>>>);
+
+impl ChildLists {
+    fn of(&mut self, parent: i32) -> Vec<i32> {
+        let search = || self.0.get_or_insert_with(procfs::children_by_parent).remove(&parent);
+        procfs::children(parent).or_else(search).unwrap_or_default()
     }
 }

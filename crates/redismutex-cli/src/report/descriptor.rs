@@ -1,15 +1,17 @@
 //! The descriptor of `--status-fd`, which the caller has opened.
 
+use super::writer::Destination;
 use crate::exit::Failure;
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::Errno;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
+use std::sync::Arc;
 
-pub(super) fn open(fd: u32) -> Result<Box<dyn Write + Send>, Failure> {
+pub(super) fn open(fd: u32) -> Result<Destination, Failure> {
     match fd {
-        1 => return Ok(Box::new(io::stdout())),
-        2 => return Ok(Box::new(io::stderr())),
+        1 => return Ok(Arc::new(io::stdout())),
+        2 => return Ok(Arc::new(io::stderr())),
         _ => {}
     }
     // A container may forbid the `pidfd_getfd` in `duplicate`, so `by_name` is the fallback.
@@ -18,7 +20,7 @@ pub(super) fn open(fd: u32) -> Result<Box<dyn Write + Send>, Failure> {
         if can_write { Ok(file) } else { Err(Errno::BADF) }
     });
     match file {
-        Ok(file) => Ok(Box::new(file)),
+        Ok(file) => Ok(Arc::new(file)),
         Err(error) => Err(Failure::usage(format!("--status-fd {fd} cannot be written: {error}"))),
     }
 }

@@ -3,7 +3,8 @@
 use super::json::{KeyJson, millis, unix_ms};
 use super::last_run;
 use crate::args::OnLost;
-use crate::{signals, text};
+use crate::process::Refusal;
+use crate::{env, signals, text};
 use redismutex::LastRun;
 use redismutex::blocking::Guard;
 use serde_json::{Value, json};
@@ -66,9 +67,9 @@ pub(crate) enum Event<'a> {
     LostBeforeExit {
         reason: LossReason,
     },
-    /// This signal could not be forwarded to the command.
+    /// A signal could not be sent to a process of the command.
     Refused {
-        number: i32,
+        refusal: &'a Refusal,
     },
     Exited {
         status: ExitStatus,
@@ -120,14 +121,14 @@ impl Event<'_> {
             Self::Warning { message } => Some(format!("warning: {message}")),
             Self::Lost { on_lost, was_signalled, reason } => {
                 let done = match on_lost {
-                    _ if !was_signalled => {
-                        "the command runs on: it is another user's process, and only that user can end it"
-                    }
-                    OnLost::Term => "the command was sent SIGTERM",
-                    OnLost::Kill => "the command was killed",
-                    OnLost::Warn => "the command runs on without it",
+                    // The command is the holder, which reports on the script by itself.
+                    _ if env::is_background_hold() => "",
+                    _ if !was_signalled => ": not every process of the command could be signalled",
+                    OnLost::Term => ": the command was sent SIGTERM",
+                    OnLost::Kill => ": the command was killed",
+                    OnLost::Warn => ": the command runs on without it",
                 };
-                Some(format!("the lock was lost: {}: {done}", reason.sentence()))
+                Some(format!("the lock was lost: {}{done}", reason.sentence()))
             }
             Self::LostBeforeStart { reason } => {
                 Some(format!("the lock was lost before the command began: {}", reason.sentence()))
@@ -135,10 +136,7 @@ impl Event<'_> {
             Self::LostBeforeExit { reason } => {
                 Some(format!("the lock was lost before the command ended: {}", reason.sentence()))
             }
-            Self::Refused { number } => Some(format!(
-                "{} did not reach the command: it is another user's process, and only that user can end it",
-                signals::name(*number)
-            )),
+            Self::Refused { refusal } => Some(refusal_sentence(refusal)),
             Self::NotReleased { message } => {
                 Some(format!("not released: the lock is free when its lease ends: {message}"))
             }
@@ -220,7 +218,12 @@ impl Event<'_> {
             | Self::LostBeforeExit { reason } => {
                 json!({"event": "lost", "reason": reason.name(), "message": reason.sentence()})
             }
-            Self::Refused { number } => json!({"event": "refused", "signal": number}),
+            Self::Refused { refusal } => json!({
+                "event": "refused",
+                "signal": refusal.signal,
+                "pid": refusal.pid,
+                "message": refusal_sentence(refusal),
+            }),
             Self::Exited { status } => {
                 json!({"event": "exited", "code": status.code(), "signal": status.signal()})
             }
@@ -232,6 +235,27 @@ impl Event<'_> {
             Self::Failed { message } => json!({"event": "failed", "message": message}),
             Self::Done { exit_code } => json!({"event": "done", "exit_code": exit_code}),
         }
+    }
+}
+
+/// What `kill` has returned, for which process, and the remedy.
+pub(crate) fn refusal_sentence(refusal: &Refusal) -> String {
+    let remedy = match refusal.error {
+        nix::Error::EPERM => {
+            ". It is another user's process, and may run on: to stop such a job, start redismutex \
+             as that user, as in `sudo redismutex run`"
+        }
+        _ => "",
+    };
+    let (signal, target) = (signals::name(refusal.signal), refusal_target(refusal));
+    format!("{signal} could not be sent to {target}: {}{remedy}", refusal.error.desc())
+}
+
+pub(crate) fn refusal_target(Refusal { pid, name, .. }: &Refusal) -> String {
+    match pid {
+        ..0 => format!("process group {}", -pid),
+        _ if name.is_empty() => format!("process {pid}"),
+        _ => format!("process {pid} ({})", text::clean(name)),
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) mod last_run;
 pub(crate) mod wait_status;
 mod writer;
 
-pub(crate) use event::{Event, LossReason};
+pub(crate) use event::{Event, LossReason, refusal_sentence, refusal_target};
 
 use crate::exit::Failure;
 use crate::text;
@@ -63,7 +63,7 @@ pub(crate) struct Reporter(Arc<Mutex<ReporterState>>);
 impl Reporter {
     pub(crate) fn open(json: bool, status_fd: Option<u32>, verbose: bool) -> Result<Self, Failure> {
         let status = status_fd.map(descriptor::open).transpose()?.map(BackgroundWriter::new);
-        let errors = BackgroundWriter::new(Box::new(io::stderr()));
+        let errors = BackgroundWriter::new(Arc::new(io::stderr()));
         let is_interactive = !json && text::is_interactive(&io::stderr());
         let (drawn, last_status, is_waiting) = (false, None, true);
         let state = ReporterState {

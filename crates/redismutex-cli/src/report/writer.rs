@@ -1,7 +1,10 @@
 //! Writes on a thread of its own: a full pipe, or a terminal that was stopped with Ctrl-S, blocks
 //! that thread only.
 
-use std::io::Write;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::{Errno, write};
+use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, channel, sync_channel};
 use std::thread;
 use std::time::Duration;
@@ -15,11 +18,11 @@ enum WriterRequest {
     Flush(std::sync::mpsc::Sender<()>),
 }
 
-type Destination = Box<dyn Write + Send>;
+pub(super) type Destination = Arc<dyn AsFd + Send + Sync>;
 
 pub(super) struct BackgroundWriter {
-    /// The destination, until the first message starts the writer thread and moves it there.
-    out: Option<Destination>,
+    out: Destination,
+    /// `None` until a message has started the writer thread.
     writer: Option<SyncSender<WriterRequest>>,
     /// Whether [`Self::finish`] has timed out once, after which it no longer waits.
     has_timed_out: bool,
@@ -27,15 +30,18 @@ pub(super) struct BackgroundWriter {
 
 impl BackgroundWriter {
     pub(super) fn new(out: Destination) -> Self {
-        Self { out: Some(out), writer: None, has_timed_out: false }
+        Self { out, writer: None, has_timed_out: false }
     }
 
     pub(super) fn emit(&mut self, text: String) {
-        if let Some(out) = self.out.take() {
-            self.writer = start(out);
+        if self.writer.is_none() {
+            self.writer = start(self.out.clone());
         }
-        if let Some(writer) = &self.writer {
-            let _ = writer.try_send(WriterRequest::Text(text));
+        match &self.writer {
+            Some(writer) => drop(writer.try_send(WriterRequest::Text(text))),
+            // A limit on threads must not hide the error that it causes.
+            None if has_room(&self.out) => write_all(&self.out, text.as_bytes()),
+            None => {}
         }
     }
 
@@ -54,19 +60,32 @@ impl BackgroundWriter {
     }
 }
 
-/// Spawns the writer thread. If that fails, output is dropped, because a direct write could block.
-fn start(mut out: Destination) -> Option<SyncSender<WriterRequest>> {
+/// Spawns the writer thread.
+fn start(out: Destination) -> Option<SyncSender<WriterRequest>> {
     let (writer, messages) = sync_channel(MAX_QUEUED_LINES);
-    let write = move || {
+    let work = move || {
         for message in messages {
             match message {
-                // Write errors are ignored, so that a closed pipe does not stop the command.
-                WriterRequest::Text(text) => {
-                    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-                }
+                WriterRequest::Text(text) => write_all(&out, text.as_bytes()),
                 WriterRequest::Flush(done) => drop(done.send(())),
             }
         }
     };
-    thread::Builder::new().name("writer".into()).spawn(write).ok().map(|_| writer)
+    thread::Builder::new().name("writer".into()).spawn(work).ok().map(|_| writer)
+}
+
+/// Whether a line can be written without blocking.
+fn has_room(out: &Destination) -> bool {
+    poll(&mut [PollFd::new(out, PollFlags::OUT)], Some(&Timespec::default())) == Ok(1)
+}
+
+/// Ignores errors, so that a closed pipe does not stop the command.
+fn write_all(out: &Destination, mut bytes: &[u8]) {
+    while !bytes.is_empty() {
+        match write(out, bytes) {
+            Ok(count @ 1..) => bytes = &bytes[count..],
+            Err(Errno::INTR) => {}
+            Ok(0) | Err(_) => return,
+        }
+    }
 }

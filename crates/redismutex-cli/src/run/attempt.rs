@@ -104,13 +104,14 @@ impl<'a> RunAttempt<'a> {
     fn start_up(&self, program: &Program) -> Result<(Hooks<'a>, Guardian, RedisMutex), Failure> {
         let Self { args, caught, report, .. } = *self;
         let builder = builder(args, &program.name)?;
-        let policy = LossPolicy { on_lost: args.on_lost, kill_after: args.kill_after };
+        let restarts = caught.is_some();
+        let policy = LossPolicy { on_lost: args.on_lost, kill_after: args.kill_after, restarts };
         // `lead` and `once --repeat` (which set `caught`) retry by themselves, with a backoff.
         let timeout = match caught.is_none() && !args.busy.nonblock {
             true => args.busy.wait.unwrap_or(SERVER_RESTART_TIMEOUT),
             false => Duration::ZERO,
         };
-        let (hooks, output) = Hooks::new(args)?;
+        let (hooks, output) = Hooks::new(args).map_err(|error| Failure::no_thread(&error))?;
         let (guardian, mutex) = std::thread::scope(|scope| {
             let connecting = std::thread::Builder::new().spawn_scoped(scope, || {
                 block_uncommon();
@@ -119,7 +120,8 @@ impl<'a> RunAttempt<'a> {
             let guardian = Guardian::start(program, policy, output);
             (guardian, connecting.map(|thread| thread.join()))
         });
-        Ok((hooks, guardian?, mutex?.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?))
+        let mutex = mutex.map_err(|error| Failure::no_thread(&error))?;
+        Ok((hooks, guardian?, mutex.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?))
     }
 
     /// Records the exit code of a scheduled run, then releases the lock or applies `--min-hold`.

@@ -5,7 +5,8 @@ use super::interrupt::interrupting_signal;
 use super::output::OutputCapture;
 use crate::args::RunArgs;
 use crate::exit::{self, Failure};
-use crate::process::{Orphans, Process, ProcessTree};
+use crate::process::{Handle, Orphans, ProcessTree};
+use crate::report::refusal_sentence;
 use crate::signals::Signals;
 use nix::libc::{SIGCONT, SIGKILL, SIGSTOP};
 use nix::sys::signal::SigSet;
@@ -89,9 +90,8 @@ impl<'a> Hooks<'a> {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
+                exit::print_error(&format!("the hook gets SIGKILL after {HOOK_TIMEOUT:?}"));
                 signal_hook_tree(&hook, SIGKILL);
-                let message = format!("the hook was killed after {HOOK_TIMEOUT:?}");
-                Failure::new(code, message).report();
                 return None;
             }
             signals.wait(None, Some(left));
@@ -122,9 +122,11 @@ impl<'a> Hooks<'a> {
 /// Signals a hook and its descendants. They are stopped meanwhile, so that none becomes an orphan:
 /// it could not be told from a background process of the command.
 fn signal_hook_tree(hook: &Child, number: i32) {
-    let mut tree = ProcessTree::new(Process::of(hook.id().cast_signed()), Orphans::Ignored);
+    let mut tree = ProcessTree::new([Handle::child(hook.id().cast_signed())], Orphans::Ignored);
     for signal in [SIGSTOP, number, SIGCONT] {
-        // Nothing can be done about a hook that runs as another user.
-        let _ = tree.signal(&[signal]);
+        tree.signal(&[signal]);
+    }
+    for refusal in tree.take_refusals().iter().filter(|refusal| refusal.signal == number) {
+        exit::print_error(&refusal_sentence(refusal));
     }
 }

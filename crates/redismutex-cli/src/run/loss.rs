@@ -5,10 +5,9 @@ use crate::args::RunArgs;
 use crate::report::LossReason;
 use crate::report::holders::held_by;
 use crate::text;
-use redismutex::blocking::RedisMutex;
+use redismutex::blocking::{RedisMutex, interruptible};
 use redismutex::{Error, Key};
 use std::os::unix::ffi::OsStrExt as _;
-use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 const HOLDER_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -89,13 +88,11 @@ impl<'a> LossContext<'a> {
 
     /// Queries the current holder's name. `None` on a timeout.
     fn query_holder(&self, key: &[u8]) -> Option<Result<Option<String>, String>> {
-        let (mutex, key) = (self.mutex.clone(), key.to_vec());
-        let (sender, answer) = channel();
-        let query_holder = move || {
-            let inspection = mutex.inspect(&key).map(|inspection| held_by(&inspection));
-            let _ = sender.send(inspection.map_err(|error: Error| error.to_string()));
-        };
-        std::thread::Builder::new().name("reason".into()).spawn(query_holder).ok()?;
-        answer.recv_timeout(HOLDER_QUERY_TIMEOUT).ok()
+        let until = Instant::now() + HOLDER_QUERY_TIMEOUT;
+        match interruptible(move || Instant::now() >= until, || self.mutex.inspect(key)) {
+            Ok(inspection) => Some(Ok(held_by(&inspection))),
+            Err(Error::Interrupted) => None,
+            Err(error) => Some(Err(error.to_string())),
+        }
     }
 }

@@ -1,25 +1,25 @@
 //! The supervisor's event loop: sends renewals, signals and a loss to the guardian until the
 //! command exits.
 
-use super::guardian::{
-    BootInstant, Guardian, GuardianMessage, MessageReader, Request, end_orphans,
-};
+use super::guardian::{BootInstant, Guardian, GuardianMessage, MessageReader, Request};
 use super::held::HeldLock;
 use super::hooks::Hooks;
 use super::interrupt::reap;
 use super::loss::LossContext;
 use super::program::{Program, environment, not_started};
 use crate::exit::{Failure, OTHER};
+use crate::process::{POLL_INTERVAL, Refusal};
 use crate::report::{Event, LossReason, Reporter};
 use crate::signals::{self, DefaultAction, Signals, default_action};
 use nix::libc::SIGCHLD;
 use redismutex::Lease;
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::AsFd as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub(super) struct CommandExit {
     /// `None` if the lock was lost before the command could start.
@@ -62,10 +62,12 @@ pub(super) fn run(
         report,
         notices,
         lease_end,
+        command: None,
         status: None,
+        check_at: lease_end,
         lost: false,
         stopped: false,
-        is_watching_lease: false,
+        has_lease_thread: None,
     };
     watch.until_end()
 }
@@ -83,12 +85,16 @@ struct Supervisor<'a> {
     notices: MessageReader,
     /// The deadline that was last sent to the guardian.
     lease_end: BootInstant,
+    /// The command's PID, until it has exited.
+    command: Option<i32>,
     status: Option<ExitStatus>,
+    /// When the lease is to be checked next.
+    check_at: BootInstant,
     lost: bool,
     /// Whether this process was stopped for a large part of the lease.
     stopped: bool,
-    /// Whether the thread of [`Self::watch_lease`] has been started.
-    is_watching_lease: bool,
+    /// Whether the thread of [`Self::watch_lease`] runs; `None` before the attempt to start it.
+    has_lease_thread: Option<bool>,
 }
 
 impl Supervisor<'_> {
@@ -96,11 +102,10 @@ impl Supervisor<'_> {
         loop {
             self.wait();
             self.pass_signals();
-            let Some(notices) = self.notices.read() else {
-                end_orphans(self.loss.args.kill_after);
-                let message = "the process that watches the command was killed, so the command was terminated";
-                return Err(Failure::new(OTHER, message));
-            };
+            // If the check is late by half a lease, this process was stopped, as by Ctrl-Z.
+            let is_late = self.check_at.after(self.loss.renewal_validity() / 2).left().is_zero();
+            self.stopped |= is_late && !self.lost;
+            let Some(notices) = self.notices.read() else { return Err(self.end_orphans()) };
             for notice in notices {
                 if self.handle(notice)? {
                     return Ok(CommandExit { status: self.status, lost: self.lost });
@@ -112,26 +117,57 @@ impl Supervisor<'_> {
     /// Waits for a signal, a notice or the next lease check. Sends a renewed lease to the guardian.
     fn wait(&mut self) {
         if self.lost {
-            return self.signals.wait(Some(self.notices.socket()), None);
+            self.signals.wait(Some(self.notices.socket().as_fd()), None);
+            return;
         }
         let timeout = (self.lease_end.left() / LEASE_CHECK_DIVISOR).max(SHORTEST_CHECK_INTERVAL);
-        let check_at = BootInstant::now().after(timeout);
-        self.signals.wait(Some(self.notices.socket()), Some(timeout));
-        // If this check is late by half a lease, this process must have been stopped.
-        self.stopped |= check_at.after(self.loss.renewal_validity() / 2).left().is_zero();
-        if check_at.left().is_zero() {
+        let polls = self.has_lease_thread == Some(false);
+        let timeout = if polls { timeout.min(POLL_INTERVAL) } else { timeout };
+        self.check_at = BootInstant::now().after(timeout);
+        self.signals.wait(Some(self.notices.socket().as_fd()), Some(timeout));
+        if self.check_at.left().is_zero() {
             self.watch_lease();
             if self.lease.is_valid() {
                 self.lease_end = end_of(&self.lease, self.loss.margin());
                 self.guardian.send(&[Request::Lease(self.lease_end)]);
+            } else if polls {
+                let _ = self.guardian.alarm().map(|alarm| alarm());
             }
         }
+    }
+
+    /// Terminates the command in place of the killed guardian. The lock is kept while a process
+    /// runs on that refuses the signals.
+    fn end_orphans(&self) -> Failure {
+        let mut tree = self.guardian.orphans(self.command);
+        let kill_at = Instant::now() + self.loss.args.kill_after;
+        tree.terminate();
+        let runs_on = loop {
+            let is_killed = Instant::now() >= kill_at;
+            let runs_on = tree.pursue_or_kill(kill_at);
+            tree.take_refusals().iter().for_each(|refusal| self.report_refusal(refusal));
+            if !runs_on || is_killed && !self.lease.is_valid() {
+                break runs_on;
+            }
+            thread::sleep(POLL_INTERVAL);
+            reap();
+        };
+        // Only Linux makes the command our child, and any other PID may have been reused.
+        let outcome = match runs_on || !cfg!(target_os = "linux") {
+            true => "and the command may run on",
+            false => "so the command was terminated",
+        };
+        Failure::new(OTHER, format!("the process that watches the command was killed, {outcome}"))
+    }
+
+    fn report_refusal(&self, refusal: &Refusal) {
+        self.report.emit(&Event::Refused { refusal });
     }
 
     /// Starts a thread that tells the guardian at once if a renewal finds the lock lost. It is
     /// started only at the first lease check, because most commands exit before that.
     fn watch_lease(&mut self) {
-        if std::mem::replace(&mut self.is_watching_lease, true) {
+        if self.has_lease_thread.is_some() {
             return;
         }
         let (lease, alarm) = (self.lease.clone(), self.guardian.alarm());
@@ -144,7 +180,8 @@ impl Supervisor<'_> {
             // If the alarm could not be set up, the guardian still acts when the lease ends.
             let _ = alarm.map(|alarm| alarm());
         };
-        let _ = thread::Builder::new().name("lease".into()).spawn(watch);
+        let thread = thread::Builder::new().name("lease".into()).spawn(watch);
+        self.has_lease_thread = Some(thread.is_ok());
     }
 
     fn pass_signals(&self) {
@@ -163,7 +200,10 @@ impl Supervisor<'_> {
     /// Returns whether `notice` was the guardian's last.
     fn handle(&mut self, notice: GuardianMessage) -> Result<bool, Failure> {
         match notice {
-            GuardianMessage::Started => self.hooks.at_start(),
+            GuardianMessage::Started(pid) => {
+                self.command = Some(pid);
+                self.hooks.at_start();
+            }
             GuardianMessage::Lost(was_signalled) => {
                 self.lost = true;
                 let (on_lost, reason) = (self.loss.args.on_lost, self.reason());
@@ -173,13 +213,15 @@ impl Supervisor<'_> {
                 self.pass_signals();
                 self.guardian.send(&[Request::SignalChecked(number)]);
             }
-            GuardianMessage::Refused(number) => self.report.emit(&Event::Refused { number }),
+            GuardianMessage::Refused(refusal) => self.report_refusal(&refusal),
             GuardianMessage::LostBeforeStart => {
                 self.lost = true;
                 self.report.emit(&Event::LostBeforeStart { reason: self.reason() });
                 return Ok(true);
             }
-            GuardianMessage::Ended(raw) => self.status = Some(ExitStatus::from_raw(raw)),
+            GuardianMessage::Ended(raw) => {
+                (self.command, self.status) = (None, Some(ExitStatus::from_raw(raw)));
+            }
             GuardianMessage::NotStarted(error) => {
                 return Err(not_started(&self.program.name, &io::Error::from_raw_os_error(error)));
             }

@@ -3,7 +3,6 @@
 mod password;
 mod urls;
 
-pub(crate) use password::blame_empty_file;
 pub(crate) use urls::withhold_password;
 
 use crate::args::ServerArgs;

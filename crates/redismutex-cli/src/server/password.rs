@@ -1,6 +1,7 @@
 //! --password-file: read for each connection, so that the password can be rotated.
 
 use crate::exit::Failure;
+use crate::login_hint;
 use crate::report::warn;
 use nix::unistd::{AccessFlags, access};
 use redismutex::Error;
@@ -20,9 +21,6 @@ const MAX_BYTES: usize = 64 * 1024;
 /// How long to wait for new content when the file is a pipe that was read before: 200 ms.
 const PIPE_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 
-/// The name of the file, if it held no password when it was last read.
-static EMPTY_FILE: Mutex<Option<String>> = Mutex::new(None);
-
 pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failure> {
     let name = describe_file("--password-file", file);
     let content = peek(file).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
@@ -35,19 +33,9 @@ pub(super) fn from_file(builder: Builder, file: &Path) -> Result<Builder, Failur
     Ok(builder.credentials(move || {
         let line = read(&file).map_err(|error| format!("{name}: {error}"))?;
         let password = password_in(&line, &probe, &mut lock(&accepted));
-        *lock(&EMPTY_FILE) = password.is_empty().then(|| name.clone());
+        login_hint::set_empty_file(password.is_empty().then(|| name.clone()));
         Ok((None, Some(password)))
     }))
-}
-
-/// The cause and the remedy, if `error` is a login that failed because the file was empty.
-pub(crate) fn blame_empty_file(error: &Error) -> Option<String> {
-    let Error::Denied { cause, .. } = error else { return None };
-    let code = cause.code().filter(|code| matches!(*code, "NOAUTH" | "WRONGPASS"))?;
-    let name = lock(&EMPTY_FILE).clone()?;
-    Some(format!(
-        "{name} is empty, but the server needs a password ({code}): write it into the file"
-    ))
 }
 
 /// Checks the file before the first connection, and returns its content. Returns `None` for a pipe

@@ -9,6 +9,7 @@ mod uncommon;
 pub(crate) use uncommon::block_uncommon;
 
 use crate::exit::{Failure, OTHER};
+use crate::process::procfs;
 use nix::sys::signal::SigSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use signal_hook::consts::{
@@ -23,6 +24,7 @@ use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 /// A command that still runs this long after SIGINT or SIGQUIT is not shutting down.
@@ -58,8 +60,6 @@ pub(crate) struct Signals {
     delivery: RefCell<SignalDelivery<UnixStream, SignalOnly>>,
     #[cfg(target_os = "linux")]
     uncommon: Option<uncommon::SignalQueue>,
-    /// A bit mask of the signals that were ignored at start-up.
-    ignored: u64,
     got_termination_signal: Cell<bool>,
     was_terminated: Cell<bool>,
     interrupted: Cell<Option<Instant>>,
@@ -91,7 +91,6 @@ impl Signals {
             delivery: RefCell::new(delivery.map_err(catch_failed)?),
             #[cfg(target_os = "linux")]
             uncommon: None,
-            ignored: ignored(),
             got_termination_signal: Cell::default(),
             was_terminated: Cell::default(),
             interrupted: Cell::default(),
@@ -104,14 +103,14 @@ impl Signals {
 
     fn handle(&self, signals: &[i32]) -> Result<(), Failure> {
         let handle = self.delivery.borrow().handle();
-        let caught = signals.iter().filter(|number| self.is_wanted(**number));
+        let caught = signals.iter().filter(|number| Self::is_wanted(**number));
         caught.copied().try_for_each(|number| handle.add_signal(number)).map_err(catch_failed)
     }
 
     /// Whether to catch the signal. One that was ignored at start-up (as under nohup) is not
     /// caught, so the command ignores it too. SIGCHLD always is, or the exit status would be lost.
-    fn is_wanted(&self, number: i32) -> bool {
-        number == SIGCHLD || self.ignored >> (number - 1) & 1 == 0
+    fn is_wanted(number: i32) -> bool {
+        !was_ignored(number) || number == SIGCHLD
     }
 
     /// Drains the queue.
@@ -119,7 +118,7 @@ impl Signals {
         let mut pending: Vec<i32> = self.delivery.borrow_mut().pending().collect();
         #[cfg(target_os = "linux")]
         pending.extend(self.uncommon.iter().flat_map(|uncommon| uncommon.pending()));
-        pending.retain(|number| self.is_wanted(*number));
+        pending.retain(|number| Self::is_wanted(*number));
         for number in pending.iter().filter(|number| TERMINATION_SIGNALS.contains(number)) {
             self.got_termination_signal.set(true);
             match *number {
@@ -148,16 +147,18 @@ impl Signals {
         self.pending().into_iter().next()
     }
 
-    /// Waits until a signal arrives, `socket` is readable, or `timeout` passes.
-    pub(crate) fn wait(&self, socket: Option<&UnixStream>, timeout: Option<Duration>) {
+    /// Waits until a signal arrives, `input` is readable, or `timeout` passes. Returns whether
+    /// `input` is readable.
+    pub(crate) fn wait(&self, input: Option<BorrowedFd<'_>>, timeout: Option<Duration>) -> bool {
         let delivery = self.delivery.borrow();
         let mut fds = vec![readable(delivery.get_read().as_fd())];
-        fds.extend(socket.map(|socket| readable(socket.as_fd())));
+        fds.extend(input.map(readable));
         #[cfg(target_os = "linux")]
         fds.extend(self.uncommon.iter().map(|uncommon| readable(uncommon.fd())));
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
         // The only expected error is EINTR, which also means that a signal has arrived.
         let _ = poll(&mut fds, timeout.as_ref());
+        input.is_some() && !fds[1].revents().is_empty()
     }
 }
 
@@ -169,10 +170,25 @@ fn catch_failed(error: io::Error) -> Failure {
     Failure::new(OTHER, format!("cannot catch signals: {error}"))
 }
 
-/// A bit mask of the signals that this process ignores.
+/// Whether this process was started with the signal ignored, as under `nohup`. The first call must
+/// come before any handler is installed.
+pub(crate) fn was_ignored(number: i32) -> bool {
+    static IGNORED: LazyLock<u64> = LazyLock::new(ignored);
+    has(*IGNORED, number)
+}
+
+/// Gives the programs that this process starts the default action for a signal that it was told to
+/// ignore. `exec` resets a handler, and [`Signals`] still does not report the signal.
+pub(crate) fn restore_for_children(number: i32) -> Result<(), Failure> {
+    if was_ignored(number) {
+        signal_hook::flag::register(number, Arc::default()).map_err(catch_failed)?;
+    }
+    Ok(())
+}
+
 fn ignored() -> u64 {
-    if std::fs::exists("/proc/self/status").unwrap_or(false) {
-        return mask_of("self", "SigIgn:");
+    if let Some(mask) = parse_mask(procfs::own_status("SigIgn:")) {
+        return mask;
     }
     // Without /proc, ask a shell: it cannot trap a signal that was ignored when it started.
     let script = "for n in 1 2 3 15; do trap \"echo $n\" $n; kill -$n $$; done";
@@ -185,11 +201,18 @@ fn ignored() -> u64 {
     ignored.fold(0, |mask, number| mask | 1 << (number - 1))
 }
 
-/// A signal mask from /proc/PID/status, such as `SigIgn:`. 0 if it cannot be read.
-pub(crate) fn mask_of(process: &str, kind: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix(kind));
-    line.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+/// Whether the mask `kind` in /proc/PID/status, such as `SigIgn:`, has the signal. `false` if the
+/// mask cannot be read.
+pub(crate) fn is_in_mask(pid: i32, kind: &str, number: i32) -> bool {
+    has(parse_mask(procfs::status(pid, kind)).unwrap_or(0), number)
+}
+
+fn parse_mask(text: Option<String>) -> Option<u64> {
+    u64::from_str_radix(&text?, 16).ok()
+}
+
+fn has(mask: u64, number: i32) -> bool {
+    mask >> (number - 1) & 1 == 1
 }
 
 /// Stops this process, as an uncaught SIGTSTP would.

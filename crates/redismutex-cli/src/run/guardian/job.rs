@@ -1,10 +1,8 @@
 //! Starts, signals and reaps the command.
 
-use crate::process::{Orphans, Process, ProcessTree, has_procfs, signal_to};
+use crate::process::{Handle, Orphans, ProcessTree, Refusal, has_procfs, has_terminal};
 use crate::signals;
-use nix::libc::{ENOEXEC, SIGCONT, SIGKILL, SIGTERM};
-use nix::sys::signal::killpg;
-use nix::unistd::Pid;
+use nix::libc::ENOEXEC;
 use rustix::process::{WaitOptions, wait};
 use std::ffi::OsString;
 use std::io;
@@ -24,17 +22,18 @@ pub(super) struct CommandSpec {
 }
 
 pub(super) struct RunningCommand {
-    pid: Pid,
+    pub(super) pid: i32,
     /// Whether the command has its own process group, so that signals to ours do not reach it. It
     /// gets one only if there is no /proc to find its descendants in, and no terminal to share.
     pub(super) leads_group: bool,
     status: Option<i32>,
-    tree: ProcessTree,
+    /// The command and its descendants.
+    pub(super) tree: ProcessTree,
 }
 
 impl RunningCommand {
     pub(super) fn start(spec: &mut CommandSpec) -> io::Result<Self> {
-        let leads_group = !has_procfs() && std::fs::File::open("/dev/tty").is_err();
+        let leads_group = !has_procfs() && !has_terminal();
         let input = spec.input.take();
         let spawn = |command: &mut Command| {
             command.args(&spec.args).envs(spec.environment.iter().cloned());
@@ -53,8 +52,9 @@ impl RunningCommand {
             }
             started => started,
         };
-        let pid = Pid::from_raw(started?.id().cast_signed());
-        let tree = ProcessTree::new(Process::of(pid.as_raw()), Orphans::Adopted);
+        let pid = started?.id().cast_signed();
+        let tree = ProcessTree::new([Handle::child(pid)], Orphans::Adopted)
+            .with_group(leads_group.then_some(pid));
         Ok(Self { pid, leads_group, status: None, tree })
     }
 
@@ -63,7 +63,8 @@ impl RunningCommand {
     pub(super) fn reap(&mut self) -> Option<i32> {
         let mut ended = None;
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
-            if pid.as_raw_pid() == self.pid.as_raw() {
+            if pid.as_raw_pid() == self.pid && !self.has_ended() {
+                self.tree.forget(self.pid);
                 ended = Some(status.as_raw());
                 self.status = ended;
             }
@@ -77,43 +78,12 @@ impl RunningCommand {
 
     /// Whether the command has a handler for the signal. `false` without /proc.
     pub(super) fn catches(&self, number: i32) -> bool {
-        signals::mask_of(&self.pid.to_string(), "SigCgt:") >> (number - 1) & 1 == 1
+        signals::is_in_mask(self.pid, "SigCgt:", number)
     }
 
-    /// Signals only the command. Fails if the command runs as another user.
-    pub(super) fn signal(&self, number: i32) -> nix::Result<()> {
-        // If the command has exited, its PID may belong to another process now.
-        if self.has_ended() { Ok(()) } else { signal_to(self.pid, number) }
-    }
-
-    /// Records the command's descendants, so that [`Self::pursue`] waits for them.
-    pub(super) fn record_descendants(&mut self) {
-        // Without a signal, nothing can be refused.
-        let _ = self.tree.signal(&[]);
-    }
-
-    /// Sends signals to the command and its descendants.
-    pub(super) fn signal_tree(&mut self, signals: &[i32]) -> nix::Result<()> {
-        if has_procfs() {
-            return self.tree.signal(signals);
-        }
-        signals.iter().try_for_each(|number| match self.leads_group {
-            true => signal_to(Pid::from_raw(-self.pid.as_raw()), *number),
-            false => self.signal(*number),
-        })
-    }
-
-    /// Sends SIGTERM, then SIGCONT so that stopped processes handle it.
-    pub(super) fn terminate(&mut self) -> nix::Result<()> {
-        self.signal_tree(&[SIGTERM, SIGCONT])
-    }
-
-    pub(super) fn kill(&mut self) -> nix::Result<()> {
-        if has_procfs() { self.tree.kill() } else { self.signal_tree(&[SIGKILL]) }
-    }
-
-    /// Sends the last signals to new orphans. Returns whether a descendant is still running.
-    pub(super) fn pursue(&mut self) -> bool {
-        if self.leads_group { killpg(self.pid, None).is_ok() } else { self.tree.pursue() }
+    /// Signals only the command.
+    pub(super) fn signal(&self, number: i32) -> Result<(), Refusal> {
+        // If the command has been reaped, its PID may belong to another process now.
+        if self.has_ended() { Ok(()) } else { Handle::child(self.pid).signal(number) }
     }
 }

@@ -14,11 +14,12 @@ pub(super) use protocol::{BootInstant, GuardianMessage, MessageReader, Request};
 
 use super::program::Program;
 use crate::args::OnLost;
-use crate::exit::{Failure, OTHER};
+use crate::exit::Failure;
 use crate::identity::current_exe;
-use crate::process::{Orphans, ProcessTree};
+use crate::process::{Handle, Orphans, ProcessTree};
 use crate::server;
 use clap::ValueEnum as _;
+use rustix::io::Errno;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use std::io::{self, IoSlice, PipeWriter};
@@ -41,6 +42,8 @@ const SEND_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) struct LossPolicy {
     pub(super) on_lost: OnLost,
     pub(super) kill_after: Duration,
+    /// Whether the command is started again after a loss, as by `lead` and `once --repeat`.
+    pub(super) restarts: bool,
 }
 
 /// The pipes that the command writes to in place of standard output and error.
@@ -84,7 +87,7 @@ impl Guardian {
         let mut command = Command::new(current_exe()?);
         let on_lost = policy.on_lost.to_possible_value().map(|it| it.get_name().to_owned());
         command.arg0(PROCESS_NAME).arg(SUBCOMMAND).arg(on_lost.unwrap_or_default());
-        command.arg(policy.kill_after.as_millis().to_string());
+        command.arg(policy.kill_after.as_millis().to_string()).arg(policy.restarts.to_string());
         command.stdin(Stdio::from(OwnedFd::from(theirs)));
         if let Some(OutputPipes { out, errors }) = output {
             command.stdout(out).stderr(errors);
@@ -112,6 +115,16 @@ impl Guardian {
         self.socket.try_clone().map(MessageReader::new).map_err(failed)
     }
 
+    /// The command with this PID and its descendants, which become our children if the guardian is
+    /// killed.
+    pub(super) fn orphans(&self, command: Option<i32>) -> ProcessTree {
+        // The socket closes before the kernel has passed the children on.
+        while matches!(waitpid(self.pid, WaitOptions::empty()), Err(Errno::INTR)) {}
+        let mut tree = ProcessTree::new(command.map(Handle::child), Orphans::Adopted);
+        tree.add_children_of(std::process::id().cast_signed());
+        tree
+    }
+
     /// Returns a function that reports a loss to the guardian from any thread.
     pub(super) fn alarm(&self) -> Result<impl FnOnce() + Send + 'static, Failure> {
         let (socket, pid) = (self.socket.try_clone().map_err(failed)?, self.pid);
@@ -135,16 +148,6 @@ fn send_stdin(socket: &UnixStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Terminates the command and its descendants, which become our children if the guardian is killed.
-pub(super) fn end_orphans(kill_after: Duration) {
-    let mut tree = ProcessTree::new(None, Orphans::Adopted);
-    tree.add_children_of(std::process::id().cast_signed());
-    // Only a root can refuse, and there is none.
-    let _ = tree.terminate();
-    tree.wait_or_kill(Instant::now() + kill_after);
-}
-
 fn failed(error: impl Into<io::Error>) -> Failure {
-    let error: io::Error = error.into();
-    Failure::new(OTHER, format!("cannot start the process that watches the command: {error}"))
+    Failure::cannot_start("the process that watches the command", &error.into())
 }

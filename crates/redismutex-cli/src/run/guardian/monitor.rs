@@ -5,11 +5,12 @@ use super::protocol::{self, BootInstant, GuardianMessage, MessageReader, Request
 use super::signal_log::{Recipient, SAME_SIGNAL_WINDOW, SignalAction, SignalLog};
 use super::{LossPolicy, SUBCOMMAND};
 use crate::args::OnLost;
-use crate::exit::{Failure, OTHER};
-use crate::process::{self, POLL_INTERVAL};
+use crate::exit::{Failure, OTHER, print_error};
+use crate::process::{self, POLL_INTERVAL, Refusal};
+use crate::report::refusal_sentence;
 use crate::signals::{self, Signals, block_uncommon};
 use clap::ValueEnum as _;
-use nix::libc::{SIGCHLD, SIGINT, SIGQUIT};
+use nix::libc::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT};
 use nix::sys::signal::SigSet;
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
@@ -31,9 +32,10 @@ pub(crate) fn step() -> Option<u8> {
     }
     let on_lost = OnLost::from_str(args.next()?.to_str()?, false).ok()?;
     let kill_after = Duration::from_millis(args.next()?.to_str()?.parse().ok()?);
+    let restarts = args.next()?.to_str()?.parse().ok()?;
     // Errors are not printed, as standard error belongs to the command. The supervisor notices the
     // exit.
-    Some(monitor(LossPolicy { on_lost, kill_after }).map_or(OTHER, |()| 0))
+    Some(monitor(LossPolicy { on_lost, kill_after, restarts }).map_or(OTHER, |()| 0))
 }
 
 fn monitor(policy: LossPolicy) -> Result<(), Failure> {
@@ -64,7 +66,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
     block_uncommon();
     match job {
         Ok(job) => {
-            protocol::send(supervisor.socket(), &[GuardianMessage::Started]);
+            protocol::send(supervisor.socket(), &[GuardianMessage::Started(job.pid)]);
             let mut monitor = GuardianLoop {
                 job,
                 began: Instant::now(),
@@ -75,6 +77,8 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
                 lease_end,
                 lost: false,
                 is_terminating: false,
+                is_killed: false,
+                is_asked_to_end: false,
                 terminate_rest_at: None,
                 kill_at: None,
                 signal_log: SignalLog::default(),
@@ -114,7 +118,7 @@ fn until_start(
     supervisor: &mut MessageReader,
 ) -> Option<(BootInstant, Vec<Request>)> {
     loop {
-        signals.wait(Some(supervisor.socket()), None);
+        signals.wait(Some(supervisor.socket().as_fd()), None);
         signals.pending();
         let mut requests = supervisor.read::<Request>()?.into_iter();
         while let Some(request) = requests.next() {
@@ -153,6 +157,10 @@ struct GuardianLoop {
     lost: bool,
     /// Whether the command and its descendants have been sent a termination signal.
     is_terminating: bool,
+    /// Whether SIGKILL has been sent, so that only processes which we cannot stop are left.
+    is_killed: bool,
+    /// Whether a signal has ended `lead` or `once --repeat`, so that no other copy will start.
+    is_asked_to_end: bool,
     /// When to terminate the descendants of a command that died of a signal.
     terminate_rest_at: Option<Instant>,
     kill_at: Option<Instant>,
@@ -163,9 +171,14 @@ impl GuardianLoop {
     fn run(mut self, rest: Vec<Request>) {
         rest.into_iter().for_each(|request| self.handle(request));
         self.reap();
-        while !self.is_done() {
+        loop {
+            let is_done = self.is_done();
+            self.report_refusals();
+            if is_done {
+                break;
+            }
             // A closed socket always polls as readable, so it is skipped if the supervisor is gone.
-            let socket = self.is_supervisor_alive.then(|| self.supervisor.socket());
+            let socket = self.is_supervisor_alive.then(|| self.supervisor.socket().as_fd());
             self.signals.wait(socket, self.next_timeout());
             // Signals are read first, because one sent to the group may have ended the command.
             self.record_signals(Instant::now());
@@ -205,21 +218,43 @@ impl GuardianLoop {
 
     fn is_done(&mut self) -> bool {
         // Without a supervisor, the guardian stays only to finish terminating the command.
-        let is_left_alone = !self.is_supervisor_alive && self.lost && !self.is_terminating;
+        let is_left_alone =
+            !self.is_supervisor_alive && self.lost && (!self.is_terminating || self.is_killed);
         // Wait for a decision on each recent signal: the one that ended the command may have to be
         // forwarded to its descendants.
         let is_judged = self.signal_log.due().is_none() && self.terminate_rest_at.is_none();
         let is_over = self.job.has_ended() && is_judged;
         // Orphans are pursued while the command still runs too, since it may be slow to exit.
-        let is_pursuing = self.is_terminating && (is_over || self.kill_at.is_some());
-        let has_survivors = is_pursuing && self.job.pursue();
-        is_left_alone || is_over && !has_survivors
+        let is_pursuing = self.is_terminating && (is_over || self.has_kill_begun());
+        let has_survivors = is_pursuing && self.job.tree.pursue();
+        // A process that we cannot stop is awaited while that keeps the lock for it, or keeps a
+        // second copy from starting.
+        let would_restart = self.policy.restarts && !self.is_asked_to_end;
+        let gives_up = self.is_killed && self.lost && !would_restart;
+        is_left_alone || is_over && (!has_survivors || gives_up)
+    }
+
+    fn has_kill_begun(&self) -> bool {
+        self.kill_at.is_some() || self.is_killed
+    }
+
+    fn report_refusals(&mut self) {
+        self.job.tree.take_refusals().into_iter().for_each(|refusal| self.report(refusal));
+    }
+
+    fn report(&self, refusal: Refusal) {
+        if self.is_supervisor_alive {
+            self.emit(GuardianMessage::Refused(refusal));
+        } else if self.is_killed {
+            // Only now, because standard error may block, and no signal is left to send.
+            print_error(&refusal_sentence(&refusal));
+        }
     }
 
     fn next_timeout(&self) -> Option<Duration> {
         let until = |when: Instant| when.saturating_duration_since(Instant::now());
         let lease = (!self.lost).then(|| self.lease_end.left());
-        let look = (self.job.has_ended() || self.kill_at.is_some()).then_some(POLL_INTERVAL);
+        let look = (self.job.has_ended() || self.has_kill_begun()).then_some(POLL_INTERVAL);
         let others = [self.kill_at, self.signal_log.due()].into_iter().flatten().map(until);
         others.chain(lease).chain(look).min()
     }
@@ -248,19 +283,17 @@ impl GuardianLoop {
             && !self.is_terminating
         {
             self.is_terminating = true;
-            // This fails for another user's processes, but `kill_at` still ends the wait for them.
-            let _ = self.job.terminate();
+            self.job.tree.terminate();
         }
         if self.lease_end.left().is_zero() {
             self.handle_loss();
         }
-        if self.is_terminating && self.job.has_ended() && self.kill_at.is_none() {
+        if self.is_terminating && self.job.has_ended() && !self.has_kill_begun() {
             // Descendants that outlive the command get `kill_after` to exit.
             self.kill_at = Some(Instant::now() + self.policy.kill_after);
         }
         if self.kill_at.is_some_and(|when| when <= Instant::now()) {
-            // A failure is ignored, because the earlier signal failed too and was reported.
-            let _ = self.kill();
+            self.kill();
         }
     }
 
@@ -275,8 +308,8 @@ impl GuardianLoop {
         }
         // A signal killed the command, so terminate its children too. Wait briefly first, because
         // they already have the signal if it was sent to the whole process group.
-        self.job.record_descendants();
-        if self.job.pursue() {
+        self.job.tree.signal(&[]);
+        if self.job.tree.pursue() {
             self.terminate_rest_at = Some(Instant::now() + SAME_SIGNAL_WINDOW);
         }
     }
@@ -298,20 +331,24 @@ impl GuardianLoop {
             SignalAction::Forward(number, times) => (number, times),
         };
         let is_ending = signals::TERMINATION_SIGNALS.contains(&number);
+        self.is_asked_to_end |= is_ending && number != SIGHUP;
+        if self.is_killed {
+            return;
+        }
         // After a termination signal, the lock is kept until all descendants have exited. Ctrl-C
         // and Ctrl-\ are exceptions, because background processes may ignore them and keep running.
         if is_ending && !(times == 0 && matches!(number, SIGINT | SIGQUIT)) {
             let was_terminating = std::mem::replace(&mut self.is_terminating, true);
             if times == 0 && !was_terminating {
-                self.job.record_descendants();
+                // Records the descendants, so that they are awaited.
+                self.job.tree.signal(&[]);
             }
         }
         for _ in 0..times {
-            let sent =
-                if is_ending { self.job.signal_tree(&[number]) } else { self.job.signal(number) };
-            if sent.is_err() {
-                self.is_terminating = false;
-                self.emit(GuardianMessage::Refused(number));
+            if is_ending {
+                self.job.tree.signal(&[number]);
+            } else if let Err(refusal) = self.job.signal(number) {
+                self.report(refusal);
             }
         }
     }
@@ -321,23 +358,23 @@ impl GuardianLoop {
             return;
         }
         // Signals the command before notifying the supervisor, because the lease is ending.
-        let done = match self.policy.on_lost {
-            OnLost::Term => {
+        match self.policy.on_lost {
+            OnLost::Term if !self.is_killed => {
                 self.is_terminating = true;
                 self.kill_at = Some(Instant::now() + self.policy.kill_after);
-                self.job.terminate()
+                self.job.tree.terminate();
             }
-            OnLost::Kill => self.kill(),
-            OnLost::Warn => Ok(()),
-        };
-        self.emit(GuardianMessage::Lost(done.is_ok()));
+            OnLost::Term | OnLost::Kill => self.kill(),
+            OnLost::Warn => {}
+        }
+        let refusals = self.job.tree.take_refusals();
+        self.emit(GuardianMessage::Lost(refusals.is_empty()));
+        refusals.into_iter().for_each(|refusal| self.report(refusal));
     }
 
-    fn kill(&mut self) -> nix::Result<()> {
-        self.kill_at = None;
-        // `RunningCommand::kill` does the waiting.
-        self.is_terminating = false;
-        self.job.kill()
+    fn kill(&mut self) {
+        (self.kill_at, self.is_terminating, self.is_killed) = (None, true, true);
+        self.job.tree.kill();
     }
 
     fn emit(&self, notice: GuardianMessage) {

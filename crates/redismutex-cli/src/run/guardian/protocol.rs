@@ -1,5 +1,6 @@
 //! The messages between supervisor and guardian: a type byte, a payload and a NUL.
 
+use crate::process::Refusal;
 use redismutex_core::Instant;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
@@ -48,22 +49,22 @@ pub(crate) enum Request {
 }
 
 /// A message from the guardian to the supervisor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum GuardianMessage {
     /// The command could not be started, with this `errno`.
     NotStarted(i32),
-    Started,
+    /// The command runs with this PID.
+    Started(i32),
     /// The lease had already ended, so the command was not started.
     LostBeforeStart,
     /// The guardian received this signal, and asks whether the supervisor did too.
     CheckSignal(i32),
     /// The command exited with this wait status.
     Ended(i32),
-    /// This signal could not be sent, because the command runs as another user.
-    Refused(i32),
-    /// The lock is lost and `--on-lost` was applied. The flag is whether signalling succeeded.
+    Refused(Refusal),
+    /// The lock is lost and `--on-lost` was applied. The flag is whether every signal was sent.
     Lost(bool),
-    /// The last message: the command and all signalled descendants have exited.
+    /// The last message: the command has exited, and no descendant is awaited any more.
     Done,
 }
 
@@ -104,11 +105,13 @@ impl WireMessage for GuardianMessage {
     fn write(&self) -> (u8, Vec<u8>) {
         match self {
             Self::NotStarted(error) => (b'n', number(error)),
-            Self::Started => (b's', Vec::new()),
+            Self::Started(pid) => (b's', number(pid)),
             Self::LostBeforeStart => (b't', Vec::new()),
             Self::CheckSignal(signal) => (b'q', number(signal)),
             Self::Ended(status) => (b'e', number(status)),
-            Self::Refused(signal) => (b'r', number(signal)),
+            Self::Refused(Refusal { signal, error, pid, name }) => {
+                (b'r', format!("{signal} {} {pid} {name}", *error as i32).into_bytes())
+            }
             Self::Lost(was_signalled) => (b'x', number(was_signalled)),
             Self::Done => (b'd', Vec::new()),
         }
@@ -117,11 +120,16 @@ impl WireMessage for GuardianMessage {
     fn read(kind: u8, rest: &[u8]) -> Option<Self> {
         Some(match kind {
             b'n' => Self::NotStarted(parse(rest)?),
-            b's' => Self::Started,
+            b's' => Self::Started(parse(rest)?),
             b't' => Self::LostBeforeStart,
             b'q' => Self::CheckSignal(parse(rest)?),
             b'e' => Self::Ended(parse(rest)?),
-            b'r' => Self::Refused(parse(rest)?),
+            b'r' => {
+                let mut words = rest.splitn(4, |byte| *byte == b' ');
+                let mut number = || parse(words.next()?);
+                let (signal, error, pid) = (number()?, nix::Error::from_raw(number()?), number()?);
+                Self::Refused(Refusal { signal, error, pid, name: parse(words.next()?)? })
+            }
             b'x' => Self::Lost(parse(rest)?),
             b'd' => Self::Done,
             _ => return None,
@@ -199,8 +207,9 @@ mod tests {
             ]
         };
         assert!(send(&ours, &requests()));
+        let refusal = Refusal { signal: 15, error: nix::Error::EPERM, pid: 7, name: "a b".into() };
         let notices =
-            [GuardianMessage::Ended(256), GuardianMessage::Refused(15), GuardianMessage::Done];
+            [GuardianMessage::Ended(256), GuardianMessage::Refused(refusal), GuardianMessage::Done];
         assert!(send(&theirs, &notices));
         let (mut ours, mut theirs) = (MessageReader::new(ours), MessageReader::new(theirs));
         assert_eq!(ours.read::<GuardianMessage>(), Some(notices.to_vec()));

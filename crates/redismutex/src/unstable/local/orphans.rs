@@ -47,7 +47,10 @@ pub fn server_pids(directory: &Path) -> Vec<i32> {
     let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
     let mut deleted = OsString::from(&directory);
     deleted.push(" (deleted)");
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    // The PIDs in the /proc of another namespace mean other processes here.
+    let is_ours = fs::read_link("/proc/self")
+        .is_ok_and(|it| it == Path::new(&std::process::id().to_string()));
+    let processes = fs::read_dir("/proc").into_iter().filter(|_| is_ours).flatten().flatten();
     let servers = processes.filter_map(|process| {
         let pid = process.file_name().to_str()?.parse().ok()?;
         let cwd = fs::read_link(process.path().join("cwd")).ok()?;

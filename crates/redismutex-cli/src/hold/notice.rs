@@ -1,0 +1,72 @@
+//! Tells a script on its standard error why the lock was lost, and what could not be stopped.
+
+use crate::process::{Process, has_procfs};
+use nix::libc::O_NONBLOCK;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::time::{Duration, Instant};
+
+/// How long to wait for the background run to report why the lock was lost.
+const REASON_TIMEOUT: Duration = Duration::from_secs(2);
+const NO_REASON: &str = "redismutex: the lock was lost: a background process of `hold` was killed \
+                         or stopped, or the server does not answer\n";
+
+/// Needs no thread and never blocks, so that it cannot delay a signal.
+pub(super) struct LossNotice {
+    errors: Vec<File>,
+    /// Until when the reason is awaited; `None` once it has been written.
+    reason_until: Option<Instant>,
+    /// These follow the reason.
+    sentences: Vec<String>,
+}
+
+impl LossNotice {
+    /// Opens the standard error of `shells` without blocking, as a named pipe may have no reader.
+    pub(super) fn open(shells: &[Process]) -> Self {
+        let open = |shell: &Process| {
+            let path = format!("/proc/{}/fd/2", shell.pid());
+            OpenOptions::new().append(true).custom_flags(O_NONBLOCK).open(path).ok()
+        };
+        let errors: Vec<_> = shells.iter().filter(|_| has_procfs()).filter_map(open).collect();
+        let reason_until = (!errors.is_empty()).then(|| Instant::now() + REASON_TIMEOUT);
+        Self { errors, reason_until, sentences: Vec::new() }
+    }
+
+    pub(super) fn add(&mut self, sentences: impl Iterator<Item = String>) {
+        self.sentences.extend(sentences);
+    }
+
+    /// Writes what is known by now. Returns whether the reason has been written.
+    pub(super) fn write(&mut self) -> bool {
+        if let Some(until) = self.reason_until {
+            let is_late = Instant::now() >= until;
+            let Some(line) = read_reason().or(is_late.then(|| NO_REASON.to_owned())) else {
+                return false;
+            };
+            self.reason_until = None;
+            self.print(&line);
+        }
+        for sentence in std::mem::take(&mut self.sentences) {
+            self.print(&format!("redismutex: {sentence}\n"));
+        }
+        true
+    }
+
+    fn print(&mut self, line: &str) {
+        // A shell's standard error that is full or closed gets no message.
+        self.errors.iter_mut().for_each(|errors| drop(errors.write_all(line.as_bytes())));
+    }
+}
+
+/// The next line of our standard input, which is the standard error of the background run. `None`
+/// if there is none yet.
+fn read_reason() -> Option<String> {
+    let input = io::stdin();
+    let is_ready = poll(&mut [PollFd::new(&input, PollFlags::IN)], Some(&Timespec::default()));
+    (is_ready == Ok(1)).then(|| match input.lines().next() {
+        Some(Ok(line)) => line + "\n",
+        _ => NO_REASON.to_owned(),
+    })
+}

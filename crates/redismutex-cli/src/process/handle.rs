@@ -1,0 +1,129 @@
+//! A process that is kept for a later signal, and the report of a signal that it has refused.
+
+use super::{Process, procfs};
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{WaitId, WaitIdOptions, waitid};
+use std::os::fd::OwnedFd;
+use std::process::{Command, Stdio};
+
+/// Refers to one process, even after its PID has been reused.
+pub(crate) struct Handle {
+    pid: i32,
+    identity: Identity,
+}
+
+enum Identity {
+    /// Our own child keeps its PID until we reap it.
+    Child,
+    /// Unlike a start time, a pidfd also works for a process that /proc hides.
+    Pidfd(OwnedFd),
+    StartTime(Process),
+}
+
+impl Handle {
+    /// Our own child. Drop the handle when the child has been reaped.
+    pub(crate) fn child(pid: i32) -> Self {
+        Self { pid, identity: Identity::Child }
+    }
+
+    pub(crate) fn open(process: Process) -> Self {
+        // The pidfd refers to `process` only if that still has its PID afterwards.
+        let pidfd = pidfd(process.pid).filter(|_| process.is_alive());
+        let identity = pidfd.map_or(Identity::StartTime(process), Identity::Pidfd);
+        Self { pid: process.pid, identity }
+    }
+
+    pub(crate) fn pid(&self) -> i32 {
+        self.pid
+    }
+
+    pub(super) fn is_child(&self) -> bool {
+        matches!(self.identity, Identity::Child)
+    }
+
+    pub(crate) fn is_alive(&self) -> bool {
+        match &self.identity {
+            Identity::Child => rustix::process::Pid::from_raw(self.pid).is_some_and(|pid| {
+                let only_look = WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+                matches!(waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | only_look), Ok(None))
+            }),
+            Identity::Pidfd(pidfd) => !has_exited(pidfd),
+            Identity::StartTime(process) => process.is_alive(),
+        }
+    }
+
+    /// Sends the signal `number`, unless the process has exited.
+    pub(crate) fn signal(&self, number: i32) -> Result<(), Refusal> {
+        if self.is_alive() { send(self.pid, number) } else { Ok(()) }
+    }
+}
+
+/// Asks a pidfd, because `kill` takes a zombie for a living process.
+pub(super) fn is_zombie(pid: i32) -> bool {
+    pidfd(pid).is_some_and(|pidfd| has_exited(&pidfd))
+}
+
+fn has_exited(pidfd: &OwnedFd) -> bool {
+    poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
+}
+
+#[cfg(target_os = "linux")]
+fn pidfd(pid: i32) -> Option<OwnedFd> {
+    use rustix::process::{Pid, PidfdFlags, Resource, getrlimit, pidfd_open};
+    use std::os::fd::AsRawFd as _;
+    let pidfd = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
+    // A wide tree must leave descriptors for reading /proc.
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    (u64::from(pidfd.as_raw_fd().unsigned_abs()) < limit / 2).then_some(pidfd)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn pidfd(_pid: i32) -> Option<OwnedFd> {
+    None
+}
+
+/// A signal that `kill` has refused to send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    pub(crate) signal: i32,
+    pub(crate) error: Errno,
+    /// Negative for a process group.
+    pub(crate) pid: i32,
+    /// Empty if /proc does not show the process.
+    pub(crate) name: String,
+}
+
+impl Refusal {
+    fn new(pid: i32, signal: i32, error: Errno) -> Self {
+        let name = procfs::read(pid, "comm").unwrap_or_default();
+        Self { signal, error, pid, name: String::from_utf8_lossy(name.trim_ascii()).into_owned() }
+    }
+}
+
+/// Sends any signal to a process or, with a negative `pid`, a group. An exited one is no error.
+pub(super) fn send(pid: i32, number: i32) -> Result<(), Refusal> {
+    let Ok(signal) = Signal::try_from(number) else {
+        check(pid, number)?;
+        // nix and rustix have no safe way to send a real-time signal, but the shell's `kill` has.
+        let script = format!("kill -{number} {pid} 2>/dev/null");
+        let shell = Command::new("/bin/sh").args(["-c", &script]).stdin(Stdio::null()).status();
+        let errno = |error: std::io::Error| Errno::from_raw(error.raw_os_error().unwrap_or(0));
+        return shell.map(drop).map_err(|error| Refusal::new(pid, number, errno(error)));
+    };
+    judge(pid, number, kill(Pid::from_raw(pid), signal))
+}
+
+/// Whether the signal `number` may be sent. Sends nothing.
+pub(crate) fn check(pid: i32, number: i32) -> Result<(), Refusal> {
+    judge(pid, number, kill(Pid::from_raw(pid), None))
+}
+
+fn judge(pid: i32, number: i32, sent: nix::Result<()>) -> Result<(), Refusal> {
+    match sent {
+        Ok(()) | Err(Errno::ESRCH) => Ok(()),
+        Err(error) => Err(Refusal::new(pid, number, error)),
+    }
+}

@@ -1,0 +1,225 @@
+//! One table of untidy hosts and jobs, against each way to hold a lock and each way to end a job.
+//!
+//! The rows that need root run in private mount and PID namespaces, and change nothing on the host.
+
+#![cfg(target_os = "linux")]
+#![allow(clippy::unwrap_used, reason = "a helper that cannot do its work fails the test")]
+
+mod scene;
+
+use nix::sys::signal::Signal;
+use redismutex_testkit::proxy::Direction;
+use redismutex_testkit::{Server, eventually, is_installed};
+use scene::{Host, Scene};
+use std::thread;
+use std::time::Duration;
+
+/// Long enough for a lock to be released, or a command to be started again, by mistake.
+const WHILE: Duration = Duration::from_secs(3);
+
+/// What redismutex can do about the job of a row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Outcome {
+    /// The job has its signal before the next grant.
+    Stopped,
+    /// The job refuses every signal, and a message names it.
+    Named,
+    /// The job ignores TERM, which is said at the start. KILL ends it.
+    Killed,
+    /// As `Stopped`, but `hold` cannot see the script's steps, and says so at the start.
+    Unseen,
+    /// As `Stopped`, but `hold` cannot see the children of a step, and names that step.
+    Hidden,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Ending {
+    /// The server falls silent.
+    Loss,
+    /// The same with `--on-lost kill`.
+    Kill,
+    Term,
+    GuardianKilled,
+}
+
+const CASES: [(&str, Ending); 9] = [
+    ("run", Ending::Loss),
+    ("run", Ending::Kill),
+    ("run", Ending::Term),
+    ("run", Ending::GuardianKilled),
+    ("lead", Ending::Loss),
+    ("lead", Ending::Kill),
+    ("lead", Ending::Term),
+    ("hold", Ending::Loss),
+    ("hold", Ending::Term),
+];
+
+const PLAIN: Host = Host { as_root: None, setup: "", name: "job.sh", launcher: "" };
+/// Linux cuts this name at 15 bytes, inside a character.
+const CUT_NAME: Host =
+    Host {
+        name: "резервная_копия.sh", setup: r"export BYTES=$(printf '\377')", ..PLAIN
+    };
+const SUDO: Host = Host { as_root: Some("sudoers"), launcher: "sudo -n", ..PLAIN };
+
+macro_rules! table {
+    ($($name:ident: $outcome:ident, $host:expr;)*) => {
+        $(#[test] fn $name() { row($host, Outcome::$outcome); })*
+    };
+}
+
+table! {
+    plain_job: Stopped, PLAIN;
+    name_that_is_cut_inside_a_character: Stopped, CUT_NAME;
+    job_with_a_process_group_of_its_own: Stopped, Host { launcher: "timeout 600", ..PLAIN };
+    caller_that_ignores_term: Killed, Host { setup: "trap '' INT TERM USR1", ..PLAIN };
+    set_gid_job_under_hidepid: Hidden, Host {
+        as_root: Some("hide 2; install -m 2755 -g 1 /bin/sh private/sh"),
+        launcher: "private/sh -p",
+        ..PLAIN
+    };
+    job_with_file_capabilities_under_hidepid: Stopped, Host {
+        as_root: Some("hide 1; install /bin/sh private/sh; setcap cap_net_raw+p private/sh"),
+        launcher: "private/sh",
+        ..PLAIN
+    };
+    job_behind_sudo: Named, SUDO;
+    proc_of_another_pid_namespace: Unseen, Host { as_root: Some("mount --bind outer /proc"), ..PLAIN };
+    no_proc: Unseen, Host { as_root: Some("mount -t tmpfs none /proc"), ..PLAIN };
+}
+
+fn row(host: Host, outcome: Outcome) {
+    if !can_run(host) {
+        return;
+    }
+    let server = &Server::start();
+    let failed: Vec<_> = thread::scope(|scope| {
+        let start = |(form, ending)| scope.spawn(move || case(server, host, outcome, form, ending));
+        let cases = CASES.into_iter().zip(CASES.map(start));
+        cases.filter_map(|(case, thread)| thread.join().is_err().then_some(case)).collect()
+    });
+    assert_eq!(failed, [], "see above");
+}
+
+fn can_run(host: Host) -> bool {
+    host.as_root.is_none() || scene::is_root() && ["sudo", "setcap"].into_iter().all(is_installed)
+}
+
+fn case(server: &Server, host: Host, outcome: Outcome, form: &str, ending: Ending) {
+    // A lease of 20 s has the longest margin, one second.
+    let on_lost = if ending == Ending::Kill { "kill" } else { "term" };
+    let line = match (form, outcome) {
+        ("hold", Outcome::Unseen) => "hold --expiry 20 --pid $$".to_owned(),
+        ("hold", _) => "hold --expiry 20".to_owned(),
+        _ => format!("{form} --expiry 20 --kill-after 1 --on-lost {on_lost}"),
+    };
+    let scene = Scene::start(server, host, &line);
+    let (step, next) = (scene.step(), scene.wait_for_the_lock());
+    if (form, outcome) == ("hold", Outcome::Unseen) {
+        return scene.says("without a /proc");
+    }
+    if form == "hold" {
+        // A step that /proc hides is recognised only by polling.
+        thread::sleep(WHILE);
+    }
+    match ending {
+        Ending::Loss | Ending::Kill => scene.proxy.blackhole(Direction::Both),
+        Ending::Term => scene.caller().signal(Signal::SIGTERM),
+        Ending::GuardianKilled => scene.guardian().signal(Signal::SIGKILL),
+    }
+    let is_loss = matches!(ending, Ending::Loss | Ending::Kill);
+    // TERM ends only the shell of `hold`, and a TERM that is ignored ends nothing.
+    let is_left_to_run = ending == Ending::Term && (form == "hold" || outcome == Outcome::Killed);
+    if outcome == Outcome::Named && !is_left_to_run {
+        scene.says(&format!("could not be sent to process {} (sleep)", step.inner_pid()));
+        scene.says("sudo redismutex run");
+    }
+    if !is_loss && (is_left_to_run || outcome == Outcome::Named) {
+        thread::sleep(WHILE);
+        assert!(!next.is_finished(), "the lock was released: {}", scene.log());
+        assert!(!step.has_its_signal());
+        scene.end_job();
+    }
+    let had_its_signal = next.join().unwrap();
+    match outcome {
+        Outcome::Named if is_loss => {
+            let log = scene.log();
+            assert!(!log.contains("was sent SIGTERM") && !log.contains("was killed"), "{log}");
+        }
+        Outcome::Hidden if is_loss && form == "hold" => scene.says("its children may run on"),
+        Outcome::Killed if ending == Ending::Loss => {
+            scene.says("SIGTERM is ignored here");
+            eventually(|| step.has_its_signal());
+        }
+        _ => assert!(had_its_signal, "the job works on: {}", scene.log()),
+    }
+    if is_loss {
+        scene.says("the lock was lost");
+    }
+    if is_loss && form == "lead" {
+        scene.proxy.heal();
+        if outcome == Outcome::Named {
+            scene.says("SIGKILL could not be sent");
+            thread::sleep(WHILE);
+            assert_eq!(scene.starts(), 1, "a second copy runs beside the first");
+            scene.end_job();
+        }
+        eventually(|| scene.starts() == 2);
+    }
+}
+
+#[test]
+fn lock_is_not_kept_past_max_hold_for_a_job_behind_sudo() {
+    if !can_run(SUDO) {
+        return;
+    }
+    let server = Server::start();
+    let mut scene = Scene::start(&server, SUDO, "run --max-hold 10 --kill-after 1 --json");
+    let (step, next) = (scene.step(), scene.wait_for_the_lock());
+    scene.says("sudo runs the job as another user");
+    scene.caller().signal(Signal::SIGTERM);
+    assert!(!next.join().unwrap(), "the job was to run on");
+    assert_eq!(scene.exit_code(), Some(79));
+    let log = scene.log();
+    let (_, after_loss) = log.split_once(r#""reason":"max_hold""#).expect(&log);
+    assert!(after_loss.contains(&format!(r#""pid":{}"#, step.inner_pid())), "{log}");
+}
+
+#[test]
+fn ctrl_z_for_longer_than_the_lease_is_reported_as_a_stop() {
+    let server = Server::start();
+    let mut scene = Scene::start(&server, PLAIN, "run --expiry 4 --json");
+    let next = scene.wait_for_the_lock();
+    scene.caller().signal(Signal::SIGTSTP);
+    next.join().unwrap();
+    scene.caller().signal(Signal::SIGCONT);
+    assert_eq!(scene.exit_code(), Some(79));
+    scene.says(r#""reason":"stopped""#);
+}
+
+/// Each limit either leaves room to run the job and to stop it, or is named as the cause.
+#[test]
+fn limit_on_threads_is_named_or_harmless() {
+    if !scene::is_root() {
+        return;
+    }
+    let server = &Server::start();
+    let runs = |limit: u32, form: &str| {
+        let mut scene = Scene::with_process_limit(server, limit, form);
+        eventually(|| scene.starts() > 0 || scene.has_exited());
+        if scene.starts() == 0 {
+            assert_ne!(scene.exit_code(), Some(0));
+            assert!(scene.log().contains("Resource temporarily"), "{limit}: {}", scene.log());
+            return false;
+        }
+        assert!(server.admin().del(&scene.key));
+        scene.says("deleted");
+        scene.exit_code();
+        true
+    };
+    thread::scope(|scope| {
+        for form in ["run --expiry 9", "run --expiry 9 --json", "hold --expiry 9"] {
+            scope.spawn(move || (1..30).find(|limit| runs(*limit, form)).expect("one is enough"));
+        }
+    });
+}
