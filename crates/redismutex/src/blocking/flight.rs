@@ -57,7 +57,7 @@ impl RedisMutex {
         ttl: impl FnOnce(&[u8]) -> Duration,
         compute: impl FnOnce() -> Result<T, E>,
     ) -> Result<Vec<u8>, E> {
-        let key = Key::new(key.as_ref());
+        let key = Key::new(&self.0.prefixed(key.as_ref()));
         let computation = match self.wait(self.0.begin_flight(&key))? {
             Flight::Ready(result) => return Ok(result.to_vec()),
             Flight::Compute(computation) => computation,
@@ -77,7 +77,7 @@ impl RedisMutex {
     /// # Errors
     /// As in the async API.
     pub fn invalidate(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.wait(self.0.invalidate(key.as_ref()))
+        self.wait(self.0.invalidate(&self.0.prefixed(key.as_ref())))
     }
 
     /// The first half of `get_or_compute`, for the Python package.

@@ -22,7 +22,7 @@ pub use multi_guard::MultiGuard;
 pub use server::Server;
 
 use crate::inspect::all::inspect_all;
-use crate::mutex::acquire_all::{acquire_all, copied, try_acquire_all};
+use crate::mutex::acquire_all::{acquire_all, try_acquire_all};
 use crate::mutex::builder::{BuilderConfig, builder_settings};
 use crate::mutex::inner::MutexInner;
 use crate::mutex::mutex_settings;
@@ -147,7 +147,7 @@ impl RedisMutex {
     /// # Errors
     /// As [`crate::RedisMutex::acquire`].
     pub fn acquire(&self, key: impl AsRef<[u8]>) -> Result<Guard, Error> {
-        self.wait(self.0.acquire(key.as_ref())).map(Guard)
+        self.wait(self.0.acquire(&self.0.prefixed(key.as_ref()))).map(Guard)
     }
 
     /// Acquires the lock of `key` if it is free: `None` if it is busy.
@@ -155,7 +155,7 @@ impl RedisMutex {
     /// # Errors
     /// As [`crate::RedisMutex::try_acquire`].
     pub fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<Option<Guard>, Error> {
-        Ok(self.wait(self.0.try_acquire(key.as_ref()))?.map(Guard))
+        Ok(self.wait(self.0.try_acquire(&self.0.prefixed(key.as_ref())))?.map(Guard))
     }
 
     /// Acquires the locks of all `keys` or of none, waiting for up to `block_time` in total.
@@ -166,7 +166,7 @@ impl RedisMutex {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<MultiGuard, Error> {
-        self.wait(acquire_all(&self.0, &copied(keys))).map(MultiGuard::new)
+        self.wait(acquire_all(&self.0, &self.0.all_prefixed(keys))).map(MultiGuard::new)
     }
 
     /// Acquires the locks of all `keys` if all are free: `None` if any is busy.
@@ -177,7 +177,7 @@ impl RedisMutex {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Option<MultiGuard>, Error> {
-        Ok(self.wait(try_acquire_all(&self.0, &copied(keys)))?.map(MultiGuard::new))
+        Ok(self.wait(try_acquire_all(&self.0, &self.0.all_prefixed(keys)))?.map(MultiGuard::new))
     }
 
     /// Takes over the lock that another process holds and handed over by [`Guard::into_value`].
@@ -186,7 +186,7 @@ impl RedisMutex {
     /// # Errors
     /// As [`crate::RedisMutex::adopt`].
     pub fn adopt(&self, key: impl AsRef<[u8]>, value: impl AsRef<str>) -> Result<Guard, Error> {
-        self.wait(self.0.adopt(key.as_ref(), value.as_ref())).map(Guard)
+        self.wait(self.0.adopt(&self.0.prefixed(key.as_ref()), value.as_ref())).map(Guard)
     }
 
     /// Acquires the lock, runs `work`, and releases the lock. Losing the lock cannot stop `work`,
@@ -229,12 +229,12 @@ impl RedisMutex {
         key: impl AsRef<[u8]>,
         schedule: impl Into<Schedule>,
     ) -> Result<Once<Turn>, Error> {
-        self.wait(once(&self.0, key.as_ref(), &schedule.into(), Turn::new))
+        self.wait(once(&self.0, &self.0.prefixed(key.as_ref()), &schedule.into(), Turn::new))
     }
 
     /// Like [`crate::RedisMutex::wait_trouble`]. Call it from a thread other than the waiting one.
     pub fn wait_trouble(&self, key: impl AsRef<[u8]>) -> Option<Cause> {
-        self.0.wait_trouble(key.as_ref())
+        self.0.wait_trouble(&self.0.prefixed(key.as_ref()))
     }
 
     /// The current holder of `key`, for diagnostics.
@@ -250,7 +250,7 @@ impl RedisMutex {
     /// # Errors
     /// As [`crate::RedisMutex::holder`].
     pub fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, Error> {
-        self.wait(self.0.inspect(key.as_ref()))
+        self.wait(self.0.inspect(&self.0.prefixed(key.as_ref())))
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.
@@ -262,7 +262,7 @@ impl RedisMutex {
         &self,
         keys: &[impl AsRef<[u8]>],
     ) -> Result<Vec<Result<Inspection, Error>>, Error> {
-        self.wait(inspect_all(&self.0, keys))
+        self.wait(inspect_all(&self.0, &self.0.all_prefixed(keys)))
     }
 
     /// Releases the lock of `key`, whoever holds it. Returns whether the lock was held.
@@ -270,7 +270,7 @@ impl RedisMutex {
     /// # Errors
     /// As [`crate::RedisMutex::release_by_force`].
     pub fn release_by_force(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
-        self.wait(self.0.release_by_force(key.as_ref()))
+        self.wait(self.0.release_by_force(&self.0.prefixed(key.as_ref())))
     }
 
     /// The servers that store the locks, such as the primaries of a cluster, for tools that send

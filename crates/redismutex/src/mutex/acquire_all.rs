@@ -10,10 +10,6 @@ use redismutex_core::machine::{AcquireAll, AcquireAllStep};
 use std::pin::pin;
 use std::time::Duration;
 
-pub(crate) fn copied(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Vec<u8>> {
-    keys.into_iter().map(|key| key.as_ref().to_vec()).collect()
-}
-
 /// Acquires all `keys` or none. The result is sorted by key, and not empty.
 pub(crate) async fn acquire_all(
     mutex: &MutexInner,

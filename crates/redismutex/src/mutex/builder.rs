@@ -20,6 +20,7 @@ pub(crate) struct BuilderConfig {
     /// `build` sets its `expiry`, because the default depends on `longest_lease`. Until then, an
     /// expiry that the user has set is in `deployment`.
     pub(crate) settings: Settings,
+    pub(crate) prefix: Vec<u8>,
     pub(crate) roots: Option<Pem>,
     pub(crate) client: Option<ClientCertificate>,
     pub(crate) credentials: Option<Credentials>,
@@ -84,7 +85,7 @@ impl BuilderConfig {
         }
         let client = Client::new(voters, reader)
             .map_err(|error| Error::of_fault(None, Fault::not_sent(error.to_string())))?;
-        Ok(MutexInner::new(Arc::new(client), settings, default_expiry))
+        Ok(MutexInner::new(Arc::new(client), settings, default_expiry).with_prefix(&self.prefix))
     }
 }
 
@@ -236,6 +237,16 @@ macro_rules! builder_settings {
         /// The longest time that renewal keeps a lock before it is lost. No limit unless set.
         pub fn max_hold(mut self, max_hold: Duration) -> Self {
             self.0.settings.max_hold = Some(max_hold);
+            self
+        }
+
+        /// Text that is put before each key, such as `"shop:"`, so that applications can share a
+        /// server. None unless set.
+        ///
+        /// The keys in guards and errors include the prefix. To pass such a key back, use a mutex
+        /// without one: `mutex.clone().with_prefix("").holder(guard.key())`.
+        pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
+            self.0.prefix = prefix.as_ref().to_vec();
             self
         }
 

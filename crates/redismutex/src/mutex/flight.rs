@@ -88,7 +88,7 @@ impl RedisMutex {
         ttl: impl FnOnce(&[u8]) -> Duration,
         compute: impl AsyncFnOnce() -> Result<T, E>,
     ) -> Result<Vec<u8>, E> {
-        let key = Key::new(key.as_ref());
+        let key = Key::new(&self.0.prefixed(key.as_ref()));
         let computation = match self.0.begin_flight(&key).await? {
             Flight::Ready(result) => return Ok(result.to_vec()),
             Flight::Compute(computation) => computation,
@@ -123,7 +123,7 @@ impl RedisMutex {
     /// # Cancel safety
     /// If the future is dropped, the result may or may not be deleted.
     pub async fn invalidate(&self, key: impl AsRef<[u8]>) -> Result<(), Error> {
-        self.0.invalidate(key.as_ref()).await
+        self.0.invalidate(&self.0.prefixed(key.as_ref())).await
     }
 
     /// The first half of `get_or_compute`, for the Python package.

@@ -14,6 +14,7 @@ use redismutex_core::protocol::{
     Command, Fault, GrantRecord, Inspection as InspectReply, Key, LockKeys, Share,
 };
 use redismutex_core::{Settings, check_in_quorum};
+use std::borrow::Cow;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,6 +28,7 @@ pub(crate) struct MutexInner {
     default_expiry: Duration,
     /// The owner token that the caller has chosen for the next acquisition.
     value: Option<Arc<Mutex<Option<Arc<str>>>>>,
+    prefix: Option<Arc<[u8]>>,
 }
 
 /// Whether a failed acquire asks the server who holds the lock.
@@ -39,7 +41,7 @@ const LISTED_WAITERS: usize = 100;
 
 impl MutexInner {
     pub(crate) fn new(client: Arc<Client>, settings: Settings, default_expiry: Duration) -> Self {
-        Self { client, settings: Arc::new(settings), default_expiry, value: None }
+        Self { client, settings: Arc::new(settings), default_expiry, value: None, prefix: None }
     }
 
     pub(crate) fn changed(mut self, change: impl FnOnce(&mut Settings)) -> Self {
@@ -54,6 +56,27 @@ impl MutexInner {
 
     pub(crate) fn with_value(self, value: Arc<str>) -> Self {
         Self { value: Some(Arc::new(Mutex::new(Some(value)))), ..self }
+    }
+
+    pub(crate) fn with_prefix(self, prefix: &[u8]) -> Self {
+        Self { prefix: (!prefix.is_empty()).then(|| prefix.into()), ..self }
+    }
+
+    /// The name of a caller's `key` on the server. Only the public methods call this: the methods
+    /// of `MutexInner` call each other, so they take the full name.
+    pub(crate) fn prefixed<'a>(&self, key: &'a [u8]) -> Cow<'a, [u8]> {
+        match &self.prefix {
+            // An empty key stays empty, so that `keys_of` refuses it.
+            Some(prefix) if !key.is_empty() => [prefix, key].concat().into(),
+            _ => key.into(),
+        }
+    }
+
+    pub(crate) fn all_prefixed(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Vec<Vec<u8>> {
+        keys.into_iter().map(|key| self.prefixed(key.as_ref()).into_owned()).collect()
     }
 
     pub(crate) fn guard(&self, held: HeldLock<OsEnv>) -> GuardInner {

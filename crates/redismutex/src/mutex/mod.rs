@@ -9,7 +9,7 @@ pub(crate) mod requests;
 
 use self::builder::{Builder, BuilderConfig};
 use crate::inspect::all::inspect_all;
-use crate::mutex::acquire_all::{acquire_all, copied, try_acquire_all};
+use crate::mutex::acquire_all::{acquire_all, try_acquire_all};
 use crate::mutex::inner::{MutexInner, until_lost};
 use crate::once::once;
 use crate::{Cause, Error, Guard, Holder, Inspection, MultiGuard, Once, Schedule, Turn};
@@ -85,6 +85,12 @@ macro_rules! mutex_settings {
             Self(self.0.with_value(value.into().into()))
         }
 
+        /// This mutex with another [`Builder::prefix`], which replaces the current one. No I/O.
+        #[must_use]
+        pub fn with_prefix(self, prefix: impl AsRef<[u8]>) -> Self {
+            Self(self.0.with_prefix(prefix.as_ref()))
+        }
+
         /// The servers' URLs without passwords, for messages and logs.
         pub fn address(&self) -> &str {
             self.0.client.address()
@@ -155,7 +161,7 @@ impl RedisMutex {
     /// # Cancel safety
     /// Dropping the future leaves no key and no place in the queue behind.
     pub async fn acquire(&self, key: impl AsRef<[u8]>) -> Result<Guard, Error> {
-        self.0.acquire(key.as_ref()).await.map(Guard)
+        self.0.acquire(&self.0.prefixed(key.as_ref())).await.map(Guard)
     }
 
     /// Acquires the lock of `key` if it is free: `None` if it is busy. Does not overtake waiters.
@@ -168,7 +174,7 @@ impl RedisMutex {
     /// # Cancel safety
     /// As for [`acquire`](Self::acquire).
     pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<Option<Guard>, Error> {
-        Ok(self.0.try_acquire(key.as_ref()).await?.map(Guard))
+        Ok(self.0.try_acquire(&self.0.prefixed(key.as_ref())).await?.map(Guard))
     }
 
     /// Acquires the locks of all `keys` or of none, waiting for up to `block_time` in total.
@@ -192,7 +198,7 @@ impl RedisMutex {
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> impl Future<Output = Result<MultiGuard, Error>> + Send {
         // Copy the keys now, so that the future is `Send` whatever the iterator is.
-        let keys = copied(keys);
+        let keys = self.0.all_prefixed(keys);
         async move { acquire_all(&self.0, &keys).await.map(MultiGuard::new) }
     }
 
@@ -207,7 +213,7 @@ impl RedisMutex {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> impl Future<Output = Result<Option<MultiGuard>, Error>> + Send {
-        let keys = copied(keys);
+        let keys = self.0.all_prefixed(keys);
         async move { Ok(try_acquire_all(&self.0, &keys).await?.map(MultiGuard::new)) }
     }
 
@@ -239,7 +245,7 @@ impl RedisMutex {
         key: impl AsRef<[u8]>,
         value: impl AsRef<str>,
     ) -> Result<Guard, Error> {
-        self.0.adopt(key.as_ref(), value.as_ref()).await.map(Guard)
+        self.0.adopt(&self.0.prefixed(key.as_ref()), value.as_ref()).await.map(Guard)
     }
 
     /// Acquires the lock, runs `work` until it is done or the lock is lost, and releases the lock.
@@ -330,7 +336,7 @@ impl RedisMutex {
         key: impl AsRef<[u8]>,
         schedule: impl Into<Schedule>,
     ) -> Result<Once, Error> {
-        once(&self.0, key.as_ref(), &schedule.into(), Turn::new).await
+        once(&self.0, &self.0.prefixed(key.as_ref()), &schedule.into(), Turn::new).await
     }
 
     /// The error that currently delays an acquisition of `key`, or `None` while the server answers.
@@ -351,7 +357,7 @@ impl RedisMutex {
     /// # }
     /// ```
     pub fn wait_trouble(&self, key: impl AsRef<[u8]>) -> Option<Cause> {
-        self.0.wait_trouble(key.as_ref())
+        self.0.wait_trouble(&self.0.prefixed(key.as_ref()))
     }
 
     /// The current holder of `key`, for diagnostics.
@@ -374,7 +380,7 @@ impl RedisMutex {
     /// # Cancel safety
     /// As for [`holder`](Self::holder).
     pub async fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, Error> {
-        self.0.inspect(key.as_ref()).await
+        self.0.inspect(&self.0.prefixed(key.as_ref())).await
     }
 
     /// [`inspect`](Self::inspect) for many locks in one round trip, with the first waiter of each.
@@ -390,7 +396,8 @@ impl RedisMutex {
         &self,
         keys: &[impl AsRef<[u8]>],
     ) -> Result<Vec<Result<Inspection, Error>>, Error> {
-        inspect_all(&self.0, keys).await
+        let keys = self.0.all_prefixed(keys);
+        inspect_all(&self.0, &keys).await
     }
 
     /// Releases the lock of `key`, whoever holds it, so that the next waiter gets it. Returns
@@ -405,7 +412,7 @@ impl RedisMutex {
     /// # Cancel safety
     /// If cancelled, the lock may or may not have been released.
     pub async fn release_by_force(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
-        self.0.release_by_force(key.as_ref()).await
+        self.0.release_by_force(&self.0.prefixed(key.as_ref())).await
     }
 }
 

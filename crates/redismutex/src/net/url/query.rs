@@ -176,7 +176,10 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
             "encoding" if matches!(&*text()?.to_ascii_lowercase(), "utf-8" | "utf8") => {}
             "encoding" => return Err("encoding has to be utf-8: keys are written in that".into()),
             "keyPrefix" | "prefix" => {
-                return Err(format!("{name} is not supported: write the prefix into each key"));
+                return Err(format!(
+                    "{name} is not supported in a URL: use the setting prefix in Rust or Python, \
+                     or write the prefix into each key"
+                ));
             }
             name if IGNORED.contains(&name) => {}
             _ => return Err(unknown(name, position)),

@@ -5,6 +5,7 @@
 mod downgrade;
 mod flight;
 mod flight_faults;
+mod prefix;
 mod several_keys;
 
 use redismutex::blocking::RedisMutex;

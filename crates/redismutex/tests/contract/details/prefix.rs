@@ -1,0 +1,70 @@
+//! Each method puts the prefix before its key exactly once.
+
+use super::connect;
+use redismutex::{Error, Once};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, patient};
+use std::time::Duration;
+
+/// So long that no test sees two periods.
+const AGE: Duration = Duration::from_secs(9 * 365 * 24 * 3600);
+
+/// Calls each method that takes a key. `$wait` is `.await`, or nothing for the blocking API.
+macro_rules! check_each_method {
+    ($server:ident, $api:ty, $compute:expr, $($wait:tt)*) => {
+        let builder = <$api>::builder(patient($server.url())).expiry(LONG_LEASE);
+        let shop = builder.block_time(PATIENCE).prefix("shop:").label("me").build().unwrap();
+        let plain = shop.clone().with_prefix("");
+
+        let guard = shop.acquire("a")$($wait)*.unwrap();
+        assert_eq!(guard.key().as_bytes(), b"shop:a");
+        assert!(plain.holder(guard.key())$($wait)*.unwrap().is_some());
+        assert!(shop.holder("a")$($wait)*.unwrap().is_some());
+        assert!(shop.try_acquire("a")$($wait)*.unwrap().is_none());
+        assert!(shop.try_acquire_all(["a", "b"])$($wait)*.unwrap().is_none());
+        let seen = shop.inspect_all(&["a"])$($wait)*.unwrap();
+        assert!(seen[0].as_ref().unwrap().holder.is_some());
+        let busy = shop.clone().with_block_time(Duration::ZERO).acquire("a")$($wait)*;
+        let Err(Error::BlockTimeExceeded { key, holder, .. }) = busy else { panic!("{busy:?}") };
+        assert_eq!((key.as_bytes(), holder.as_deref()), (&b"shop:a"[..], Some("me")));
+        let adopted = shop.adopt("a", guard.into_value())$($wait)*.unwrap();
+        assert_eq!(adopted.key().as_bytes(), b"shop:a");
+        assert!(shop.release_by_force("a")$($wait)*.unwrap());
+
+        let _both = shop.acquire_all(["c", "d"])$($wait)*.unwrap();
+        assert!($server.admin().exists("shop:c") && $server.admin().exists("shop:d"));
+
+        let Ok(Once::Run(turn)) = shop.once("e", AGE)$($wait)* else { panic!("no run") };
+        assert!($server.admin().exists("shop:e"));
+        turn.finish(0)$($wait)*.unwrap();
+        assert!(matches!(plain.once("shop:e", AGE)$($wait)*, Ok(Once::Done { .. })));
+
+        let compute = $compute;
+        shop.get_or_compute("f", AGE, compute("old"))$($wait)*.unwrap();
+        assert_eq!(plain.get_or_compute("shop:f", AGE, compute("new"))$($wait)*.unwrap(), b"old");
+        shop.invalidate("f")$($wait)*.unwrap();
+        assert_eq!(plain.get_or_compute("shop:f", AGE, compute("new"))$($wait)*.unwrap(), b"new");
+
+        assert_eq!($server.admin().keys_matching("*shop:shop:*"), [""; 0]);
+    };
+}
+
+#[test]
+fn blocking_methods_apply_the_prefix_once() {
+    let server = Server::start();
+    let compute = |text: &'static str| move || text;
+    check_each_method!(server, redismutex::blocking::RedisMutex, compute,);
+}
+
+#[tokio::test]
+async fn async_methods_apply_the_prefix_once() {
+    let server = Server::start();
+    let compute = |text: &'static str| async move || text;
+    check_each_method!(server, redismutex::RedisMutex, compute, .await);
+}
+
+#[test]
+fn empty_key_is_refused_despite_a_prefix() {
+    let server = Server::start();
+    let refused = connect(&server.url()).with_prefix("shop:").acquire("");
+    assert!(matches!(refused, Err(Error::Config { .. })), "{refused:?}");
+}
