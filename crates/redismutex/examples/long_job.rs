@@ -16,11 +16,7 @@ async fn main() -> Result<(), Error> {
         .await?;
 
     let guard = mutex.acquire("examples:long_job").await?;
-    tokio::select! {
-        () = job() => guard.release().await?,
-        () = guard.lost() => println!("lost it: somebody else may begin any moment, so we stop"),
-    }
-    Ok(())
+    guard.run(|_lease| job()).await
 }
 
 async fn job() {

@@ -7,7 +7,8 @@ use crate::runtime::telemetry::HoldMetrics;
 use crate::{Error, Lease};
 use redismutex_core::Settings;
 use redismutex_core::engine::{
-    self, DowngradeFailure, Env as _, ExtendOutcome, HeldLock, downgrade, extend, leak, release,
+    self, DowngradeFailure, Env as _, Event, EventKind, ExtendOutcome, HeldLock, downgrade, extend,
+    leak, release,
 };
 use redismutex_core::machine::ONCE_RETRY_PAUSE;
 use redismutex_core::protocol::{Command, Key, OwnerReply};
@@ -189,8 +190,16 @@ impl fmt::Debug for GuardInner {
 
 impl Drop for GuardInner {
     fn drop(&mut self) {
-        if self.held.is_some() && !self.client.env().is_of_this_process() {
-            std::mem::forget(self.held.take());
+        let Some((held, _)) = self.held.as_deref() else { return };
+        let (lease, env) = (held.lease(), self.client.env());
+        if !env.is_of_this_process() {
+            return std::mem::forget(self.held.take());
+        }
+        // `Lease::lost` may complete before the timer has run. Dropping the lock stops that timer,
+        // so record the loss here, for cancellation tokens, other clones of the lease and the log.
+        if let Ok(Some(reason)) = lease.expire(env.now()) {
+            let kind = EventKind::Lost { reason, fence: lease.fence };
+            env.report(Event { key: lease.keys.lock.clone(), label: lease.label.clone(), kind });
         }
     }
 }

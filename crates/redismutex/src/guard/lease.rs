@@ -1,9 +1,10 @@
 //! A read-only view of a lease, for threads and tasks that do not own the guard.
 
 use crate::error::Cause;
+use crate::mutex::inner::until_lost;
 use crate::sys::clock;
 use crate::sys::process::OwnerProcess;
-use crate::{Error, Key, Loss};
+use crate::{Error, Fence, Key, Loss};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Lease as EngineLease, Lost};
 use std::fmt;
@@ -86,6 +87,12 @@ impl Lease {
         self.all().find_map(|it| Some((&it.keys.lock, Loss::of(it.loss_at(clock::now())?))))
     }
 
+    /// The fencing token of the grant. `None` if the server does not allow scripts, and for several
+    /// keys, each of which has [its own](crate::MultiGuard::fence).
+    pub fn fence(&self) -> Option<Fence> {
+        self.lease.fence.filter(|_| self.others().is_empty())
+    }
+
     /// Whether the lock is guaranteed to be held now; see
     /// [`Guard::is_valid`](crate::Guard::is_valid).
     pub fn is_valid(&self) -> bool {
@@ -121,23 +128,37 @@ impl Lease {
     }
 
     /// Completes when the lock is lost, or at once in a forked child. Never completes after a
-    /// release.
+    /// release. Each poll reads the clock, so it is right even just after the process was paused.
     ///
     /// # Cancel safety
     /// Cancel safe.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (mut first, origin) = (Lost::of(&self.lease), self.origin);
+        let (mut first, lease) = (Lost::of(&self.lease), self.clone());
         let mut others: Vec<_> = self.others().iter().map(Lost::of).collect();
         poll_fn(move |cx| {
             let mut all = std::iter::once(&mut first).chain(&mut others);
-            let is_lost = !origin.is_here() || all.any(|lost| Pin::new(lost).poll(cx).is_ready());
+            // After a pause of the process, this task may run before the timer that wakes `Lost`.
+            let is_lost =
+                lease.loss().is_some() || all.any(|lost| Pin::new(lost).poll(cx).is_ready());
             if is_lost { Poll::Ready(()) } else { Poll::Pending }
         })
+    }
+
+    /// Runs `work` until it is done or the lock is lost. A lost lease does not even call `work`.
+    pub(crate) async fn run<F: Future>(
+        self,
+        work: impl FnOnce(Self) -> F,
+    ) -> Result<F::Output, Error> {
+        let lease = self.clone();
+        until_lost(self.lost(), async move { work(lease).await }).await.ok_or_else(|| self.error())
     }
 
     /// A token that is cancelled when the lock is lost, or at once in a forked child, but not by a
     /// release. Needs no task or runtime. Cancelling the token affects neither the lock nor other
     /// tokens.
+    ///
+    /// A timer cancels the token, so just after a pause of the process it may lag behind
+    /// [`lost`](Self::lost) and [`is_valid`](Self::is_valid), which read the clock.
     #[cfg(feature = "tokio-util")]
     pub fn cancellation_token(&self) -> tokio_util::sync::CancellationToken {
         use tokio_util::sync::CancellationToken;
@@ -222,6 +243,18 @@ mod tests {
     fn lease_that_expired_before_its_timer_ran_was_not_taken_away() {
         let error = lease(OwnerProcess::here(), Duration::ZERO).error();
         assert!(matches!(error, Error::Lost { loss: Loss::Expired { .. }, .. }), "{error:?}");
+    }
+
+    #[test]
+    fn lost_reads_the_clock_and_needs_no_timer() {
+        let is_lost = |lease: &Lease| {
+            pin!(lease.lost()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        };
+        let [valid, expired, released] =
+            [3600, 0, 3600].map(|it| lease(OwnerProcess::here(), Duration::from_secs(it)));
+        released.lease.end();
+        assert_eq!([&valid, &expired, &released].map(is_lost), [false, true, false]);
+        assert!(is_lost(&valid.and(vec![expired.lease])));
     }
 
     #[test]

@@ -54,7 +54,7 @@ macro_rules! guard_getters {
         }
 
         /// A [`CancellationToken`] that is cancelled when the lock is lost, but not when it is
-        /// released.
+        /// released. It depends on a timer; see [`Lease::cancellation_token`].
         ///
         /// [`CancellationToken`]: tokio_util::sync::CancellationToken
         #[cfg(feature = "tokio-util")]
@@ -85,12 +85,15 @@ pub(crate) use guard_getters;
 /// retried in the background until the lease has ended. Call [`release`](Self::release) to learn
 /// whether the lock was still yours.
 ///
+/// [`run`](Self::run) stops work when the lock is lost. To do that by hand:
+///
 /// ```no_run
 /// # async fn run(mutex: redismutex::RedisMutex, work: impl Future<Output = ()>) -> Result<(), redismutex::Error> {
 /// let guard = mutex.acquire("import").await?;
 /// tokio::select! {
-///     () = work => guard.release().await?,
+///     biased; // Check for a loss before each step of the work.
 ///     () = guard.lost() => eprintln!("lost the lock: stopped"),
+///     () = work => guard.release().await?,
 /// }
 /// # Ok(())
 /// # }
@@ -101,15 +104,65 @@ pub struct Guard(pub(crate) GuardInner);
 impl Guard {
     guard_getters!();
 
+    /// Runs `work` until it is done or the lock is lost, and releases the lock. `work` gets the
+    /// [`Lease`], which has the [fencing token](Lease::fence).
+    ///
+    /// ```no_run
+    /// # async fn save(fence: Option<redismutex::Fence>) {}
+    /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
+    /// if let Some(guard) = mutex.try_acquire("report").await? {
+    ///     guard.run(async |lease| save(lease.fence()).await).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The clock is read before each poll of `work`, so a process that was paused past its lease
+    /// does not get past the next `.await` that waits. The step in which the pause fell still ends;
+    /// only a store that checks the fence can refuse its write. Tasks and threads that `work`
+    /// spawned are not stopped: give them a clone of the lease.
+    ///
+    /// # Errors
+    /// [`Error::Lost`] if the lock was lost: then `work` was dropped at its next await, or had
+    /// ended already and its value is dropped. If the server does not answer the release, the value
+    /// is returned anyway: `work` was done under the lock, and the release is retried in the
+    /// background.
+    ///
+    /// # Cancel safety
+    /// If cancelled, `work` is dropped and the lock is released.
+    pub async fn run<F: Future>(self, work: impl FnOnce(Lease) -> F) -> Result<F::Output, Error> {
+        let value = self.lease().run(work).await?;
+        self.0.release_after_work().await.map(|()| value)
+    }
+
+    /// [`run`](Self::run) for work that can fail. An error of the work takes precedence over one of
+    /// the release.
+    ///
+    /// # Errors
+    /// The error of `work`. Otherwise as for [`run`](Self::run).
+    ///
+    /// # Cancel safety
+    /// As for [`run`](Self::run).
+    pub async fn try_run<T, E, F>(self, work: impl FnOnce(Lease) -> F) -> Result<T, E>
+    where
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        let outcome = self.lease().run(work).await?;
+        self.0.finish_work(outcome).await
+    }
+
     /// Completes when the lock is lost, before the server can grant it to another client: at the
     /// deadline if renewal cannot reach the server, or as soon as a renewal finds the key deleted
     /// or overwritten.
     ///
-    /// The future does not borrow the guard. After a release it never completes.
+    /// The future does not borrow the guard. After a release it never completes. Each poll reads
+    /// the clock, so put it first in a `biased` `select!`: otherwise a process that was paused past
+    /// its lease may take another step.
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static {
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         self.0.lease().lost()
     }
 

@@ -1,7 +1,7 @@
 //! The async guard of several keys.
 
 use crate::guard::inner::GuardInner;
-use crate::mutex::acquire_all::{extend_all, lease_of, release_all};
+use crate::mutex::acquire_all::{extend_all, lease_of, release_all, release_all_after_work};
 use crate::{Error, Fence, Guard, Lease};
 use std::fmt;
 use std::time::Duration;
@@ -85,6 +85,37 @@ pub struct MultiGuard {
 impl MultiGuard {
     multi_guard_getters!();
 
+    /// Runs `work` until it is done or any lock is lost, and releases every lock; see
+    /// [`Guard::run`]. The lease of several keys has no fence, so read each key's
+    /// [`fence`](Self::fence) first.
+    ///
+    /// # Errors
+    /// As [`Guard::run`].
+    ///
+    /// # Cancel safety
+    /// As [`Guard::run`].
+    pub async fn run<F: Future>(self, work: impl FnOnce(Lease) -> F) -> Result<F::Output, Error> {
+        let value = self.lease().run(work).await?;
+        release_all_after_work(self.into_inners()).await.map(|()| value)
+    }
+
+    /// [`run`](Self::run) for work that can fail.
+    ///
+    /// # Errors
+    /// As [`Guard::try_run`].
+    ///
+    /// # Cancel safety
+    /// As [`Guard::run`].
+    pub async fn try_run<T, E, F>(self, work: impl FnOnce(Lease) -> F) -> Result<T, E>
+    where
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        let outcome = self.lease().run(work).await?;
+        let released = release_all_after_work(self.into_inners()).await;
+        outcome.and_then(|value| Ok(released.map(|()| value)?))
+    }
+
     /// Completes when any lock is lost; see [`Guard::lost`]. [`Lease::lost_key`] says which.
     ///
     /// # Cancel safety
@@ -112,7 +143,11 @@ impl MultiGuard {
     /// # Cancel safety
     /// If cancelled, the releases continue in the background.
     pub async fn release(self) -> Result<(), Error> {
-        release_all(self.guards.into_iter().map(|guard| guard.0).collect()).await
+        release_all(self.into_inners()).await
+    }
+
+    fn into_inners(self) -> Vec<GuardInner> {
+        self.guards.into_iter().map(|guard| guard.0).collect()
     }
 }
 

@@ -128,6 +128,13 @@ pub(crate) async fn release_all(guards: Vec<GuardInner>) -> Result<(), Error> {
     worst(join_all(&client, releases).await)
 }
 
+/// As [`release_all`], but a failed release is not an error if the work ended within the lease.
+pub(crate) async fn release_all_after_work(guards: Vec<GuardInner>) -> Result<(), Error> {
+    let Some(client) = guards.first().map(|guard| guard.client.clone()) else { return Ok(()) };
+    let releases = guards.into_iter().map(GuardInner::release_after_work).collect();
+    worst(join_all(&client, releases).await)
+}
+
 /// The first loss, because it means that work was not protected, or else the first error.
 fn worst(results: Vec<Result<(), Error>>) -> Result<(), Error> {
     let errors = results.into_iter().filter_map(Result::err);

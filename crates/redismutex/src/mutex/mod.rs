@@ -10,7 +10,7 @@ pub(crate) mod requests;
 use self::builder::{Builder, BuilderConfig};
 use crate::inspect::all::inspect_all;
 use crate::mutex::acquire_all::{acquire_all, try_acquire_all};
-use crate::mutex::inner::{MutexInner, until_lost};
+use crate::mutex::inner::MutexInner;
 use crate::once::once;
 use crate::{Cause, Error, Guard, Holder, Inspection, MultiGuard, Once, Schedule, Turn};
 use std::fmt;
@@ -250,11 +250,11 @@ impl RedisMutex {
 
     /// Acquires the lock, runs `work` until it is done or the lock is lost, and releases the lock.
     ///
+    /// This is [`acquire`](Self::acquire) and then [`Guard::run`]. Call those two if the work needs
+    /// its fencing token.
+    ///
     /// # Errors
-    /// As for [`acquire`](Self::acquire). [`Error::Lost`] if the lock was lost: then `work` was
-    /// dropped at its next await, or had ended already and its value is dropped. If the server does
-    /// not answer the release, the value is returned anyway: `work` was done under the lock, and
-    /// the release is retried in the background.
+    /// As for [`acquire`](Self::acquire) and [`Guard::run`].
     ///
     /// # Cancel safety
     /// If cancelled, `work` is dropped and the lock is released.
@@ -263,10 +263,7 @@ impl RedisMutex {
         W: AsyncFnOnce() -> T,
     {
         let guard = self.acquire(key).await?;
-        match until_lost(guard.lost(), work()).await {
-            Some(value) => guard.0.release_after_work().await.map(|()| value),
-            None => Err(guard.lease().error()),
-        }
+        guard.run(|_| work()).await
     }
 
     /// [`with`](Self::with) for work that can fail. An error of the work takes precedence over one
@@ -292,10 +289,7 @@ impl RedisMutex {
         E: From<Error>,
     {
         let guard = self.acquire(key).await?;
-        match until_lost(guard.lost(), work()).await {
-            Some(outcome) => guard.0.finish_work(outcome).await,
-            None => Err(guard.lease().error().into()),
-        }
+        guard.try_run(|_| work()).await
     }
 
     /// Lets only one caller run in each period, however many hosts call this. Periods follow the

@@ -7,7 +7,10 @@
 
 mod interference;
 mod leases;
+#[cfg(unix)]
+mod paused;
 mod requests;
+mod run;
 #[path = "../support/mod.rs"]
 mod support;
 mod waiting;
