@@ -7,7 +7,7 @@ use proc_macro2::{Span, TokenStream};
 use quote::quote_spanned;
 use syn::parse::Parser;
 use syn::visit_mut::{self, VisitMut};
-use syn::{Block, Expr, ExprAsync, Stmt, Type, parse_quote};
+use syn::{Block, Expr, ExprAsync, Ident, Stmt, Type, parse_quote};
 
 /// Wraps the body in `async move { … }`, so that `return` and `?` cannot skip the release.
 pub(crate) fn future(function: &Function) -> TokenStream {
@@ -24,11 +24,13 @@ pub(crate) fn future(function: &Function) -> TokenStream {
     }
 }
 
-/// Wraps the body in `move |_| -> … { … }`. The ignored argument is the guard.
-pub(crate) fn closure(function: &Function) -> TokenStream {
+/// Wraps the body in `move |guard| -> … { … }`, which binds the guard's lease to the name `lease`.
+pub(crate) fn closure(function: &Function, lease: Option<&Ident>) -> TokenStream {
     let returned = annotation(&function.returned);
     let body = &function.body;
-    quote_spanned!(Span::mixed_site()=> move |_| -> #returned { #body })
+    let here = Span::mixed_site();
+    let lease = lease.map(|name| quote_spanned!(here=> let #name = _guard.lease();));
+    quote_spanned!(here=> move |_guard| -> #returned { #lease #body })
 }
 
 /// Returns the async block if the body is exactly `Box::pin(async move { … })`, which is what

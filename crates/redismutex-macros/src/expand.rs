@@ -1,4 +1,4 @@
-//! Generates the function: one call of the library, which receives the original body.
+//! Generates the function: a call of the library, which receives the original body.
 
 use crate::body;
 use crate::function::Function;
@@ -23,18 +23,21 @@ fn guarded(options: &Options, function: &Function) -> TokenStream {
     let prepared = prepared(options, blocking);
     // If the return type is not a suitable `Result`, this span makes the compiler point at it.
     let here = Span::mixed_site().located_at(function.returned.span());
+    let awaited = |body: TokenStream| match &options.lease {
+        Some(lease) => quote_spanned! {here=>
+            let guard = mutex.acquire(key).await?;
+            guard.try_run(move |#lease| #body).await
+        },
+        None => quote_spanned!(here=> mutex.try_with(key, move || #body).await),
+    };
     let call = if let Some(body) = boxed {
-        quote_spanned! {here=>
-            ::std::boxed::Box::pin(async move {
-                mutex.try_with(key, move || #body).await
-            })
-        }
+        let call = awaited(quote!(#body));
+        quote_spanned!(here=> ::std::boxed::Box::pin(async move { #call }))
     } else if blocking {
-        let body = body::closure(function);
+        let body = body::closure(function, options.lease.as_ref());
         quote_spanned!(here=> mutex.try_with(key, #body))
     } else {
-        let body = body::future(function);
-        quote_spanned!(here=> mutex.try_with(key, move || #body).await)
+        awaited(body::future(function))
     };
     quote!(#prepared #call)
 }

@@ -1,6 +1,6 @@
 //! The attribute macro of `redismutex`, which re-exports it: depend on that crate, not on this one.
 //!
-//! The macro contains no locking logic: it expands to one call of the library.
+//! The macro contains no locking logic: it expands to calls of the library.
 
 mod body;
 mod expand;
@@ -57,6 +57,20 @@ use proc_macro::TokenStream;
 ///   arguments and their fields, checked by the compiler. A brace itself is written twice, so for
 ///   the hash tag of a cluster: `key = "{{user}}:{user_id}"`.
 /// - `key = user.key()`, `key = KEY`: anything else that is `AsRef<[u8]>`, as it is.
+///
+/// # The lease
+///
+/// `lease = name` gives the body its `redismutex::Lease` under that name, for the fencing token. A
+/// body that is not `async` can also ask it between steps whether the lock is still held.
+///
+/// ```no_run
+/// # use redismutex::{Error, Fence, RedisMutex, with_redismutex};
+/// # async fn save(fence: Option<Fence>) -> Result<(), Error> { Ok(()) }
+/// #[with_redismutex(mutex, key = "report", lease = lease)]
+/// async fn report(mutex: &RedisMutex) -> Result<(), Error> {
+///     save(lease.fence()).await
+/// }
+/// ```
 ///
 /// # Settings
 ///

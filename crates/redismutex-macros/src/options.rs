@@ -28,12 +28,17 @@ const MUTEX_FIRST: &str = "the mutex comes first: `#[with_redismutex(mutex, key 
 const WHICH_LOCK: &str = "the option `key` is missing: which lock? `key = \"report\"`, or with the \
      function's arguments `key = \"user:{user_id}\"`";
 
+const LEASE_IS_A_NAME: &str = "`lease` names the variable in which the body gets its `Lease`: \
+     `lease = lease`. To say how long the lease lasts, set `expiry`";
+
 /// The arguments of `#[with_redismutex(...)]`.
 pub(crate) struct Options {
     pub(crate) mutex: Expr,
     pub(crate) key: Key,
     /// The given settings, in source order.
     pub(crate) settings: Vec<(Ident, Expr)>,
+    /// The name under which the body gets its `Lease`.
+    pub(crate) lease: Option<Ident>,
     /// The path of the `redismutex` crate, which the user may have renamed.
     pub(crate) library: Option<Path>,
 }
@@ -53,7 +58,8 @@ impl Parse for Options {
             named.take_one(input)?;
         }
         let key = named.key.ok_or_else(|| Error::new(Span::call_site(), WHICH_LOCK))?;
-        Ok(Self { mutex, key, settings: named.settings, library: named.library })
+        let NamedOptions { settings, lease, library, .. } = named;
+        Ok(Self { mutex, key, settings, lease, library })
     }
 }
 
@@ -71,6 +77,7 @@ fn is_bare_shared(input: ParseStream<'_>) -> bool {
 struct NamedOptions {
     key: Option<Key>,
     settings: Vec<(Ident, Expr)>,
+    lease: Option<Ident>,
     library: Option<Path>,
 }
 
@@ -92,6 +99,7 @@ impl NamedOptions {
         self.refuse_doubled(&name)?;
         match name.to_string().as_str() {
             "key" => self.key = Some(input.parse()?),
+            "lease" => self.lease = Some(lease_name(input)?),
             "crate" => self.library = Some(input.call(Path::parse_mod_style)?),
             setting if SETTINGS.contains(&setting) => self.settings.push((name, input.parse()?)),
             unknown => {
@@ -104,6 +112,7 @@ impl NamedOptions {
 
     fn refuse_doubled(&self, name: &Ident) -> Result<()> {
         let doubled = (name == "key" && self.key.is_some())
+            || (name == "lease" && self.lease.is_some())
             || (name == "crate" && self.library.is_some())
             || self.settings.iter().any(|(seen, _)| seen == name);
         if doubled {
@@ -113,6 +122,12 @@ impl NamedOptions {
     }
 }
 
+fn lease_name(input: ParseStream<'_>) -> Result<Ident> {
+    let name = input.parse::<Ident>().map_err(|error| Error::new(error.span(), LEASE_IS_A_NAME))?;
+    let is_alone = input.is_empty() || input.peek(Token![,]);
+    if is_alone { Ok(name) } else { Err(Error::new(name.span(), LEASE_IS_A_NAME)) }
+}
+
 fn listed() -> String {
-    format!("there are `key`, `{}` and `crate`", SETTINGS.join("`, `"))
+    format!("there are `key`, `lease`, `{}` and `crate`", SETTINGS.join("`, `"))
 }

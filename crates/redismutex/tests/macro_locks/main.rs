@@ -5,6 +5,7 @@
 
 mod blocking;
 mod keys;
+mod lease;
 mod leaving;
 mod settings;
 mod shapes;
