@@ -15,6 +15,7 @@ pub use inspect::{Holder, Inspection, LastRun, Shares, Waiter};
 pub use mutex::RedisMutex;
 pub use mutex::builder::Builder;
 pub use mutex::flight::MAX_RESULT_BYTES;
+pub use once::repeat::Turns;
 pub use once::schedule::Schedule;
 pub use once::{Once, Turn};
 pub use redismutex_core::protocol::{Key, Value};

@@ -5,6 +5,10 @@
 
 #[path = "once/hosts.rs"]
 mod hosts;
+#[path = "once/leader.rs"]
+mod leader;
+#[path = "once/repeat.rs"]
+mod repeat;
 #[path = "support/mod.rs"]
 mod support;
 

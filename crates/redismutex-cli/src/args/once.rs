@@ -31,7 +31,7 @@ pub(crate) struct OnceArgs {
     every: Option<Duration>,
     /// A period begins at each of these times, written as in a crontab: '5 * * * *', '@daily'.
     #[arg(long, value_name = "LINE", conflicts_with = "every")]
-    pub(crate) cron: Option<String>,
+    cron: Option<String>,
     /// The time zone of --cron, like America/New_York [default: CRON_TZ= at the start of the line,
     /// else the variable CRON_TZ, else UTC]
     #[arg(long, value_name = "ZONE")]
@@ -39,15 +39,15 @@ pub(crate) struct OnceArgs {
     /// Skip a run that no host has started this long after its time [default: no limit, but
     /// --repeat --cron skips times before its own start]
     #[arg(long, value_name = "TIME", value_parser = positive_span)]
-    pub(crate) max_late: Option<Duration>,
+    max_late: Option<Duration>,
     /// If the command fails or its host dies, let this many more hosts try in the same period.
     /// These hosts wait for the current run to end.
     #[arg(long, value_name = "N", default_value_t = 0)]
-    pub(crate) retry: u32,
+    retry: u32,
     /// With --repeat, how long this host waits before it tries a failed run again [default: 10s, or
     /// less so that the tries fit into the period]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires_all = ["repeat", "retry"])]
-    pub(crate) retry_delay: Option<Duration>,
+    retry_delay: Option<Duration>,
     /// Keep running until a signal arrives, and run the command in each period. For hosts without
     /// cron, such as containers.
     #[arg(long, conflicts_with_all = ["nonblock", "wait"])]
@@ -92,7 +92,8 @@ impl OnceArgs {
             Ok(schedule)
         });
         let schedule = schedule.map_err(|error| Failure::usage(error.to_string()))?;
-        Ok(schedule.retries(self.retry))
+        let schedule = schedule.retries(self.retry);
+        Ok(self.retry_delay.into_iter().fold(schedule, Schedule::retry_delay))
     }
 
     /// The time zone: `--tz`, or else the variable `CRON_TZ` if the cron line names no zone.

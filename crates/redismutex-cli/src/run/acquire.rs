@@ -28,16 +28,16 @@ const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 #[allow(clippy::large_enum_variant, reason = "there is one in the whole run")]
 pub(crate) enum AcquireOutcome {
     Held(HeldLock),
-    /// A host has already started this period's run. The next is due at `next`, in server time.
+    /// A host has already started this period's run. The next is due after `left`.
     HadTurn {
-        next: SystemTime,
+        left: Duration,
     },
     Busy,
     Interrupted(i32),
 }
 
-/// The lock, or else this period's earlier run and the time at which the next run is due.
-type LockOrLastRun = Result<HeldLock, (LastRun, SystemTime)>;
+/// The lock, or else this period's earlier run, when the next run is due, and the server's time.
+type LockOrLastRun = Result<HeldLock, (LastRun, SystemTime, SystemTime)>;
 
 fn request(
     mutex: &RedisMutex,
@@ -54,7 +54,7 @@ fn request(
     };
     Ok(match mutex.once(key, schedule.clone())? {
         Once::Run(turn) => Ok(HeldLock::Turn(turn)),
-        Once::Done { last, next, .. } => Err((last, next)),
+        Once::Done { last, next, server_time, .. } => Err((last, next, server_time)),
     })
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn acquire(
     warn_of_pauses(args.quiet || fails_in_pause, report);
     report.end_waiting();
     match (outcome, interrupted.get()) {
-        (Ok(Err((last, next))), _) => {
+        (Ok(Err((last, next, server_time))), _) => {
             // `once --repeat` may ask several times in one period, but reports each run only once.
             let is_known = record(args, periods, last.due, report);
             let (key, last) = (&*args.key, &last);
@@ -132,11 +132,14 @@ pub(crate) fn acquire(
                     Event::HadTurn { key, last, next, quiet }
                 }
             });
-            Ok(AcquireOutcome::HadTurn { next })
+            Ok(AcquireOutcome::HadTurn {
+                left: next.duration_since(server_time).unwrap_or_default(),
+            })
         }
         (Ok(Ok(lock)), None) => {
-            if let Some(due) = lock.due() {
-                record(args, periods, due, report);
+            if let (HeldLock::Turn(turn), Some(schedule)) = (&lock, periods) {
+                record(args, periods, turn.due(), report);
+                schedule.machine.borrow_mut().run_began(turn.period_end());
             }
             for guard in lock.guards() {
                 report.emit(&Event::Acquired { guard, waited: started.elapsed() });

@@ -18,9 +18,8 @@ use crate::exit::{self, Failure};
 use crate::report::{Event, Reporter};
 use crate::signals::{Signals, block_uncommon};
 use redismutex::blocking::RedisMutex;
-use std::os::unix::ffi::OsStrExt as _;
 use std::rc::Rc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// How long to retry connecting if there is no `--wait`.
 const SERVER_RESTART_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,9 +56,7 @@ impl<'a> RunAttempt<'a> {
         };
         let lock = match acquire(args, periods, &mutex, signals, report, began)? {
             AcquireOutcome::Held(lock) => lock,
-            AcquireOutcome::HadTurn { next } => {
-                return Ok(RunOutcome::HadTurn(until(next, args, &mutex)));
-            }
+            AcquireOutcome::HadTurn { left } => return Ok(RunOutcome::HadTurn(left)),
             AcquireOutcome::Busy if args.quiet_busy => return Ok(RunOutcome::Exit(0)),
             AcquireOutcome::Busy => return Ok(RunOutcome::Exit(args.busy.conflict_exit_code)),
             AcquireOutcome::Interrupted(signal) => return interrupted(signal),
@@ -86,7 +83,7 @@ impl<'a> RunAttempt<'a> {
             return Ok(RunOutcome::Lost);
         };
         report.emit(&Event::Exited { status });
-        let (code, due) = (exit::of_status(status), lock.due());
+        let code = exit::of_status(status);
         let lost = match lock {
             // The keys that were not lost must not stay locked while the end hook runs.
             HeldLock::Several(_) if lost => {
@@ -97,7 +94,7 @@ impl<'a> RunAttempt<'a> {
         };
         let is_fatal_loss = lost && args.on_lost != OnLost::Warn;
         let end = if is_fatal_loss { RunOutcome::Lost } else { RunOutcome::Ran(code) };
-        Ok(self.finish(end, due, &hooks, signals, &mutex))
+        Ok(self.finish(end, &hooks, signals))
     }
 
     /// Starts the guardian and connects in parallel, as both take about equally long.
@@ -148,35 +145,16 @@ impl<'a> RunAttempt<'a> {
         outcome
     }
 
-    /// Runs the end hook, and schedules the retry of a failed run of `once --repeat`.
-    fn finish(
-        &self,
-        end: RunOutcome,
-        due: Option<SystemTime>,
-        hooks: &Hooks<'_>,
-        signals: &Signals,
-        mutex: &RedisMutex,
-    ) -> RunOutcome {
-        let (args, exit_code) = (self.args, end.code());
+    /// Runs the end hook.
+    fn finish(&self, end: RunOutcome, hooks: &Hooks<'_>, signals: &Signals) -> RunOutcome {
+        let exit_code = end.code();
         // `once --repeat` does not exit after a failed run, so an event reports the failure.
-        let failed = self.periods.filter(|periods| periods.args.repeat && exit_code != 0);
-        if failed.is_some() && !signals.got_termination_signal() {
-            self.report.emit(&Event::RunFailed { key: &args.key, exit_code });
+        let has_failed = self.periods.is_some_and(|periods| periods.args.repeat && exit_code != 0);
+        if has_failed && !signals.got_termination_signal() {
+            self.report.emit(&Event::RunFailed { key: &self.args.key, exit_code });
         }
-        if let Some(number) = hooks.at_end(exit_code, signals) {
-            return RunOutcome::Exit(exit::of_signal(number));
-        }
-        let retried =
-            failed.filter(|periods| periods.args.retry > 0 && !signals.got_termination_signal());
-        let delay =
-            retried.and_then(|it| Some(it.retry_delay(until(it.after(due?)?, args, mutex))));
-        delay.map_or(end, |delay| RunOutcome::Retry(exit_code, delay))
+        hooks
+            .at_end(exit_code, signals)
+            .map_or(end, |number| RunOutcome::Exit(exit::of_signal(number)))
     }
-}
-
-/// The time left until `then`, by the server's clock.
-fn until(then: SystemTime, args: &RunArgs, mutex: &RedisMutex) -> Duration {
-    let inspection = mutex.inspect(args.key.as_bytes());
-    let now = inspection.map_or_else(|_| SystemTime::now(), |inspection| inspection.server_time);
-    then.duration_since(now).unwrap_or_default()
 }

@@ -37,8 +37,6 @@ enum RunOutcome {
     Ran(u8),
     /// This period's run was already started. The duration is the time until the next is due.
     HadTurn(Duration),
-    /// A run of `--repeat --retry` failed with this exit code. It is tried again after this time.
-    Retry(u8, Duration),
     /// The lock was lost, so the command was terminated.
     Lost,
     /// The server is unreachable.
@@ -48,7 +46,7 @@ enum RunOutcome {
 impl RunOutcome {
     fn code(&self) -> u8 {
         match self {
-            Self::Exit(code) | Self::Ran(code) | Self::Retry(code, _) => *code,
+            Self::Exit(code) | Self::Ran(code) => *code,
             Self::HadTurn(_) => 0,
             Self::Lost => exit::LOST,
             Self::Unavailable => exit::UNAVAILABLE,

@@ -7,54 +7,30 @@ use crate::args::RunArgs;
 use crate::exit::{self, Failure};
 use crate::signals::Signals;
 use nix::sys::signal::SigSet;
+use redismutex::clock;
+use redismutex_core::machine::{AttemptOutcome, Repeat};
+use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
-
-/// The backoff while the server is unreachable. It doubles up to `LONGEST_PAUSE`.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-
-/// `once --repeat`. Runs until a signal arrives or an error is permanent.
-pub(super) fn repeat(args: &RunArgs, periods: &OnceSchedule<'_>) -> Result<u8, Failure> {
-    let mut backoff = FIRST_PAUSE;
-    run_repeatedly(args, Some(periods), |end, signals| {
-        let pause = std::mem::replace(&mut backoff, FIRST_PAUSE);
-        match end {
-            // `end` does not show a signal, because a signalled command may still exit with 0.
-            _ if signals.got_termination_signal() => None,
-            RunOutcome::Exit(_) => None,
-            // No pause is needed, because the next attempt learns when the next run is due.
-            RunOutcome::Ran(_) | RunOutcome::Lost => Some(Duration::ZERO),
-            RunOutcome::HadTurn(left) | RunOutcome::Retry(_, left) => Some(*left),
-            RunOutcome::Unavailable => {
-                backoff = (pause * 2).min(LONGEST_PAUSE);
-                Some(backoff / 2)
-            }
-        }
-    })
-}
 
 /// `lead`. Acquires the lock again after each loss, until the command exits, a signal arrives or an
 /// error is permanent.
 pub(crate) fn lead(args: &RunArgs) -> Result<u8, Failure> {
-    let mut pause = FIRST_PAUSE;
-    run_repeatedly(args, None, |end, signals| {
-        pause = match end {
-            // Do not start again if the lock was lost while the command was shutting down.
-            _ if signals.is_terminating() => return None,
-            RunOutcome::Lost => FIRST_PAUSE,
-            RunOutcome::Unavailable => (pause * 2).min(LONGEST_PAUSE),
-            _ => return None,
-        };
-        Some(pause)
-    })
+    // It does not start again if the lock was lost while the command was shutting down.
+    run_repeatedly(args, None, &Repeat::leader().into(), Signals::is_terminating)
 }
 
-/// Makes attempts until `pause_after` returns `None` or a signal interrupts a pause.
+/// `once --repeat`. Runs until a signal arrives or an error is permanent.
+pub(super) fn repeat(args: &RunArgs, periods: &OnceSchedule<'_>) -> Result<u8, Failure> {
+    run_repeatedly(args, Some(periods), &periods.machine, Signals::got_termination_signal)
+}
+
+/// `is_ended` asks for a signal that the outcome does not show, as a signalled command may still
+/// exit with 0.
 fn run_repeatedly(
     args: &RunArgs,
     periods: Option<&OnceSchedule<'_>>,
-    mut pause_after: impl FnMut(&RunOutcome, &Signals) -> Option<Duration>,
+    machine: &RefCell<Repeat>,
+    is_ended: fn(&Signals) -> bool,
 ) -> Result<u8, Failure> {
     // The caller's signal mask is restored for each attempt, so that every command inherits it.
     let mask = SigSet::thread_get_mask();
@@ -62,7 +38,16 @@ fn run_repeatedly(
     loop {
         let _ = mask.map(|mask| mask.thread_set_mask());
         let end = run_once(args, periods, Some(&signals));
-        let Some(pause) = pause_after(&end, &signals) else { return Ok(end.code()) };
+        let outcome = match end {
+            _ if is_ended(&signals) => None,
+            RunOutcome::Exit(_) => None,
+            RunOutcome::Ran(_) => Some(AttemptOutcome::Ended),
+            RunOutcome::Lost => Some(AttemptOutcome::Lost),
+            RunOutcome::HadTurn(left) => Some(AttemptOutcome::HadTurn(left)),
+            RunOutcome::Unavailable => Some(AttemptOutcome::Unavailable),
+        };
+        let pause = outcome.and_then(|it| machine.borrow_mut().after(clock::now(), it));
+        let Some(pause) = pause else { return Ok(end.code()) };
         if let Some(number) = sleep(&signals, pause) {
             return Ok(exit::of_signal(number));
         }

@@ -95,6 +95,11 @@ impl Once {
         Self { machine: self.machine.max_late(max_late), ..self }
     }
 
+    /// See [`machine::Once::period_end`].
+    pub fn period_end(&self) -> Instant {
+        self.machine.period_end()
+    }
+
     /// Returns the next action; see [`Acquisition::step`].
     ///
     /// # Errors

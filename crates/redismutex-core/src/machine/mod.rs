@@ -10,6 +10,7 @@ mod jitter;
 mod lease;
 mod once;
 mod release;
+mod repeat;
 mod round_trip;
 
 pub use acquire::{
@@ -24,6 +25,7 @@ pub(crate) use lease::LATE_REPLY_WINDOW;
 pub use lease::{Extension, ExtensionResult, LeaseState, LossReason, Phase};
 pub use once::{ONCE_RETRY_PAUSE, Once, OnceStep};
 pub use release::{Release, ReleaseOutcome, ReleaseStep};
+pub use repeat::{AttemptOutcome, JobRules, Repeat};
 pub use round_trip::RoundTrip;
 
 use crate::protocol::{Fault, Value};

@@ -70,6 +70,8 @@ pub struct Once {
     max_late: Option<Duration>,
     /// The current period; a placeholder until the first reply brings the server's time.
     due: DuePeriod,
+    /// The server's time in the last reply, and when that was read.
+    clock: (u64, Instant),
     state: OnceState,
     /// The earliest time for the next request.
     send_at: Instant,
@@ -79,13 +81,31 @@ impl Once {
     /// `tries` is how often the run may start in one period.
     pub fn new(label: Arc<str>, tries: u32) -> Self {
         let (due, state) = (DuePeriod::default(), OnceState::Checking { was_busy: false });
-        Self { label, tries, max_late: None, due, state, send_at: Instant(0) }
+        Self {
+            label,
+            tries,
+            max_late: None,
+            due,
+            clock: (0, Instant(0)),
+            state,
+            send_at: Instant(0),
+        }
     }
 
     /// Limits how late the first try of a run may start. `None`: until the next run is due.
     #[must_use]
     pub fn max_late(self, max_late: Option<Duration>) -> Self {
         Self { max_late, ..self }
+    }
+
+    /// The server's time in the last reply, in milliseconds since 1970.
+    pub fn server_ms(&self) -> u64 {
+        self.clock.0
+    }
+
+    /// When the current period ends on the server's clock, as an instant of ours.
+    pub fn period_end(&self) -> Instant {
+        self.clock.1 + Duration::from_millis(self.due.next_ms.saturating_sub(self.clock.0))
     }
 
     /// Returns the next action.
@@ -117,6 +137,7 @@ impl Once {
         due_at: impl FnOnce(u64) -> Result<DuePeriod, E>,
     ) -> Result<(), E> {
         self.back_off(now);
+        self.clock = (reply.now_ms, now);
         let (due, is_missed) = (self.due, self.is_missed(&reply));
         let done = |last, is_running| OnceStep::Done { last, is_running, due };
         self.state = match (reply.turn, reply.last, &self.state) {

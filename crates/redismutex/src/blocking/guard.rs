@@ -1,8 +1,9 @@
 //! The guards of the blocking API.
 
-use super::wait;
+use super::{interruptible, wait};
 use crate::guard::guard_getters;
 use crate::guard::inner::GuardInner;
+use crate::once::Period;
 use crate::{DowngradeError, Error, Fence, Key, Lease};
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -115,12 +116,12 @@ impl fmt::Debug for Guard {
 #[must_use = "if unused the run has had its turn without being done"]
 pub struct Turn {
     guard: Guard,
-    due: SystemTime,
+    period: Period,
 }
 
 impl Turn {
-    pub(super) fn new(hold: GuardInner, due: SystemTime) -> Self {
-        Self { guard: Guard(hold), due }
+    pub(super) fn new(hold: GuardInner, period: Period) -> Self {
+        Self { guard: Guard(hold), period }
     }
 
     /// The lock that protects the run.
@@ -130,7 +131,28 @@ impl Turn {
 
     /// When the run became due, by the server's clock. Identifies the run on all hosts.
     pub fn due(&self) -> SystemTime {
-        self.due
+        self.period.due
+    }
+
+    /// When the next run is due, for the command line and the Python package.
+    #[doc(hidden)]
+    pub fn period_end(&self) -> redismutex_core::Instant {
+        self.period.end
+    }
+
+    /// Does the run: calls `work`, records exit code 0 for `Ok` and 1 for `Err`, and releases the
+    /// lock. Losing the lock cannot stop `work`, so it should check [`Guard::is_valid`].
+    ///
+    /// # Errors
+    /// As [`crate::Turn::try_run`].
+    pub fn try_run<T, E: From<Error>>(
+        self,
+        work: impl FnOnce(&Guard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let outcome = work(&self.guard);
+        // The flag that ends the job's loop must not keep a finished run from being recorded.
+        let finished = interruptible(|| false, || self.finish(outcome.is_err().into()));
+        outcome.and_then(|value| Ok(finished.map(|()| value)?))
     }
 
     /// Returns the guard. Call [`Guard::note_end`] to record the exit code.

@@ -14,11 +14,14 @@
 
 mod flight;
 mod guard;
+mod leader;
 mod multi_guard;
+mod repeat;
 mod server;
 
 pub use guard::{Guard, Turn};
 pub use multi_guard::MultiGuard;
+pub use repeat::Turns;
 pub use server::Server;
 
 use crate::inspect::all::inspect_all;
@@ -230,6 +233,13 @@ impl RedisMutex {
         schedule: impl Into<Schedule>,
     ) -> Result<Once<Turn>, Error> {
         self.wait(once(&self.0, &self.0.prefixed(key.as_ref()), &schedule.into(), Turn::new))
+    }
+
+    /// Waits up to two seconds for the releases that were left to the background, and returns
+    /// whether all were confirmed. See [`crate::RedisMutex::flush`].
+    pub fn flush(&self) -> bool {
+        interruptible(|| false, || block_on::block_on(&self.0.client, self.0.client.flush()))
+            == Some(true)
     }
 
     /// Like [`crate::RedisMutex::wait_trouble`]. Call it from a thread other than the waiting one.

@@ -94,9 +94,13 @@ impl BuilderConfig {
 /// setting was made.
 macro_rules! plain_settings {
     ($side:ident) => { $crate::mutex::builder::plain_settings! { @$side
-        /// The longest time that `acquire` waits; 5 s unless set. With zero, it tries once.
-        /// Unless this is set, `get_or_compute` waits for `expiry` plus 5 s.
-        block_time, with_block_time(block_time: Duration) => block_time, has_block_time;
+        /// The longest time that `acquire` waits; 5 s unless set. With zero, it tries once, and
+        /// with `Duration::MAX` it has no limit. Unless this is set, `get_or_compute` waits for
+        /// `expiry` plus 5 s.
+        block_time, with_block_time(block_time: Duration) => match block_time {
+            Duration::MAX => redismutex_core::LONGEST,
+            limited => limited,
+        }, has_block_time;
 
         /// The poll interval of a waiter if the server cannot push messages; 0.5 s unless set, or
         /// `block_time` if that is shorter. Must not exceed `block_time`.

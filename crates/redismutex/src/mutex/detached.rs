@@ -41,6 +41,19 @@ impl Client {
         self.env().threads().releases.add(key, release);
     }
 
+    /// Waits for all background releases, and returns whether each was confirmed.
+    pub(crate) async fn flush(&self) -> bool {
+        let (env, background) = (self.env(), &self.servers.inbox().background);
+        if !env.is_of_this_process() {
+            return true;
+        }
+        let until = env.now() + RELEASE_TIMEOUT;
+        while self.is_releasing() && env.now() < until {
+            env.sleep_until(env.now() + POLL_INTERVAL).await;
+        }
+        background.take_given_up() == 0 && !self.is_releasing()
+    }
+
     /// Whether an acquire of `key` could give up because of a detached release of this process.
     /// With a longer `block_time`, the acquire outwaits the release like any other holder.
     pub(crate) fn may_overtake_release(&self, key: &[u8], block_time: Duration) -> bool {

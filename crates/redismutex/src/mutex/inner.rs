@@ -13,7 +13,7 @@ use redismutex_core::external::{ForcedRelease, RetriedWrite, Step};
 use redismutex_core::protocol::{
     Command, Fault, GrantRecord, Inspection as InspectReply, Key, LockKeys, Share,
 };
-use redismutex_core::{Settings, check_in_quorum};
+use redismutex_core::{LONGEST, Settings, check_in_quorum};
 use std::borrow::Cow;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -52,6 +52,11 @@ impl MutexInner {
     pub(crate) fn with_expiry(self, expiry: Option<Duration>) -> Self {
         let expiry = expiry.unwrap_or(self.default_expiry);
         self.changed(|settings| settings.expiry = expiry)
+    }
+
+    /// For a leader or a repeating job, which wait without limit and hold for as long as they work.
+    pub(crate) fn persistent(self) -> Self {
+        self.changed(|settings| (settings.block_time, settings.renew) = (LONGEST, true))
     }
 
     pub(crate) fn with_value(self, value: Arc<str>) -> Self {
@@ -218,8 +223,16 @@ impl MutexInner {
     }
 
     pub(crate) async fn inspect(&self, key: &[u8]) -> Result<Inspection, Error> {
+        self.inspect_with(key, LISTED_WAITERS).await
+    }
+
+    pub(crate) async fn inspect_with(
+        &self,
+        key: &[u8],
+        waiters: usize,
+    ) -> Result<Inspection, Error> {
         let keys = keys_of(key)?;
-        let reply = self.client.ask(&keys, Command::Inspect { most: LISTED_WAITERS }).await?;
+        let reply = self.client.ask(&keys, Command::Inspect { most: waiters }).await?;
         let inspection = InspectReply::parse(&reply);
         inspection.map(Inspection::from).map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
     }

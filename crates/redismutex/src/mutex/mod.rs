@@ -5,6 +5,7 @@ pub(crate) mod builder;
 pub(crate) mod detached;
 pub(crate) mod flight;
 pub(crate) mod inner;
+pub(crate) mod leader;
 pub(crate) mod requests;
 
 use self::builder::{Builder, BuilderConfig};
@@ -331,6 +332,21 @@ impl RedisMutex {
         schedule: impl Into<Schedule>,
     ) -> Result<Once, Error> {
         once(&self.0, &self.0.prefixed(key.as_ref()), &schedule.into(), Turn::new).await
+    }
+
+    /// Waits up to two seconds for the releases that this mutex and its clones have left to the
+    /// background, such as those of dropped guards and cancelled calls. Guards that are still held
+    /// are not touched.
+    ///
+    /// Call this before the process exits. Otherwise a release may never be sent, and the next
+    /// holder waits until the lease has ended.
+    ///
+    /// Returns whether the server has confirmed all such releases since the last call.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the releases go on in the background.
+    pub async fn flush(&self) -> bool {
+        self.0.client.flush().await
     }
 
     /// The error that currently delays an acquisition of `key`, or `None` while the server answers.

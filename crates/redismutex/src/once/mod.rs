@@ -2,12 +2,14 @@
 
 #[cfg(feature = "cron")]
 pub(crate) mod calendar;
+pub(crate) mod repeat;
 pub(crate) mod schedule;
 
 use crate::guard::inner::GuardInner;
 use crate::inspect::{LastRun, at_ms};
 use crate::mutex::inner::{MutexInner, keys_of, until_lost};
-use crate::{Error, Guard, Schedule};
+use crate::{Error, Guard, Lease, Schedule};
+use redismutex_core::Instant;
 use redismutex_core::engine::Env as _;
 use redismutex_core::machine::{self, OnceStep};
 use redismutex_core::protocol::{BeginReply, Command, LockKeys, ShareSettings};
@@ -41,7 +43,16 @@ pub enum Once<T = Turn> {
         last: LastRun,
         /// When the next run is due, by the server's clock.
         next: SystemTime,
+        /// The server's time, from which the wait until `next` follows.
+        server_time: SystemTime,
     },
+}
+
+/// The period of a run that has begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Period {
+    pub(crate) due: SystemTime,
+    pub(crate) end: Instant,
 }
 
 /// A run that this host must do, with its lock; see [`Once`] for an example.
@@ -52,12 +63,12 @@ pub enum Once<T = Turn> {
 #[must_use = "dropping a `Turn` releases the lock, and the run counts as crashed"]
 pub struct Turn {
     guard: Guard,
-    due: SystemTime,
+    period: Period,
 }
 
 impl Turn {
-    pub(crate) fn new(hold: GuardInner, due: SystemTime) -> Self {
-        Self { guard: Guard(hold), due }
+    pub(crate) fn new(hold: GuardInner, period: Period) -> Self {
+        Self { guard: Guard(hold), period }
     }
 
     /// The lock of the run.
@@ -68,7 +79,32 @@ impl Turn {
     /// When the run became due, by the server's clock. Equal on all hosts, so it identifies the
     /// run.
     pub fn due(&self) -> SystemTime {
-        self.due
+        self.period.due
+    }
+
+    /// When the next run is due, for the Python package.
+    #[doc(hidden)]
+    pub fn period_end(&self) -> Instant {
+        self.period.end
+    }
+
+    /// Does the run: awaits `work`, records exit code 0 for `Ok` and 1 for `Err`, and releases the
+    /// lock. If the lock is lost, `work` is dropped at once. See [`Guard::run`] for what that means
+    /// for tasks which it has spawned.
+    ///
+    /// # Errors
+    /// The error of `work`. Otherwise as [`finish`](Self::finish).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, so is `work`. The lock is released, and the run counts as crashed.
+    pub async fn try_run<T, E, F>(self, work: impl FnOnce(Lease) -> F) -> Result<T, E>
+    where
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        let outcome = self.guard.lease().run(work).await?;
+        let finished = self.finish(outcome.is_err().into()).await;
+        outcome.and_then(|value| Ok(finished.map(|()| value)?))
     }
 
     /// Returns the lock. Use [`Guard::note_end`] to record the exit code.
@@ -101,12 +137,12 @@ impl Turn {
 }
 
 /// Starts the run of the current period, unless a host already has. `new_turn` builds the async or
-/// the blocking `Turn` from the lock and the time at which the run became due.
+/// the blocking `Turn` from the lock and the period of the run.
 pub(crate) async fn once<T>(
     mutex: &MutexInner,
     key: &[u8],
     schedule: &Schedule,
-    new_turn: fn(GuardInner, SystemTime) -> T,
+    new_turn: fn(GuardInner, Period) -> T,
 ) -> Result<Once<T>, Error> {
     schedule.check()?;
     if mutex.client.servers.is_quorum() {
@@ -126,6 +162,7 @@ pub(crate) async fn once<T>(
             return Ok(Once::Done {
                 last: LastRun::of(last, is_running),
                 next: at_ms(due.next_ms),
+                server_time: at_ms(driver.machine.server_ms()),
             });
         }
         match until_lost(driver.until_done(), mutex.acquire(key)).await {
@@ -136,7 +173,8 @@ pub(crate) async fn once<T>(
                 match driver.advance(Some(&hold)).await? {
                     OnceStep::Run(due) => {
                         mutex.begin_min_hold(&hold);
-                        return Ok(Once::Run(new_turn(hold, at_ms(due.since_ms))));
+                        let (due, end) = (at_ms(due.since_ms), driver.machine.period_end());
+                        return Ok(Once::Run(new_turn(hold, Period { due, end })));
                     }
                     OnceStep::Release { retries: true } => drop(hold.release().await),
                     _ => hold.release_later(),

@@ -4,6 +4,7 @@ use crate::Error;
 #[cfg(feature = "cron")]
 use crate::once::calendar::Calendar;
 use redismutex_core::LONGEST as LONGEST_PERIOD;
+use redismutex_core::machine::JobRules;
 use redismutex_core::protocol::DuePeriod;
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ const SMALLEST_MAX_LATE: Duration = Duration::from_secs(1);
 pub struct Schedule {
     times: Recurrence,
     retries: u32,
+    retry_delay: Option<Duration>,
     pub(crate) max_late: Option<Duration>,
 }
 
@@ -42,7 +44,7 @@ enum Recurrence {
 
 impl From<Duration> for Schedule {
     fn from(period: Duration) -> Self {
-        Self { times: Recurrence::Every(period), retries: 0, max_late: None }
+        Self { times: Recurrence::Every(period), retries: 0, retry_delay: None, max_late: None }
     }
 }
 
@@ -65,7 +67,7 @@ impl Schedule {
     #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
     pub fn cron(line: &str) -> Result<Self, Error> {
         let times = Recurrence::Calendar(Box::new(Calendar::parse(line)?));
-        Ok(Self { times, retries: 0, max_late: None })
+        Ok(Self { times, retries: 0, retry_delay: None, max_late: None })
     }
 
     /// The time zone of a [`cron`](Self::cron) schedule, by its IANA name.
@@ -111,6 +113,22 @@ impl Schedule {
     #[must_use]
     pub fn retries(self, retries: u32) -> Self {
         Self { retries, ..self }
+    }
+
+    /// How long [`repeat`](crate::RedisMutex::repeat) waits before this process tries a failed run
+    /// again; 10 s unless set, or less so that the tries fit into the period. Another process that
+    /// has waited for the run tries at once.
+    #[must_use]
+    pub fn retry_delay(self, delay: Duration) -> Self {
+        Self { retry_delay: Some(delay), ..self }
+    }
+
+    /// The rules of a repeating job, for the command line and the Python package.
+    #[doc(hidden)]
+    pub fn rules(&self) -> JobRules {
+        let Self { retry_delay, max_late, .. } = *self;
+        let is_calendar = !matches!(self.times, Recurrence::Every(_));
+        JobRules { tries: self.tries(), retry_delay, max_late, is_calendar }
     }
 
     pub(crate) fn tries(&self) -> u32 {

@@ -135,6 +135,11 @@ impl JobSchedule {
         lock(&self.0).given_up
     }
 
+    /// Returns [`Self::given_up`], and counts from zero again.
+    pub fn take_given_up(&self) -> u64 {
+        std::mem::take(&mut lock(&self.0).given_up)
+    }
+
     /// Stops the watchdog after the last release. Called when the mutex is dropped.
     pub fn close(&self) {
         let mut state = lock(&self.0);

@@ -1,0 +1,150 @@
+//! Leader election: leading, and following the leader.
+
+use crate::guard::inner::GuardInner;
+use crate::mutex::inner::MutexInner;
+use crate::{Error, Holder, Lease, RedisMutex};
+use redismutex_core::DEFAULT_DELAY;
+use redismutex_core::engine::Env as _;
+use redismutex_core::machine::{AttemptOutcome, Repeat};
+use std::borrow::Cow;
+use std::time::Duration;
+
+impl RedisMutex {
+    /// Runs `work` in one process at a time, and stands again whenever the lock is lost.
+    ///
+    /// Call this in every replica. It waits for the lock without limit and renews it, whatever
+    /// `block_time` and `renew` say. If the lock is lost, the future of `work` is dropped, and after
+    /// a second this process queues again. Each term gets a fresh clone of `work`, so state that
+    /// must outlast a term belongs in an `Arc`. If `work` returns while it has the lock, `lead`
+    /// releases the lock and returns that value. With [`with_limit`](Self::with_limit), that many
+    /// processes lead at once.
+    ///
+    /// ```no_run
+    /// # async fn publish_outbox(_: Option<redismutex::Fence>) {}
+    /// # async fn run(mutex: redismutex::RedisMutex, shutdown: impl Future<Output = ()>) -> Result<(), redismutex::Error> {
+    /// let leading = mutex.lead("outbox", async |lease| publish_outbox(lease.fence()).await);
+    /// tokio::select! {
+    ///     ended = leading => ended?,
+    ///     () = shutdown => {}
+    /// }
+    /// // The next leader starts at once, and not when the lease has ended.
+    /// mutex.flush().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Pass the [`fence`](Lease::fence) to the store that the leader writes to. A leader whose key
+    /// was deleted works on until its next renewal, and tasks that it has spawned are not stopped.
+    ///
+    /// A candidate outlasts any outage in silence, and also a password that has changed. Let your
+    /// health check ask [`wait_trouble`](Self::wait_trouble).
+    ///
+    /// # Errors
+    /// Only those that waiting does not mend: [`Error::Config`], [`Error::Denied`] and
+    /// [`Error::Forked`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future resigns: `work` is dropped, and the lock is released in the background.
+    /// Call [`flush`](Self::flush) before the process exits.
+    pub async fn lead<F: Future>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl FnOnce(Lease) -> F + Clone,
+    ) -> Result<F::Output, Error> {
+        let mut candidate = Candidate::new(&self.0, key.as_ref());
+        loop {
+            let guard = candidate.elected().await?;
+            let value = guard.lease().run(work.clone()).await.ok();
+            if let Some(value) = candidate.end_term(guard, value).await {
+                return Ok(value);
+            }
+        }
+    }
+
+    /// Waits until the holder of `key` is another than `seen`, and returns it. `None` means that
+    /// the lock is free. With the holder's [`label`](Holder::label), this follows a leader.
+    ///
+    /// ```no_run
+    /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
+    /// let mut leader = None;
+    /// loop {
+    ///     leader = mutex.next_holder("outbox", leader.as_ref()).await?;
+    ///     println!("the leader is {:?}", leader.as_ref().map(|it| &it.label));
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// It asks the server every [`delay`](crate::Builder::delay), so it may miss a short term.
+    /// During a failover pause it does not report a free lock, because the leader may still restore
+    /// it. Several shares count as one holder; [`inspect`](Self::inspect) lists them.
+    ///
+    /// # Errors
+    /// As for [`holder`](Self::holder). An outage is an error, since the holder is then unknown.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn next_holder(
+        &self,
+        key: impl AsRef<[u8]>,
+        seen: Option<&Holder>,
+    ) -> Result<Option<Holder>, Error> {
+        next_holder(&self.0, key.as_ref(), seen).await
+    }
+}
+
+/// One process that stands for leader, in the async or the blocking API.
+pub(crate) struct Candidate<'a> {
+    mutex: MutexInner,
+    key: Cow<'a, [u8]>,
+    machine: Repeat,
+    pause: Duration,
+}
+
+impl<'a> Candidate<'a> {
+    pub(crate) fn new(mutex: &MutexInner, key: &'a [u8]) -> Self {
+        Self {
+            mutex: mutex.clone().persistent(),
+            key: mutex.prefixed(key),
+            machine: Repeat::leader(),
+            pause: Duration::ZERO,
+        }
+    }
+
+    /// Waits for the next term. The acquisition outlasts any outage by itself.
+    pub(crate) async fn elected(&self) -> Result<GuardInner, Error> {
+        self.mutex.client.ready()?;
+        let env = self.mutex.client.env();
+        env.sleep_until(env.now() + self.pause).await;
+        self.mutex.acquire(&self.key).await
+    }
+
+    /// Releases the lock. Returns the `value` of the work, unless the candidate stands again.
+    pub(crate) async fn end_term<T>(&mut self, guard: GuardInner, value: Option<T>) -> Option<T> {
+        let is_kept =
+            value.is_some() && guard.is_valid() && guard.release_after_work().await.is_ok();
+        let outcome = if is_kept { AttemptOutcome::Ended } else { AttemptOutcome::Lost };
+        let Some(pause) = self.machine.after(self.mutex.client.env().now(), outcome) else {
+            return value;
+        };
+        self.pause = pause;
+        None
+    }
+}
+
+pub(crate) async fn next_holder(
+    mutex: &MutexInner,
+    key: &[u8],
+    seen: Option<&Holder>,
+) -> Result<Option<Holder>, Error> {
+    mutex.settings.check_values().map_err(Error::config)?;
+    // `Settings::delay` would poll every millisecond for a mutex that never waits.
+    let (env, delay) = (mutex.client.env(), mutex.settings.delay.unwrap_or(DEFAULT_DELAY));
+    loop {
+        let lock = mutex.inspect_with(&mutex.prefixed(key), 0).await?;
+        let is_unknown = lock.holder.is_none() && lock.settles.is_some();
+        if !is_unknown && lock.holder.as_ref().map(|it| &it.value) != seen.map(|it| &it.value) {
+            return Ok(lock.holder);
+        }
+        env.sleep_until(env.now() + delay).await;
+    }
+}

@@ -1,0 +1,125 @@
+//! A job that repeats: `once` in a loop.
+
+use super::{Period, once};
+use crate::guard::inner::GuardInner;
+use crate::mutex::inner::MutexInner;
+use crate::{Error, Key, Once, RedisMutex, Schedule, Turn};
+use redismutex_core::Instant;
+use redismutex_core::engine::{Env as _, Event, EventKind};
+use redismutex_core::machine::{AttemptOutcome, Repeat};
+use std::fmt;
+
+impl RedisMutex {
+    /// The turns of a job that runs once in each period, on one of all the processes that call
+    /// this. No I/O.
+    ///
+    /// This is [`once`](Self::once) in a loop. Each process sleeps until the next run is due by the
+    /// server's clock, and the first to ask gets the turn. A turn is renewed, and waits for an
+    /// earlier run without limit, whatever `renew` and `block_time` say.
+    ///
+    /// ```no_run
+    /// # async fn send_report() -> std::io::Result<()> { Ok(()) }
+    /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
+    /// use std::{error::Error, time::Duration};
+    ///
+    /// let mut turns = mutex.repeat("report", Duration::from_secs(3600));
+    /// loop {
+    ///     let turn = turns.next().await?;
+    ///     let job = async |_lease| Ok::<_, Box<dyn Error + Send + Sync>>(send_report().await?);
+    ///     if let Err(error) = turn.try_run(job).await {
+    ///         eprintln!("the report has failed: {error}");
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// With a period, the first run starts at once unless that period has had its run. A
+    /// calendar, like cron, skips the times more than five seconds before this call, unless it has
+    /// a [`max_late`](Schedule::max_late). A failed run is tried again only with
+    /// [`retries`](Schedule::retries).
+    pub fn repeat(&self, key: impl AsRef<[u8]>, schedule: impl Into<Schedule>) -> Turns {
+        Turns(TurnsInner::new(&self.0, key.as_ref(), schedule.into()))
+    }
+}
+
+/// The turns of a repeating job, from [`RedisMutex::repeat`].
+#[derive(Debug)]
+#[must_use = "a job runs only while `next` is called"]
+pub struct Turns(TurnsInner);
+
+impl Turns {
+    /// Waits until this process has to do a run. An outage of the server is waited out, with pauses
+    /// of 1 to 30 s.
+    ///
+    /// # Errors
+    /// Only those that waiting does not mend: [`Error::Config`] for an invalid key or schedule and
+    /// on a quorum, [`Error::Denied`] and [`Error::Forked`].
+    ///
+    /// # Cancel safety
+    /// As for [`once`](RedisMutex::once). A later call goes on with the same pause.
+    pub async fn next(&mut self) -> Result<Turn, Error> {
+        self.0.next(Turn::new).await
+    }
+}
+
+/// The implementation behind both the async and the blocking `Turns`.
+pub(crate) struct TurnsInner {
+    pub(crate) mutex: MutexInner,
+    key: Key,
+    schedule: Schedule,
+    machine: Repeat,
+    /// How the last attempt has ended. The pause after a run begins when the caller asks again.
+    last: Option<AttemptOutcome>,
+    ask_at: Instant,
+}
+
+impl TurnsInner {
+    pub(crate) fn new(mutex: &MutexInner, key: &[u8], schedule: Schedule) -> Self {
+        let machine = Repeat::job(mutex.client.env().now(), schedule.rules());
+        let (mutex, key) = (mutex.clone().persistent(), Key::new(&*mutex.prefixed(key)));
+        Self { mutex, key, schedule, machine, last: None, ask_at: Instant(0) }
+    }
+
+    pub(crate) async fn next<T>(
+        &mut self,
+        new_turn: fn(GuardInner, Period) -> T,
+    ) -> Result<T, Error> {
+        self.mutex.client.ready()?;
+        let env = self.mutex.client.env();
+        loop {
+            if let Some(outcome) = self.last.take() {
+                self.ask_at =
+                    env.now() + self.machine.after(env.now(), outcome).unwrap_or_default();
+            }
+            env.sleep_until(self.ask_at).await;
+            self.schedule.max_late = self.machine.max_late(env.now());
+            let asked = once(&self.mutex, self.key.as_bytes(), &self.schedule, |hold, period| {
+                (hold, period)
+            });
+            match asked.await {
+                Ok(Once::Run((hold, period))) => {
+                    self.machine.run_began(period.end);
+                    self.last = Some(AttemptOutcome::Ended);
+                    return Ok(new_turn(hold, period));
+                }
+                Ok(Once::Done { next, server_time, .. }) => {
+                    let left = next.duration_since(server_time).unwrap_or_default();
+                    self.last = Some(AttemptOutcome::HadTurn(left));
+                }
+                Err(error) => {
+                    // Also after a permanent error, for a caller that only logs it.
+                    self.last = Some(AttemptOutcome::Unavailable);
+                    let Error::Unavailable { cause, .. } = error else { return Err(error) };
+                    let (key, label) = (self.key.clone(), self.mutex.settings.label.clone());
+                    env.report(Event { key, label, kind: EventKind::Unavailable(cause.0) });
+                }
+            }
+        }
+    }
+}
+
+impl fmt::Debug for TurnsInner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.key)
+    }
+}
