@@ -199,7 +199,10 @@ impl Drop for GuardInner {
         // so record the loss here, for cancellation tokens, other clones of the lease and the log.
         if let Ok(Some(reason)) = lease.expire(env.now()) {
             let kind = EventKind::Lost { reason, fence: lease.fence };
-            env.report(Event { key: lease.keys.lock.clone(), label: lease.label.clone(), kind });
+            let event = Event { key: lease.keys.lock.clone(), label: lease.label.clone(), kind };
+            // Release first, so that a slow subscriber cannot delay that.
+            self.held = None;
+            env.report(event);
         }
     }
 }
