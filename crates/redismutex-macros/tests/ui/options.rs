@@ -65,3 +65,9 @@ fn main() {
     let _ = (nothing, no_mutex, mutex_second, no_key, key_without_its_name, unknown_option);
     let _ = (two_keys, a_setting_twice, no_comma, no_value, no_key_after_all);
 }
+
+#[allow(dead_code)]
+#[with_redismutex(mutex, key = "report", lease = 30)]
+async fn lease_as_a_time(mutex: &RedisMutex) -> Result<(), Error> {
+    Ok(())
+}
