@@ -27,7 +27,7 @@ const WAIT_LONGER: &str = ". It is slow, or keeps failing: raise block_time to w
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// Another client held the lock for the whole of `block_time`. Try later, or wait longer.
@@ -55,6 +55,9 @@ pub enum Error {
         /// Whether `get_or_compute` waited for other callers' computations, and not for a plain
         /// holder of the lock.
         is_computing: bool,
+        /// With `min_hold`, the time until enough permits are free, at most `min_hold`; otherwise
+        /// `None`. A holder that is still working, or another caller, may make the wait longer.
+        free_in: Option<Duration>,
     },
 
     /// The lease expired or the key was removed. Work done since then was not protected.
@@ -112,6 +115,32 @@ pub enum Error {
     },
 }
 
+// As derived, but without `source`, which would print the cause twice when `main` returns an error.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        macro_rules! show {
+            ($($variant:ident { $($field:ident),* })*) => {
+                match self {
+                    $(Self::$variant { $($field,)* .. } => {
+                        f.debug_struct(stringify!($variant))
+                            $(.field(stringify!($field), $field))*
+                            .finish()
+                    })*
+                }
+            };
+        }
+        show! {
+            BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing, free_in }
+            Lost { key, loss }
+            Unavailable { key, cause }
+            Denied { key, cause }
+            Forked {}
+            Interrupted {}
+            Config { key, message }
+        }
+    }
+}
+
 /// The underlying error of the server or the operating system.
 ///
 /// ```
@@ -122,7 +151,7 @@ pub enum Error {
 ///     assert_eq!(cause.code(), Some("OOM"));
 /// }
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Cause(pub(crate) Fault);
 
 impl Cause {
@@ -152,6 +181,12 @@ impl Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+impl fmt::Debug for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Cause").field(&self.to_string()).finish()
     }
 }
 
@@ -278,13 +313,14 @@ impl Error {
     /// ```
     pub fn of_busy(key: impl AsRef<[u8]>, waited: Duration) -> Self {
         let key = Key::new(key.as_ref());
-        let (holder, held_for, waiting, is_computing) = Default::default();
-        Self::BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing }
+        let (holder, held_for, waiting, is_computing, free_in) = Default::default();
+        Self::BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing, free_in }
     }
 
     pub(crate) fn of_computation(key: &Key, waited: Duration) -> Self {
-        let (key, (holder, held_for, waiting)) = (key.clone(), Default::default());
-        Self::BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing: true }
+        let (key, is_computing) = (key.clone(), true);
+        let (holder, held_for, waiting, free_in) = Default::default();
+        Self::BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing, free_in }
     }
 
     /// Fills in the holder of [`Error::BlockTimeExceeded`]. The caller's own owner `token` is

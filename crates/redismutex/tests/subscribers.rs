@@ -302,6 +302,7 @@ fn losses_and_failing_renewals_are_told_in_one_line_each() {
         lock(&TOLD)
     );
     assert!(was_told(&["redismutex_lost_total"]));
+    assert!(lock(&TOLD).iter().all(|line| !line.contains("FaultDetails")), "{:?}", lock(&TOLD));
     assert!(lock(&TOLD).iter().all(|line| !line.contains('\n')), "{:?}", lock(&TOLD));
 }
 

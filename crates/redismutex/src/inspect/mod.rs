@@ -153,6 +153,25 @@ pub struct Inspection {
     pub server_time: SystemTime,
 }
 
+impl Inspection {
+    /// The time until enough leases have ended to admit `share`, or a mutex if that is `None`.
+    /// `None` if the lock is free or has no expiry.
+    pub(crate) fn free_in(&self, share: Option<Share>) -> Option<Duration> {
+        let whole = self.holder.as_ref()?.remaining;
+        let (Some(share), Some(shares)) = (share, &self.shares) else { return whole };
+        let limit = shares.limit.map_or(share.limit, |limit| limit.min(share.limit));
+        let mut missing = (shares.permits + u64::from(share.permits)).saturating_sub(limit.into());
+        if missing == 0 {
+            return Some(Duration::ZERO);
+        }
+        let last_needed = shares.holders.iter().find(|holder| {
+            missing = missing.saturating_sub(holder.permits().unwrap_or(1).into());
+            missing == 0
+        });
+        last_needed.map_or(whole, |holder| holder.remaining)
+    }
+}
+
 // `Debug` omits the owner tokens, with which a reader of the log could release the lock.
 
 impl fmt::Debug for Holder {

@@ -142,7 +142,7 @@ mod sinks {
                 log!(
                     error,
                     "lost while it was held",
-                    reason = format!("{reason:?}").as_str(),
+                    reason = format!("{:?}", crate::Loss::of(reason.clone())).as_str(),
                     fence = fence.map(u64::from)
                 );
             }

@@ -130,3 +130,13 @@ fn work_that_outlived_its_lease_is_lost_if_the_server_is_gone() {
     });
     assert!(outcome.is_err(), "{outcome:?}");
 }
+
+/// `main` prints an error that it returns with `Debug`.
+#[test]
+fn debug_of_an_error_shows_its_cause_once_and_no_internals() {
+    for reply in ["OOM out of paper", "NOPERM out of paper"] {
+        let shown = format!("{:?}", Error::of_reply("k", reply));
+        assert_eq!(shown.matches("out of paper").count(), 1, "{shown}");
+        assert!(shown.contains("\"k\"") && !shown.contains("Fault"), "{shown}");
+    }
+}
