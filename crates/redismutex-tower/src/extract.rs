@@ -1,11 +1,15 @@
-//! The extractor for axum.
+//! The layer for axum, whose key comes from extractors.
 
-use crate::{DEFAULT_RETRY_AFTER, refusal};
+use crate::layer::ResponseFuture;
+use crate::{MutexLayer, MutexService};
 use axum_core::extract::{FromRef, FromRequestParts};
 use axum_core::response::{IntoResponse, Response};
-use http::request::Parts;
-use redismutex::{Guard, RedisMutex};
-use std::time::Duration;
+use http::Request;
+use redismutex::RedisMutex;
+use std::fmt;
+use std::marker::PhantomData;
+use std::task::{Context, Poll};
+use tower_service::Service;
 
 /// Names the lock that a handler needs; see the [crate](crate) for an example.
 pub trait LockKey {
@@ -15,44 +19,75 @@ pub trait LockKey {
     /// The key of the lock.
     fn key(parts: &Self::Parts) -> String;
 
-    /// Changes the router's mutex for this lock, for example with `with_limit` or `shared`. The
-    /// extractor never waits, whatever the `block_time`.
+    /// Changes the router's mutex for this lock, for example with `with_limit` or `shared`.
+    /// `block_time` is ignored: set [`MutexLayer::wait`] instead.
     fn configure(mutex: RedisMutex) -> RedisMutex {
         mutex
     }
 }
 
-/// The lock of a request, as an argument of its handler; see the [crate](crate) for an example.
-///
-/// The lock is released when this value is dropped, at the latest when the handler returns. The
-/// [`RedisMutex`] comes from the state of the router. If another request has the lock, the handler
-/// is not called, and the response is that of a [`MutexLayer`](crate::MutexLayer).
-///
-/// A handler that may outlive its lease should watch [`Guard::lost`].
-#[derive(Debug)]
-pub struct Locked<K: LockKey> {
-    /// The lock.
-    pub guard: Guard,
-    /// The extracted values from which the key was built.
-    pub parts: K::Parts,
+impl MutexLayer<()> {
+    /// A layer for the lock that `K` names; see the [crate](crate) for an example.
+    ///
+    /// `state` is the state of the router, or just the [`RedisMutex`] if the extractors need no
+    /// other. A request that an extractor rejects gets that rejection, and takes no lock. Add the
+    /// layer with `route_layer`, so that a request which matches no route still gets 404 or 405.
+    pub fn of<K: LockKey, S>(state: S) -> MutexLayer<ExtractedKey<K, S>>
+    where
+        RedisMutex: FromRef<S>,
+        K::Parts: FromRequestParts<S>,
+    {
+        let mutex = K::configure(RedisMutex::from_ref(&state));
+        MutexLayer::new(mutex, ExtractedKey { state, key: PhantomData })
+    }
 }
 
-impl<S, K> FromRequestParts<S> for Locked<K>
-where
-    S: Send + Sync,
-    RedisMutex: FromRef<S>,
-    K: LockKey,
-    K::Parts: FromRequestParts<S> + Send,
-{
-    type Rejection = Response;
+/// The source of keys in a layer from [`MutexLayer::of`].
+pub struct ExtractedKey<K, S> {
+    state: S,
+    key: PhantomData<fn() -> K>,
+}
 
-    async fn from_request_parts(request: &mut Parts, state: &S) -> Result<Self, Response> {
-        let parts = K::Parts::from_request_parts(request, state).await;
-        let parts = parts.map_err(IntoResponse::into_response)?;
-        let key = K::key(&parts);
-        let mutex = K::configure(RedisMutex::from_ref(state));
-        let acquired = mutex.with_block_time(Duration::ZERO).acquire(&key).await;
-        let guard = acquired.map_err(|error| refusal(error, DEFAULT_RETRY_AFTER))?;
-        Ok(Self { guard, parts })
+// Derived impls would ask for `K: Clone` and `K: Debug`.
+impl<K, S: Clone> Clone for ExtractedKey<K, S> {
+    fn clone(&self) -> Self {
+        Self { state: self.state.clone(), key: PhantomData }
+    }
+}
+
+impl<K, S> fmt::Debug for ExtractedKey<K, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ExtractedKey").field(&std::any::type_name::<K>()).finish()
+    }
+}
+
+impl<I, K, S, B> Service<Request<B>> for MutexService<I, ExtractedKey<K, S>>
+where
+    I: Service<Request<B>, Response = Response> + Clone + Send + 'static,
+    I::Future: Send,
+    I::Error: Send,
+    K: LockKey + 'static,
+    K::Parts: FromRequestParts<S>,
+    S: Clone + Send + Sync + 'static,
+    B: Send + 'static,
+{
+    type Response = Response;
+    type Error = I::Error;
+    type Future = ResponseFuture<Response, I::Error>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), I::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        let (call, state) = (self.take_ready(), self.layer.key.state.clone());
+        Box::pin(async move {
+            let (mut head, body) = request.into_parts();
+            let key = match K::Parts::from_request_parts(&mut head, &state).await {
+                Ok(parts) => K::key(&parts),
+                Err(rejection) => return Ok(rejection.into_response()),
+            };
+            call.under_lock(key, Request::from_parts(head, body)).await
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! The layer for tower.
 
-use crate::{DEFAULT_RETRY_AFTER, refusal};
-use http::{Request, Response};
+use crate::refusal::Refusal;
+use http::{Request, Response, StatusCode};
 use redismutex::RedisMutex;
 use std::fmt;
 use std::future::Future;
@@ -18,25 +18,28 @@ use tower_service::Service;
 /// The lock is held until the service has made its response, and the next request may have it when
 /// the client sees that response. A body that is streamed after that is not covered.
 ///
+/// The request's extensions hold the [`redismutex::Lease`], which has the fencing token. Behind
+/// several layers, it is that of the innermost.
+///
 /// A refused request gets an empty response. Its extensions hold the [`redismutex::Error`] in an
 /// `Arc`, for a layer that writes logs or bodies:
 ///
-/// - 409 and `Retry-After`, if another request has the lock
+/// - 409 or the [`busy_status`](Self::busy_status), and `Retry-After`, if another request has the lock
 /// - 503 and `Retry-After`, if the Redis server does not answer or is in a failover pause
 /// - 500, if the lock is lost (then the service's future was dropped), or if the settings, the key
 ///   or the permissions are wrong
 #[derive(Clone)]
 pub struct MutexLayer<K> {
     mutex: RedisMutex,
-    key: K,
-    retry_after: Duration,
+    pub(crate) key: K,
+    refusal: Refusal,
 }
 
 impl<K> MutexLayer<K> {
     /// `key` returns the lock key of a request, or `None` if the request needs no lock.
     pub fn new(mutex: RedisMutex, key: K) -> Self {
         let mutex = mutex.with_block_time(Duration::ZERO);
-        Self { mutex, key, retry_after: DEFAULT_RETRY_AFTER }
+        Self { mutex, key, refusal: Refusal::DEFAULT }
     }
 
     /// How long a request queues for its lock before it is refused; zero unless set.
@@ -45,11 +48,18 @@ impl<K> MutexLayer<K> {
         Self { mutex: self.mutex.with_block_time(longest), ..self }
     }
 
-    /// The value of `Retry-After`, in whole seconds; 1 unless set. In a failover pause, the rest of
-    /// the pause is sent if that is longer.
+    /// The value of `Retry-After`, in whole seconds; 1 unless set. The rest of a failover pause, or
+    /// with `min_hold` the time until a permit is free, is sent if that is longer.
     #[must_use]
     pub fn retry_after(self, retry_after: Duration) -> Self {
-        Self { retry_after, ..self }
+        Self { refusal: Refusal { retry_after, ..self.refusal }, ..self }
+    }
+
+    /// The status of a request whose lock is busy; 409 unless set. For a rate, pass
+    /// [`StatusCode::TOO_MANY_REQUESTS`].
+    #[must_use]
+    pub fn busy_status(self, busy_status: StatusCode) -> Self {
+        Self { refusal: Refusal { busy_status, ..self.refusal }, ..self }
     }
 }
 
@@ -70,8 +80,49 @@ impl<S, K: Clone> Layer<S> for MutexLayer<K> {
 /// The service that [`MutexLayer`] makes.
 #[derive(Clone, Debug)]
 pub struct MutexService<S, K> {
+    pub(crate) inner: S,
+    pub(crate) layer: MutexLayer<K>,
+}
+
+pub(crate) type ResponseFuture<R, E> = Pin<Box<dyn Future<Output = Result<R, E>> + Send>>;
+
+impl<S: Clone, K> MutexService<S, K> {
+    pub(crate) fn take_ready(&mut self) -> Call<S> {
+        // Only `self.inner` was polled ready, so use it and leave the clone for the next request.
+        let next = self.inner.clone();
+        let inner = std::mem::replace(&mut self.inner, next);
+        Call { inner, mutex: self.layer.mutex.clone(), refusal: self.layer.refusal }
+    }
+}
+
+/// An inner service that is ready for one request, and the settings of its lock.
+pub(crate) struct Call<S> {
     inner: S,
-    layer: MutexLayer<K>,
+    mutex: RedisMutex,
+    refusal: Refusal,
+}
+
+impl<S> Call<S> {
+    /// Owns the guard while the inner service runs, so that no handler can drop it early.
+    pub(crate) async fn under_lock<B, R: Default>(
+        self,
+        key: String,
+        mut request: Request<B>,
+    ) -> Result<Response<R>, S::Error>
+    where
+        S: Service<Request<B>, Response = Response<R>>,
+    {
+        let Self { mut inner, mutex, refusal } = self;
+        let serve = |lease| {
+            request.extensions_mut().insert(lease);
+            inner.call(request)
+        };
+        let served = match mutex.acquire(key).await {
+            Ok(guard) => guard.run(serve).await,
+            Err(error) => Err(error),
+        };
+        served.unwrap_or_else(|error| Ok(refusal.response(error)))
+    }
 }
 
 impl<S, K, B, R> Service<Request<B>> for MutexService<S, K>
@@ -85,22 +136,19 @@ where
 {
     type Response = S::Response;
     type Error = S::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<S::Response, S::Error>> + Send>>;
+    type Future = ResponseFuture<S::Response, S::Error>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // Only `self.inner` was polled ready, so use it and leave the clone for the next request.
-        let next = self.inner.clone();
-        let mut inner = std::mem::replace(&mut self.inner, next);
-        let key = (self.layer.key)(&request);
-        let (mutex, retry_after) = (self.layer.mutex.clone(), self.layer.retry_after);
+        let (mut call, key) = (self.take_ready(), (self.layer.key)(&request));
         Box::pin(async move {
-            let Some(key) = key else { return inner.call(request).await };
-            let served = mutex.with(key, async move || inner.call(request).await).await;
-            served.unwrap_or_else(|error| Ok(refusal(error, retry_after)))
+            match key {
+                Some(key) => call.under_lock(key, request).await,
+                None => call.inner.call(request).await,
+            }
         })
     }
 }

@@ -2,15 +2,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use axum::Router;
 use axum::body::Body;
-use axum::extract::{Path, Request, State};
+use axum::extract::{FromRef, FromRequestParts, Path, Request, State};
 use axum::http::{StatusCode, header::RETRY_AFTER};
 use axum::response::Response;
 use axum::routing::get;
-use redismutex::{Error, RedisMutex};
+use axum::{Extension, Router};
+use redismutex::{Error, Lease, RedisMutex};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
-use redismutex_tower::{LockKey, Locked, MutexLayer};
+use redismutex_tower::{ExtractedKey, LockKey, MutexLayer};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -55,6 +55,14 @@ type Key = fn(&Request) -> Option<String>;
 fn with_layer(job: &Job, layer: MutexLayer<Key>) -> Router {
     let job = job.clone();
     Router::new().route("/{name}", get(async move || job.run().await)).layer(layer)
+}
+
+fn with_route_layer<K>(job: &Job, layer: MutexLayer<ExtractedKey<K, RedisMutex>>) -> Router
+where
+    K: LockKey<Parts: FromRequestParts<RedisMutex>> + 'static,
+{
+    let job = job.clone();
+    Router::new().route("/{name}", get(async move || job.run().await).route_layer(layer))
 }
 
 #[tokio::test]
@@ -135,11 +143,12 @@ impl LockKey for Export {
 }
 
 #[tokio::test]
+#[allow(deprecated, reason = "`Locked` keeps working")]
 async fn handler_with_a_lock_runs_once_at_a_time() {
     let (server, job) = (Server::start(), Job::default());
     let export = {
         let job = job.clone();
-        async move |lock: Locked<Export>, _: State<RedisMutex>| {
+        async move |lock: redismutex_tower::Locked<Export>, _: State<RedisMutex>| {
             assert_eq!(lock.guard.key().to_string(), format!("export:{}", lock.parts.0));
             job.run().await
         }
@@ -169,6 +178,7 @@ async fn request_that_is_given_up_frees_its_lock() {
 }
 
 #[tokio::test]
+#[allow(deprecated, reason = "`Locked` keeps working")]
 async fn failover_pause_is_503_until_its_end() {
     struct Fixed;
     impl LockKey for Fixed {
@@ -183,7 +193,7 @@ async fn failover_pause_is_503_until_its_end() {
     mutex.acquire("warm").await.unwrap().release().await.unwrap();
     server.restart_empty();
     let layered = with_layer(&Job::default(), MutexLayer::new(mutex.clone(), path_of));
-    let handler = get(async |_: Locked<Fixed>| "done");
+    let handler = get(async |_: redismutex_tower::Locked<Fixed>| "done");
     let extracting = Router::new().route("/a", handler).with_state(mutex.clone());
     while mutex.try_acquire("warm").await.unwrap_err().retry_after().is_none() {}
     for app in [layered, extracting] {
@@ -195,6 +205,7 @@ async fn failover_pause_is_503_until_its_end() {
 }
 
 #[tokio::test]
+#[allow(deprecated, reason = "`Locked` keeps working")]
 async fn semaphore_lets_its_limit_through() {
     struct Two;
     impl LockKey for Two {
@@ -214,9 +225,10 @@ async fn semaphore_lets_its_limit_through() {
     let layered = with_layer(&job, MutexLayer::new(mutex.clone().with_limit(2), path_of));
     let handler = {
         let job = job.clone();
-        get(async move |_lock: Locked<Two>| job.run().await)
+        get(async move |_lock: redismutex_tower::Locked<Two>| job.run().await)
     };
-    for app in [layered, Router::new().route("/a", handler).with_state(mutex)] {
+    let of = with_route_layer(&job, MutexLayer::of::<Two, _>(mutex.clone()));
+    for app in [layered, of, Router::new().route("/a", handler).with_state(mutex)] {
         let first = sending(&app, "/a");
         job.begun.notified().await;
         let second = sending(&app, "/a");
@@ -237,4 +249,117 @@ async fn min_hold_limits_the_rate_of_requests() {
     job.end.notify_one();
     assert_eq!(send(&app, "/a").await.status(), StatusCode::OK);
     assert_eq!(send(&app, "/a").await.status(), StatusCode::CONFLICT);
+}
+
+fn retry_after(response: &Response) -> u64 {
+    response.headers()[RETRY_AFTER].to_str().unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+async fn rate_answers_with_its_status_and_the_time_until_a_permit_is_free() {
+    let (server, job) = (Server::start(), Job::default());
+    let rate = mutex(&server).with_min_hold(Duration::from_secs(3000));
+    let layer = MutexLayer::new(rate, path_of as Key);
+    job.end.notify_one();
+    assert_eq!(send(&with_layer(&job, layer.clone()), "/a").await.status(), StatusCode::OK);
+    let too_many = layer.clone().busy_status(StatusCode::TOO_MANY_REQUESTS);
+    for (layer, status) in [(layer, 409), (too_many, 429)] {
+        let refused = send(&with_layer(&job, layer), "/a").await;
+        assert_eq!(refused.status(), status);
+        assert!((2800..=3000).contains(&retry_after(&refused)), "{refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn free_in_is_the_end_of_the_earliest_shares_that_free_enough_permits() {
+    let server = Server::start();
+    let mutex = mutex(&server).with_block_time(Duration::ZERO).with_limit(3);
+    let rate = |seconds| mutex.clone().with_min_hold(Duration::from_secs(seconds));
+    let free_in = async |mutex: RedisMutex| match mutex.acquire("k").await {
+        Err(Error::BlockTimeExceeded { free_in, .. }) => free_in,
+        other => panic!("{other:?}"),
+    };
+    for seconds in [2000, 1000, 3000] {
+        rate(seconds).acquire("k").await.unwrap().release().await.unwrap();
+    }
+    for (asking, expected) in [
+        (rate(5000), 1000),
+        (rate(5000).with_permits(2), 2000),
+        (rate(5000).with_limit(2), 2000),
+        (rate(5000).with_limit(9), 1000),
+        (rate(5000).with_limit(None), 3000),
+        (rate(500), 500),
+    ] {
+        let seconds = free_in(asking).await.unwrap().as_secs();
+        assert!((expected - 200..=expected).contains(&seconds), "{seconds} for {expected}");
+    }
+    assert_eq!(free_in(mutex).await, None, "without min_hold, a lease predicts nothing");
+}
+
+/// The future of such a closure captures only what it names, which drops the guard of a `Locked`.
+#[tokio::test]
+async fn closure_handlers_run_once_at_a_time() {
+    let (server, job) = (Server::start(), Job::default());
+    let (one, two, three) = (job.clone(), job.clone(), job.clone());
+    let handlers = [
+        get(|user: Path<u64>| async move { format!("{} {}", one.run().await, user.0) }),
+        get(|_lease: Extension<Lease>| async move { two.run().await }),
+        get(async move || three.run().await),
+    ];
+    for handler in handlers {
+        let handler = handler.route_layer(MutexLayer::of::<Export, _>(mutex(&server)));
+        let app = Router::new().route("/{user}", handler);
+        let first = sending(&app, "/7");
+        job.begun.notified().await;
+        for _ in 0..3 {
+            tokio::select! {
+                response = send(&app, "/7") => assert_eq!(response.status(), StatusCode::CONFLICT),
+                () = job.begun.notified() => panic!("two requests run at once"),
+            }
+        }
+        assert_eq!(send(&app, "/text").await.status(), StatusCode::BAD_REQUEST);
+        job.end.notify_one();
+        assert_eq!(first.await.unwrap().status(), StatusCode::OK);
+        assert!(!server.admin().exists("export:7"), "released before the response");
+    }
+}
+
+#[tokio::test]
+async fn handler_gets_the_lease_of_a_key_from_the_routers_state() {
+    #[derive(Clone)]
+    struct App(RedisMutex, &'static str);
+    impl FromRef<App> for RedisMutex {
+        fn from_ref(app: &App) -> Self {
+            app.0.clone()
+        }
+    }
+    struct Tenant;
+    impl LockKey for Tenant {
+        type Parts = (State<App>, Path<String>);
+
+        fn key((State(app), Path(name)): &Self::Parts) -> String {
+            format!("{}{name}", app.1)
+        }
+    }
+    let server = Server::start();
+    let state = App(mutex(&server), "/");
+    let handler = get(async |State(mutex): State<RedisMutex>, lease: Extension<Lease>| {
+        let fence = mutex.holder("/a").await.unwrap().unwrap().fence;
+        assert!(fence.is_some() && lease.fence() == fence && lease.is_valid());
+    });
+    let of = handler.clone().route_layer(MutexLayer::of::<Tenant, _>(state.clone()));
+    for handler in [of, handler.route_layer(MutexLayer::new(mutex(&server), path_of))] {
+        let app = Router::new().route("/{name}", handler).with_state(state.clone());
+        assert_eq!(send(&app, "/a").await.status(), StatusCode::OK);
+    }
+}
+
+#[tokio::test]
+async fn handler_behind_an_extracted_key_is_stopped_on_loss() {
+    let (server, job) = (Server::start(), Job::default());
+    let mutex = mutex(&server).with_expiry(Duration::from_secs(6));
+    let request = sending(&with_route_layer(&job, MutexLayer::of::<Export, _>(mutex)), "/7");
+    job.begun.notified().await;
+    server.admin().del("export:7");
+    assert_eq!(request.await.unwrap().status(), StatusCode::INTERNAL_SERVER_ERROR);
 }
