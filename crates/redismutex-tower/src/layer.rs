@@ -24,7 +24,7 @@ use tower_service::Service;
 /// A refused request gets an empty response. Its extensions hold the [`redismutex::Error`] in an
 /// `Arc`, for a layer that writes logs or bodies:
 ///
-/// - 409 or the [`busy_status`](Self::busy_status), and `Retry-After`, if another request has the lock
+/// - 409 or the [`busy_status`](Self::busy_status), and `Retry-After`, if the lock is busy
 /// - 503 and `Retry-After`, if the Redis server does not answer or is in a failover pause
 /// - 500, if the lock is lost (then the service's future was dropped), or if the settings, the key
 ///   or the permissions are wrong
