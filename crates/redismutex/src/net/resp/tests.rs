@@ -206,13 +206,16 @@ fn nonsense_in_a_late_piece_is_refused_at_once() {
 }
 
 #[test]
+#[cfg(unix)]
 fn many_values_in_small_pieces_take_linear_time() {
     let count = 300_000;
     let bytes = [format!("*{count}\r\n").as_bytes(), &b"$3\r\nabc\r\n".repeat(count)].concat();
-    let begin = std::time::Instant::now();
+    let cpu_seconds = || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).tv_sec;
+    let begin = cpu_seconds();
     assert_eq!(read_in_pieces(&bytes, 4096).unwrap().len(), 1);
     // Parsed anew at each piece, they take minutes.
-    assert!(begin.elapsed() < std::time::Duration::from_secs(15), "{:?}", begin.elapsed());
+    let seconds = cpu_seconds() - begin;
+    assert!(seconds < 15, "{seconds} s");
 }
 
 #[test]
