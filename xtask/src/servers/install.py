@@ -8,7 +8,17 @@ import os
 import sys
 from pathlib import Path
 
-from rattler import BuildString, Gateway, GenericVirtualPackage, PackageName, Subdir, Version, VirtualPackage, install, solve
+from rattler import (
+    BuildString,
+    Gateway,
+    GenericVirtualPackage,
+    PackageName,
+    Subdir,
+    Version,
+    VirtualPackage,
+    install,
+    solve,
+)
 
 CHANNEL = "https://conda.anaconda.org/conda-forge"
 # By default, rattler keeps its downloads in the home directory.
@@ -20,7 +30,9 @@ async def main(package: str, directory: str, platform: str = "") -> None:
     # The detected virtual packages describe this machine, and not Windows.
     windows = GenericVirtualPackage(PackageName("__win"), Version("10"), BuildString("0"))
     virtual = [windows] if target.is_windows else VirtualPackage.detect()
-    packages = await solve([CHANNEL], [package], Gateway(CACHE), platforms=[target, "noarch"], virtual_packages=virtual)
+    packages = await solve(
+        [CHANNEL], [package], Gateway(CACHE), platforms=[target, "noarch"], virtual_packages=virtual
+    )
     await install(packages, target_prefix=directory, cache_dir=CACHE / "packages", platform=target)
 
 
