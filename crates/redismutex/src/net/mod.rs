@@ -13,6 +13,6 @@ mod oneshot;
 mod rejection;
 mod resp;
 pub(crate) mod sentinel;
-#[cfg(feature = "tls-rustls")]
+#[cfg(feature = "tls-rustls-no-provider")]
 pub(crate) mod tls;
 pub(crate) mod url;

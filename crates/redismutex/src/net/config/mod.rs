@@ -1,6 +1,6 @@
 //! Addresses, logins and encryption settings of servers.
 
-#[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
+#[cfg_attr(not(feature = "tls-rustls-no-provider"), allow(dead_code))]
 pub(crate) mod pem;
 pub(crate) mod text_file;
 
@@ -113,7 +113,7 @@ impl AccessConfig {
     }
 
     /// Overrides the URL's certificates with the builder's.
-    #[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
+    #[cfg_attr(not(feature = "tls-rustls-no-provider"), allow(dead_code))]
     pub(crate) fn set_tls(
         &mut self,
         roots: Option<Pem>,
@@ -157,7 +157,7 @@ impl Login {
 }
 
 #[derive(Clone, Default)]
-#[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
+#[cfg_attr(not(feature = "tls-rustls-no-provider"), allow(dead_code))]
 pub(crate) struct TlsSettings {
     /// The certificate authorities to trust. `None` means the system's.
     pub(crate) roots: Option<Pem>,
@@ -179,7 +179,7 @@ pub(crate) enum Verification {
 }
 
 #[derive(Clone)]
-#[cfg_attr(not(feature = "tls-rustls"), allow(dead_code))]
+#[cfg_attr(not(feature = "tls-rustls-no-provider"), allow(dead_code))]
 pub(crate) struct ClientCertificate {
     pub(crate) chain: Pem,
     pub(crate) key: Pem,

@@ -64,7 +64,7 @@ impl Pem {
     }
 }
 
-#[cfg(feature = "tls-rustls")]
+#[cfg(feature = "tls-rustls-no-provider")]
 mod decode {
     use super::Pem;
     use rustls::pki_types::pem::PemObject;

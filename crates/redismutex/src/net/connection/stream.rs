@@ -30,7 +30,7 @@ impl Write for &Socket {
 /// A socket with optional TLS. One thread may read it while another writes to it.
 pub(crate) struct Stream {
     socket: Socket,
-    #[cfg(feature = "tls-rustls")]
+    #[cfg(feature = "tls-rustls-no-provider")]
     tls: Option<crate::net::tls::Session>,
 }
 
@@ -38,12 +38,12 @@ impl Stream {
     pub(crate) fn plain(socket: OwnedFd) -> Self {
         Self {
             socket: Socket::new(socket),
-            #[cfg(feature = "tls-rustls")]
+            #[cfg(feature = "tls-rustls-no-provider")]
             tls: None,
         }
     }
 
-    #[cfg(feature = "tls-rustls")]
+    #[cfg(feature = "tls-rustls-no-provider")]
     pub(crate) fn encrypted(socket: OwnedFd, tls: crate::net::tls::Session) -> Self {
         Self { socket: Socket::new(socket), tls: Some(tls) }
     }
@@ -63,7 +63,7 @@ impl Stream {
     /// Reads into `buffer`, decrypted; zero bytes mean that the other side closed.
     pub(crate) fn read(&self, buffer: &mut [u8], may_block: bool) -> io::Result<usize> {
         let mut reader = SocketReader { socket: &self.socket, may_block };
-        #[cfg(feature = "tls-rustls")]
+        #[cfg(feature = "tls-rustls-no-provider")]
         if let Some(tls) = &self.tls {
             return tls.read(reader, &self.socket, buffer);
         }
@@ -72,7 +72,7 @@ impl Stream {
 
     /// Writes and removes as much of `pending` as the socket accepts without blocking.
     pub(crate) fn write(&self, pending: &mut Vec<u8>) -> io::Result<()> {
-        #[cfg(feature = "tls-rustls")]
+        #[cfg(feature = "tls-rustls-no-provider")]
         if let Some(tls) = &self.tls {
             return tls.write(&self.socket, pending);
         }
@@ -80,15 +80,15 @@ impl Stream {
     }
 
     pub(crate) fn is_encrypted(&self) -> bool {
-        #[cfg(feature = "tls-rustls")]
+        #[cfg(feature = "tls-rustls-no-provider")]
         return self.tls.is_some();
-        #[cfg(not(feature = "tls-rustls"))]
+        #[cfg(not(feature = "tls-rustls-no-provider"))]
         false
     }
 
     /// Whether the TLS session has buffered output.
     pub(crate) fn has_backlog(&self) -> bool {
-        #[cfg(feature = "tls-rustls")]
+        #[cfg(feature = "tls-rustls-no-provider")]
         if let Some(tls) = &self.tls {
             return tls.has_backlog();
         }

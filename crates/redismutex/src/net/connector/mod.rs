@@ -186,7 +186,7 @@ impl Connector {
         self.run_blocking(address, &name, look_up).await
     }
 
-    #[cfg(feature = "tls-rustls")]
+    #[cfg(feature = "tls-rustls-no-provider")]
     async fn encrypt(&self, socket: OwnedFd, address: &Address) -> Result<Stream, Fault> {
         let (Endpoint::Tcp(HostPort { host, .. }), Some(tls)) =
             (&address.endpoint, &address.access.tls)
@@ -200,7 +200,7 @@ impl Connector {
         Ok(Stream::encrypted(socket, session.map_err(Fault::without_outage)?))
     }
 
-    #[cfg(not(feature = "tls-rustls"))]
+    #[cfg(not(feature = "tls-rustls-no-provider"))]
     async fn encrypt(&self, socket: OwnedFd, _: &Address) -> Result<Stream, Fault> {
         Ok(Stream::plain(socket))
     }

@@ -19,7 +19,7 @@ pub(crate) fn check(settings: &TlsSettings) -> Result<(), String> {
 }
 
 pub(super) fn config(settings: &TlsSettings) -> Result<ClientConfig, String> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = provider()?;
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
@@ -28,6 +28,20 @@ pub(super) fn config(settings: &TlsSettings) -> Result<ClientConfig, String> {
     let Some(identity) = &settings.client else { return Ok(builder.with_no_client_auth()) };
     let certified = SingleCertAndKey::from(certified_key(identity, &provider)?);
     Ok(builder.with_client_cert_resolver(Arc::new(certified)))
+}
+
+/// The process's provider, or else ring. Installs none, because that is the application's choice.
+fn provider() -> Result<Arc<CryptoProvider>, String> {
+    match CryptoProvider::get_default() {
+        Some(installed) => Ok(installed.clone()),
+        #[cfg(feature = "tls-rustls")]
+        None => Ok(Arc::new(rustls::crypto::ring::default_provider())),
+        #[cfg(not(feature = "tls-rustls"))]
+        None => Err("rustls has no crypto provider: first call \
+                     rustls::crypto::aws_lc_rs::default_provider().install_default(), or turn on \
+                     the feature tls-rustls, which brings ring"
+            .into()),
+    }
 }
 
 fn certified_key(
@@ -90,6 +104,6 @@ fn system_roots() -> Result<RootCertStore, String> {
     Ok(roots)
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "tls-rustls"))]
 #[path = "tests.rs"]
 mod tests;
