@@ -24,7 +24,7 @@ from .patches import qualified_name
 _SCHEMES = {
     f"{server}{kind}"
     for server in ("redis", "rediss", "valkey", "valkeys")
-    for kind in ("", "+sentinel", "+cluster")
+    for kind in ("", "+sentinel", "+cluster", "-sentinel", "-cluster")
 } | {"redis+unix", "valkey+unix", "unix", "sentinel"}
 _PLAIN = {f"{family}.connection.Connection" for family in topology.FAMILIES}
 _UNIX = {f"{family}.connection.UnixDomainSocketConnection" for family in topology.FAMILIES}

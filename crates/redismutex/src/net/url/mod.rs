@@ -26,6 +26,9 @@ const STRAY_AT: &str = "there is an @ behind the host; in a user or a password, 
 const NO_MASTER_NAME: &str = "Celery's sentinel:// lacks the service, which is master_name in its transport \
                               options: append ?master_name=NAME, or write redis+sentinel://host1,host2/NAME/0";
 
+const NO_SERVICE_NAME: &str = "fred's redis-sentinel:// lacks the service: append ?sentinelServiceName=NAME, or \
+                               write redis+sentinel://host1,host2/NAME/0";
+
 #[derive(Clone, Copy, PartialEq)]
 enum TopologyKind {
     Standalone,
@@ -136,20 +139,31 @@ fn read(url: &str) -> Result<Topology, String> {
     {
         return Err("parameters for Sentinels belong to redis+sentinel://host/service".into());
     }
-    if query.master_name.is_some() {
-        return Err("master_name is written as in redis+sentinel://host/NAME/0".into());
+    let is_freds_sentinel = kind == TopologyKind::Sentinel && scheme.contains('-');
+    if query.master_name.is_some() && !is_freds_sentinel {
+        return Err("sentinelServiceName or master_name is written as in \
+                    redis+sentinel://host/NAME/0"
+            .into());
+    }
+    if !query.nodes.is_empty() && matches!(kind, TopologyKind::Standalone | TopologyKind::Unix) {
+        return Err("node belongs to redis-cluster:// or redis-sentinel://: write that".into());
     }
     encryption(&mut query, encrypted, parts.fragment)?;
     match kind {
         TopologyKind::Standalone => standalone(hosts, path, query),
         TopologyKind::Unix => unix(hosts, path, query),
+        // The path is never taken for the service: fred has the database there.
+        TopologyKind::Sentinel if is_freds_sentinel => {
+            let service = query.master_name.take().ok_or(NO_SERVICE_NAME)?;
+            sentinel(hosts, service, path, query)
+        }
         TopologyKind::Sentinel => {
             let path = path.trim_matches('/');
             let (service, database) = path.split_once('/').unwrap_or((path, ""));
             sentinel(hosts, decoded("the service", service)?, database, query)
         }
         TopologyKind::Cluster => {
-            let hosts = hosts_of(hosts, PORT)?;
+            let hosts = seeds(hosts, &query, PORT)?;
             let access = AccessConfig { accepts_replica: true, ..access(&hosts, path, query)? };
             Ok(Topology::Cluster { hosts, access })
         }
@@ -194,16 +208,18 @@ fn settings(parts: &UrlParts<'_>) -> Result<Query, String> {
 
 /// The topology that a scheme selects, and whether the scheme uses TLS.
 fn kind(scheme: &str) -> Option<(TopologyKind, bool)> {
-    let (server, kind) = scheme.split_once('+').unwrap_or((scheme, ""));
+    let (server, kind) = scheme.split_once(['+', '-']).unwrap_or((scheme, ""));
     let encrypted = match server {
         "redis" | "valkey" => false,
         "rediss" | "valkeys" => true,
-        "unix" if kind.is_empty() => return Some((TopologyKind::Unix, false)),
+        "unix" if kind.is_empty() && !scheme.contains('-') => {
+            return Some((TopologyKind::Unix, false));
+        }
         _ => return None,
     };
     match kind {
-        "" if !scheme.ends_with('+') => Some((TopologyKind::Standalone, encrypted)),
-        "unix" if !encrypted => Some((TopologyKind::Unix, false)),
+        "" if server == scheme => Some((TopologyKind::Standalone, encrypted)),
+        "unix" if !encrypted && !scheme.contains('-') => Some((TopologyKind::Unix, false)),
         "sentinel" => Some((TopologyKind::Sentinel, encrypted)),
         "cluster" => Some((TopologyKind::Cluster, encrypted)),
         _ => None,
@@ -222,7 +238,7 @@ fn login(user_info: &str) -> Result<Login, String> {
 /// Refuses TLS parameters in a URL without TLS. `encrypted` is whether the scheme uses TLS.
 fn encryption(query: &mut Query, encrypted: bool, fragment: &str) -> Result<(), String> {
     let uses_tls = encrypted || query.sentinel_ssl == Some(true);
-    if uses_tls && !cfg!(feature = "tls-rustls") {
+    if uses_tls && !cfg!(feature = "tls-rustls-no-provider") {
         return Err("it asks for encryption: turn on the feature tls-rustls".into());
     }
     match fragment {
@@ -275,7 +291,7 @@ fn sentinel(
         return Err("the name of the service is missing: redis+sentinel://host/service/0".into());
     }
     let login = std::mem::take(&mut query.sentinel);
-    let hosts = hosts_of(hosts, SENTINEL_PORT)?;
+    let hosts = seeds(hosts, &query, SENTINEL_PORT)?;
     let access = access(&hosts, database, query)?;
     Ok(Topology::Sentinel { hosts, service, login, access })
 }
@@ -296,6 +312,18 @@ fn access(hosts: &[HostPort], path: &str, mut query: Query) -> Result<AccessConf
         batch: query.batch,
         accepts_replica: false,
     })
+}
+
+/// The hosts in `list`, and those of the `node` parameters that it lacks.
+fn seeds(list: &str, query: &Query, port: u16) -> Result<Vec<HostPort>, String> {
+    let mut hosts = hosts_of(list, port)?;
+    for node in &query.nodes {
+        let node = host_port(node, port).map_err(|why| format!("in a parameter node, {why}"))?;
+        if !hosts.contains(&node) {
+            hosts.push(node);
+        }
+    }
+    Ok(hosts)
 }
 
 fn hosts_of(list: &str, port: u16) -> Result<Vec<HostPort>, String> {

@@ -63,7 +63,7 @@ const SUPPORTED: &str = "db user username pass password sentinel_user sentinel_u
     sentinel_password ssl tls sentinel_ssl master_name ssl_server_name ssl_cert_reqs \
     ssl_check_hostname ssl_ca_certs ssl_ca_data ssl_certfile ssl_keyfile longest_lease \
     acknowledged_by after_failover after_restart fence_retention reply_timeout socket_timeout \
-    batch encoding";
+    batch encoding node sentinelServiceName sentinelUsername sentinelPassword";
 
 /// The settings from a URL's query string.
 #[derive(Default)]
@@ -73,8 +73,10 @@ pub(super) struct Query {
     pub(super) sentinel: Login,
     /// Whether connections to Sentinels use TLS. `None` means that the URL's scheme decides.
     pub(super) sentinel_ssl: Option<bool>,
-    /// The service name in a Celery URL.
+    /// The service name in a URL of Celery or fred.
     pub(super) master_name: Option<String>,
+    /// More hosts of a cluster, or more Sentinels, as fred names them.
+    pub(super) nodes: Vec<String>,
     pub(super) tls: TlsSettings,
     pub(super) server_name: Option<String>,
     pub(super) deployment: Deployment,
@@ -101,10 +103,10 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
             "db" => query.database = merge("databases", query.database, Some(database(&text()?)?))?,
             "user" | "username" => add(&mut query.login.user, "users", text()?)?,
             "pass" | "password" => add(&mut query.login.password, "passwords", text()?)?,
-            "sentinel_user" | "sentinel_username" => {
+            "sentinel_user" | "sentinel_username" | "sentinelUsername" => {
                 add(&mut query.sentinel.user, "Sentinel users", text()?)?;
             }
-            "sentinel_password" => {
+            "sentinel_password" | "sentinelPassword" => {
                 add(&mut query.sentinel.password, "Sentinel passwords", text()?)?;
             }
             "ssl" | "tls" => {
@@ -114,7 +116,10 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
                 let ssl = Some(flag(name, &text()?)?);
                 query.sentinel_ssl = merge("values of sentinel_ssl", query.sentinel_ssl, ssl)?;
             }
-            "master_name" => add(&mut query.master_name, "services", text()?)?,
+            "master_name" | "sentinelServiceName" => {
+                add(&mut query.master_name, "services", text()?)?
+            }
+            "node" => query.nodes.push(text()?),
             "ssl_server_name" => add(&mut query.server_name, "server names", text()?)?,
             "ssl_password" => {
                 return Err(

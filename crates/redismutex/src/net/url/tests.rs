@@ -93,7 +93,7 @@ fn variable_names_one_server_or_several() {
     assert_eq!(split_urls(" ").len(), 1);
 }
 
-#[cfg(feature = "tls-rustls")]
+#[cfg(feature = "tls-rustls-no-provider")]
 #[test]
 fn sentinels_and_primary_are_encrypted_separately() {
     for (url, sentinels, primary) in [
@@ -169,7 +169,7 @@ fn parameters_of_other_clients_are_taken() {
     }
 }
 
-#[cfg(feature = "tls-rustls")]
+#[cfg(feature = "tls-rustls-no-provider")]
 #[test]
 fn parameters_for_encryption_are_understood() {
     let tls = |words: &str| address(&format!("rediss://h{words}")).access.tls.expect("encrypted");
@@ -188,6 +188,47 @@ fn parameters_for_encryption_are_understood() {
     assert!(client.key == Pem::file("ssl_keyfile", "/k.pem"));
     assert!(refused("rediss://h?ssl_keyfile=/k.pem").contains("ssl_certfile"));
     assert!(refused("rediss://h?ssl=false").contains("encryption"));
+}
+
+#[test]
+fn freds_urls_name_the_same_servers_as_ours() {
+    let shown = |url: &str| Topology::parse(url).unwrap().to_string();
+    assert_eq!(
+        shown("redis-cluster://a:1?node=b:2&node=a:1&node=[::1]"),
+        shown("redis+cluster://a:1,b:2,[::1]")
+    );
+    let url = "valkey-sentinel://me:one@a/3?node=b:2&sentinelServiceName=locks\
+               &sentinelUsername=watcher&sentinelPassword=two";
+    assert_eq!(shown(url), shown("redis+sentinel://a,b:2/locks/3"));
+    let Ok(Topology::Sentinel { login, access, .. }) = Topology::parse(url) else { panic!() };
+    assert_eq!([who(&access.login), who(&login)], ["me/one", "watcher/two"]);
+    assert_eq!(access.database, 3);
+}
+
+#[cfg(feature = "tls-rustls-no-provider")]
+#[test]
+fn freds_tls_urls_are_encrypted_and_accept_the_names_of_all_seeds() {
+    for url in ["rediss-cluster://a?node=b", "rediss-sentinel://a?node=b&sentinelServiceName=s"] {
+        let tls = Topology::parse(url).unwrap().access_mut().tls.clone().unwrap();
+        assert_eq!(*tls.names, ["a", "b"]);
+    }
+}
+
+#[test]
+fn freds_parameters_are_refused_where_they_would_be_guessed_or_ignored() {
+    for (url, remedy) in [
+        ("redis-sentinel://a/locks/0", "?sentinelServiceName=NAME"),
+        ("redis-sentinel://a/locks?sentinelServiceName=locks", "database"),
+        ("redis://a?node=b:1", "redis-cluster://"),
+        ("redis://a?sentinelServiceName=locks", "redis+sentinel://"),
+        ("redis-cluster://a?sentinelPassword=secret", "redis+sentinel://"),
+        ("redis-cluster://a?node=b:secret", "parameter node"),
+        ("redis-unix:///socket", "redis+unix://"),
+        ("redis-://a", "redis://"),
+    ] {
+        let why = refused(url);
+        assert!(why.contains(remedy) && !why.contains("secret"), "{url}: {why}");
+    }
 }
 
 #[test]
