@@ -4,13 +4,10 @@ use crate::exit::{Failure, OTHER};
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
-/// Host, PID and program name: `web-3:4121 deploy.sh`. Arguments are omitted, as they may hold
-/// secrets.
+/// Host, PID and program name: `web-3:4121 deploy.sh`.
 pub(crate) fn label(program: &OsStr) -> String {
-    let host = nix::unistd::gethostname().unwrap_or_default();
-    let host = host.to_string_lossy();
     let name = Path::new(program).file_name().unwrap_or(program).to_string_lossy();
-    format!("{host}:{} {name}", std::process::id())
+    redismutex::unstable::holder_label(&name)
 }
 
 /// A new owner token. The CLI makes its own, so that the status line can find it in the queue.

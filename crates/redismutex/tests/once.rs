@@ -91,7 +91,8 @@ async fn async_face_runs_once_and_tells_the_next_time() {
     let Once::Done { last, next, .. } = mutex.once("k", AGE).await.unwrap() else {
         panic!("it ran again")
     };
-    assert_eq!((last.exit_code, last.label), (Some(3), None));
+    assert_eq!(last.exit_code, Some(3));
+    assert!(last.label.unwrap().contains(&format!(":{} ", std::process::id())));
     assert_eq!(next, due + AGE);
 }
 

@@ -358,6 +358,18 @@ fn gauges_count_what_waits_and_what_is_held() {
 }
 
 #[test]
+fn default_label_is_in_events_but_not_in_metrics() {
+    let _turn = my_turn();
+    let server = Server::start();
+    mutex(Kind::Blocking, &server).acquire("unnamed").unwrap().release().unwrap();
+    let process = format!(":{} ", std::process::id());
+    assert!(was_told(&["acquired", "unnamed", &process]));
+    assert!(was_told(&["redismutex_hold_seconds \"\""]));
+    let told = lock(&TOLD);
+    assert!(!told.iter().any(|line| line.contains("redismutex_") && line.contains(&process)));
+}
+
+#[test]
 fn cancelled_wait_is_no_longer_counted() {
     let _turn = my_turn();
     let server = Server::start();

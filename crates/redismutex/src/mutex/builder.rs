@@ -7,6 +7,7 @@ use crate::net::config::pem::Pem;
 use crate::net::config::{ClientCertificate, Credentials, Topology};
 use crate::runtime::client::Client;
 use crate::runtime::os::ReaderChoice;
+use crate::sys::label::default_label;
 use redismutex_core::protocol::Fault;
 use redismutex_core::{DEFAULT_EXPIRY, Deployment, Settings};
 use std::fmt;
@@ -37,7 +38,8 @@ impl fmt::Debug for BuilderConfig {
 
 impl BuilderConfig {
     pub(crate) fn new(url: String) -> Self {
-        Self { urls: vec![url], ..Self::default() }
+        let settings = Settings { label: default_label().into(), ..Settings::default() };
+        Self { urls: vec![url], settings, ..Self::default() }
     }
 
     pub(crate) fn build(self, reader: ReaderChoice) -> Result<MutexInner, Error> {
@@ -67,7 +69,7 @@ impl BuilderConfig {
             access.deployment.check_fence_retention(!fails_over && !is_quorum)?;
             access.set_tls(self.roots.clone(), self.client.clone())?;
             access.credentials = self.credentials.clone();
-            #[cfg(feature = "tls-rustls")]
+            #[cfg(feature = "tls-rustls-no-provider")]
             if let Some(tls) = access.tls_settings().next() {
                 crate::net::tls::config::check(tls)?;
             }
@@ -137,8 +139,8 @@ macro_rules! plain_settings {
         /// returns a result that it cannot store. No other call is affected.
         on_unavailable, with_on_unavailable(action: $crate::OnUnavailable) => action;
 
-        /// Describes the holder in diagnostics, for example by host, process and purpose. Empty
-        /// unless set.
+        /// Describes the holder in diagnostics. Unless set, it is host, process id and program, as
+        /// in `web-3:4121 shop`, and metrics have an empty label. `""` stores none.
         label, with_label(label: impl Into<String>) => label.into().into();
     }};
     (@builder $($(#[$doc:meta])* $name:ident, $with:ident($arg:ident: $t:ty)
@@ -265,7 +267,7 @@ macro_rules! builder_settings {
 
         /// The certificate authorities to trust instead of the system's, as PEM. For a file that
         /// gets renewed, use the URL instead: `?ssl_ca_certs=/path/to/ca.pem`.
-        #[cfg(feature = "tls-rustls")]
+        #[cfg(feature = "tls-rustls-no-provider")]
         pub fn tls_roots(mut self, pem: impl Into<Vec<u8>>) -> Self {
             self.0.roots = Some($crate::net::config::pem::Pem::text("tls_roots", pem));
             self
@@ -274,7 +276,7 @@ macro_rules! builder_settings {
         /// The client's certificate chain and private key, as PEM. For files that get renewed, use
         /// the URL instead: `?ssl_certfile=` and `?ssl_keyfile=` are read again for every
         /// connection.
-        #[cfg(feature = "tls-rustls")]
+        #[cfg(feature = "tls-rustls-no-provider")]
         pub fn tls_client(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
             self.0.client = Some($crate::net::config::ClientCertificate {
                 chain: $crate::net::config::pem::Pem::text("the chain of tls_client", chain),

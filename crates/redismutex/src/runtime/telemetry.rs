@@ -173,12 +173,16 @@ mod sinks {
     }
 
     /// Returns `label`, or `others` once the process has used `MAX_LABELS` other labels. The limit
-    /// is needed because a metrics recorder never frees a series.
+    /// is needed because a metrics recorder never frees a series. For the same reason the default
+    /// label, which differs in each process, counts as empty.
     #[cfg(feature = "metrics")]
     pub(super) fn series_label(label: &std::sync::Arc<str>) -> std::sync::Arc<str> {
         use std::sync::{Arc, OnceLock};
         const MAX_LABELS: usize = 256;
         static LABELS: [OnceLock<Arc<str>>; MAX_LABELS] = [const { OnceLock::new() }; MAX_LABELS];
+        if crate::sys::label::is_default(label) {
+            return Arc::default();
+        }
         let mut known = LABELS.iter().map(|slot| slot.get_or_init(|| label.clone()));
         known.find(|known| *known == label).map_or_else(|| "others".into(), Arc::clone)
     }

@@ -5,6 +5,7 @@
 mod downgrade;
 mod flight;
 mod flight_faults;
+mod label;
 mod prefix;
 mod several_keys;
 
