@@ -50,7 +50,7 @@ mod _core {
     use super::native::teardown::finish_releases;
     #[cfg(unix)]
     #[pymodule_export]
-    use super::private_server::PrivateServer;
+    use super::private_server::{PrivateServer, TestServer};
     #[pymodule_export]
     use super::settings::{
         check_seconds, check_share, flight_block_time, unquote_url, url_address, url_longest_lease,
@@ -60,6 +60,12 @@ mod _core {
     #[pyfunction]
     fn new_token() -> PyResult<String> {
         Ok(redismutex::unstable::new_token()?)
+    }
+
+    /// Host, process id and `program`.
+    #[pyfunction]
+    fn holder_label(program: &str) -> String {
+        redismutex::unstable::holder_label(program)
     }
 
     #[pymodule_init]

@@ -48,9 +48,6 @@ pub(crate) struct PrivateServer;
 
 #[pymethods]
 impl PrivateServer {
-    #[classattr]
-    const OPTIONS: [&str; 12] = local::OPTIONS;
-
     #[staticmethod]
     fn socket(py: Python<'_>) -> PyResult<OsString> {
         Ok(open(py)?.socket().into())
@@ -83,19 +80,6 @@ impl PrivateServer {
     }
 
     #[staticmethod]
-    #[pyo3(signature = (directory, timeout=None))]
-    fn wait_until_ready(
-        py: Python<'_>,
-        directory: PathBuf,
-        timeout: Option<f64>,
-    ) -> PyResult<OsString> {
-        let server = LocalServer::in_directory(PythonFrontend(py), directory);
-        let timeout = timeout.map_or(local::START_STOP_TIMEOUT, Duration::from_secs_f64);
-        server.wait_until_ready(timeout).map_err(|error| to_exception(py, error))?;
-        Ok(server.socket().into())
-    }
-
-    #[staticmethod]
     fn program(py: Python<'_>, fallback: Option<PathBuf>) -> PyResult<OsString> {
         let program = local::program_on_path().or(fallback);
         program.map(Into::into).ok_or_else(|| to_exception(py, Error::NoProgram))
@@ -104,6 +88,30 @@ impl PrivateServer {
     #[staticmethod]
     fn pids(directory: PathBuf) -> Vec<i32> {
         local::server_pids(&directory)
+    }
+}
+
+/// The server of the pytest fixture.
+#[pyclass(module = "redismutex._core")]
+pub(crate) struct TestServer(Option<redismutex::TestServer>);
+
+#[pymethods]
+impl TestServer {
+    #[new]
+    fn new(py: Python<'_>, program: PathBuf) -> PyResult<Self> {
+        let started = py.detach(|| redismutex::TestServer::start_program(&program));
+        let unavailable =
+            |error: io::Error| to_exception(py, Error::Unavailable(error.to_string()));
+        Ok(Self(Some(started.map_err(unavailable)?)))
+    }
+
+    /// Empty after `stop`.
+    fn url(&self) -> &str {
+        self.0.as_ref().map_or("", redismutex::TestServer::url)
+    }
+
+    fn stop(&mut self) {
+        self.0 = None;
     }
 }
 

@@ -142,9 +142,9 @@ def test_it_starts_where_systemd_refuses(tmp_path: Path, monkeypatch: pytest.Mon
     assert redismutex.local_server()
 
 
-def test_the_wait_for_its_start_ends_where_the_clock_is_frozen(place: Path) -> None:
+def test_the_wait_for_a_start_ends_where_the_clock_is_frozen() -> None:
     with freeze_time("2026-01-01"), pytest.raises(MutexUnavailableError, match="does not start"):
-        PrivateServer.wait_until_ready(str(place), 0.1)
+        redismutex._core.TestServer("false")
 
 
 def test_greenlets_start_one_server() -> None:

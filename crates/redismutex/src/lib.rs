@@ -21,6 +21,8 @@ pub use once::{Once, Turn};
 pub use redismutex_core::protocol::{Key, Value};
 pub use redismutex_core::{AfterFailover, AfterRestart, Fence, OnUnavailable};
 pub use sys::clock;
+#[cfg(all(unix, feature = "testing"))]
+pub use test_server::TestServer;
 
 #[cfg(feature = "macros")]
 pub use redismutex_macros::with_redismutex;
@@ -36,6 +38,8 @@ mod net;
 mod once;
 mod runtime;
 mod sys;
+#[cfg(all(unix, feature = "testing"))]
+mod test_server;
 #[doc(hidden)]
 pub mod unstable;
 

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable
 from types import TracebackType
-from typing import Any, ClassVar, final, type_check_only
+from typing import Any, final, type_check_only
 
 from typing_extensions import Self, TypeAlias
 
@@ -46,6 +46,7 @@ __all__ = [
     "RequestRunner",
     "RetriedWrite",
     "Run",
+    "TestServer",
     "UnenteredLock",
     "__version__",
     "busy_error",
@@ -53,6 +54,7 @@ __all__ = [
     "check_share",
     "finish_releases",
     "flight_block_time",
+    "holder_label",
     "inspect",
     "inspected",
     "new_token",
@@ -487,8 +489,6 @@ def inspected(key: Name, reply: Any) -> Record | None: ...
 class PrivateServer:
     """The private server. This class does not exist on Windows."""
 
-    OPTIONS: ClassVar[list[str]]
-
     @staticmethod
     def socket() -> str: ...
     @staticmethod
@@ -498,13 +498,20 @@ class PrivateServer:
     @staticmethod
     def stop(force: bool) -> bool: ...
     @staticmethod
-    def wait_until_ready(directory: str, timeout: float | None = None) -> str: ...
-    @staticmethod
     def program(fallback: str | None) -> str: ...
     @staticmethod
     def pids(directory: str) -> list[int]: ...
 
+@final
+class TestServer:
+    """The server of the pytest fixture. This class does not exist on Windows."""
+
+    def __new__(cls, program: str) -> TestServer: ...
+    def url(self) -> str: ...
+    def stop(self) -> None: ...
+
 def new_token() -> str: ...
+def holder_label(program: str) -> str: ...
 def url_address(url: str) -> str:
     """The URL without credentials and parameters. A `ValueError` never quotes the URL."""
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import inspect
 import math
 import os
-import socket
 import sys
 from datetime import timedelta
 from enum import Enum
@@ -581,20 +580,15 @@ def refuse_through_client(settings: FailoverSettings, reason: str) -> None:
         )
 
 
-_LONGEST_NAME = 60
-
-
 @lru_cache(maxsize=1)
 def _default_label(process: int) -> str:
-    """Host, process id and program: `web-3:4121 celery`. The program's arguments are left out,
-    because they may hold secrets."""
-    text = f"{socket.gethostname()}:{process} {_program()}".rstrip()
+    """`process` is the key of the cache, so that a forked child gets a label of its own."""
     # A file name need not be valid UTF-8.
-    return text.encode("utf-8", "replace").decode()
+    return _core.holder_label(_program().encode("utf-8", "replace").decode())
 
 
 def _program() -> str:
     """The script's name, such as `manage.py`, or `jobs` for `python -m jobs`. Empty in a REPL."""
     path = PurePath((getattr(sys, "argv", None) or [""])[0])
     name = path.parent.name if path.name == "__main__.py" else path.name
-    return "" if name == "-c" else name[:_LONGEST_NAME]
+    return "" if name == "-c" else name

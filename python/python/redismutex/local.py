@@ -52,16 +52,6 @@ def stop_local_server(*, force: bool = False) -> bool:
     return _server().stop(switch("force", force))
 
 
-def command() -> list[str]:
-    """The command that starts a server in the current directory."""
-    return [_program(), *_server().OPTIONS]
-
-
-def wait_until_it_answers(place: Path) -> Path:
-    """Waits for the server that was started in the directory `place`, and returns its socket."""
-    return Path(_server().wait_until_ready(str(place)))
-
-
 def _server() -> type[_core.PrivateServer]:
     if sys.platform == "win32":
         raise MutexConfigError(

@@ -7,12 +7,7 @@ def test_import(redismutex_url):
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -35,17 +30,11 @@ def redismutex_url(_redismutex_server: str) -> str:
 
 @pytest.fixture(scope="session")
 def _redismutex_server() -> Iterator[str]:
-    from . import local
+    from . import _core, local
 
-    # Avoids pytest's directories and a long TMPDIR: a socket path is limited to about 100 bytes.
-    place = Path(tempfile.mkdtemp(prefix="redismutex-", dir="/tmp" if os.access("/tmp", os.W_OK) else None))
-    try:
-        with (place / "server.log").open("wb") as log:
-            process = subprocess.Popen(local.command(), cwd=place, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        try:
-            yield "unix://" + str(local.wait_until_it_answers(place))
-        finally:
-            process.terminate()
-            process.wait()
-    finally:
-        shutil.rmtree(place, ignore_errors=True)
+    # On Windows this raises the error that explains why there is no `TestServer`.
+    program = local._program()
+    server = _core.TestServer(program)
+    # redis-py knows a socket only as `unix://`.
+    yield server.url().removeprefix("redis+")
+    server.stop()

@@ -6,7 +6,9 @@ mod install_hint;
 mod launch;
 mod orphans;
 
-pub use launch::{Launch, OPTIONS, program_on_path};
+#[cfg(feature = "testing")]
+pub(crate) use launch::OPTIONS;
+pub use launch::{Launch, program_on_path};
 pub use orphans::server_pids;
 
 use crate::Value;
@@ -25,14 +27,14 @@ use std::time::{Duration, Instant};
 const DIRECTORY_VARIABLE: &str = "REDISMUTEX_LOCAL_DIR";
 /// The process that starts or stops the server holds a `flock` on this file.
 const LOCK_FILE: &str = "lock";
-const LOG_FILE: &str = "server.log";
-const SOCKET_FILE: &str = "redis.sock";
+pub(crate) const LOG_FILE: &str = "server.log";
+pub(crate) const SOCKET_FILE: &str = "redis.sock";
 /// The prefix of the keys that redismutex keeps beside a lock, such as its queue.
 const COMPANION_PREFIX: &[u8] = b"redismutex:";
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Starting and stopping usually take about 10 ms each.
-pub const START_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const START_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts that differ between the command line and the Python package.
 pub trait Frontend {
@@ -117,12 +119,7 @@ impl<F: Frontend> LocalServer<F> {
                 directory.display()
             )));
         }
-        Ok(Self::in_directory(frontend, directory))
-    }
-
-    /// Uses a directory of the caller's, without any check.
-    pub fn in_directory(frontend: F, directory: PathBuf) -> Self {
-        Self { frontend, directory }
+        Ok(Self { frontend, directory })
     }
 
     /// The path of the server's unix socket.
@@ -132,9 +129,7 @@ impl<F: Frontend> LocalServer<F> {
 
     /// The server's URL.
     pub fn url(&self) -> String {
-        let path = self.socket().display().to_string();
-        let path = path.replace('%', "%25").replace('?', "%3F").replace('#', "%23");
-        format!("redis+unix://{path}")
+        url(&self.socket())
     }
 
     /// Whether the server answers `PING`.
@@ -161,14 +156,14 @@ impl<F: Frontend> LocalServer<F> {
             let log_path = self.directory.join(LOG_FILE);
             let log = File::create(&log_path).map_err(with_path(&log_path))?;
             launch::start(&self.frontend, &self.directory, &log)?;
-            self.wait_until_ready(START_STOP_TIMEOUT)?;
+            self.wait_until_ready()?;
         }
         Ok(())
     }
 
     /// Waits for a server that has just been started.
-    pub fn wait_until_ready(&self, timeout: Duration) -> Result<(), Error> {
-        if poll_until(&self.frontend, timeout, || self.is_ready())? {
+    fn wait_until_ready(&self) -> Result<(), Error> {
+        if poll_until(&self.frontend, START_STOP_TIMEOUT, || self.is_ready())? {
             return Ok(());
         }
         let log = self.directory.join(LOG_FILE);
@@ -219,17 +214,8 @@ impl<F: Frontend> LocalServer<F> {
         legacy.into_iter().flatten().filter(has_other_server).map(warning).collect()
     }
 
-    /// Sends `PING`, because a server also accepts connections while it loads or shuts down.
     fn ping(&self, socket: &Path) -> bool {
-        let ping = || -> io::Result<bool> {
-            let mut server = UnixStream::connect(socket)?;
-            server.set_read_timeout(Some(PING_TIMEOUT))?;
-            server.write_all(b"PING\r\n")?;
-            let mut reply = [0; 5];
-            server.read_exact(&mut reply)?;
-            Ok(&reply == b"+PONG")
-        };
-        self.frontend.blocking(ping).unwrap_or(false)
+        self.frontend.blocking(|| ping(socket))
     }
 
     fn held_locks(&self) -> Result<Vec<String>, Error> {
@@ -267,6 +253,25 @@ impl<F: Frontend> LocalServer<F> {
     }
 }
 
+pub(crate) fn url(socket: &Path) -> String {
+    let path = socket.display().to_string();
+    let path = path.replace('%', "%25").replace('?', "%3F").replace('#', "%23");
+    format!("redis+unix://{path}")
+}
+
+/// Sends `PING`, because a server also accepts connections while it loads or shuts down.
+pub(crate) fn ping(socket: &Path) -> bool {
+    let ping = || -> io::Result<bool> {
+        let mut server = UnixStream::connect(socket)?;
+        server.set_read_timeout(Some(PING_TIMEOUT))?;
+        server.write_all(b"PING\r\n")?;
+        let mut reply = [0; 5];
+        server.read_exact(&mut reply)?;
+        Ok(&reply == b"+PONG")
+    };
+    ping().unwrap_or(false)
+}
+
 /// Returns whether `is_done` became true within `timeout`.
 fn poll_until(
     frontend: &impl Frontend,
@@ -287,7 +292,7 @@ fn path_variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
-fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
+pub(crate) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 

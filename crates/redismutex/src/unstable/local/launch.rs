@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// The server's arguments. Eviction is off because it could give a lock two holders. Persistence is
 /// off because locks do not need it.
 #[rustfmt::skip]
-pub const OPTIONS: [&str; 12] = [
+pub(crate) const OPTIONS: [&str; 12] = [
     "--unixsocket", SOCKET_FILE,
     "--unixsocketperm", "700",
     "--port", "0",

@@ -8,6 +8,8 @@ mod flight_faults;
 mod label;
 mod prefix;
 mod several_keys;
+#[cfg(all(unix, feature = "testing"))]
+mod test_server;
 
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Server};
