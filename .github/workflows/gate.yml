@@ -41,6 +41,15 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: cargo xtask msrv
 
+  # The lowest versions that we declare, in an application with a TLS connection of its own.
+  lowest-versions:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - uses: Swatinem/rust-cache@v2
+      - run: sudo apt-get update && sudo apt-get install -y redis-server
+      - run: cargo xtask lowest
+
   # The core decides everything and does no I/O: it must build for a target without any.
   pure-core:
     runs-on: ubuntu-24.04

@@ -8,6 +8,7 @@ mod check;
 mod demo;
 mod image;
 mod installs;
+mod lowest;
 mod matrix;
 mod msrv;
 mod package;
@@ -50,6 +51,7 @@ cargo xtask <command>
     --rounds N              that many times (default 5)
   check                   format, clippy, docs, import direction
   msrv                    build the published crates with their minimum Rust version
+  lowest                  an application with our lowest dependencies, and TLS with each provider
   wasm                    build the core for WebAssembly: no sockets, threads or clocks
   windows                 check and lint for Windows, then test under Wine against Linux servers
     --only STEP             one step: check, rust, python
@@ -133,6 +135,7 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
         }
         "check" => Box::new(check::command),
         "msrv" => Box::new(msrv::command),
+        "lowest" => Box::new(lowest::command),
         "wasm" => Box::new(msrv::wasm),
         "windows" => {
             let only = option::<String>(args, "--only")?;
