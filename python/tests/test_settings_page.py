@@ -48,7 +48,7 @@ def rust_default(name: str) -> str:
     core = source(*(f"redismutex-core/src/{file}.rs" for file in ("settings", "deployment", "time_limits")))
     fields = core.split("impl Default for Settings")[1].split("\n}")[0]
     found = (
-        re.search(rf"const DEFAULT_{name.upper()}: Duration = (.*);", core)
+        re.search(rf"pub\S* const DEFAULT_{name.upper()}: Duration = (.*);", core)
         or re.search(rf"(?s)enum {name.title().replace('_', '')} .*?#\[default\]\s+(\w+)", core)
         or re.search(rf" {name}: (.*),", fields)
     )
