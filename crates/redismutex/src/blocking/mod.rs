@@ -169,7 +169,7 @@ impl RedisMutex {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<MultiGuard, Error> {
-        self.wait(acquire_all(&self.0, &self.0.all_prefixed(keys))).map(MultiGuard::new)
+        self.wait(acquire_all(&self.0, &self.0.all_prefixed(keys))).map(|all| self.multi_guard(all))
     }
 
     /// Acquires the locks of all `keys` if all are free: `None` if any is busy.
@@ -180,7 +180,9 @@ impl RedisMutex {
         &self,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<Option<MultiGuard>, Error> {
-        Ok(self.wait(try_acquire_all(&self.0, &self.0.all_prefixed(keys)))?.map(MultiGuard::new))
+        Ok(self
+            .wait(try_acquire_all(&self.0, &self.0.all_prefixed(keys)))?
+            .map(|all| self.multi_guard(all)))
     }
 
     /// Takes over the lock that another process holds and handed over by [`Guard::into_value`].

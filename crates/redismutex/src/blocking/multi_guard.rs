@@ -23,6 +23,7 @@ use std::time::Duration;
 pub struct MultiGuard {
     guards: Vec<Guard>,
     lease: Lease,
+    prefix_len: usize,
 }
 
 impl MultiGuard {

@@ -9,9 +9,9 @@ use std::time::Duration;
 /// The methods that the async and the blocking `MultiGuard` share. None sends a request.
 macro_rules! multi_guard_getters {
     () => {
-        pub(crate) fn new(guards: Vec<GuardInner>) -> Self {
+        pub(crate) fn new(guards: Vec<GuardInner>, prefix_len: usize) -> Self {
             let lease = lease_of(&guards).expect("acquire_all refuses an empty list of keys");
-            Self { guards: guards.into_iter().map(Guard).collect(), lease }
+            Self { guards: guards.into_iter().map(Guard).collect(), lease, prefix_len }
         }
 
         /// The guard of each key, sorted by key.
@@ -24,10 +24,12 @@ macro_rules! multi_guard_getters {
             self.guards
         }
 
-        /// The fencing token of `key`; `None` if it is not one of the keys, or if the server does
-        /// not allow scripts.
+        /// The fencing token of `key`, named as in `acquire_all`, without the mutex's prefix.
+        /// `None` if it is not one of the keys, or if the server does not allow scripts.
         pub fn fence(&self, key: impl AsRef<[u8]>) -> Option<Fence> {
-            let at = self.guards.binary_search_by(|it| it.key().as_bytes().cmp(key.as_ref()));
+            let at = self
+                .guards
+                .binary_search_by(|it| it.key().as_bytes()[self.prefix_len..].cmp(key.as_ref()));
             self.guards[at.ok()?].fence()
         }
 
@@ -80,6 +82,7 @@ pub(crate) use multi_guard_getters;
 pub struct MultiGuard {
     guards: Vec<Guard>,
     lease: Lease,
+    prefix_len: usize,
 }
 
 impl MultiGuard {

@@ -28,7 +28,7 @@ pub(crate) struct MutexInner {
     default_expiry: Duration,
     /// The owner token that the caller has chosen for the next acquisition.
     value: Option<Arc<Mutex<Option<Arc<str>>>>>,
-    prefix: Option<Arc<[u8]>>,
+    pub(crate) prefix: Option<Arc<[u8]>>,
 }
 
 /// Whether a failed acquire asks the server who holds the lock.

@@ -92,6 +92,10 @@ macro_rules! mutex_settings {
             Self(self.0.with_prefix(prefix.as_ref()))
         }
 
+        fn multi_guard(&self, guards: Vec<$crate::guard::inner::GuardInner>) -> MultiGuard {
+            MultiGuard::new(guards, self.0.prefix.as_deref().map_or(0, <[u8]>::len))
+        }
+
         /// The servers' URLs without passwords, for messages and logs.
         pub fn address(&self) -> &str {
             self.0.client.address()
@@ -200,7 +204,7 @@ impl RedisMutex {
     ) -> impl Future<Output = Result<MultiGuard, Error>> + Send {
         // Copy the keys now, so that the future is `Send` whatever the iterator is.
         let keys = self.0.all_prefixed(keys);
-        async move { acquire_all(&self.0, &keys).await.map(MultiGuard::new) }
+        async move { acquire_all(&self.0, &keys).await.map(|all| self.multi_guard(all)) }
     }
 
     /// Acquires the locks of all `keys` if all are free: `None` if any is busy.
@@ -215,7 +219,7 @@ impl RedisMutex {
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> impl Future<Output = Result<Option<MultiGuard>, Error>> + Send {
         let keys = self.0.all_prefixed(keys);
-        async move { Ok(try_acquire_all(&self.0, &keys).await?.map(MultiGuard::new)) }
+        async move { Ok(try_acquire_all(&self.0, &keys).await?.map(|all| self.multi_guard(all))) }
     }
 
     /// Takes over the lock that another process holds and handed over by [`Guard::into_value`].

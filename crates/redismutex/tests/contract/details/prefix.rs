@@ -30,13 +30,17 @@ macro_rules! check_each_method {
         assert_eq!(adopted.key().as_bytes(), b"shop:a");
         assert!(shop.release_by_force("a")$($wait)*.unwrap());
 
-        let _both = shop.acquire_all(["c", "d"])$($wait)*.unwrap();
+        let both = shop.acquire_all(["c", "d"])$($wait)*.unwrap();
+        assert_eq!(both.fence("d").unwrap(), both.guards()[1].fence().unwrap());
         assert!($server.admin().exists("shop:c") && $server.admin().exists("shop:d"));
 
         let Ok(Once::Run(turn)) = shop.once("e", AGE)$($wait)* else { panic!("no run") };
         assert!($server.admin().exists("shop:e"));
         turn.finish(0)$($wait)*.unwrap();
         assert!(matches!(plain.once("shop:e", AGE)$($wait)*, Ok(Once::Done { .. })));
+
+        let leader = shop.next_holder("c", None)$($wait)*.unwrap();
+        assert_eq!(leader.unwrap().fence, both.fence("c"));
 
         let compute = $compute;
         shop.get_or_compute("f", AGE, compute("old"))$($wait)*.unwrap();
