@@ -5,6 +5,7 @@ mod env;
 mod executable;
 mod exit;
 mod fallbacks;
+mod fd_passing;
 mod hold;
 mod identity;
 mod local;

@@ -32,7 +32,7 @@ fn of_run(args: &RunArgs) -> Option<String> {
     match (args.on_lost, switch.filter(|_| !geteuid().is_root())) {
         (OnLost::Warn, _) => None,
         (_, Some(name)) => Some(format!(
-            "{name} runs the job as another user, so redismutex cannot stop it if the lock is lost: \
+            "if the lock is lost, redismutex cannot stop a job that {name} runs as another user: \
              put {name} first, as in `sudo redismutex run`"
         )),
         (OnLost::Term, None) if was_ignored(SIGTERM) => {

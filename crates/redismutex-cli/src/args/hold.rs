@@ -22,15 +22,16 @@ use std::time::Duration;
 /// afterwards, so release the lock in the script if the next command must find it free.
 ///
 /// On a loss, an interactive shell survives and only its jobs end. A process of another user cannot
-/// be stopped, and is named on the shell's standard error. Killing a background process of `hold`
-/// counts as a loss within 2 s. If signal 9 hits all of them at once, the script runs on and the
-/// lock expires.
+/// be stopped, and is named on the shell's standard error. With --pid, nothing is written to a
+/// socket or to another user's file. Killing a background process of `hold` counts as a loss within
+/// 2 s. If signal 9 hits all of them at once, the script runs on and the lock expires.
 ///
 /// `hold` is not the parent of the script, so it has to guess which processes are the script's, and
 /// that guess is never complete. Where it matters that the job stops, use `redismutex run`. A
 /// descendant whose parent has exited is found by the owner token in its environment, and on a busy
 /// host may get TERM late. It is missed if it has cleared its environment, has overwritten it to
-/// set its own title, has left the session, belongs to another user, or is hidden in /proc.
+/// set its own title, has left the session, belongs to another user, or is hidden in /proc. Such an
+/// orphan does not keep the lock either, as when `timeout` ends a script in a `sudo` step.
 #[derive(Args)]
 pub(crate) struct HoldArgs {
     /// The name of the lock.

@@ -5,12 +5,14 @@
 //! connects to the holder. The parent of that command is the shell, and the holder watches it.
 
 use super::backup::BackupProcess;
+use super::notice;
 use super::shell::Shell;
 use crate::env::VALUE;
 use crate::exit::{Failure, LOST};
 use crate::process::{parent_id, session_id};
-use crate::{report, unstoppable};
+use crate::{fd_passing, report, unstoppable};
 use redismutex_core::engine::lock;
+use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::sync::{Arc, Mutex};
@@ -61,6 +63,7 @@ pub(super) fn listen(watched: Arc<Mutex<WatchedShells>>) -> io::Result<String> {
 
 fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()> {
     stream.set_read_timeout(Some(REQUEST_TIMEOUT)).ok()?;
+    let errors = fd_passing::receive(stream).ok()?;
     let mut request = String::new();
     BufReader::new(stream.take(LONGEST_REQUEST)).read_line(&mut request).ok()?;
     let (token, claimed_parent) = request.trim_end().rsplit_once(' ')?;
@@ -71,7 +74,10 @@ fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()>
     let shares_session = |parent: &i32| *parent > 0 && session_id(*parent) == session_id(peer);
     // The peer's own word is for a /proc that hides it. In another PID namespace it would be wrong.
     let parent = parent_id(peer).or(claimed_parent.parse().ok());
-    let shell = Shell::of(parent.filter(shares_session)?)?;
+    let mut shell = Shell::of(parent.filter(shares_session)?)?;
+    // Kept only as a last resort: a reader of it sees no end even if the shell closes it.
+    shell.errors =
+        errors.filter(|_| notice::reopen_errors(shell.process).is_none()).map(File::from);
     let warning = unstoppable::of_shell(shell.process.pid()).unwrap_or_default();
     let mut watched = lock(watched);
     if watched.is_closed {
@@ -81,8 +87,9 @@ fn accept(mut stream: &UnixStream, watched: &Mutex<WatchedShells>) -> Option<()>
         // The process watched so far may be just a wrapper of `hold`, so drop it if it has exited.
         watched.shells.retain(|it| it.is_alive());
     }
-    if watched.shells.iter().all(|it| it.process.pid() != shell.process.pid()) {
-        watched.shells.push(shell);
+    match watched.shells.iter_mut().find(|it| it.process.pid() == shell.process.pid()) {
+        Some(known) => known.errors = shell.errors,
+        None => watched.shells.push(shell),
     }
     watched.back_up();
     watched.is_attached = true;
@@ -94,6 +101,7 @@ pub(super) fn attach() -> Result<(), Failure> {
     let ask = || {
         let variable = |name| std::env::var(name).unwrap_or_default();
         let mut stream = UnixStream::connect_addr(&address(&variable(SOCKET))?)?;
+        fd_passing::send(&stream, io::stderr())?;
         let shell = std::os::unix::process::parent_id();
         stream.write_all(format!("{} {shell}\n", variable(VALUE)).as_bytes())?;
         io::read_to_string(stream)

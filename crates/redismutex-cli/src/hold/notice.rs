@@ -1,10 +1,12 @@
 //! Tells a script on its standard error why the lock was lost, and what could not be stopped.
 
+use super::shell::Shell;
 use crate::process::{Process, has_procfs};
 use nix::libc::O_NONBLOCK;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::{Duration, Instant};
 
@@ -23,13 +25,10 @@ pub(super) struct LossNotice {
 }
 
 impl LossNotice {
-    /// Opens the standard error of `shells` without blocking, as a named pipe may have no reader.
-    pub(super) fn open(shells: &[Process]) -> Self {
-        let open = |shell: &Process| {
-            let path = format!("/proc/{}/fd/2", shell.pid());
-            OpenOptions::new().append(true).custom_flags(O_NONBLOCK).open(path).ok()
-        };
-        let errors: Vec<_> = shells.iter().filter(|_| has_procfs()).filter_map(open).collect();
+    pub(super) fn open<'a>(shells: impl Iterator<Item = &'a Shell>) -> Self {
+        let open =
+            |it: &Shell| reopen_errors(it.process).or_else(|| it.errors.as_ref()?.try_clone().ok());
+        let errors: Vec<_> = shells.filter_map(open).collect();
         let reason_until = (!errors.is_empty()).then(|| Instant::now() + REASON_TIMEOUT);
         Self { errors, reason_until, sentences: Vec::new() }
     }
@@ -56,16 +55,27 @@ impl LossNotice {
 
     fn print(&mut self, line: &str) {
         // A shell's standard error that is full or closed gets no message.
-        self.errors.iter_mut().for_each(|errors| drop(errors.write_all(line.as_bytes())));
+        for errors in self.errors.iter_mut().filter(|it| is_ready(it, PollFlags::OUT)) {
+            let _ = errors.write_all(line.as_bytes());
+        }
     }
+}
+
+/// Opens the standard error of `shell` without blocking, as a named pipe may have no reader.
+pub(super) fn reopen_errors(shell: Process) -> Option<File> {
+    let path = has_procfs().then(|| format!("/proc/{}/fd/2", shell.pid()))?;
+    OpenOptions::new().append(true).custom_flags(O_NONBLOCK).open(path).ok()
+}
+
+fn is_ready(fd: &impl AsFd, flags: PollFlags) -> bool {
+    poll(&mut [PollFd::new(fd, flags)], Some(&Timespec::default())) == Ok(1)
 }
 
 /// The next line of our standard input, which is the standard error of the background run. `None`
 /// if there is none yet.
 fn read_reason() -> Option<String> {
     let input = io::stdin();
-    let is_ready = poll(&mut [PollFd::new(&input, PollFlags::IN)], Some(&Timespec::default()));
-    (is_ready == Ok(1)).then(|| match input.lines().next() {
+    is_ready(&input, PollFlags::IN).then(|| match input.lines().next() {
         Some(Ok(line)) => line + "\n",
         _ => NO_REASON.to_owned(),
     })

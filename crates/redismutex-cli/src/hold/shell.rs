@@ -21,12 +21,19 @@ pub(super) struct Shell {
     handle: Handle,
     /// Finds the foreground commands that outlive the shell. `None` for an interactive shell.
     pub(super) steps: Option<StepFinder>,
+    /// The shell's standard error, if /proc cannot open it: a socket, or a file of another user.
+    pub(super) errors: Option<fs::File>,
 }
 
 impl Shell {
     pub(super) fn of(pid: i32) -> Option<Self> {
         let process = Process::of(pid)?;
-        Some(Self { process, handle: Handle::open(process), steps: StepFinder::of(process) })
+        Some(Self {
+            process,
+            handle: Handle::open(process),
+            steps: StepFinder::of(process),
+            errors: None,
+        })
     }
 
     pub(super) fn is_alive(&self) -> bool {
@@ -51,7 +58,7 @@ pub(super) fn terminate_all(shells: &[Shell]) {
     // Nested shells end with their ancestor, which alone is told the reason.
     let outermost: Vec<Process> = alive.iter().copied().filter(|it| !is_nested(it)).collect();
     // Standard error is opened first, because its /proc entry disappears when the shell exits.
-    let mut notice = LossNotice::open(&outermost);
+    let mut notice = LossNotice::open(shells.iter().filter(|it| outermost.contains(&it.process)));
     // An interactive shell shows the reason and stays open. Only its jobs are terminated.
     let (prompts, mut roots): (Vec<_>, Vec<_>) =
         outermost.into_iter().partition(|it| is_interactive(*it));
@@ -74,7 +81,7 @@ pub(super) fn terminate_all(shells: &[Shell]) {
             work.signal_new();
         }
         let is_killed = Instant::now() >= kill_at;
-        // A process that refuses the signals is awaited too: unless the lock is lost, this keeps it.
+        // A process that refuses the signals is awaited too, which keeps a lock that is not lost.
         let runs_on = work.pursue_or_kill(kill_at);
         notice.add(work.take_refusals().iter().map(refusal_sentence));
         if notice.write() && !runs_on {

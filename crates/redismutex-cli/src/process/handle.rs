@@ -1,6 +1,6 @@
 //! A process that is kept for a later signal, and the report of a signal that it has refused.
 
-use super::{Process, procfs};
+use super::{Process, own_id, procfs};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -8,6 +8,11 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
+
+/// Linux's `PID_MAX_LIMIT`. Probing every PID takes a second, so a search ends some way after the
+/// last child that it has found. A later one is found when that child has been reaped.
+const PID_LIMIT: i32 = 1 << 22;
+const PROBES_AFTER_CHILD: i32 = 1 << 15;
 
 /// Refers to one process, even after its PID has been reused.
 pub(crate) struct Handle {
@@ -46,10 +51,7 @@ impl Handle {
 
     pub(crate) fn is_alive(&self) -> bool {
         match &self.identity {
-            Identity::Child => rustix::process::Pid::from_raw(self.pid).is_some_and(|pid| {
-                let only_look = WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-                matches!(waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | only_look), Ok(None))
-            }),
+            Identity::Child => is_child_alive(self.pid) == Some(true),
             Identity::Pidfd(pidfd) => !has_exited(pidfd),
             Identity::StartTime(process) => process.is_alive(),
         }
@@ -59,6 +61,28 @@ impl Handle {
     pub(crate) fn signal(&self, number: i32) -> Result<(), Refusal> {
         if self.is_alive() { send(self.pid, number) } else { Ok(()) }
     }
+}
+
+/// `None` unless `pid` is our child. With 0, any child counts.
+fn is_child_alive(pid: i32) -> Option<bool> {
+    let id = rustix::process::Pid::from_raw(pid).map_or(WaitId::All, WaitId::Pid);
+    let only_look = WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(id, WaitIdOptions::EXITED | only_look).ok().map(|exit| exit.is_none())
+}
+
+/// Our living children on a host without /proc, by asking `waitid` about one PID after another.
+pub(super) fn probe_children() -> Vec<i32> {
+    let mut children = Vec::new();
+    let mut left = if is_child_alive(0).is_some() { PID_LIMIT } else { 0 };
+    let mut pids = (own_id() + 1..PID_LIMIT).chain(1..own_id());
+    while let Some(pid) = pids.next().filter(|_| left > 0) {
+        left -= 1;
+        if let Some(is_alive) = is_child_alive(pid) {
+            children.extend(is_alive.then_some(pid));
+            left = PROBES_AFTER_CHILD;
+        }
+    }
+    children
 }
 
 /// Asks a pidfd, because `kill` takes a zombie for a living process.

@@ -78,6 +78,10 @@ pub(crate) fn has_terminal() -> bool {
     std::fs::File::open("/dev/tty").is_ok()
 }
 
+pub(crate) fn own_id() -> i32 {
+    std::process::id().cast_signed()
+}
+
 pub(crate) fn parent_id(pid: i32) -> Option<i32> {
     Stat::of(pid)?.parent()
 }

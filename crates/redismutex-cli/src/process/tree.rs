@@ -6,7 +6,7 @@
 //! an orphan when its parent exits, so orphans are looked for afterwards, until none is left.
 
 use super::handle::{self, Handle, Refusal};
-use super::{Process, exists, group_id, has_procfs, parent_id, procfs, session_id};
+use super::{Process, exists, group_id, has_procfs, own_id, parent_id, procfs, session_id};
 use nix::libc::{SIGCONT, SIGKILL, SIGTERM};
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -19,6 +19,8 @@ const MOST_SEARCH_PASSES: usize = 32;
 /// How long to wait for killed processes, which may be stuck in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Only Linux lets us adopt orphans, and tells a zombie from a living process.
+const IS_LINUX: bool = cfg!(target_os = "linux");
 
 /// Where a [`ProcessTree`] finds the descendants whose parent has exited.
 pub(crate) enum Orphans {
@@ -52,7 +54,8 @@ enum Delivery {
     Refused,
 }
 
-/// Some root processes and their descendants. Without /proc, only the roots and their groups.
+/// Some root processes and their descendants. Without /proc, only the roots, their groups, and the
+/// orphans that we adopt.
 pub(crate) struct ProcessTree {
     orphans: Orphans,
     /// A process group that is left alone.
@@ -75,6 +78,8 @@ pub(crate) struct ProcessTree {
     hidden: BTreeSet<i32>,
     /// The PIDs that the search for orphans need not read again.
     searched: HashSet<i32>,
+    /// Our children before the first signal, if /proc lists them.
+    earlier_children: Option<Vec<i32>>,
 }
 
 impl ProcessTree {
@@ -92,6 +97,7 @@ impl ProcessTree {
             refusals: Vec::new(),
             hidden: BTreeSet::new(),
             searched: HashSet::new(),
+            earlier_children: None,
         };
         roots.into_iter().for_each(|root| tree.insert(root));
         tree
@@ -121,6 +127,9 @@ impl ProcessTree {
     /// Sends `signals` once to each process. With none, only records the descendants.
     pub(crate) fn signal(&mut self, signals: &[i32]) {
         self.signals = signals.to_vec();
+        if matches!(self.orphans, Orphans::Adopted) && self.earlier_children.is_none() {
+            self.earlier_children = procfs::children(own_id());
+        }
         self.members.values_mut().for_each(|member| member.state = Delivery::Due);
         if has_procfs() || self.group.is_none() {
             let children = self.members.values().map(|it| &it.handle).filter(|it| it.is_child());
@@ -130,7 +139,8 @@ impl ProcessTree {
         }
         self.descend(self.order.iter().copied().collect(), self.group);
         self.signal_orphans();
-        self.has_signalled_group = false;
+        // Without /proc, the processes of the group are found only later, when we adopt them.
+        self.has_signalled_group &= !has_procfs();
     }
 
     /// Sends SIGTERM, and SIGCONT so that stopped processes handle it.
@@ -144,7 +154,7 @@ impl ProcessTree {
         let deadline = Instant::now() + KILL_TIMEOUT;
         // A killed process forks no more, but its last child is found only once it has exited.
         let is_dying = |member: &Member| member.state != Delivery::Refused;
-        while has_procfs() && self.pursue_while(is_dying) && Instant::now() < deadline {
+        while IS_LINUX && self.pursue_while(is_dying) && Instant::now() < deadline {
             std::thread::sleep(KILL_POLL_INTERVAL);
         }
     }
@@ -293,7 +303,7 @@ impl ProcessTree {
     fn search(&mut self) -> bool {
         let candidates: Vec<i32> = match self.orphans {
             Orphans::Ignored => Vec::new(),
-            Orphans::Adopted => ChildLists::default().of(std::process::id().cast_signed()),
+            Orphans::Adopted => ChildLists::default().of(own_id()),
             Orphans::Recognised(_) => procfs::pids().collect(),
         };
         // PIDs that are gone are forgotten, because they will be reused.
@@ -325,8 +335,13 @@ impl ProcessTree {
         let is_in_known_group = [group, session].iter().any(|it| self.descendant_pids.contains(it));
         let parent = parent_id(process.pid).filter(|parent| *parent > 0);
         let has_signalled_parent = parent.is_some_and(|parent| self.has_had_signals(parent));
+        // A hidden orphan that is new was a descendant which could not be listed, and no daemon.
+        let is_new = self.earlier_children.as_ref().is_some_and(|it| !it.contains(&process.pid));
+        let was_hidden = is_new && process.start_ticks().is_none();
         Some(match &mut self.orphans {
-            Orphans::Adopted if is_in_known_group || session_id(0) == Some(session) => {
+            Orphans::Adopted
+                if is_in_known_group || was_hidden || session_id(0) == Some(session) =>
+            {
                 Kinship::Orphan
             }
             Orphans::Adopted | Orphans::Ignored => Kinship::Stranger,
@@ -346,6 +361,9 @@ struct ChildLists(Option<HashMap<i32, Vec<i32>>>);
 
 impl ChildLists {
     fn of(&mut self, parent: i32) -> Vec<i32> {
+        if IS_LINUX && !has_procfs() && parent == own_id() {
+            return handle::probe_children();
+        }
         let search = || self.0.get_or_insert_with(procfs::children_by_parent).remove(&parent);
         procfs::children(parent).or_else(search).unwrap_or_default()
     }

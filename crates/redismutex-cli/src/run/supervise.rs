@@ -142,10 +142,14 @@ impl Supervisor<'_> {
         let mut tree = self.guardian.orphans(self.command);
         let kill_at = Instant::now() + self.loss.args.kill_after;
         tree.terminate();
+        let mut was_refused = false;
         let runs_on = loop {
             let is_killed = Instant::now() >= kill_at;
             let runs_on = tree.pursue_or_kill(kill_at);
-            tree.take_refusals().iter().for_each(|refusal| self.report_refusal(refusal));
+            for refusal in tree.take_refusals() {
+                self.report_refusal(&refusal);
+                was_refused = true;
+            }
             if !runs_on || is_killed && !self.lease.is_valid() {
                 break runs_on;
             }
@@ -155,6 +159,7 @@ impl Supervisor<'_> {
         // Only Linux makes the command our child, and any other PID may have been reused.
         let outcome = match runs_on || !cfg!(target_os = "linux") {
             true => "and the command may run on",
+            false if was_refused => "and the command has ended",
             false => "so the command was terminated",
         };
         Failure::new(OTHER, format!("the process that watches the command was killed, {outcome}"))

@@ -61,10 +61,11 @@ const CUT_NAME: Host =
         name: "резервная_копия.sh", setup: r"export BYTES=$(printf '\377')", ..PLAIN
     };
 const SUDO: Host = Host { as_root: Some("sudoers"), launcher: "sudo -n", ..PLAIN };
+const NO_PROC: Host = Host { as_root: Some("mount -t tmpfs none /proc"), ..PLAIN };
 
 macro_rules! table {
     ($($name:ident: $outcome:ident, $host:expr;)*) => {
-        $(#[test] fn $name() { row($host, Outcome::$outcome); })*
+        $(#[test] fn $name() { row($host, Outcome::$outcome, &CASES); })*
     };
 }
 
@@ -85,18 +86,31 @@ table! {
     };
     job_behind_sudo: Named, SUDO;
     proc_of_another_pid_namespace: Unseen, Host { as_root: Some("mount --bind outer /proc"), ..PLAIN };
-    no_proc: Unseen, Host { as_root: Some("mount -t tmpfs none /proc"), ..PLAIN };
+    no_proc: Unseen, NO_PROC;
+    step_with_a_process_group_of_its_own_without_proc: Unseen, Host {
+        launcher: r#"sh -c 'timeout 600 "$0"; true'"#,
+        ..NO_PROC
+    };
+    standard_error_that_only_root_can_open: Stopped, Host { as_root: Some("chmod 600 log"), ..PLAIN };
 }
 
-fn row(host: Host, outcome: Outcome) {
+/// Such a job looks like a daemon once `sudo` has exited. `hold` cannot find it, as its help says.
+#[test]
+fn job_behind_sudo_in_a_session_of_its_own_under_hidepid() {
+    let host = Host { as_root: Some("sudoers; hide 2"), launcher: "sudo -n setsid -w", ..PLAIN };
+    let cases: Vec<_> = CASES.into_iter().filter(|(form, _)| *form != "hold").collect();
+    row(host, Outcome::Named, &cases);
+}
+
+fn row(host: Host, outcome: Outcome, cases: &[(&str, Ending)]) {
     if !can_run(host) {
         return;
     }
     let server = &Server::start();
     let failed: Vec<_> = thread::scope(|scope| {
         let start = |(form, ending)| scope.spawn(move || case(server, host, outcome, form, ending));
-        let cases = CASES.into_iter().zip(CASES.map(start));
-        cases.filter_map(|(case, thread)| thread.join().is_err().then_some(case)).collect()
+        let threads: Vec<_> = cases.iter().map(|case| (*case, start(*case))).collect();
+        threads.into_iter().filter_map(|(case, it)| it.join().is_err().then_some(case)).collect()
     });
     assert_eq!(failed, [], "see above");
 }
@@ -131,7 +145,10 @@ fn case(server: &Server, host: Host, outcome: Outcome, form: &str, ending: Endin
     // TERM ends only the shell of `hold`, and a TERM that is ignored ends nothing.
     let is_left_to_run = ending == Ending::Term && (form == "hold" || outcome == Outcome::Killed);
     if outcome == Outcome::Named && !is_left_to_run {
-        scene.says(&format!("could not be sent to process {} (sleep)", step.inner_pid()));
+        // Under `hidepid`, only the step's parent can be found.
+        let is_hidden = host.as_root.is_some_and(|it| it.contains("hide"));
+        let name = if is_hidden { String::new() } else { format!("{} (sleep)", step.inner_pid()) };
+        scene.says(&format!("could not be sent to process {name}"));
         scene.says("sudo redismutex run");
     }
     if !is_loss && (is_left_to_run || outcome == Outcome::Named) {
@@ -144,7 +161,9 @@ fn case(server: &Server, host: Host, outcome: Outcome, form: &str, ending: Endin
     match outcome {
         Outcome::Named if is_loss => {
             let log = scene.log();
-            assert!(!log.contains("was sent SIGTERM") && !log.contains("was killed"), "{log}");
+            let is_true = !log.contains("was sent SIGTERM") && !log.contains("was killed");
+            // `sudo` is the command, and accepts the signal before its orphan is found.
+            assert!(is_true || host.launcher.contains("setsid"), "{log}");
         }
         Outcome::Hidden if is_loss && form == "hold" => scene.says("its children may run on"),
         Outcome::Killed if ending == Ending::Loss => {
@@ -176,7 +195,7 @@ fn lock_is_not_kept_past_max_hold_for_a_job_behind_sudo() {
     let server = Server::start();
     let mut scene = Scene::start(&server, SUDO, "run --max-hold 10 --kill-after 1 --json");
     let (step, next) = (scene.step(), scene.wait_for_the_lock());
-    scene.says("sudo runs the job as another user");
+    scene.says("a job that sudo runs as another user");
     scene.caller().signal(Signal::SIGTERM);
     assert!(!next.join().unwrap(), "the job was to run on");
     assert_eq!(scene.exit_code(), Some(79));

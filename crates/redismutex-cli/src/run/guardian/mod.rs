@@ -16,16 +16,14 @@ use super::program::Program;
 use crate::args::OnLost;
 use crate::exit::Failure;
 use crate::identity::current_exe;
-use crate::process::{Handle, Orphans, ProcessTree};
-use crate::server;
+use crate::process::{Handle, Orphans, ProcessTree, own_id};
+use crate::{fd_passing, server};
 use clap::ValueEnum as _;
 use rustix::io::Errno;
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
-use std::io::{self, IoSlice, PipeWriter};
-use std::mem::MaybeUninit;
+use std::io::{self, PipeWriter};
 use std::net::Shutdown;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -95,7 +93,8 @@ impl Guardian {
         command.env_remove(crate::env::HOLD_FOR);
         server::withhold_password(&mut command);
         let pid = command.spawn().map_err(failed)?.id();
-        send_stdin(&ours).map_err(failed)?;
+        // The guardian cannot inherit the command's input, because its descriptor 0 is the socket.
+        fd_passing::send(&ours, io::stdin()).map_err(failed)?;
         // The command line is sent over the socket. If it were in the guardian's `argv`, `pkill -9
         // -f job.sh` would kill the guardian too, and leave the job's children running.
         let args = [program.file.as_os_str(), &program.name].into_iter();
@@ -121,7 +120,7 @@ impl Guardian {
         // The socket closes before the kernel has passed the children on.
         while matches!(waitpid(self.pid, WaitOptions::empty()), Err(Errno::INTR)) {}
         let mut tree = ProcessTree::new(command.map(Handle::child), Orphans::Adopted);
-        tree.add_children_of(std::process::id().cast_signed());
+        tree.add_children_of(own_id());
         tree
     }
 
@@ -134,18 +133,6 @@ impl Guardian {
             let _ = pid.map(|pid| kill_process(pid, Signal::CONT));
         })
     }
-}
-
-/// Sends our standard input to the guardian, for the command. The guardian cannot inherit it,
-/// because its descriptor 0 is the socket (which saves agreeing on another number).
-fn send_stdin(socket: &UnixStream) -> io::Result<()> {
-    let input = io::stdin();
-    let input = [input.as_fd()];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    control.push(SendAncillaryMessage::ScmRights(&input));
-    sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
-    Ok(())
 }
 
 fn failed(error: impl Into<io::Error>) -> Failure {

@@ -6,18 +6,16 @@ use super::signal_log::{Recipient, SAME_SIGNAL_WINDOW, SignalAction, SignalLog};
 use super::{LossPolicy, SUBCOMMAND};
 use crate::args::OnLost;
 use crate::exit::{Failure, OTHER, print_error};
+use crate::fd_passing;
 use crate::process::{self, POLL_INTERVAL, Refusal};
 use crate::report::refusal_sentence;
 use crate::signals::{self, Signals, block_uncommon};
 use clap::ValueEnum as _;
 use nix::libc::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT};
 use nix::sys::signal::SigSet;
-use rustix::io::{FdFlags, fcntl_setfd};
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use std::ffi::OsString;
-use std::io::{self, IoSliceMut};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::io;
+use std::os::fd::AsFd as _;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{ExitStatusExt as _, parent_id};
@@ -49,7 +47,8 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
     let mask = SigSet::thread_get_mask().map_err(io::Error::from)?;
     let signals = Signals::catch_all()?;
     let supervisor = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let mut spec = CommandSpec { input: input(&supervisor)?, ..CommandSpec::default() };
+    let mut spec =
+        CommandSpec { input: fd_passing::receive(&supervisor)?, ..CommandSpec::default() };
     let mut supervisor = MessageReader::new(supervisor);
     let Some((lease_end, rest)) = until_start(&mut spec, &signals, &mut supervisor) else {
         return Ok(());
@@ -93,21 +92,6 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Receives the command's standard input, which is the supervisor's first message.
-fn input(supervisor: &UnixStream) -> io::Result<Option<OwnedFd>> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let mut byte = [0];
-    recvmsg(supervisor, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::empty())?;
-    let input = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut sent) => sent.next(),
-        _ => None,
-    });
-    // `MSG_CMSG_CLOEXEC` is not portable. Setting the flag later is safe with only one thread.
-    input.as_ref().map(|input| fcntl_setfd(input, FdFlags::CLOEXEC)).transpose()?;
-    Ok(input)
 }
 
 /// Waits for [`Request::Start`]. Returns the end of the lease and the requests that followed, or
