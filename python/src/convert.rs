@@ -120,11 +120,22 @@ pub(crate) fn share_of(token: &str) -> Option<(Option<u32>, u32, bool)> {
     Some(((!is_reader).then_some(share.limit), share.permits, is_reader))
 }
 
+/// For a run of `once`: the start of its period in Unix seconds, and its end by the lease clock.
+pub(crate) type RunPeriod = (f64, u64);
+
+/// The holder of a lock, and whether the server is in a failover pause.
+pub(crate) fn holder_and_pause(inspection: Inspection) -> (Option<HolderRecord>, bool) {
+    let is_paused = inspection.settles.is_some();
+    (HolderRecord::of_lock(inspection), is_paused)
+}
+
 /// The fields of Python's `Done`.
 #[derive(IntoPyObject)]
 pub(crate) struct DoneRecord {
     pub(crate) last: LastRunRecord,
     pub(crate) next: f64,
+    /// The seconds until `next`.
+    pub(crate) left: f64,
 }
 
 /// The fields of Python's `LastRun`.

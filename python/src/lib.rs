@@ -8,6 +8,7 @@ mod events;
 mod native;
 #[cfg(unix)]
 mod private_server;
+mod repeat;
 mod settings;
 mod signals;
 
@@ -51,6 +52,8 @@ mod _core {
     #[cfg(unix)]
     #[pymodule_export]
     use super::private_server::{PrivateServer, TestServer};
+    #[pymodule_export]
+    use super::repeat::Repeat;
     #[pymodule_export]
     use super::settings::{
         check_seconds, check_share, flight_block_time, unquote_url, url_address, url_longest_lease,

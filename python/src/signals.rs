@@ -32,27 +32,37 @@ pub(crate) fn interruptible<T: Send>(
     py: Python<'_>,
     wait: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
-    interruptible_until(py, None, wait)
+    interruptible_until(py, None, None, wait)
 }
 
-/// Like [`interruptible`], and also ends when another thread sets `cancelled`.
+/// Like [`interruptible`], and also ends when another thread sets `cancelled`, or when the
+/// Python function `check_stop` raises.
 pub(crate) fn interruptible_until<T: Send>(
     py: Python<'_>,
     cancelled: Option<Arc<AtomicBool>>,
+    check_stop: Option<Py<PyAny>>,
     wait: impl FnOnce() -> Result<T, Error> + Send,
 ) -> PyResult<T> {
     let is_main_thread = is_main_thread(py)?;
+    // Shared, so that the last reference is dropped with the GIL.
+    let check_stop = check_stop.map(Arc::new);
     let (outcome, interrupt) = py.detach(|| {
-        if !is_main_thread && cancelled.is_none() {
+        if !is_main_thread && cancelled.is_none() && check_stop.is_none() {
             return (wait(), None);
         }
         let interrupt = Rc::new(Cell::new(None));
-        let seen = interrupt.clone();
+        let (seen, check_stop) = (interrupt.clone(), check_stop.clone());
         let check = move || {
             if cancelled.as_ref().is_some_and(|it| it.load(Ordering::Relaxed)) {
                 return true;
             }
-            let error = Python::attach(|py| py.check_signals().and_then(|()| log_pauses(py))).err();
+            // A daemon thread may still wait while the interpreter shuts down.
+            let checked = Python::try_attach(|py| {
+                py.check_signals()?;
+                check_stop.as_ref().map(|check| check.call0(py)).transpose()?;
+                log_pauses(py)
+            });
+            let error = checked.and_then(Result::err);
             let is_raised = error.is_some();
             // Store only an exception, so that a later check cannot overwrite it with `None`.
             if is_raised {

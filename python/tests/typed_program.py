@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import pickle
+import threading
 from datetime import datetime, timedelta
 from typing import Any, Literal, Optional
 from uuid import UUID
@@ -57,6 +58,11 @@ def blocking(order: UUID) -> None:
             assert_type(turn.due, datetime)
     else:
         assert_type(turn.next, datetime)
+    for each in mutex.repeat("report", 3600, retries=1, retry_delay=5, stop=threading.Event()):
+        assert_type(each, redismutex.Turn)
+    assert_type(mutex.lead("outbox", lambda guard: guard.value), str)
+    assert_type(mutex.lead("outbox", lambda guard: guard.value, threading.Event()), Optional[str])
+    assert_type(mutex.next_holder("outbox", mutex.holder("outbox")), Optional[Holder])
     assert_type(mutex.get_or_compute("page", lambda: b"text", ttl=5), bytes)
     try:
         RedisMutex.local().release_by_force("key")
@@ -79,6 +85,10 @@ async def awaited() -> None:
     if turn := await mutex.once("report", 3600):
         async with turn:
             await turn.finish(0)
+    async for each in mutex.repeat("report", cron="@daily"):
+        assert_type(each, aio.Turn)
+    assert_type(await mutex.lead("outbox", lambda guard: guard.lost.wait()), bool)
+    assert_type(await mutex.next_holder("outbox"), Optional[Holder])
     assert_type(await mutex.get_or_compute("page", lambda: asyncio.sleep(0, b"text")), bytes)
 
 

@@ -29,7 +29,7 @@ from .errors import (
 )
 from .guard import Guard, Holder, Lost
 from .lock import Lock
-from .mutex import HeldMutex, RedisMutex
+from .mutex import HeldMutex, RedisMutex, Turns
 from .periods import Done, LastRun, Turn
 
 if TYPE_CHECKING:
@@ -56,6 +56,7 @@ __all__ = [
     "MutexUnlockError",
     "RedisMutex",
     "Turn",
+    "Turns",
     "__version__",
     "aio",
     "decorators",

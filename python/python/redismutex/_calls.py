@@ -6,10 +6,15 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple, Optional, Protocol, Union
+from typing import Any, Callable, NamedTuple, Optional, Protocol, Union
 
 from ._keys import Name
 from ._types import ComputedResult, NativeSettings, NewLease, Schedule
+
+#: A function that a blocking transport calls while it waits. Its exception ends the call.
+CheckStop = Optional[Callable[[], None]]
+#: How often a wait in Python calls its `CheckStop`.
+STOP_POLL_SECONDS = 0.1
 
 
 class Acquire(NamedTuple):
@@ -18,6 +23,7 @@ class Acquire(NamedTuple):
     key: Name
     token: Optional[str]
     waits: bool
+    check_stop: CheckStop = None
 
 
 class TryAcquire(NamedTuple):
@@ -47,6 +53,7 @@ class Once(NamedTuple):
     key: Name
     when: Schedule
     retries: int
+    check_stop: CheckStop = None
 
 
 class JoinFlight(NamedTuple):
@@ -71,13 +78,21 @@ class Inspect(NamedTuple):
     key: Name
 
 
+class InspectWithPause(NamedTuple):
+    """The outcome of `Inspect`, and whether the server is in a failover pause."""
+
+    key: Name
+
+
 class ReleaseByForce(NamedTuple):
     """Whether the lock was held."""
 
     key: Name
 
 
-Call = Union[Acquire, TryAcquire, AcquireAll, Adopt, Once, JoinFlight, Write, Inspect, ReleaseByForce]
+Call = Union[
+    Acquire, TryAcquire, AcquireAll, Adopt, Once, JoinFlight, Write, Inspect, InspectWithPause, ReleaseByForce
+]
 #: The types of the outcomes with which an acquisition ends without a lock.
 NO_GRANT = (type(None), dict, bytes)
 

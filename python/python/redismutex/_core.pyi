@@ -9,7 +9,7 @@ from typing_extensions import Self, TypeAlias
 
 from ._calls import Call, Write
 from ._keys import Name
-from ._types import NativeSettings, Record, Schedule, ServerConfig, ShareOptions
+from ._types import NativeSettings, Record, RunPeriod, Schedule, ServerConfig, ShareOptions
 
 __version__: str
 __all__ = [
@@ -42,6 +42,7 @@ __all__ = [
     "PrivateServer",
     "Reactor",
     "Release",
+    "Repeat",
     "Request",
     "RequestRunner",
     "RetriedWrite",
@@ -90,6 +91,22 @@ def finish_releases() -> None:
     """Called at exit: waits briefly for the releases of dropped guards. Guards that are dropped
     later also wait briefly for their release."""
 
+@final
+class Repeat:
+    """The rules of a leader or of a repeating job. Each method that is named after the outcome of
+    an attempt returns the seconds until the next one, or `None` to stop."""
+
+    @staticmethod
+    def leader() -> Repeat: ...
+    @staticmethod
+    def job(when: Schedule, retries: int, retry_delay: float | None) -> Repeat: ...
+    def max_late(self) -> float | None: ...
+    def run_began(self, period_end: int) -> None: ...
+    def ended(self) -> float | None: ...
+    def lost(self) -> float | None: ...
+    def had_turn(self, left: float) -> float | None: ...
+    def unavailable(self) -> float | None: ...
+
 # --- Context managers
 
 class Block:
@@ -132,8 +149,8 @@ class _Lease:
     @property
     def fence(self) -> int | None: ...
     @property
-    def due(self) -> float | None:
-        """The due time of the run under this lock; `None` unless acquired by `once`."""
+    def due(self) -> RunPeriod | None:
+        """The period of the run under this lock; `None` unless acquired by `once`."""
 
     def remaining(self) -> float: ...
     def valid_for(self) -> float:
@@ -483,7 +500,7 @@ class RetriedWrite(_StateMachine):
 def flight_block_time(expiry: float) -> float: ...
 def busy_error(key: Name, token: str, waited: float, reply: Any) -> Exception: ...
 def inspect(key: Name) -> Request: ...
-def inspected(key: Name, reply: Any) -> Record | None: ...
+def inspected(key: Name, reply: Any) -> tuple[Record | None, bool]: ...
 
 @final
 class PrivateServer:

@@ -11,6 +11,8 @@ if TYPE_CHECKING:
 Record = dict[str, Any]
 # A period or a cron expression, its time zone, and `max_late`. Durations are in seconds.
 Schedule = tuple[Union[float, str], Optional[str], Optional[float]]
+# The start of a run's period as a Unix time, and its end by `_core.now`.
+RunPeriod = tuple[float, int]
 Login = tuple[Optional[str], Optional[str]]
 
 
@@ -98,8 +100,8 @@ class BaseGrant(Protocol):
     @property
     def fence(self) -> Optional[int]: ...
     @property
-    def due(self) -> Optional[float]:
-        """The due time of the run under this lock; `None` unless acquired by `once`."""
+    def due(self) -> Optional[RunPeriod]:
+        """The period of the run under this lock; `None` unless acquired by `once`."""
 
     def remaining(self) -> float: ...
     def valid_for(self) -> float:

@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 import inspect
 import weakref
-from collections.abc import Awaitable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Iterable
 from types import TracebackType
-from typing import Any, Callable, Literal, Optional, Union
+from typing import Any, Callable, Literal, Optional, TypeVar, Union, cast
 
 from . import _calls, _log
 from ._blocks import enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
@@ -17,8 +17,9 @@ from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
 from ._compat.redis_py_lock import BaseLock, Token
 from ._compat.stack import HeldLock, HeldLockStack
 from ._keys import Key, KeyLike, Name, mark_key
-from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
+from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn, run_until_lost
 from ._mutex.aio_several_keys import MultiGuard
+from ._mutex.attempts import Candidate, Job, check_result, check_work, watch_holder
 from ._mutex.base import BaseMutex, checked_value
 from ._mutex.flight import FlightCall, Ttl, invalidation
 from ._mutex.reentrancy import reenter
@@ -28,12 +29,14 @@ from ._runtime.flow import lock_owner
 from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Seconds, count
 from ._transport import aio_native, event_loop
 from ._transport.client.aio import TaskWaiter, drive
-from ._types import AsyncGrant, NativeSettings, ShareOptions
+from ._types import AsyncGrant, NativeSettings, Record, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexError, _ForkError
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
 
-__all__ = ["Acquisition", "Guard", "HeldMutex", "Lock", "Lost", "MultiGuard", "RedisMutex", "Turn"]
+__all__ = ["Acquisition", "Guard", "HeldMutex", "Lock", "Lost", "MultiGuard", "RedisMutex", "Turn", "Turns"]
+
+T = TypeVar("T")
 
 # Each task has its own `HeldLockStack`, so this constant can stand for the task that holds a lock.
 _TASK = object()
@@ -208,22 +211,59 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             async with turn:
                 await make_report()
         """
-        name, since, due = self._prefixed_name(key), _log.now(), when("period", period, cron, tz, max_late)
-        count("retries", retries)
-        settings: NativeSettings = {**self._native_settings(share=WHOLE_LOCK), "renew": True}
-        is_nested = await self._is_inside_block_of(name)
-        if is_nested:
-            # The caller holds this lock and must not wait, but one attempt may find the run done.
-            settings["block_time"] = 0.0
+        name, due = self._prefixed_name(key), when("period", period, cron, tz, max_late)
+        call, shown = _calls.Once(name, due, count("retries", retries)), self._display_key(key, name)
+        outcome = await self._once(shown, call, self._native_settings(share=WHOLE_LOCK))
+        return skipped(shown, outcome) if isinstance(outcome, dict) else outcome
+
+    def repeat(
+        self,
+        key: KeyLike,
+        period: Optional[Seconds] = None,
+        *,
+        cron: Optional[str] = None,
+        tz: Optional[Zone] = None,
+        max_late: Optional[Seconds] = None,
+        retries: int = 0,
+        retry_delay: Optional[Seconds] = None,
+    ) -> Turns:
+        """The turns of a job that runs once in each period; see `redismutex.RedisMutex.repeat`.
+        Cancel the task to stop.
+
+            async for turn in mutex.repeat("report", 3600):
+                async with turn:
+                    await make_report()
+        """
+        return Turns(self, Job(self, key, when("period", period, cron, tz, max_late), retries, retry_delay))
+
+    async def lead(self, key: KeyLike, work: Callable[[Guard], Awaitable[T]]) -> T:
+        """Runs `work(guard)` in one process at a time, and stands again whenever the lock is lost;
+        see `redismutex.RedisMutex.lead`.
+
+        `work` runs as a task. If the lock is lost or `lead` is cancelled, that task is cancelled
+        and awaited before the lock is released. Tasks that it has started are not stopped."""
+        check_work(work, is_async=True)
+        candidate = Candidate(self, key)
+        if await self._is_inside_block_of(candidate.name):
+            raise self_wait_error(candidate.key, waits=True)
         try:
-            begun = await self._request_grant(_calls.Once(name, due, retries), settings)
-        except BlockTimeExceedError:
-            if is_nested:
-                raise self_wait_error(self._display_key(key, name), waits=True) from None
-            raise
-        if isinstance(begun, dict):
-            return skipped(self._display_key(key, name), begun)
-        return self._track(Turn(self._display_key(key, name), begun, self._on_lost), since, renews=True)
+            while not candidate.is_over:
+                await asyncio.sleep(candidate.pause_left())
+                with candidate.asking():
+                    candidate.elected(Guard, await self._request_grant(*candidate.request()))
+                if candidate.guard is not None:
+                    with candidate.term():
+                        async with candidate.guard as guard:
+                            running = check_result(work(guard), is_async=True)
+                            candidate.returned.append(await run_until_lost(guard, running))
+            return cast(T, candidate.returned[0])
+        finally:
+            candidate.give_back()
+
+    async def next_holder(self, key: KeyLike, seen: Optional[Holder] = None) -> Optional[Holder]:
+        """Waits until the holder of `key` is another than `seen`, and returns it; see
+        `redismutex.RedisMutex.next_holder`."""
+        return await drive(watch_holder(self, self._call, key, seen))
 
     async def get_or_compute(
         self,
@@ -330,6 +370,22 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             raise refusal(error, shown, waits, is_nested) from None
         return self._track(Guard(shown, grant, self._on_lost), since, owner=owner)
 
+    async def _once(self, key: Key, call: _calls.Once, settings: NativeSettings) -> Union[Turn, Record]:
+        since, settings["renew"] = _log.now(), True
+        is_nested = await self._is_inside_block_of(call.key)
+        if is_nested:
+            # The caller holds this lock and must not wait, but one attempt may find the run done.
+            settings["block_time"] = 0.0
+        try:
+            begun = await self._request_grant(call, settings)
+        except BlockTimeExceedError:
+            if is_nested:
+                raise self_wait_error(key, waits=True) from None
+            raise
+        if isinstance(begun, dict):
+            return begun
+        return self._track(Turn(key, begun, self._on_lost), since, renews=True)
+
     async def _acquire_all(self, request: KeyRequest[Guard]) -> MultiGuard:
         token, since, grants = self._token(), _log.now(), request.grants
         try:
@@ -403,6 +459,23 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         if stack is None:
             stack = self._stacks[task] = HeldLockStack()
         return stack
+
+
+class Turns(AsyncIterator[Turn]):
+    """The turns of a repeating job, from `RedisMutex.repeat`. It can go on after an exception or a
+    cancellation."""
+
+    def __init__(self, mutex: RedisMutex, job: Job) -> None:
+        self._mutex, self._job = mutex, job
+
+    async def __anext__(self) -> Turn:
+        job = self._job
+        job.end_turn()
+        while True:
+            await asyncio.sleep(job.pause_left())
+            with job.asking():
+                if turn := job.turn_of(await self._mutex._once(job.key, *job.request())):
+                    return turn
 
 
 class Lock(BaseLock):

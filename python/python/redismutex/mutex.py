@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Iterable
+import threading
+from collections.abc import Iterable, Iterator
+from functools import partial
 from types import TracebackType
-from typing import Any, Callable, Optional, TypeVar, Union
+from typing import Any, Callable, Optional, TypeVar, Union, cast, overload
 
 from . import _calls, _core, _log
 from ._blocks import enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
@@ -14,6 +16,7 @@ from ._calls import Call, Transport
 from ._compat.held_mutex import BlockingLockMixin, HeldMutex
 from ._compat.stack import HeldLock, ThreadStacks
 from ._keys import Key, KeyLike, Name, mark_key
+from ._mutex.attempts import Candidate, Job, Stopped, check_result, check_work, watch_holder
 from ._mutex.base import BaseMutex, checked_value
 from ._mutex.flight import FlightCall, Ttl, invalidation
 from ._mutex.reentrancy import reenter
@@ -33,14 +36,14 @@ from ._settings import (
 )
 from ._transport import native
 from ._transport.adapters import through_client
-from ._transport.client.blocking import ClientTransport
+from ._transport.client.blocking import ClientTransport, drive
 from ._transport.client.waiters import ThreadWaiter
 from ._types import Grant, NativeSettings, Record, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexLockError, _ForkError
 from .guard import Guard, Holder, give_back
 from .periods import Done, Turn, Zone, skipped, when
 
-__all__ = ["DEFAULT_BLOCK_TIME", "DEFAULT_DELAY", "DEFAULT_EXPIRY", "HeldMutex", "RedisMutex"]
+__all__ = ["DEFAULT_BLOCK_TIME", "DEFAULT_DELAY", "DEFAULT_EXPIRY", "HeldMutex", "RedisMutex", "Turns"]
 
 T = TypeVar("T")
 
@@ -293,25 +296,95 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         Returns a falsy `Done` if the period already had its run. Raises `BlockTimeExceedError` if
         an earlier run lasts for all of `block_time`, and `MutexConfigError` on a server without
         scripts or on a quorum of servers."""
-        name, since, due = self._prefixed_name(key), _log.now(), when("period", period, cron, tz, max_late)
-        count("retries", retries)
-        settings: NativeSettings = {**self._native_settings(share=WHOLE_LOCK), "renew": True}
+        name, due = self._prefixed_name(key), when("period", period, cron, tz, max_late)
+        call, shown = _calls.Once(name, due, count("retries", retries)), self._display_key(key, name)
+        outcome = self._once(shown, call, self._native_settings(share=WHOLE_LOCK))
+        return skipped(shown, outcome) if isinstance(outcome, dict) else outcome
 
-        def turn(outcome: Union[Grant, Record]) -> Union[Turn, Done]:
-            if isinstance(outcome, dict):
-                return skipped(self._display_key(key, name), outcome)
-            return self._track(Turn(self._display_key(key, name), outcome, self._on_lost), since, renews=True)
+    def repeat(
+        self,
+        key: KeyLike,
+        period: Optional[Seconds] = None,
+        *,
+        cron: Optional[str] = None,
+        tz: Optional[Zone] = None,
+        max_late: Optional[Seconds] = None,
+        retries: int = 0,
+        retry_delay: Optional[Seconds] = None,
+        stop: Optional[threading.Event] = None,
+    ) -> Turns:
+        """The turns of a job that runs once in each period, on one of all the processes that call
+        this. It is `once` in a loop, with the same arguments.
 
-        is_nested = self._is_inside_block_of(name)
-        if is_nested:
-            # The caller holds this lock and must not wait, but one attempt may find the run done.
-            settings["block_time"] = 0.0
+            for turn in mutex.repeat("report", 3600):
+                with turn:
+                    make_report()
+
+        The iterator sleeps until the next run is due by the server's clock. It waits out an outage,
+        and waits for an earlier run whatever `block_time` says. It ends only when the event `stop`
+        is set. An exception of the job is recorded as a failure and leaves the loop, unless you
+        catch it around the `with` block.
+
+        `retry_delay`: how many seconds this process waits before one of the `retries`; 10 by
+        default, or less so that the tries fit into the period. A `period` has its first run at
+        once. A `cron` schedule without `max_late` skips the times more than five seconds before
+        this call.
+
+        The iterator raises `MutexConfigError` for what waiting does not mend, and if the last turn
+        was neither entered nor finished."""
+        due = when("period", period, cron, tz, max_late)
+        return Turns(self, Job(self, key, due, retries, retry_delay, stop))
+
+    @overload
+    def lead(self, key: KeyLike, work: Callable[[Guard], T], stop: None = None) -> T: ...
+    @overload
+    def lead(self, key: KeyLike, work: Callable[[Guard], T], stop: threading.Event) -> Optional[T]: ...
+    def lead(self, key: KeyLike, work: Callable[[Guard], T], stop: Optional[threading.Event] = None) -> Optional[T]:
+        """Runs `work(guard)` in one process at a time, and stands again whenever the lock is lost.
+
+            def publish(guard):
+                while not stop.is_set() and not guard.lost.wait(0.2):
+                    publish_outbox(guard.fence)
+
+            mutex.lead("outbox", publish, stop)
+
+        It waits without limit and renews the lock, whatever `blocking`, `block_time` and `renew`
+        say. With `limit`, that many processes lead at once. Nothing can stop a thread from outside,
+        so `work` has to return when its lock is lost. What it then returns or raises is discarded,
+        and it is called again in the next term.
+
+        If `work` returns or raises while it has the lock, `lead` releases the lock and does the
+        same. `KeyboardInterrupt` and `SystemExit` always end `lead`. If the event `stop` is set
+        while this process does not lead, `lead` leaves the queue and returns `None`. A `work` that
+        is running has to watch `stop` itself.
+
+        An outage is waited out. Raises `MutexConfigError` for what waiting does not mend."""
+        check_work(work, is_async=False)
+        candidate = Candidate(self, key, stop)
+        if self._is_inside_block_of(candidate.name):
+            raise self_wait_error(candidate.key, waits=True)
         try:
-            return self._request_grant(_calls.Once(name, due, retries), settings, turn)
-        except BlockTimeExceedError:
-            if is_nested:
-                raise self_wait_error(self._display_key(key, name), waits=True) from None
-            raise
+            while not candidate.is_over:
+                candidate.sleep()
+                with candidate.asking():
+                    self._request_grant(*candidate.request(), partial(candidate.elected, Guard))
+                if candidate.guard is not None:
+                    with candidate.term(), candidate.guard as guard:
+                        candidate.returned.append(check_result(work(guard), is_async=False))
+            return cast(T, candidate.returned[0])
+        except Stopped:
+            return None
+        finally:
+            candidate.give_back()
+
+    def next_holder(self, key: KeyLike, seen: Optional[Holder] = None) -> Optional[Holder]:
+        """Waits until the holder of `key` is another than `seen`, and returns it; `None` means that
+        the lock is free. With the holder's `label`, this follows a leader.
+
+        It asks the server every `delay`, so it may miss a short term. During a failover pause,
+        which only the native transport knows, it does not report a free lock, because the leader
+        may still restore it. Raises `MutexUnavailableError` in an outage."""
+        return drive(watch_holder(self, self._call, key, seen))
 
     def get_or_compute(
         self,
@@ -452,6 +525,25 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         except BlockTimeExceedError as error:
             raise refusal(error, key, waits, is_nested) from None
 
+    def _once(self, key: Key, call: _calls.Once, settings: NativeSettings) -> Union[Turn, Record]:
+        since, settings["renew"] = _log.now(), True
+
+        def turn(outcome: Union[Grant, Record]) -> Union[Turn, Record]:
+            if isinstance(outcome, dict):
+                return outcome
+            return self._track(Turn(key, outcome, self._on_lost), since, renews=True)
+
+        is_nested = self._is_inside_block_of(call.key)
+        if is_nested:
+            # The caller holds this lock and must not wait, but one attempt may find the run done.
+            settings["block_time"] = 0.0
+        try:
+            return self._request_grant(call, settings, turn)
+        except BlockTimeExceedError:
+            if is_nested:
+                raise self_wait_error(key, waits=True) from None
+            raise
+
     def _acquire_all(self, request: KeyRequest[Guard]) -> MultiGuard:
         token, since, grants = self._token(), _log.now(), request.grants
         try:
@@ -519,3 +611,21 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             ready = self._base.configured(settings)
         self._ready = ready
         return ready
+
+
+class Turns(Iterator[Turn]):
+    """The turns of a repeating job, from `RedisMutex.repeat`. It can go on after an exception."""
+
+    def __init__(self, mutex: RedisMutex, job: Job) -> None:
+        self._mutex, self._job = mutex, job
+
+    def __next__(self) -> Turn:
+        job = self._job
+        job.end_turn()
+        with contextlib.suppress(Stopped):
+            while True:
+                job.sleep()
+                with job.asking():
+                    if turn := job.turn_of(self._mutex._once(job.key, *job.request())):
+                        return turn
+        raise StopIteration

@@ -137,7 +137,7 @@ def skipped(key: Key, record: Record) -> Done:
 
 def due_since(run: BaseGrant) -> datetime:
     assert run.due is not None, "only a lock from once() has a due time"
-    return at(run.due)
+    return at(run.due[0])
 
 
 def at(time: float) -> datetime:

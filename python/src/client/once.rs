@@ -48,13 +48,15 @@ impl Once {
 
     fn step<'py>(&self, py: Python<'py>, is_first: bool) -> PyResult<Bound<'py, PyAny>> {
         let step = lock(&self.0).step(clock::now(), is_first);
+        let end = lock(&self.0).period_end();
         let started = map(step, |started| match started {
             OnceOutcome::Run { grant, due } => {
-                OnceResult::Run(Grant::new(grant, Some(seconds_of_ms(due.since_ms))))
+                OnceResult::Run(Grant::new(grant, Some((seconds_of_ms(due.since_ms), end.0))))
             }
             OnceOutcome::Done { last, is_running, due } => {
                 let last = LastRunRecord::of_stored(last, is_running);
-                OnceResult::Done(DoneRecord { last, next: seconds_of_ms(due.next_ms) })
+                let left = clock::now().until(end).as_secs_f64();
+                OnceResult::Done(DoneRecord { last, next: seconds_of_ms(due.next_ms), left })
             }
         });
         step_object(py, started)

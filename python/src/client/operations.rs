@@ -2,7 +2,7 @@
 
 use super::request_runner::ClientReply;
 use super::step::{Request, map, step_error, step_object};
-use crate::convert::{HolderRecord, KeyBytes, Seconds};
+use crate::convert::{HolderRecord, KeyBytes, RunPeriod, Seconds, holder_and_pause};
 use crate::errors::to_exception;
 use crate::events::EventQueue;
 use crate::settings::Settings;
@@ -109,14 +109,13 @@ impl Acquisition {
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Grant {
     grant: external::Grant,
-    /// For a run of `once`: the start of its period, in Unix seconds.
     #[pyo3(get)]
-    due: Option<f64>,
+    due: Option<RunPeriod>,
     process: OwnerProcess,
 }
 
 impl Grant {
-    pub(crate) fn new(grant: external::Grant, due: Option<f64>) -> Self {
+    pub(crate) fn new(grant: external::Grant, due: Option<RunPeriod>) -> Self {
         Self { grant, due, process: OwnerProcess::this() }
     }
 }
@@ -316,7 +315,7 @@ pub(crate) fn inspected(
     py: Python<'_>,
     key: KeyBytes,
     reply: ClientReply,
-) -> PyResult<Option<HolderRecord>> {
+) -> PyResult<(Option<HolderRecord>, bool)> {
     let seen = external::inspected(&key.0, reply.0).map_err(|error| step_error(py, error))?;
-    Ok(HolderRecord::of_lock(Inspection::from(seen)))
+    Ok(holder_and_pause(Inspection::from(seen)))
 }

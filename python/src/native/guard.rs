@@ -9,9 +9,8 @@ macro_rules! guard_class {
             cell: GuardCell,
             ownership: Arc<OwnershipCell>,
             key: redismutex::Key,
-            /// For a run of `once`: the start of its period, in Unix seconds.
             #[pyo3(get)]
-            due: Option<f64>,
+            due: Option<$crate::convert::RunPeriod>,
             // Declared last, so the connection is dropped after the guard.
             context: MutexContext,
         }
@@ -23,7 +22,7 @@ macro_rules! guard_class {
         }
 
         impl MutexContext {
-            fn guard(&self, guard: $guard, due: Option<f64>) -> $class {
+            fn guard(&self, guard: $guard, due: Option<$crate::convert::RunPeriod>) -> $class {
                 $class {
                     ownership: Arc::new(OwnershipCell::new(Ownership::from(&guard))),
                     key: guard.key().clone(),

@@ -3,7 +3,8 @@
 /// Writes the Python methods of `$class`, which has the fields `mutex` and `context`.
 ///
 /// `$run!(py, context, call, convert)` runs one call of the library and converts its result: at
-/// once in the blocking API, as an `Operation` in asyncio.
+/// once in the blocking API, as an `Operation` in asyncio. A fifth argument is the call's
+/// `check_stop`, which only the blocking API needs: an `Operation` can be cancelled.
 macro_rules! mutex_methods {
     ($class:ident, $mutex:ty, $run:ident, { $($own:tt)* }) => {
         const _: () = {
@@ -45,14 +46,14 @@ macro_rules! mutex_methods {
                     let (name, context) = (call.get_type().name()?, self.context.clone());
                     match name.to_cow()?.as_ref() {
                         "Acquire" => {
-                            let (KeyBytes(key), token, waits) = call.extract()?;
+                            let (KeyBytes(key), token, waits, check_stop) = call.extract()?;
                             let mutex = match waits {
                                 true => self.handle(py, token)?,
                                 false => self.handle(py, token)?.with_block_time(Duration::ZERO),
                             };
                             $run!(py, self.context, mutex.acquire(&key), move |py, guard| {
                                 context.guard(guard, None).into_py_any(py)
-                            })
+                            }, check_stop)
                         }
                         "TryAcquire" => {
                             let (KeyBytes(key), token) = call.extract()?;
@@ -81,22 +82,24 @@ macro_rules! mutex_methods {
                             })
                         }
                         "Once" => {
-                            let (KeyBytes(key), when, retries): (_, ScheduleArgs, _) =
-                                call.extract()?;
+                            let (KeyBytes(key), when, retries, check_stop) = call.extract()?;
                             let mutex = self.handle(py, None)?;
-                            let schedule = when.schedule(py)?.retries(retries);
+                            let schedule = ScheduleArgs::schedule(&when, py)?.retries(retries);
                             $run!(py, self.context, mutex.once(&key, schedule), move |py, once| {
                                 match once {
                                     Once::Run(turn) => {
-                                        let due = Some(convert::unix_seconds(turn.due()));
+                                        let since = convert::unix_seconds(turn.due());
+                                        let due = Some((since, turn.period_end().0));
                                         context.guard(turn.into_guard(), due).into_py_any(py)
                                     }
-                                    Once::Done { last, next, .. } => {
+                                    Once::Done { last, next, server_time, .. } => {
+                                        let left = next.duration_since(server_time);
+                                        let left = left.unwrap_or_default().as_secs_f64();
                                         let next = convert::unix_seconds(next);
-                                        DoneRecord { last: last.into(), next }.into_py_any(py)
+                                        DoneRecord { last: last.into(), next, left }.into_py_any(py)
                                     }
                                 }
-                            })
+                            }, check_stop)
                         }
                         "JoinFlight" => {
                             let (KeyBytes(key),) = call.extract()?;
@@ -119,6 +122,13 @@ macro_rules! mutex_methods {
                             let mutex = self.handle(py, None)?;
                             $run!(py, self.context, mutex.inspect(&key), |py, inspection| {
                                 HolderRecord::of_lock(inspection).into_py_any(py)
+                            })
+                        }
+                        "InspectWithPause" => {
+                            let (KeyBytes(key),) = call.extract()?;
+                            let mutex = self.handle(py, None)?;
+                            $run!(py, self.context, mutex.inspect(&key), |py, inspection| {
+                                convert::holder_and_pause(inspection).into_py_any(py)
                             })
                         }
                         "ReleaseByForce" => {

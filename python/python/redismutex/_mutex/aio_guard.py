@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Generator
+from collections.abc import Awaitable, Coroutine, Generator
 from datetime import datetime
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Optional, TypeVar, cast
@@ -141,6 +141,29 @@ class Guard(Holding):
 
     async def _release_after(self, error: Optional[BaseException]) -> None:
         await self.release()
+
+
+async def run_until_lost(guard: Guard, work: Awaitable[T]) -> T:
+    """Runs `work` as a task. After a loss or a cancellation, cancels it and waits for its end."""
+    task, lost = asyncio.ensure_future(work), asyncio.ensure_future(guard.lost.wait())
+    cancellation = None
+    while not task.done():
+        try:
+            # `lost` also ends if the work releases the lock itself.
+            await asyncio.wait({task} if lost.done() else {task, lost}, return_when=asyncio.FIRST_COMPLETED)
+            if guard.lost.is_set() and cancellation is None:
+                lost.cancel()
+                task.cancel()
+                await asyncio.wait({task})
+        except asyncio.CancelledError as error:
+            cancellation = error
+            task.cancel()
+    lost.cancel()
+    if cancellation is not None:
+        raise cancellation
+    if task.cancelled() and guard.lost.is_set():
+        raise LockLost(f"{guard.key!r} is no longer ours", guard.key)
+    return task.result()
 
 
 class Acquisition(Coroutine[Any, Any, T]):

@@ -7,6 +7,7 @@ from abc import ABC, abstractmethod
 from typing import Any, Callable, Optional
 
 from .. import _core
+from .._types import RunPeriod
 
 
 class Driver(ABC):
@@ -66,7 +67,7 @@ class DrivenGrant:
     def __init__(self, driver: Driver, guard: _core.AsyncGuard) -> None:
         self._run = driver.run
         self._guard = guard
-        self.due: Optional[float] = guard.due
+        self.due: Optional[RunPeriod] = guard.due
         self.observe: Callable[[_core.EventQueue, int], None] = guard.observe
         self.remaining: Callable[[], float] = guard.remaining
         self.valid_for: Callable[[], float] = guard.valid_for

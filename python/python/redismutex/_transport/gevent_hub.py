@@ -15,7 +15,7 @@ from gevent.hub import Hub
 from gevent.monkey import get_original
 
 from .. import _core
-from .._calls import Call
+from .._calls import STOP_POLL_SECONDS, Call, CheckStop
 from .._log import logger, now
 from .._runtime.shutdown import at_exit
 from .._runtime.threads import after_fork_in_child
@@ -52,12 +52,12 @@ class HubConnections(Driver):
         _mutexes[id(mutex)] = mutex
         return mutex
 
-    def run(self, operation: _core.Operation) -> Any:
+    def run(self, operation: _core.Operation, check_stop: CheckStop = None) -> Any:
         """Suspends this greenlet until `operation` ends. A `gevent.Timeout` or a `kill` cancels it."""
         result = AsyncResult()
         try:
             if self._is_of_this_thread():
-                self._wait(operation, result)
+                self._wait(operation, result, check_stop)
             else:
                 self._poll(operation, result)
         except BaseException:
@@ -76,12 +76,15 @@ class HubConnections(Driver):
     def _is_of_this_thread(self) -> bool:
         return getattr(_thread, "connections", None) is self
 
-    def _wait(self, operation: _core.Operation, result: AsyncResult) -> None:
+    def _wait(self, operation: _core.Operation, result: AsyncResult, check_stop: CheckStop) -> None:
         try:
             self._awaited.add(result)
             # A hub whose watchers are all unreferenced raises `LoopExit`.
             self._wakeup.ref = True
             self._start(operation, result, is_alone=len(self._awaited) == 1)
+            while check_stop is not None and not result.ready():
+                check_stop()
+                result.wait(STOP_POLL_SECONDS)
             result.wait()
         finally:
             self._awaited.discard(result)
@@ -180,7 +183,7 @@ class HubTransport:
         hub, (bound, mutex) = _current(), self._bound
         if bound is not hub:
             mutex = self._bind(hub)
-        return HubGrant.wrap(hub, hub.run(mutex.call(call)))
+        return HubGrant.wrap(hub, hub.run(mutex.call(call), getattr(call, "check_stop", None)))
 
     def _bind(self, hub: HubConnections) -> _core.AsyncMutex:
         mutex = self._shared.on(hub).configured(self._settings)

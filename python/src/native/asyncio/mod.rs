@@ -45,6 +45,10 @@ macro_rules! run {
     ($py:ident, $context:expr, $call:expr, $convert:expr) => {
         $context.spawn(async move { outcome($call.await, $convert) }).into_py_any($py)
     };
+    ($py:ident, $context:expr, $call:expr, $convert:expr, $check_stop:ident) => {{
+        let _: Option<Py<PyAny>> = $check_stop;
+        run!($py, $context, $call, $convert)
+    }};
 }
 
 mutex_methods!(AsyncMutex, RedisMutex, run, {

@@ -31,7 +31,10 @@ pub(crate) struct Mutex {
 
 macro_rules! run {
     ($py:ident, $context:expr, $call:expr, $convert:expr) => {
-        call($py, || $call, $convert)
+        call($py, || $call, $convert, None)
+    };
+    ($py:ident, $context:expr, $call:expr, $convert:expr, $check_stop:ident) => {
+        call($py, || $call, $convert, $check_stop)
     };
 }
 
@@ -39,8 +42,9 @@ fn call<T: Send>(
     py: Python<'_>,
     call: impl FnOnce() -> Result<T, Error> + Send,
     convert: impl FnOnce(Python<'_>, T) -> PyResult<Py<PyAny>>,
+    check_stop: Option<Py<PyAny>>,
 ) -> PyResult<Py<PyAny>> {
-    convert(py, interruptible(py, call)?)
+    convert(py, interruptible_until(py, None, check_stop, call)?)
 }
 
 mutex_methods!(Mutex, blocking::RedisMutex, run, {
@@ -117,7 +121,7 @@ impl Guard {
     ) -> PyResult<()> {
         self.check_ownership(py)?;
         let cancelled = Some(self.cell.finishing());
-        let was_held = interruptible_until(py, cancelled, || self.cell.with(work))?;
+        let was_held = interruptible_until(py, cancelled, None, || self.cell.with(work))?;
         if was_held { Ok(()) } else { Err(not_held(py, &self.key)) }
     }
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Generator
 from functools import partial
 from typing import Any, Optional, TypeVar
 
-from ... import _core
+from ... import _calls, _core
 from ..._keys import Name
 from ..._types import NativeSettings
 from ...errors import BlockTimeExceedError, MutexUnavailableError
@@ -108,7 +108,13 @@ class ClientTransport(BaseClientTransport):
     _drive = staticmethod(drive)
 
     async def _run(
-        self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings, is_try: bool = False
+        self,
+        key: Name,
+        value: str,
+        acquirer: commands.Acquirer,
+        settings: NativeSettings,
+        is_try: bool = False,
+        check_stop: _calls.CheckStop = None,
     ) -> Any:
         waiter, result = TaskWaiter(self._dialect.client, key, value), None
         loop = asyncio.get_running_loop()

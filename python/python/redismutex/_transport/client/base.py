@@ -14,7 +14,7 @@ from typing import Any, Callable, Optional, Protocol, Union
 from ... import _calls, _core
 from ..._keys import Name
 from ..._runtime.scheduler import Job, renewals
-from ..._types import NativeSettings
+from ..._types import NativeSettings, RunPeriod
 from ...errors import LockLost, MutexConfigError, MutexUnlockError
 from . import commands
 from .commands import Action, Dialect
@@ -40,7 +40,8 @@ class BaseClientTransport:
     def call(self, call: _calls.Call) -> Any:
         settings = self._settings
         if isinstance(call, _calls.Acquire):
-            return self._acquire(call.key, call.token, settings if call.waits else self._without_waiting())
+            settings = settings if call.waits else self._without_waiting()
+            return self._acquire(call.key, call.token, settings, check_stop=call.check_stop)
         if isinstance(call, _calls.TryAcquire):
             return self._acquire(call.key, call.token, self._without_waiting(), is_try=True)
         if isinstance(call, _calls.AcquireAll):
@@ -50,7 +51,7 @@ class BaseClientTransport:
         if isinstance(call, _calls.Once):
             token = _core.new_token()
             once = _core.Once(call.key, token, settings, call.when, call.retries)
-            return self._run(call.key, token, once, settings)
+            return self._run(call.key, token, once, settings, check_stop=call.check_stop)
         if isinstance(call, _calls.JoinFlight):
             acquisition = _core.Acquisition.join_flight(call.key, _core.new_token(), settings)
             return self._run(call.key, acquisition.token, acquisition, settings)
@@ -58,6 +59,8 @@ class BaseClientTransport:
             return self._drive(commands.write(self._dialect, call))
         if isinstance(call, _calls.ReleaseByForce):
             return self._drive(commands.release_by_force(self._dialect, call.key))
+        if isinstance(call, _calls.InspectWithPause):
+            return self._drive(commands.holder_and_pause(self._dialect, call.key))
         # Annotated, so that mypy reports a call that has no branch above.
         inspect: _calls.Inspect = call
         return self._drive(commands.holder(self._dialect, inspect.key))
@@ -75,14 +78,21 @@ class BaseClientTransport:
         settings: NativeSettings,
         adopted_token: Optional[str] = None,
         is_try: bool = False,
+        check_stop: _calls.CheckStop = None,
     ) -> Any:
         """`adopted_token`: the owner token of a lock to adopt, instead of acquiring a free lock."""
         unique = token or _core.new_token()
         acquisition = _core.Acquisition(key, unique, settings, self._dialect.has_queue, adopted_token)
-        return self._run(key, acquisition.token, acquisition, settings, is_try)
+        return self._run(key, acquisition.token, acquisition, settings, is_try, check_stop)
 
     def _run(
-        self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings, is_try: bool = False
+        self,
+        key: Name,
+        value: str,
+        acquirer: commands.Acquirer,
+        settings: NativeSettings,
+        is_try: bool = False,
+        check_stop: _calls.CheckStop = None,
     ) -> Any:
         """Runs `acquirer` to completion. Returns the outcome of its call. With `is_try`, a busy
         lock is `None`."""
@@ -143,7 +153,7 @@ class BaseClientGrant:
         self._renewer = None if self._start_renewal is None else self._start_renewal(grant)
         self.value: str = grant.token
         self.fence: Optional[int] = grant.fence
-        self.due: Optional[float] = grant.due
+        self.due: Optional[RunPeriod] = grant.due
         self.remaining: Callable[[], float] = grant.remaining
         self.valid_for: Callable[[], float] = grant.valid_for
         self.keep_for: Callable[[float], None] = grant.keep_for

@@ -7,7 +7,7 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any, Optional, TypeVar, cast
 
-from ... import _core
+from ... import _calls, _core
 from ..._keys import Name
 from ..._runtime.scheduler import Job, pending_releases, renewals
 from ..._types import NativeSettings
@@ -57,15 +57,20 @@ class ClientTransport(BaseClientTransport):
     _drive = staticmethod(drive)
 
     def _run(
-        self, key: Name, value: str, acquirer: commands.Acquirer, settings: NativeSettings, is_try: bool = False
+        self,
+        key: Name,
+        value: str,
+        acquirer: commands.Acquirer,
+        settings: NativeSettings,
+        is_try: bool = False,
+        check_stop: _calls.CheckStop = None,
     ) -> Any:
         """A signal handler may raise at any point, so the `try` covers everything up to the return,
         and its handler releases a lock that was already granted."""
         waiter = ThreadWaiter(self._dialect.client, key, value)
         try:
-            result = drive(
-                commands.acquire(self._dialect, acquirer, waiter, settings, self._listener(acquirer, settings))
-            )
+            listener = self._listener(acquirer, settings)
+            result = drive(commands.acquire(self._dialect, acquirer, waiter, settings, listener, check_stop))
             waiter.leave(isinstance(result, _core.Grant))
             if isinstance(result, _core.Grant):
                 return ClientGrant(self._dialect, result, key, settings["renew"])

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Callable, NoReturn, Optional, Protocol, Union
 
 from ... import _core, _log
-from ..._calls import Write
+from ..._calls import STOP_POLL_SECONDS, CheckStop, Write
 from ..._keys import Name
 from ..._redis_py import overrides
 from ..._types import NativeSettings, Record
@@ -297,6 +297,7 @@ def acquire(
     waiter: Waiter,
     settings: NativeSettings,
     listener: Optional[PushListener] = None,
+    check_stop: CheckStop = None,
 ) -> Generator[Action, Any, Any]:
     """Runs `acquirer` to completion and returns its result. Without a `listener`, polls."""
     pause = min(settings["delay"], settings["block_time"])
@@ -331,6 +332,8 @@ def acquire(
                 listener = None
             acquirer.answered(reply)
             continue
+        if check_stop is not None:
+            check_stop()
         waiter.join()
         if is_deferred and listener is not None and isinstance(acquirer, _core.Acquisition):
             is_deferred = False
@@ -340,7 +343,7 @@ def acquire(
             # The listener is reconnecting and receives nothing, so poll.
             yield partial(waiter.wait, pause)
             acquirer.look()
-        elif (yield partial(waiter.wait, step)):
+        elif (yield partial(waiter.wait, step if check_stop is None else min(step, STOP_POLL_SECONDS))):
             acquirer.look()
 
 
@@ -356,6 +359,10 @@ def _subscribe(
 
 
 def holder(dialect: Dialect, key: Name) -> Generator[Action, Any, Optional[Record]]:
+    return (yield from holder_and_pause(dialect, key))[0]
+
+
+def holder_and_pause(dialect: Dialect, key: Name) -> Generator[Action, Any, tuple[Optional[Record], bool]]:
     try:
         return _core.inspected(key, (yield from dialect.ask(_core.inspect(key))))
     except UnicodeDecodeError:

@@ -1,0 +1,216 @@
+"""The parts of `lead`, `next_holder` and `repeat` that the blocking and the asyncio mutex share.
+
+`_core.Repeat` decides on each pause, and on when to stop.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import threading
+import time
+import weakref
+from collections.abc import Generator, Iterator
+from functools import partial
+from typing import Any, Callable, Optional, TypeVar, Union
+
+from .. import _calls, _core, _log
+from .._keys import KeyLike
+from .._settings import WHOLE_LOCK, Seconds, count, seconds
+from .._transport.client.commands import Action
+from .._types import NativeSettings, Record, Schedule
+from ..errors import MutexConfigError, MutexUnavailableError
+from ..guard import Holder, Holding
+from ..periods import skipped
+from .base import BaseMutex
+
+G = TypeVar("G", bound=Holding)
+
+
+class Stopped(BaseException):
+    """Ends a wait whose `stop` event is set, as the exception of a signal handler would."""
+
+
+class Attempts:
+    """When a leader or a repeating job asks the server again."""
+
+    def __init__(self, mutex: BaseMutex, key: KeyLike, machine: _core.Repeat, stop: Optional[threading.Event]):
+        if stop is not None and (not hasattr(stop, "is_set") or isinstance(stop, type)):
+            raise TypeError(f"stop must be a threading.Event, not {stop!r}")
+        self.name = mutex._prefixed_name(key)
+        self.key = mutex._display_key(key, self.name)
+        # Builds a request without sending it, so that an invalid key is refused at the call.
+        _core.inspect(self.name)
+        self.is_over = False
+        self._mutex, self._machine, self._stop = mutex, machine, stop
+        self._ask_at = 0.0
+
+    def pause_left(self) -> float:
+        return max(self._ask_at - _log.now(), 0.0)
+
+    def sleep(self) -> None:
+        """Blocks until the next attempt is due. It polls `stop`, because a signal handler that sets
+        an event can deadlock with `Event.wait` on its own thread."""
+        self._check_stop()
+        while left := self.pause_left():
+            time.sleep(left if self._stop is None else min(left, _calls.STOP_POLL_SECONDS))
+            self._check_stop()
+
+    @contextlib.contextmanager
+    def asking(self) -> Iterator[None]:
+        """Surrounds a request, and turns an outage into a pause."""
+        try:
+            yield
+        except Exception as error:
+            # Also after a permanent error, for a caller that only logs it.
+            self._pause(self._machine.unavailable())
+            if not isinstance(error, MutexUnavailableError):
+                raise
+            _log.logger.warning("%r: asking again in %.0f s: %s", self.key, self.pause_left(), error)
+
+    def _pause(self, pause: Optional[float]) -> None:
+        self.is_over, self._ask_at = pause is None, _log.now() + (pause or 0.0)
+
+    def _check_stop(self) -> None:
+        if self._stop is not None and self._stop.is_set():
+            raise Stopped
+
+    def _stop_check(self) -> _calls.CheckStop:
+        return None if self._stop is None else self._check_stop
+
+
+class Candidate(Attempts):
+    """One call of `lead`."""
+
+    #: The guard of the current term.
+    guard: Any = None
+
+    def __init__(self, mutex: BaseMutex, key: KeyLike, stop: Optional[threading.Event] = None) -> None:
+        super().__init__(mutex, key, _core.Repeat.leader(), stop)
+        #: Holds the value of the work, once that has returned in the current term.
+        self.returned: list[Any] = []
+
+    def request(self) -> tuple[_calls.Acquire, NativeSettings]:
+        self._since = _log.now()
+        call = _calls.Acquire(self.name, self._mutex._token(), True, self._stop_check())
+        return call, {**self._mutex._native_settings(block_time=None), "renew": True, "wait_for_release": True}
+
+    def elected(self, kind: Callable[..., Holding], grant: object) -> None:
+        self.guard = self._mutex._track(kind(self.key, grant), self._since, renews=True)
+
+    @contextlib.contextmanager
+    def term(self) -> Iterator[None]:
+        """Surrounds the guard's `with` block, whose release may be the first to find the loss."""
+        failure, self.returned = None, []
+        try:
+            yield
+        except Exception as error:
+            failure = error
+        is_lost = self.guard._loss_logged or self.guard.lost.is_set()
+        if failure is not None:
+            if not is_lost and not self.returned:
+                raise failure
+            _log.logger.warning("the term as leader of %r has ended with %r", self.key, failure)
+        self.give_back()
+        self._pause(self._machine.lost() if is_lost else self._machine.ended())
+
+    def give_back(self) -> None:
+        """Releases a lock that no `with` block has released."""
+        if self.guard is not None and not self.guard._done:
+            self.guard._give_back()
+        self.guard = None
+
+
+def check_work(work: object, is_async: bool) -> None:
+    """Refuses the wrong kind of function at the call, and not when a standby takes over."""
+    if not callable(work):
+        raise TypeError(f"work must be a function that takes the guard, not {type(work).__name__}")
+    # A lambda or a wrapper may return a coroutine, so `check_result` decides on those.
+    inner = inspect.unwrap(work)
+    is_plain = inspect.isroutine(inner) and inner.__name__ != "<lambda>" and not inspect.iscoroutinefunction(inner)
+    if (is_plain and not inspect.iscoroutinefunction(work)) if is_async else inspect.iscoroutinefunction(work):
+        raise _wrong_work(is_async)
+
+
+def check_result(result: Any, is_async: bool) -> Any:
+    """Validates what the call of the work has returned."""
+    if inspect.iscoroutine(result) and not is_async:
+        result.close()
+        raise _wrong_work(is_async)
+    if is_async and not inspect.isawaitable(result):
+        raise _wrong_work(is_async)
+    return result
+
+
+def _wrong_work(is_async: bool) -> TypeError:
+    if is_async:
+        return TypeError("work would block the event loop: define it with async def, or use redismutex.RedisMutex")
+    return TypeError("work returns a coroutine: use redismutex.aio.RedisMutex, which awaits it")
+
+
+class Job(Attempts):
+    """One call of `repeat`."""
+
+    def __init__(
+        self,
+        mutex: BaseMutex,
+        key: KeyLike,
+        when: Schedule,
+        retries: int,
+        retry_delay: Optional[Seconds],
+        stop: Optional[threading.Event] = None,
+    ) -> None:
+        delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
+        super().__init__(mutex, key, _core.Repeat.job(when, count("retries", retries), delay), stop)
+        self._when, self._retries = when, retries
+        # Weak, so that a turn that is dropped after `break` releases its lock.
+        self._turn: Optional[weakref.ref[Holding]] = None
+
+    def end_turn(self) -> None:
+        """Begins the pause after the last turn, if that has not begun."""
+        if self._turn is None:
+            return
+        turn, self._turn = self._turn(), None
+        self._pause(self._machine.ended())
+        if turn is not None and not turn._done and not turn._entered:
+            # The loop's variable would keep the lock renewed, and block the job on every host.
+            is_forgotten = turn.is_valid()
+            turn._give_back()
+            if is_forgotten:
+                raise MutexConfigError(
+                    f"the turn of {self.key!r} has no outcome and was released: run the job in `with turn:` "
+                    "(`async with` in asyncio), or call turn.finish(), before taking the next turn",
+                    self.key,
+                )
+
+    def request(self) -> tuple[_calls.Once, NativeSettings]:
+        when = (*self._when[:2], self._machine.max_late())
+        call = _calls.Once(self.name, when, self._retries, self._stop_check())
+        return call, self._mutex._native_settings(block_time=None, share=WHOLE_LOCK)
+
+    def turn_of(self, outcome: Union[G, Record]) -> Optional[G]:
+        if isinstance(outcome, dict):
+            self._pause(self._machine.had_turn(outcome["left"]))
+            if self._when[2] is not None and outcome["last"]["tries"] == 0:
+                skipped(self.key, outcome)
+            return None
+        assert outcome._grant.due is not None
+        self._machine.run_began(outcome._grant.due[1])
+        self._turn = weakref.ref(outcome)
+        return outcome
+
+
+def watch_holder(
+    mutex: BaseMutex, ask: Callable[[_calls.Call], Any], key: KeyLike, seen: Optional[Holder]
+) -> Generator[Action, Any, Optional[Holder]]:
+    """The steps of `next_holder`, for `drive`."""
+    if seen is not None and not isinstance(seen, Holder):
+        raise TypeError(f"seen must be a Holder or None, not {type(seen).__name__}")
+    call = _calls.InspectWithPause(mutex._lookup_name(key))
+    while True:
+        record, is_paused = yield partial(ask, call)
+        holder = None if record is None else Holder._of(record)
+        # During a failover pause, the holder may still restore its lock.
+        if not (holder is None and is_paused) and (holder and holder.value) != (seen and seen.value):
+            return holder
+        yield max(seconds("delay", mutex.delay), _core.SHORTEST_DELAY)
