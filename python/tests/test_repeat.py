@@ -1,4 +1,4 @@
-"""`repeat`, for threads and for asyncio. test_lead.py takes it through faults, in three processes."""
+"""`repeat`, for threads and for asyncio. test_lead.py takes it through faults."""
 
 from __future__ import annotations
 
