@@ -2,6 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+#[cfg(unix)]
+#[path = "requests/replicas.rs"]
+mod replicas;
+
 use axum::body::Body;
 use axum::extract::{FromRef, FromRequestParts, Path, Request, State};
 use axum::http::{StatusCode, header::RETRY_AFTER};
