@@ -47,6 +47,15 @@ def block_of_a_run(mutex: RedisMutex, key: str) -> None:
         pass
 
 
+def block_of_a_repeated_run(mutex: RedisMutex, key: str) -> None:
+    with next(mutex.repeat(key, 3600)):
+        pass
+
+
+def term(mutex: RedisMutex, key: str) -> None:
+    mutex.lead(key, lambda _: None)
+
+
 def decorated(mutex: RedisMutex, key: str) -> None:
     redismutex.with_redismutex(mutex.redis, key, renew=True, transport=mutex.transport, **PATIENT)(lambda: None)()  # type: ignore[arg-type]
 
@@ -90,7 +99,9 @@ def is_free(conn: redis.StrictRedis, key: str) -> bool:
 
 @pytest.mark.skipif(sys.version_info < (3, 11), reason="Python runs the handler in the profile function itself")
 @pytest.mark.usefixtures("handled")
-@pytest.mark.parametrize("block", [block_of_a_lock, block_of_a_guard, block_of_a_run, decorated])
+@pytest.mark.parametrize(
+    "block", [block_of_a_lock, block_of_a_guard, block_of_a_run, block_of_a_repeated_run, term, decorated]
+)
 def test_interrupted_block_gives_its_lock_back(
     server: Server, conn: redis.StrictRedis, key: str, transport: str, block: Callable[[RedisMutex, str], None]
 ) -> None:

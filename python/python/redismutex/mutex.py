@@ -298,8 +298,11 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         scripts or on a quorum of servers."""
         name, due = self._prefixed_name(key), when("period", period, cron, tz, max_late)
         call, shown = _calls.Once(name, due, count("retries", retries)), self._display_key(key, name)
-        outcome = self._once(shown, call, self._native_settings(share=WHOLE_LOCK))
-        return skipped(shown, outcome) if isinstance(outcome, dict) else outcome
+
+        def result(outcome: Union[Turn, Record]) -> Union[Turn, Done]:
+            return skipped(shown, outcome) if isinstance(outcome, dict) else outcome
+
+        return self._once(shown, call, self._native_settings(share=WHOLE_LOCK), result)
 
     def repeat(
         self,
@@ -525,13 +528,15 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         except BlockTimeExceedError as error:
             raise refusal(error, key, waits, is_nested) from None
 
-    def _once(self, key: Key, call: _calls.Once, settings: NativeSettings) -> Union[Turn, Record]:
+    def _once(
+        self, key: Key, call: _calls.Once, settings: NativeSettings, wrap: Callable[[Union[Turn, Record]], T]
+    ) -> T:
         since, settings["renew"] = _log.now(), True
 
-        def turn(outcome: Union[Grant, Record]) -> Union[Turn, Record]:
+        def turn(outcome: Union[Grant, Record]) -> T:
             if isinstance(outcome, dict):
-                return outcome
-            return self._track(Turn(key, outcome, self._on_lost), since, renews=True)
+                return wrap(outcome)
+            return wrap(self._track(Turn(key, outcome, self._on_lost), since, renews=True))
 
         is_nested = self._is_inside_block_of(call.key)
         if is_nested:
@@ -620,12 +625,18 @@ class Turns(Iterator[Turn]):
         self._mutex, self._job = mutex, job
 
     def __next__(self) -> Turn:
-        job = self._job
+        job, turn = self._job, None
         job.end_turn()
-        with contextlib.suppress(Stopped):
-            while True:
+        try:
+            while turn is None:
                 job.sleep()
                 with job.asking():
-                    if turn := job.turn_of(self._mutex._once(job.key, *job.request())):
-                        return turn
-        raise StopIteration
+                    turn = self._mutex._once(job.key, *job.request(), job.turn_of)
+            return turn
+        except Stopped:
+            raise StopIteration from None
+        except BaseException:
+            # If a signal handler has raised, the traceback would keep the turn alive.
+            if turn is not None:
+                turn._give_back()
+            raise

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Callable, Optional, TypeVar, Union
 
 from .. import _calls, _core, _log
-from .._keys import KeyLike
+from .._keys import Key, KeyLike, Name
 from .._settings import WHOLE_LOCK, Seconds, count, seconds
 from .._transport.client.commands import Action
 from .._types import NativeSettings, Record, Schedule
@@ -34,14 +34,16 @@ class Stopped(BaseException):
 class Attempts:
     """When a leader or a repeating job asks the server again."""
 
-    def __init__(self, mutex: BaseMutex, key: KeyLike, machine: _core.Repeat, stop: Optional[threading.Event]):
+    def __init__(
+        self, mutex: BaseMutex, key: KeyLike, machine: _core.Repeat, stop: Optional[threading.Event]
+    ) -> None:
         if stop is not None and (not hasattr(stop, "is_set") or isinstance(stop, type)):
             raise TypeError(f"stop must be a threading.Event, not {stop!r}")
-        self.name = mutex._prefixed_name(key)
-        self.key = mutex._display_key(key, self.name)
+        self.name: Name = mutex._prefixed_name(key)
+        self.key: Key = mutex._display_key(key, self.name)
         # Builds a request without sending it, so that an invalid key is refused at the call.
         _core.inspect(self.name)
-        self.is_over = False
+        self.is_over: bool = False
         self._mutex, self._machine, self._stop = mutex, machine, stop
         self._ask_at = 0.0
 
