@@ -87,7 +87,7 @@ def refusal(timeout: BlockTimeExceedError, key: Key, waits: bool, is_nested: boo
     return MutexLockError(message, key, timeout.holder, timeout.held_for, timeout.waiting)
 
 
-def handle_release_error(error: Optional[BaseException], failure: MutexError, on_lost: str) -> None:
+def handle_release_error(error: Optional[BaseException], failure: Exception, on_lost: str) -> None:
     """Raises or logs `failure`, the error of the release at the end of a `with` block. `error` is
     the block's own exception, which takes precedence."""
     if error is not None:

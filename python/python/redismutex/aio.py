@@ -489,37 +489,60 @@ class Lock(BaseLock):
         blocking: Optional[bool] = None,
         blocking_timeout: Optional[Seconds] = None,
         token: Optional[Token] = None,
+        *,
+        sleep: Optional[Seconds] = None,
     ) -> bool:
         """Returns whether the lock was acquired; see `redismutex.Lock.acquire`."""
-        return await drive(self._acquire(None, blocking, blocking_timeout, token))
+        return await drive(self._translated(self._acquire(sleep, blocking, blocking_timeout, token)))
 
     async def release(self) -> None:
         """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
         await drive(self._release())
 
     async def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
-        """Adds `additional_time` to the rest of the lease, or with `replace_ttl` replaces it."""
-        return await drive(self._extend("extend", additional_time, replace_ttl))
+        """Adds `additional_time` to the rest of the lease, or with `replace_ttl` replaces it. If no
+        time would be left, the lease stays as it is."""
+        self._check_extension("extend")
+        return await self.do_extend(additional_time, replace_ttl)
 
     async def reacquire(self) -> Literal[True]:
         """Sets the lease to `timeout` again."""
-        return await drive(self._extend("reacquire", self.timeout, replaces=True))
+        self._check_extension("reacquire")
+        return await self.do_reacquire()
 
     async def locked(self) -> bool:
         """Whether any client holds the lock."""
-        return await self._inspect() is not None
+        return await drive(self._translated(self._locked()))
 
     async def owned(self) -> bool:
         """Whether the server has the lock under `local.token`."""
-        return await drive(self._owned())
+        return await drive(self._translated(self._owned()))
+
+    async def do_acquire(self, token: Token) -> bool:
+        """One plain `SET NX`. `acquire` polls an override of this method, as with `token`."""
+        return bool(await self._plain(None).do_acquire(token))
+
+    async def do_release(self, expected_token: Token) -> None:
+        """Releases the lock of `expected_token`, which may come from another process."""
+        await drive(self._translated(self._do_release(expected_token)))
+
+    async def do_extend(self, additional_time: Seconds, replace_ttl: bool) -> Literal[True]:
+        """The step of `extend` that a subclass may override."""
+        return await drive(self._translated(self._extend("extend", additional_time, replace_ttl)))
+
+    async def do_reacquire(self) -> Literal[True]:
+        """The step of `reacquire` that a subclass may override."""
+        return await drive(self._translated(self._extend("reacquire", self.timeout, replaces=True)))
 
     async def __aenter__(self) -> Lock:
         if not await self.acquire():
             raise self._not_acquired()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await drive(self._exit(self.release))
+    async def __aexit__(
+        self, kind: object = None, error: Optional[BaseException] = None, trace: object = None
+    ) -> None:
+        await drive(self._exit(self.release, error))
 
 
 def _task() -> Optional[asyncio.Task[Any]]:

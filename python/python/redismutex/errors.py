@@ -93,15 +93,17 @@ class MutexConfigError(MutexError, ValueError):
 
 
 @cache
-def _unavailable_as(base: type[MutexUnavailableError], *also: type[Exception]) -> Any:
+def _extended(base: type[MutexError], *also: type[Exception]) -> Any:
     """A subclass of `base` that also derives from the clients' errors in `also`."""
 
     def reduce(self: MutexError) -> tuple[Callable[..., MutexError], tuple[Any, ...]]:
         if isinstance(self, MutexPausedError):
             return _paused, (str(self), self.key, self.retry_after)
+        if isinstance(self, MutexConfigError):
+            return _refused, (str(self), self.key)
         return _unavailable, (str(self), self.key)
 
-    def init(self: MutexUnavailableError, message: str, *details: Any, **named: Any) -> None:
+    def init(self: MutexError, message: str, *details: Any, **named: Any) -> None:
         base.__init__(self, message, *details, **named)
         # The built-in base does not call `super().__init__`, so initialize each client's error.
         for one in also:
@@ -117,21 +119,27 @@ def _unavailable_as(base: type[MutexUnavailableError], *also: type[Exception]) -
     return type(base.__name__, (base, *also), names)
 
 
-def _client_errors() -> list[Any]:
-    """The `ConnectionError` of each imported client library, which programs for 1.0.0 catch."""
+def _client_errors(name: str = "ConnectionError") -> list[Any]:
+    """The class `name` of each imported client library. Programs for 1.0.0 catch the default."""
     clients = [sys.modules.get(f"{client}.exceptions") for client in ("redis", "valkey")]
-    return [client.ConnectionError for client in clients if client is not None]
+    return [getattr(client, name) for client in clients if client is not None]
 
 
 def _unavailable(message: str, key: Optional[Key]) -> MutexUnavailableError:
     """Builds a `MutexUnavailableError` that is also each of `_client_errors`."""
-    error: MutexUnavailableError = _unavailable_as(MutexUnavailableError, *_client_errors())(message, key)
+    error: MutexUnavailableError = _extended(MutexUnavailableError, *_client_errors())(message, key)
     return error
 
 
 def _paused(message: str, key: Optional[Key], retry_after: float) -> MutexPausedError:
     """Builds a `MutexPausedError` that is also each of `_client_errors`."""
-    error: MutexPausedError = _unavailable_as(MutexPausedError, *_client_errors())(message, key, retry_after)
+    error: MutexPausedError = _extended(MutexPausedError, *_client_errors())(message, key, retry_after)
+    return error
+
+
+def _refused(message: str, key: Optional[Key]) -> MutexConfigError:
+    """Builds a `MutexConfigError` that programs for redis-py's lock catch too."""
+    error: MutexConfigError = _extended(MutexConfigError, *_client_errors("ResponseError"))(message, key)
     return error
 
 

@@ -59,32 +59,51 @@ class Lock(BaseLock):
         if isinstance(sleep, bool):
             # `blocking` comes first in `threading.Lock` and in redis-py 3.
             sleep, blocking = None, sleep
-        return drive(self._acquire(sleep, blocking, blocking_timeout, token))
+        return drive(self._translated(self._acquire(sleep, blocking, blocking_timeout, token)))
 
     def release(self) -> None:
         """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
         drive(self._release())
 
     def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
-        """Adds `additional_time` to the rest of the lease, or with `replace_ttl` replaces it."""
-        return drive(self._extend("extend", additional_time, replace_ttl))
+        """Adds `additional_time` to the rest of the lease, or with `replace_ttl` replaces it. If no
+        time would be left, the lease stays as it is."""
+        self._check_extension("extend")
+        return self.do_extend(additional_time, replace_ttl)
 
     def reacquire(self) -> Literal[True]:
         """Sets the lease to `timeout` again."""
-        return drive(self._extend("reacquire", self.timeout, replaces=True))
+        self._check_extension("reacquire")
+        return self.do_reacquire()
 
     def locked(self) -> bool:
         """Whether any client holds the lock."""
-        return self._inspect() is not None
+        return drive(self._translated(self._locked()))
 
     def owned(self) -> bool:
         """Whether the server has the lock under `local.token`."""
-        return drive(self._owned())
+        return drive(self._translated(self._owned()))
+
+    def do_acquire(self, token: Token) -> bool:
+        """One plain `SET NX`. `acquire` polls an override of this method, as with `token`."""
+        return bool(self._plain(None).do_acquire(token))
+
+    def do_release(self, expected_token: Token) -> None:
+        """Releases the lock of `expected_token`, which may come from another process."""
+        drive(self._translated(self._do_release(expected_token)))
+
+    def do_extend(self, additional_time: Seconds, replace_ttl: bool) -> Literal[True]:
+        """The step of `extend` that a subclass may override."""
+        return drive(self._translated(self._extend("extend", additional_time, replace_ttl)))
+
+    def do_reacquire(self) -> Literal[True]:
+        """The step of `reacquire` that a subclass may override."""
+        return drive(self._translated(self._extend("reacquire", self.timeout, replaces=True)))
 
     def __enter__(self) -> Lock:
         if not self.acquire():
             raise self._not_acquired()
         return self
 
-    def __exit__(self, *_: object) -> None:
-        drive(self._exit(self.release))
+    def __exit__(self, kind: object = None, error: Optional[BaseException] = None, trace: object = None) -> None:
+        drive(self._exit(self.release, error))

@@ -11,30 +11,42 @@ from collections.abc import Generator
 from functools import partial
 from importlib import import_module
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, Union
+from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union
 
 from .. import _calls, _core, _log
-from .._blocks import is_held_under
+from .._blocks import handle_release_error, is_held_under
+from .._frameworks.common import renewing
 from .._keys import KeyLike, Name
 from .._redis_py import detection, proxies
-from .._settings import WHOLE_LOCK, NamedLockOptions, Seconds, seconds, takes
+from .._runtime.lease_log import kept_guards
+from .._settings import WHOLE_LOCK, NamedLockOptions, Seconds, UnsetInt, choice, seconds, takes
 from .._transport.client.commands import Action
 from .._types import NewLease
-from ..errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexPausedError, _SelfWaitError
+from .._warn import warn_caller
+from ..errors import (
+    BlockTimeExceedError,
+    LockLost,
+    MutexConfigError,
+    MutexPausedError,
+    _refused,
+    _SelfWaitError,
+)
+from . import redis_py_hooks as hooks
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+T = TypeVar("T")
 Token = Union[str, bytes]
+#: What `acquire` does if a failover pause is why it does not get the lock.
+OnPause = Literal["return_false", "raise"]
 
 # The owner tokens that this package makes. Others may not be unique, so they are never retried.
 _OWN_TOKEN = re.compile(rb"(~share:\d+:\d+:)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # A shorter lease could end before its reply is read, so a shorter `timeout` is set afterwards.
 _SHORTEST_FIRST_LEASE_SECONDS = 1.0
 _RETRY_SECONDS = 2.0
-
-# The guards of locks without a timeout, by owner token. They outlive their `Lock` objects.
-_renewed: dict[object, Any] = {}
+_MILLISECOND = 0.001
 
 
 @takes(NamedLockOptions)
@@ -44,6 +56,18 @@ class BaseLock:
     _mutex_class: Any
     #: The module of redis-py or valkey-py that has the class which this one stands in for.
     _module: str
+
+    lua_release: Any = hooks.DefaultScript()
+    lua_extend: Any = hooks.DefaultScript()
+    lua_reacquire: Any = hooks.DefaultScript()
+    LUA_RELEASE_SCRIPT: Any = hooks.DefaultScript()
+    LUA_EXTEND_SCRIPT: Any = hooks.DefaultScript()
+    LUA_REACQUIRE_SCRIPT: Any = hooks.DefaultScript()
+
+    if TYPE_CHECKING:
+
+        def do_acquire(self, token: Token) -> Any: ...
+        def do_release(self, expected_token: Token) -> Any: ...
 
     def __init__(
         self,
@@ -55,6 +79,8 @@ class BaseLock:
         blocking_timeout: Optional[Seconds] = None,
         thread_local: bool = True,
         raise_on_release_error: bool = True,
+        *,
+        on_pause: OnPause = "return_false",
         **settings: Unpack[NamedLockOptions],
     ) -> None:
         """`redis`: a client or a URL. `name`: the key. `timeout`: the seconds after which the lock
@@ -63,8 +89,11 @@ class BaseLock:
         for how long. `thread_local`: whether each thread has its own `local.token`.
         `raise_on_release_error`: whether the end of a `with` block raises for a lost lock.
 
-        The other settings are those of `RedisMutex`. `expiry` is the lease of a renewed lock, and
-        the longest that a waiter is handed."""
+        `on_pause`: with `"raise"`, `acquire` raises `MutexPausedError` instead of returning `False`
+        if a failover pause, and not a holder, kept it from the lock.
+
+        The other settings are those of `RedisMutex`. `expiry` is the lease of a lock without a
+        `timeout`, 30 s by default. With a `timeout`, it is the longest that a waiter is handed."""
         if self._module == "lock" and detection.is_async_client(redis):
             raise TypeError("an asyncio client needs redismutex.aio.Lock, not redismutex.Lock")
         self.name = name
@@ -74,11 +103,17 @@ class BaseLock:
         self.blocking_timeout = blocking_timeout
         self.thread_local: bool = bool(thread_local)
         self.raise_on_release_error = raise_on_release_error
+        self._on_pause = choice(OnPause, "on_pause", on_pause)
         # Not a subclass of `threading.local`, which gevent may replace after this import.
         self.local: Any = threading.local() if thread_local else SimpleNamespace()
         self.local.token = None
         delay = _duration("sleep", sleep)
         self._mutex = self._mutex_class(redis, block_time=None, delay=delay, renew=not timeout, **settings)
+        if self._is_overridden("register_scripts") and self._can_use("register_scripts"):
+            self.register_scripts()
+
+    def register_scripts(self) -> None:
+        """Does nothing. The constructor calls an override, as in redis-py."""
 
     @property
     def redis(self) -> Any:
@@ -108,8 +143,12 @@ class BaseLock:
         wait = self.blocking_timeout if wait is None else wait
         wait = _core.LONGEST if wait is None else _duration("blocking_timeout", wait)
         sleep = _duration("sleep", self.sleep if sleep is None else sleep)
-        if token is not None:
+        is_hooked = self._is_overridden("do_acquire") and self._can_use("do_acquire")
+        if token is not None or is_hooked:
             plain = self._plain(None, sleep)
+            if is_hooked:
+                plain.do_acquire = self.do_acquire
+                _log.once(type(self), "do_acquire was replaced: no order, fence, renewal or failover check")
             is_acquired = yield partial(plain.acquire, blocking=blocking, blocking_timeout=wait, token=token)
             if is_acquired:
                 self.local.token = plain.local.token
@@ -118,11 +157,14 @@ class BaseLock:
         if (mutex.delay, mutex.renew) != (sleep, not self.timeout):
             mutex.delay, mutex.renew = sleep, not self.timeout
         expiry, timeout = seconds("expiry", mutex.expiry), self._timeout()
+        if timeout is None and isinstance(mutex._expiry, UnsetInt):
+            # redis-py's lock never ends here, so its users do not expect a stall to end it.
+            expiry = renewing({"longest_lease": mutex._longest_lease()})["expiry"]
         lease = expiry if timeout is None else max(timeout, _SHORTEST_FIRST_LEASE_SECONDS)
         # A waiter is handed a short lease, so that a dead one does not cost a long timeout.
         request, is_exact = partial(mutex.try_acquire, self.name, expiry=lease), lease == timeout
         while True:
-            guard = None
+            guard = pause = None
             try:
                 guard = yield request
                 if guard is not None:
@@ -130,19 +172,23 @@ class BaseLock:
                     return True
             except _SelfWaitError:
                 raise
-            except (BlockTimeExceedError, MutexPausedError, LockLost):
+            except MutexPausedError as error:
+                pause = error
+            except (BlockTimeExceedError, LockLost):
                 pass
             finally:
                 if guard is not None and self._held != guard.value.encode():
                     guard._give_back()
             left = until - _log.now()
             if left <= 0:
+                if pause is not None and self._on_pause == "raise":
+                    raise pause
                 return False
             request, is_exact = partial(mutex.acquire, self.name, block_time=left, expiry=min(lease, expiry)), False
 
     def _hold(self, guard: Any, expiry: Optional[float]) -> Generator[Action, Any, None]:
         """Makes the lock of `guard` outlive this object, after setting its lease to `expiry`."""
-        token, earlier = guard.value.encode(), _renewed.get(self._held)
+        token, earlier = guard.value.encode(), kept_guards.get(self._held)
         if earlier is not None and earlier.is_valid() and self._mutex._share != WHOLE_LOCK:
             # Its token would be overwritten, so it would be renewed until the process ends.
             raise self._error("This object already holds a share of the lock: make a Lock for each holder")
@@ -151,40 +197,63 @@ class BaseLock:
         if self.timeout:
             guard.leak()
         else:
-            _renewed[token] = guard
+            kept_guards[token] = guard
         self.local.grant = token, guard.fence, _log.now() + self._mutex._min_hold
         self.local.token = token
 
     def _release(self) -> Generator[Action, Any, None]:
-        held = self._held
-        token = self._token("release")
-        guard = _renewed.pop(token, None)
+        held, token = self._held, self._token("release")
         try:
+            yield partial(self.do_release, token)
+        except self._errors().LockNotOwnedError:
+            self._forget(held)
+            raise
+        finally:
+            # An override of `do_release` need not call ours.
+            _stop_renewal(token)
+        self._forget(held)
+
+    def _do_release(self, expected: Token) -> Generator[Action, Any, None]:
+        token = _as_bytes(expected)
+        guard = kept_guards.get(token)
+        try:
+            if self._uses_script("release"):
+                yield from self._run_script("release", token)
             # The guard is invalid in a forked child, which therefore releases by token.
-            if guard is not None and guard.is_valid():
-                yield guard.release
+            elif guard is not None and guard.is_valid():
+                yield kept_guards.pop(token, guard).release
             elif _OWN_TOKEN.fullmatch(token):
-                yield from self._set_lease(token, self._min_hold_left() or None)
+                yield from self._set_lease(token, self._min_hold_left(token) or None)
             else:
                 yield self._plain(token).release
         except (LockLost, self._errors().LockNotOwnedError):
-            self._forget(held)
             raise self._not_owned("release") from None
-        self._forget(held)
+        finally:
+            _stop_renewal(token)
 
     def _forget(self, token: Optional[Token]) -> None:
         # Another task or thread may have acquired through this object during the release.
         if self._held is token:
             self.local.token = None
 
+    def _check_extension(self, action: str) -> None:
+        self._token(action)
+        if not self.timeout:
+            raise self._error(f"Cannot {action} a lock with no timeout")
+
     def _extend(
         self, action: str, time: Optional[Seconds], replaces: bool
     ) -> Generator[Action, Any, Literal[True]]:
         token = self._token(action)
-        if not self.timeout:
-            raise self._error(f"Cannot {action} a lock with no timeout")
         expiry = time if isinstance(time, (int, float)) else seconds("additional_time", time)
-        if not replaces:
+        if self._uses_script(action):
+            mode = ["1" if replaces else "0"] if action == "extend" else []
+            yield from self._run_script(action, token, int(expiry * 1000), *mode)
+            # The script changes only the key. Setting its new lease again updates the other keys.
+            if not (left := (yield from self._remaining(token))):
+                return True
+            expiry = left
+        elif not replaces:
             # The sum is sent instead of the difference, so that a retry does not add twice.
             remaining = yield from self._remaining(token)
             if remaining is None:
@@ -192,13 +261,40 @@ class BaseLock:
             expiry += remaining
         expiry = _duration("additional_time", expiry)
         try:
-            if _OWN_TOKEN.fullmatch(token):
-                yield from self._set_lease(token, max(expiry, self._min_hold_left()))
+            if expiry < _MILLISECOND:
+                # As in redis-py, the lease stays, because the caller goes on as the holder.
+                if not (yield from self._owned()):
+                    raise self._not_owned(action)
+            elif _OWN_TOKEN.fullmatch(token):
+                yield from self._set_lease(token, max(expiry, self._min_hold_left(token)))
             else:
                 yield partial(self._plain(token).extend, expiry, replace_ttl=True)
         except (LockLost, self._errors().LockNotOwnedError):
             raise self._not_owned(action) from None
         return True
+
+    def _is_overridden(self, method: str) -> bool:
+        # Not `__module__`, which `functools.wraps` copies to a wrapper.
+        origin = getattr(getattr(self, method), "__globals__", {})
+        return not origin.get("__name__", "").startswith("redismutex.")
+
+    def _uses_script(self, action: str) -> bool:
+        name = hooks.replaced_script(self, action)
+        return bool(name) and self._can_use(name)
+
+    def _can_use(self, hook: str) -> bool:
+        """Whether the lock is the plain key `name` of a client, as every hook assumes."""
+        if self._is_plain() and not self._mutex.prefix:
+            return True
+        warn_caller(f"{hook} is ignored: it needs a client, and no URL, prefix, limit, shared or min_hold")
+        return False
+
+    def _run_script(self, action: str, *args: Any) -> Generator[Action, Any, None]:
+        if not (yield partial(hooks.script(self, action), keys=[self.name], args=list(args), client=self.redis)):
+            raise self._not_owned(action)
+
+    def _locked(self) -> Generator[Action, Any, bool]:
+        return (yield self._inspect) is not None
 
     def _owned(self) -> Generator[Action, Any, bool]:
         if self._held is None:
@@ -217,14 +313,25 @@ class BaseLock:
         remaining: Optional[float] = next(own, holder)["remaining"]
         return remaining
 
-    def _exit(self, release: Callable[[], Any]) -> Generator[Action, Any, None]:
-        """Ends a `with` block by the public `release`, which a subclass may override."""
+    def _exit(self, release: Callable[[], Any], error: Optional[BaseException]) -> Generator[Action, Any, None]:
+        """Ends a `with` block by the public `release`, which a subclass may override. As in
+        redis-py, its failure replaces the block's `error`, unless that is to stop the caller."""
         try:
             yield release
-        except self._errors().LockError as error:
-            if self.raise_on_release_error:
+        except Exception as failure:
+            if error is not None and not isinstance(error, Exception):
+                handle_release_error(error, failure, "raise")
+            elif self.raise_on_release_error or not isinstance(failure, self._errors().LockError):
                 raise
-            _log.logger.warning("%r was not ours at the end of its block: %s", self.name, error)
+            else:
+                _log.logger.warning("%r was not ours at the end of its block: %s", self.name, failure)
+
+    def _translated(self, work: Generator[Action, Any, T]) -> Generator[Action, Any, T]:
+        """Runs `work`, and makes its `MutexConfigError` an error of the client's library too."""
+        try:
+            return (yield from work)
+        except MutexConfigError as error:
+            raise _refused(str(error), error.key).with_traceback(error.__traceback__) from error.__cause__
 
     def _inspect(self) -> Any:
         return self._mutex._call(_calls.Inspect(self._key()))
@@ -241,24 +348,27 @@ class BaseLock:
     def _timeout(self) -> Optional[float]:
         return max(seconds("timeout", self.timeout), self._mutex._min_hold) if self.timeout else None
 
-    def _min_hold_left(self) -> float:
-        token, _, until = getattr(self.local, "grant", (None, None, 0.0))
-        return max(until - _log.now(), 0.0) if token == self._held else 0.0
+    def _min_hold_left(self, token: bytes) -> float:
+        granted, _, until = getattr(self.local, "grant", (None, None, 0.0))
+        return max(until - _log.now(), 0.0) if granted == token else 0.0
 
     def _token(self, action: str) -> bytes:
         token = self._held
         if token is None:
             raise self._error(f"Cannot {action} an unlocked lock")
-        return token.encode() if isinstance(token, str) else bytes(token)
+        return _as_bytes(token)
+
+    def _is_plain(self) -> bool:
+        """Whether the client's own lock could stand in for this one."""
+        fits = detection.is_client(self.redis) and detection.is_async_client(self.redis) == (self._module != "lock")
+        return fits and self._mutex._share == WHOLE_LOCK and not self._mutex._min_hold
 
     def _plain(self, token: Optional[bytes], sleep: float = 0.1) -> Any:
         """The client's own lock, for a token that this package has not made."""
-        is_async = self._module != "lock"
-        fits = detection.is_client(self.redis) and detection.is_async_client(self.redis) == is_async
-        if not fits or self._mutex._share != WHOLE_LOCK or self._mutex._min_hold:
-            client = "an asyncio client" if is_async else "a client"
+        if not self._is_plain():
+            client = "a client" if self._module == "lock" else "an asyncio client"
             raise MutexConfigError(f"a token of your own needs {client}, and no URL, limit, shared or min_hold")
-        kind = import_module(f"{self._library()}.{self._module}").Lock
+        kind = hooks.original_lock(f"{self._library()}.{self._module}")
         plain = kind(self.redis, self._key(), self._timeout(), sleep, thread_local=False)
         plain.local.token = token
         return plain
@@ -281,6 +391,16 @@ class BaseLock:
 
     def _not_acquired(self) -> Exception:
         return self._error("Unable to acquire lock within the time specified")
+
+
+def _as_bytes(token: Token) -> bytes:
+    return token.encode() if isinstance(token, str) else bytes(token)
+
+
+def _stop_renewal(token: bytes) -> None:
+    guard = kept_guards.pop(token, None)
+    if guard is not None and guard.is_valid():
+        guard.leak()
 
 
 def _duration(name: str, value: Any) -> float:

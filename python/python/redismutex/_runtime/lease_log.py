@@ -7,7 +7,7 @@ import itertools
 import time
 import weakref
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from .. import _core, _log
 from .threads import ProcessLocal, start, starts_greenlets
@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 _THREAD_WAIT_SECONDS = 3600.0
 # A greenlet must not wait inside the extension, which would block all others.
 _GREENLET_SLEEP_SECONDS = 0.1
+
+#: The guards of each `Lock` without a timeout, by owner token. They outlive their `Lock` objects.
+kept_guards: dict[object, Any] = {}
 
 
 class LeaseLog:
@@ -61,6 +64,9 @@ class LeaseLog:
         if guard is None or guard._done:
             return
         if kind == "lost":
+            # Dropping a guard releases its lock, which a failed renewal must not do.
+            if not fault:
+                kept_guards.pop(guard.value.encode(), None)
             _log.lost(guard)
         elif kind == "failing":
             message = "renewing %r fails (%s): the lock is lost in %.1f s unless a renewal succeeds"
