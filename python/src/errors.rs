@@ -24,9 +24,10 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
         return instance.map_or_else(|error| error, PyErr::from_value);
     }
     let name = match error {
-        Error::BlockTimeExceeded { key, holder, held_for, waiting, .. } => {
-            let held_for = held_for.map(|time| time.as_secs_f64());
-            let arguments = (error.to_string(), key_object(py, key), holder, held_for, waiting);
+        Error::BlockTimeExceeded { key, holder, held_for, waiting, free_in, .. } => {
+            let [held_for, free_in] = [held_for, free_in].map(|it| it.map(|it| it.as_secs_f64()));
+            let arguments =
+                (error.to_string(), key_object(py, key), holder, held_for, waiting, free_in);
             let instance = class(py, "BlockTimeExceedError").and_then(|it| it.call1(arguments));
             return instance.map_or_else(|error| error, PyErr::from_value);
         }

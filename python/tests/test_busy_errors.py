@@ -70,3 +70,20 @@ def test_try_acquire_does_not_ask_for_the_holder(quiet_conn, key, transport):
     quiet_conn.set(key, "foreign")
     assert mutex.try_acquire(key) is None
     assert "cmdstat_zcard" not in quiet_conn.info("commandstats")
+
+
+@pytest.mark.parametrize(("settings", "kind"), WAITS)
+@pytest.mark.parametrize("limit", [None, 1])
+async def test_error_has_the_time_until_a_permit_is_free(server, conn, key, transport, settings, kind, limit):
+    settings = {**settings, "limit": limit, "transport": transport}
+    RedisMutex(conn, min_hold=3600, **settings).acquire(key).release()
+    with pytest.raises(kind) as plain:
+        RedisMutex(conn, **settings).acquire(key)
+    with pytest.raises(kind) as blocking:
+        RedisMutex(conn, min_hold=7200, **settings).acquire(key)
+    async with redis.asyncio.from_url(server.url) as client:
+        with pytest.raises(kind) as awaited:
+            await aio.RedisMutex(client, min_hold=7200, **settings).acquire(key)
+    assert plain.value.free_in is None
+    for error in (blocking.value, awaited.value, pickle.loads(pickle.dumps(blocking.value))):
+        assert 3000 < error.free_in < 3700

@@ -4,7 +4,7 @@ use crate::{Inspection, Key};
 use redismutex_core::engine::AcquireError;
 use redismutex_core::external;
 use redismutex_core::machine::{LossReason, ReleaseOutcome};
-use redismutex_core::protocol::{Fault, FaultKind, flight};
+use redismutex_core::protocol::{Fault, FaultKind, Share, flight};
 use std::fmt;
 use std::time::Duration;
 
@@ -321,6 +321,26 @@ impl Error {
         let (key, is_computing) = (key.clone(), true);
         let (holder, held_for, waiting, free_in) = Default::default();
         Self::BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing, free_in }
+    }
+
+    /// Fills in `free_in` of [`Error::BlockTimeExceeded`] for the share of the caller's owner
+    /// `token`. Public for the Python package.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_free_in(
+        mut self,
+        lock: Option<&Inspection>,
+        token: &str,
+        min_hold: Duration,
+    ) -> Self {
+        if let Self::BlockTimeExceeded { free_in, .. } = &mut self
+            && !min_hold.is_zero()
+        {
+            // The lease of a holder that still works outlasts `min_hold`, but its release cuts it.
+            let left = lock.and_then(|lock| lock.free_in(Share::of_token(token)));
+            *free_in = left.map(|left| left.min(min_hold));
+        }
+        self
     }
 
     /// Fills in the holder of [`Error::BlockTimeExceeded`]. The caller's own owner `token` is

@@ -84,7 +84,7 @@ def refusal(timeout: BlockTimeExceedError, key: Key, waits: bool, is_nested: boo
     if waits:
         return timeout
     message = re.sub(r"was (held by someone else) for the whole wait of [^:]*", r"is \1", str(timeout))
-    return MutexLockError(message, key, timeout.holder, timeout.held_for, timeout.waiting)
+    return MutexLockError(message, key, timeout.holder, timeout.held_for, timeout.waiting, timeout.free_in)
 
 
 def handle_release_error(error: Optional[BaseException], failure: Exception, on_lost: str) -> None:

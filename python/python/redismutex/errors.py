@@ -38,11 +38,15 @@ class _BusyError(MutexError):
     """The base class of `MutexLockError` and `BlockTimeExceedError`.
 
     `holder` is the holder's label, `held_for` the seconds since its grant, and `waiting` the number
-    of other waiters. They are read just after the last attempt, and are `None` if unknown."""
+    of other waiters. They are read just after the last attempt, and are `None` if unknown.
+
+    With `min_hold`, `free_in` is the seconds until enough permits are free, at most `min_hold`. A
+    holder that is still working, or another caller, may make the wait longer."""
 
     holder: Optional[str]
     held_for: Optional[float]
     waiting: Optional[int]
+    free_in: Optional[float]
 
     def __init__(
         self,
@@ -51,9 +55,10 @@ class _BusyError(MutexError):
         holder: Optional[str] = None,
         held_for: Optional[float] = None,
         waiting: Optional[int] = None,
+        free_in: Optional[float] = None,
     ) -> None:
         super().__init__(message, key)
-        self.holder, self.held_for, self.waiting = holder, held_for, waiting
+        self.holder, self.held_for, self.waiting, self.free_in = holder, held_for, waiting, free_in
 
 
 class MutexLockError(_BusyError):

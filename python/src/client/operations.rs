@@ -304,10 +304,12 @@ pub(crate) fn busy_error(
     key: KeyBytes,
     token: &str,
     waited: Seconds,
+    min_hold: Seconds,
     reply: ClientReply,
 ) -> PyErr {
     let seen = external::inspected(&key.0, reply.0).ok().map(Inspection::from);
-    to_exception(py, &Error::of_busy(&key.0, waited.0).with_holder(seen, token))
+    let error = Error::of_busy(&key.0, waited.0).with_free_in(seen.as_ref(), token, min_hold.0);
+    to_exception(py, &error.with_holder(seen, token))
 }
 
 #[pyfunction]

@@ -104,19 +104,12 @@ impl MutexInner {
     }
 
     /// Asks the server for the holder, if `error` is that of a busy lock. `token` is the caller's.
-    pub(crate) async fn with_holder(&self, mut error: Error, token: &str) -> Error {
+    pub(crate) async fn with_holder(&self, error: Error, token: &str) -> Error {
         let Error::BlockTimeExceeded { key, .. } = &error else { return error };
         let (env, inspection) = (self.client.env(), self.inspect(key.as_bytes()));
         let inspection = within(env, env.now() + env.limits().late_reply(), inspection).await;
-        let (lock, min_hold) = (inspection.and_then(Result::ok), self.settings.min_hold);
-        if let Error::BlockTimeExceeded { free_in, .. } = &mut error
-            && !min_hold.is_zero()
-        {
-            // The lease of a holder that still works outlasts `min_hold`, but its release cuts it.
-            let left = lock.as_ref().and_then(|lock| lock.free_in(Share::of_token(token)));
-            *free_in = left.map(|left| left.min(min_hold));
-        }
-        error.with_holder(lock, token)
+        let lock = inspection.and_then(Result::ok);
+        error.with_free_in(lock.as_ref(), token, self.settings.min_hold).with_holder(lock, token)
     }
 
     async fn acquire_or(&self, key: &[u8], query: HolderQuery) -> Result<GuardInner, Error> {

@@ -128,9 +128,7 @@ class ClientTransport(BaseClientTransport):
             await self._clean_up(acquirer, error)
             if not isinstance(error, BlockTimeExceedError):
                 raise
-            return (
-                None if is_try else await drive(self._dialect.raise_busy(key, value, self._settings["block_time"]))
-            )
+            return None if is_try else await drive(self._dialect.raise_busy(key, value, self._settings))
         finally:
             waiter.leave(isinstance(result, _core.Grant))
         if isinstance(result, _core.Grant):

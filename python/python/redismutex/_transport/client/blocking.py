@@ -81,7 +81,7 @@ class ClientTransport(BaseClientTransport):
             self._clean_up(acquirer, error)
             if not isinstance(error, BlockTimeExceedError):
                 raise
-        return None if is_try else drive(self._dialect.raise_busy(key, value, self._settings["block_time"]))
+        return None if is_try else drive(self._dialect.raise_busy(key, value, self._settings))
 
     def _listener(self, acquirer: commands.Acquirer, settings: NativeSettings) -> Optional[PushListener]:
         dialect = self._dialect

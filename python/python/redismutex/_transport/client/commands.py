@@ -155,12 +155,12 @@ class Dialect:
             _log.once(pool_of(self.client), f"the server refuses some commands: {warning}", topic=cost)
         return exchange
 
-    def raise_busy(self, key: Name, token: str, waited: float) -> Generator[Action, Any, NoReturn]:
+    def raise_busy(self, key: Name, token: str, settings: NativeSettings) -> Generator[Action, Any, NoReturn]:
         """Raises `BlockTimeExceedError` with the holder of `key`. `token` is the caller's."""
         reply: Union[_core.Fault, _core.RequestRunner] = _core.Fault.unknown("a mocked client may have no server")
         if not (self._is_mocked or self._replaced):
             reply = yield from self.ask(_core.inspect(key), propagate=False)
-        raise _core.busy_error(key, token, waited, reply) from None
+        raise _core.busy_error(key, token, settings["block_time"], settings["min_hold"], reply) from None
 
     def _perform(self, task: Union[_core.Run, _core.Change, list[bytes]]) -> Generator[Action, Any, Any]:
         """Sends one task and returns its reply. Leaves no unread reply in the client's pool."""
