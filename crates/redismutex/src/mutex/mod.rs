@@ -149,7 +149,13 @@ impl RedisMutex {
         Self::builder(url).connect().await
     }
 
-    /// Returns a builder with the default settings.
+    /// Returns a builder with the default settings. The URL selects the topology:
+    ///
+    /// - `redis://user:password@host:6379/0` or `redis+unix:///path`: one server;
+    /// - `redis+sentinel://host1,host2,host3/service/0`: Sentinel;
+    /// - `redis+cluster://host1,host2`: a cluster.
+    ///
+    /// `rediss` in place of `redis` turns on TLS. [`Builder::node`] makes a quorum.
     pub fn builder(url: impl Into<String>) -> Builder {
         Builder(BuilderConfig::new(url.into()))
     }
