@@ -384,9 +384,10 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         """Waits until the holder of `key` is another than `seen`, and returns it; `None` means that
         the lock is free. With the holder's `label`, this follows a leader.
 
-        It asks the server every `delay`, so it may miss a short term. During a failover pause,
-        which only the native transport knows, it does not report a free lock, because the leader
-        may still restore it. Raises `MutexUnavailableError` in an outage."""
+        It asks the server every `delay`, so it may miss a short term. After a restart or a
+        failover, the leader may still restore its lock. So a lock counts as free only if two polls
+        in a row find it so, outside a failover pause, which only the native transport knows.
+        Raises `MutexUnavailableError` in an outage."""
         return drive(watch_holder(self, self._call, key, seen))
 
     def get_or_compute(

@@ -194,7 +194,7 @@ macro_rules! builder_settings {
         /// locks. By default, holders keep their locks, and free locks are granted after a pause of
         /// `longest_lease` (if unset, `expiry`, capped at a minute). A new client that connects
         /// before any earlier client has reconnected cannot detect the restart, and is granted free
-        /// locks at once.
+        /// locks at once. One that has found the server down at first does pause.
         pub fn after_restart(mut self, after: $crate::AfterRestart) -> Self {
             self.0.deployment.after_restart = Some(after);
             self

@@ -13,11 +13,11 @@ impl RedisMutex {
     /// Runs `work` in one process at a time, and stands again whenever the lock is lost.
     ///
     /// Call this in every replica. It waits for the lock without limit and renews it, whatever
-    /// `block_time` and `renew` say. If the lock is lost, the future of `work` is dropped, and after
-    /// a second this process queues again. Each term gets a fresh clone of `work`, so state that
-    /// must outlast a term belongs in an `Arc`. If `work` returns while it has the lock, `lead`
-    /// releases the lock and returns that value. With [`with_limit`](Self::with_limit), that many
-    /// processes lead at once.
+    /// `block_time` and `renew` say. If the lock is lost, the future of `work` is dropped, and
+    /// after a second this process queues again. Each term gets a fresh clone of `work`, so state
+    /// that must outlast a term belongs in an `Arc`. If `work` returns while it has the lock,
+    /// `lead` releases the lock and returns that value. With [`with_limit`](Self::with_limit), that
+    /// many processes lead at once.
     ///
     /// ```no_run
     /// # async fn publish_outbox(_: Option<redismutex::Fence>) {}
@@ -37,7 +37,8 @@ impl RedisMutex {
     /// was deleted works on until its next renewal, and tasks that it has spawned are not stopped.
     ///
     /// A candidate outlasts any outage in silence, and also a password that has changed. Let your
-    /// health check ask [`wait_trouble`](Self::wait_trouble).
+    /// health check ask [`wait_trouble`](Self::wait_trouble), and fail it if `lead` has returned an
+    /// error, as it does for a password that was wrong from the start.
     ///
     /// # Errors
     /// Only those that waiting does not mend: [`Error::Config`], [`Error::Denied`] and
@@ -65,18 +66,22 @@ impl RedisMutex {
     /// the lock is free. With the holder's [`label`](Holder::label), this follows a leader.
     ///
     /// ```no_run
-    /// # async fn run(mutex: redismutex::RedisMutex) -> Result<(), redismutex::Error> {
+    /// # async fn run(mutex: redismutex::RedisMutex) {
     /// let mut leader = None;
     /// loop {
-    ///     leader = mutex.next_holder("outbox", leader.as_ref()).await?;
+    ///     match mutex.next_holder("outbox", leader.as_ref()).await {
+    ///         Ok(next) => leader = next,
+    ///         Err(_outage) => tokio::time::sleep(std::time::Duration::from_secs(1)).await,
+    ///     }
     ///     println!("the leader is {:?}", leader.as_ref().map(|it| &it.label));
     /// }
     /// # }
     /// ```
     ///
     /// It asks the server every [`delay`](crate::Builder::delay), so it may miss a short term.
-    /// During a failover pause it does not report a free lock, because the leader may still restore
-    /// it. Several shares count as one holder; [`inspect`](Self::inspect) lists them.
+    /// After a restart or a failover, the leader may still restore its lock. So a lock counts as
+    /// free only if two polls in a row find it so, outside a failover pause. Several shares count
+    /// as one holder; [`inspect`](Self::inspect) lists them.
     ///
     /// # Errors
     /// As for [`holder`](Self::holder). An outage is an error, since the holder is then unknown.
@@ -139,9 +144,13 @@ pub(crate) async fn next_holder(
     mutex.settings.check_values().map_err(Error::config)?;
     // `Settings::delay` would poll every millisecond for a mutex that never waits.
     let (env, delay) = (mutex.client.env(), mutex.settings.delay.unwrap_or(DEFAULT_DELAY));
+    let mut was_free = false;
     loop {
         let lock = mutex.inspect_with(&mutex.prefixed(key), 0).await?;
-        let is_unknown = lock.holder.is_none() && lock.settles.is_some();
+        // A server that has just restarted shows no pause until a client asks it for a lock.
+        let is_free = lock.holder.is_none() && lock.settles.is_none();
+        let is_unknown = lock.holder.is_none() && !(is_free && was_free);
+        was_free = is_free;
         if !is_unknown && lock.holder.as_ref().map(|it| &it.value) != seen.map(|it| &it.value) {
             return Ok(lock.holder);
         }

@@ -36,7 +36,14 @@ impl RedisMutex {
     /// With a period, the first run starts at once unless that period has had its run. A
     /// calendar, like cron, skips the times more than five seconds before this call, unless it has
     /// a [`max_late`](Schedule::max_late). A failed run is tried again only with
-    /// [`retries`](Schedule::retries).
+    /// [`retries`](Schedule::retries). A run that outlasts its period is followed by one run at
+    /// once; the other periods that it has covered are skipped.
+    ///
+    /// A panic of the job passes through `try_run` and ends your loop, and with `retries` the loop
+    /// of the next replica too. To survive it, await `tokio::spawn(turn.try_run(job))`.
+    ///
+    /// The server remembers which period has had its run. If it loses its data, the current period
+    /// may run again, so pass [`Turn::due`] to a store that refuses duplicates if that matters.
     pub fn repeat(&self, key: impl AsRef<[u8]>, schedule: impl Into<Schedule>) -> Turns {
         Turns(TurnsInner::new(&self.0, key.as_ref(), schedule.into()))
     }
@@ -49,7 +56,8 @@ pub struct Turns(TurnsInner);
 
 impl Turns {
     /// Waits until this process has to do a run. An outage of the server is waited out, with pauses
-    /// of 1 to 30 s.
+    /// of 1 to 30 s. Each failed attempt is logged and counted, but does not show in
+    /// [`wait_trouble`](RedisMutex::wait_trouble).
     ///
     /// # Errors
     /// Only those that waiting does not mend: [`Error::Config`] for an invalid key or schedule and

@@ -116,8 +116,9 @@ impl Schedule {
     }
 
     /// How long [`repeat`](crate::RedisMutex::repeat) waits before this process tries a failed run
-    /// again; 10 s unless set, or less so that the tries fit into the period. Another process that
-    /// has waited for the run tries at once.
+    /// again; 10 s unless set, or less so that the tries fit into the period. It does not hold back
+    /// other replicas: each has waited for the run, and takes the next try at once. If a fault
+    /// needs time to pass, retry inside the job.
     #[must_use]
     pub fn retry_delay(self, delay: Duration) -> Self {
         Self { retry_delay: Some(delay), ..self }

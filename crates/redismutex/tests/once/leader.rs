@@ -143,6 +143,20 @@ fn stop_flag_ends_a_standby_but_not_the_release_of_a_leader() {
 }
 
 #[test]
+fn next_holder_does_not_believe_one_poll_that_finds_the_lock_free() {
+    let server = Server::start();
+    let _leader = mutex(&server).acquire("k").unwrap();
+    let proxy = Proxy::start(server.address());
+    let follower = redismutex::blocking::RedisMutex::connect(patient(proxy.url())).unwrap();
+    let seen = follower.next_holder("k", None).unwrap();
+    // As after a restart, before the leader has restored its lock.
+    server.admin().del("k");
+    proxy.clear_log();
+    assert_eq!(follower.next_holder("k", seen.as_ref()).unwrap(), None);
+    assert!(proxy.log().len() >= 2);
+}
+
+#[test]
 fn next_holder_follows_the_leader() {
     let server = Server::start();
     let follower = mutex(&server).with_delay(ms(20)).with_prefix("a:");

@@ -209,10 +209,13 @@ def watch_holder(
     if seen is not None and not isinstance(seen, Holder):
         raise TypeError(f"seen must be a Holder or None, not {type(seen).__name__}")
     call = _calls.InspectWithPause(mutex._lookup_name(key))
+    was_free = False
     while True:
         record, is_paused = yield partial(ask, call)
         holder = None if record is None else Holder._of(record)
-        # During a failover pause, the holder may still restore its lock.
-        if not (holder is None and is_paused) and (holder and holder.value) != (seen and seen.value):
+        # The holder may still restore its lock in a failover pause, which begins at the first acquire.
+        is_free = holder is None and not is_paused
+        if (holder or (is_free and was_free)) and (holder and holder.value) != (seen and seen.value):
             return holder
+        was_free = is_free
         yield max(seconds("delay", mutex.delay), _core.SHORTEST_DELAY)
