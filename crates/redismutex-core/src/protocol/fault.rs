@@ -1,5 +1,5 @@
-//! Failures of a request, classified by the error's code. Only the choice of a fallback reads the
-//! text, because `ERR` covers both unknown commands and transient failures.
+//! Failures of a request, classified by the error's code. The text counts only where the code is
+//! unknown or `ERR`, which covers both a refused command and an outage behind a proxy.
 
 use crate::text::printable;
 use std::fmt;
@@ -30,6 +30,16 @@ const REFUSALS: [&str; 17] = [
     "invalid",
     "syntax",
 ];
+/// Words of other permanent errors, which no fallback avoids.
+const MISTAKES: [&str; 7] = [
+    "password",
+    "auth",
+    "out of range",
+    "noproto",
+    "err protocol error",
+    "no such master",
+    "wrong number",
+];
 /// Words that mark a failure as transient, whatever else the error says.
 const TRANSIENT: [&str; 7] =
     ["timeout", "timed out", "killed", "try again", "too many", "exceeded", "max number"];
@@ -39,7 +49,8 @@ const TRANSIENT: [&str; 7] =
 pub enum FaultKind {
     /// The request was never written.
     NotSent,
-    /// The request was written and no reply came: it may have been executed, or may be later.
+    /// The request was written, and no reply came or an unfamiliar error, such as a proxy's
+    /// timeout. It may have been executed, or may be later.
     Unknown,
     /// The server refuses the request for now.
     Refusing,
@@ -51,7 +62,7 @@ pub enum FaultKind {
     WrongType,
     /// The server does not have the script.
     NoScript,
-    /// The server did not understand the request, or the reply is malformed.
+    /// The server did not understand the request, a script failed, or the reply is malformed.
     Nonsense,
 }
 
@@ -137,6 +148,8 @@ impl Fault {
         // the fallback to SET NX would overwrite the key, so the error is unwrapped.
         let wrapped = error.trim_start_matches("ERR ").strip_prefix("Invalid argument: ");
         let error = wrapped.filter(|inner| inner.starts_with("WRONGTYPE ")).unwrap_or(error);
+        // Cut off the arguments that a server echoes for an unknown command: one is an owner token.
+        let error = error.split(", with args beginning with").next().unwrap_or_default();
         let (code, detail) = error_inside_script(error)
             .unwrap_or_else(|| error.split_once(' ').unwrap_or((error, "")));
         let kind = match code {
@@ -147,11 +160,11 @@ impl Fault {
             | "TRYAGAIN" | "MASTERDOWN" | "MOVED" | "ASK" | "UNBLOCKED" | "SETTLING" => {
                 FaultKind::Refusing
             }
-            _ => FaultKind::Nonsense,
+            _ if mentions(error, &TRANSIENT) => FaultKind::Unknown,
+            _ if mentions(error, &REFUSALS) || mentions(error, &MISTAKES) => FaultKind::Nonsense,
+            _ => FaultKind::Unknown,
         };
         let remedy = remedy(code, detail).map(|remedy| format!(" ({remedy})")).unwrap_or_default();
-        // Cut off the arguments that a server echoes for an unknown command: one is an owner token.
-        let detail = detail.split(", with args beginning with").next().unwrap_or_default();
         let code = printable(code, MAX_CODE_BYTES);
         let detail = printable(detail, MAX_SERVER_ERROR_BYTES);
         let message = format!("{code} {detail}{remedy}");
@@ -205,7 +218,7 @@ impl Fault {
     pub fn is_command_refusal(&self) -> bool {
         let is_refusal = match self.kind {
             FaultKind::Denied => !self.is_auth_failure(),
-            FaultKind::Nonsense => self.mentions(&REFUSALS) && !self.mentions(&TRANSIENT),
+            FaultKind::Nonsense => mentions(&self.message, &REFUSALS),
             _ => false,
         };
         is_refusal && !self.code.is_empty()
@@ -213,18 +226,18 @@ impl Fault {
 
     /// Whether the server refuses EVALSHA. It may still accept EVAL.
     pub(crate) fn refuses_digests(&self) -> bool {
-        self.is_command_refusal() && self.mentions(&["evalsha"])
+        self.is_command_refusal() && mentions(&self.message, &["evalsha"])
     }
 
     /// Whether an attempt to connect may have failed because no server was running.
     pub fn may_be_outage(&self) -> bool {
         self.code.is_empty() && !self.details.rules_out_outage
     }
+}
 
-    fn mentions(&self, words: &[&str]) -> bool {
-        let message = self.message.to_ascii_lowercase();
-        words.iter().any(|word| message.contains(word))
-    }
+fn mentions(text: &str, words: &[&str]) -> bool {
+    let text = text.to_ascii_lowercase();
+    words.iter().any(|word| text.contains(word))
 }
 
 impl fmt::Display for Fault {
@@ -323,7 +336,7 @@ mod tests {
         for error in
             ["ERR -OOM", "ERR Error running @user_script: 3: -OOM x", "ERR @user_script: x: -OOM x"]
         {
-            assert_eq!(Fault::of_server(error).kind, FaultKind::Nonsense, "{error}");
+            assert_eq!(&*Fault::of_server(error).code, "ERR", "{error}");
         }
     }
 

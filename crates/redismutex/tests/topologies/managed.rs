@@ -1,6 +1,7 @@
 //! Managed servers and proxies, which keep commands from their users.
 
 use crate::{builder, ms};
+use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::server::Profile;
@@ -102,5 +103,46 @@ fn proxies_in_between_are_enough() {
     let server = Server::start();
     for proxy in [RealProxy::twemproxy(&server), RealProxy::envoy(&server)].into_iter().flatten() {
         locks(&connect(&proxy.url()), "key");
+    }
+}
+
+#[test]
+fn server_that_is_down_behind_twemproxy_is_an_outage() {
+    let server = Server::start();
+    let Some(proxy) = RealProxy::twemproxy(&server) else { return };
+    let mutex = connect(&proxy.url()).with_block_time(PATIENCE);
+    mutex.acquire("key").unwrap().release().unwrap();
+    server.kill9();
+    let error = mutex.try_acquire("key").unwrap_err();
+    assert!(matches!(error, Error::Unavailable { .. }), "{error:?}");
+    thread::scope(|scope| {
+        let waiter = scope.spawn(|| mutex.acquire("key"));
+        eventually(|| waiter.is_finished() || mutex.wait_trouble("key").is_some());
+        server.restart();
+        waiter.join().unwrap().unwrap().release().unwrap();
+    });
+}
+
+#[test]
+fn only_a_known_refusal_is_a_mistake_of_the_user() {
+    let server = Server::start();
+    server.admin().acl_setuser("app", &["on", ">secret", "~*", "&*", "+@all"]);
+    for (command, reply, is_outage) in [
+        ("EVALSHA", "ERR Connection timed out", true),
+        ("EVALSHA", "no upstream host", true),
+        ("EVALSHA", "upstream protocol error", true),
+        ("EVALSHA", "ERR user_script:1: attempt to call a nil value", false),
+        ("HELLO", "ERR Connection refused", true),
+        ("SELECT", "ERR Connection refused", true),
+        ("SELECT", "ERR DB index is out of range", false),
+    ] {
+        let proxy = Proxy::start(server.address());
+        proxy.rule(Rule::when(Matcher::command(command)).then(Action::Refuse(reply)));
+        proxy.rule(Rule::when(Matcher::command("EVAL")).then(Action::Refuse(reply)));
+        let mutex = RedisMutex::builder(format!("redis://app:secret@{}/1", proxy.address()))
+            .build()
+            .unwrap();
+        let error = mutex.with_limit(2).try_acquire("key").unwrap_err();
+        assert_eq!(matches!(error, Error::Unavailable { .. }), is_outage, "{command}: {error:?}");
     }
 }

@@ -240,6 +240,7 @@ async fn negotiate(
 async fn log_in(connection: &Connection, words: &[&str]) -> Result<Value, Fault> {
     let fault = match sent(connection.command(words)).await {
         Err(fault) if fault.kind == FaultKind::Nonsense => fault,
+        Err(fault) if fault.kind == FaultKind::NotSent && !fault.code.is_empty() => fault,
         outcome => return outcome,
     };
     // `ERR` may mean "too many clients". The server then closes the connection, which a `PING`
