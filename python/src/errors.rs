@@ -38,12 +38,18 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     exception(py, name, error.to_string(), error.key())
 }
 
-/// Logs a warning for each failover pause that is new. The library only queues these, because it
-/// must not run a log handler while it holds its own locks.
-pub(crate) fn log_pauses(py: Python<'_>) -> PyResult<()> {
-    for message in redismutex::unstable::take_pause_warnings() {
-        let logger = py.import("redismutex._log")?.getattr("logger")?;
-        logger.call_method1("warning", ("failover pause: %s", message))?;
+/// Logs each new failover pause and refused command. The library only queues these warnings,
+/// because it must not run a log handler while it holds its own locks.
+pub(crate) fn log_warnings(py: Python<'_>) -> PyResult<()> {
+    use redismutex::unstable::{take_pause_warnings, take_refusal_warnings};
+    for (format, messages) in [
+        ("failover pause: %s", take_pause_warnings()),
+        ("the server refuses some commands: %s", take_refusal_warnings()),
+    ] {
+        for message in messages {
+            let logger = py.import("redismutex._log")?.getattr("logger")?;
+            logger.call_method1("warning", (format, message))?;
+        }
     }
     Ok(())
 }

@@ -133,6 +133,7 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             label: item!(dict["label"] as String).into(),
             share: share(item!(dict["share"] as ShareOptions)),
             wait_for_release: item!(dict["wait_for_release"] as bool),
+            notices_del: item!(dict["notices_del"] as bool),
             on_unavailable: match item!(dict["on_unavailable"] as String).as_str() {
                 "compute" => OnUnavailable::Compute,
                 _ => OnUnavailable::Fail,

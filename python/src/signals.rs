@@ -1,6 +1,6 @@
 //! Waits that Python signal handlers can interrupt, and the detection of forks.
 
-use crate::errors::{log_pauses, to_exception};
+use crate::errors::{log_warnings, to_exception};
 use pyo3::prelude::*;
 use redismutex::{Error, blocking};
 use std::cell::Cell;
@@ -60,7 +60,7 @@ pub(crate) fn interruptible_until<T: Send>(
             let checked = Python::try_attach(|py| {
                 py.check_signals()?;
                 check_stop.as_ref().map(|check| check.call0(py)).transpose()?;
-                log_pauses(py)
+                log_warnings(py)
             });
             let error = checked.and_then(Result::err);
             let is_raised = error.is_some();
@@ -75,7 +75,7 @@ pub(crate) fn interruptible_until<T: Send>(
     match interrupt {
         // Dropping `outcome` releases a lock that was acquired meanwhile.
         Some(error) => Err(error),
-        None => log_pauses(py).and_then(|()| outcome.map_err(|error| to_exception(py, &error))),
+        None => log_warnings(py).and_then(|()| outcome.map_err(|error| to_exception(py, &error))),
     }
 }
 

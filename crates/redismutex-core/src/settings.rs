@@ -63,6 +63,8 @@ pub struct Settings {
     pub wait_for_release: bool,
     /// The behaviour of `get_or_compute` without its server.
     pub on_unavailable: OnUnavailable,
+    /// Whether the first waiter polls, for programs that release a lock with `DEL`.
+    pub notices_del: bool,
 }
 
 impl Default for Settings {
@@ -79,6 +81,7 @@ impl Default for Settings {
             share: ShareSettings::default(),
             wait_for_release: true,
             on_unavailable: OnUnavailable::Fail,
+            notices_del: false,
         }
     }
 }

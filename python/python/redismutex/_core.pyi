@@ -392,6 +392,9 @@ class Acquisition(_StateMachine):
     def step(self, is_first: bool = True) -> _Step:
         """The result is a `Grant`. `is_first` is ignored."""
 
+    def warning(self) -> str | None:
+        """What to log once, if the waiter has to poll."""
+
     def look(self) -> None:
         """Makes the next step a request. Call it when the lock may have become free."""
 

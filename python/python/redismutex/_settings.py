@@ -238,6 +238,8 @@ class Settings:
     _wait_for_release: bool = True
     _min_hold: float = 0.0
     _on_unavailable: OnUnavailable = "raise"
+    # For `Lock`, since programs written for redis-py may release with `DEL`.
+    _notices_del: bool = False
 
     def __init__(
         self,
@@ -487,6 +489,7 @@ class Settings:
             "share": self._share if share is None else share,
             "wait_for_release": self._wait_for_release,
             "on_unavailable": self._on_unavailable,
+            "notices_del": self._notices_del,
         }
 
     def _longest_lease(self) -> Optional[float]:

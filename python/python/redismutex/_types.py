@@ -55,6 +55,7 @@ class NativeSettings(TypedDict):
     share: ShareOptions
     wait_for_release: bool
     on_unavailable: str
+    notices_del: bool
 
 
 class FailoverSettings(TypedDict):

@@ -35,9 +35,8 @@ class Lock(BaseLock):
     - Bad arguments raise `TypeError` or `MutexConfigError`, as do an empty name and a `timeout`
       over ten years.
     - Waiting inside a `RedisMutex` block of the same key raises `MutexLockError` at once.
-    - `sleep` counts only while the holder uses another library, and where the client transport
-      polls.
-    - A release by redis-py's lock, in a process that was given the token, wakes nobody.
+    - A `sleep` below half a second counts only while the holder uses another library, and where
+      waiters have to poll. A release by redis-py's lock with our token is noticed like a `DEL`.
     - `extend` takes two requests, so that a retry adds once. Of two extensions at the same moment,
       one may be lost.
     """

@@ -78,6 +78,10 @@ impl Acquisition {
         lock(&self.0).answered(clock::now(), reply.0);
     }
 
+    fn warning(&self) -> Option<String> {
+        lock(&self.0).warning()
+    }
+
     /// Ends the current wait, so that the next `step` asks the server. Python calls this when the
     /// lock may have become free.
     fn look(&self) {

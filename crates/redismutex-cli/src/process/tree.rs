@@ -164,8 +164,8 @@ impl ProcessTree {
         std::mem::take(&mut self.refusals)
     }
 
-    /// The descendants that /proc hides. Their children may be hidden too, and then only a subreaper
-    /// finds them.
+    /// The descendants that /proc hides. Their children may be hidden too, and then only a
+    /// subreaper finds them.
     pub(crate) fn hidden(&self) -> &BTreeSet<i32> {
         &self.hidden
     }

@@ -88,6 +88,21 @@ fn a_user_without_channels_is_told_that_waiters_poll() {
     }
 }
 
+/// As on a sharded service behind one address, which refuses a channel outside the key's slot.
+#[test]
+fn scripts_that_cannot_publish_are_reported() {
+    use redismutex_testkit::proxy::{Action, Matcher, Proxy, Rule};
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    let publishes =
+        Matcher::test(|args| args[0] == b"EVAL" && args.last().unwrap() == b"redismutex:doctor");
+    proxy.rule(Rule::when(publishes).then(Action::Refuse(
+        "ERR Script attempted to access keys that do not hash to the same slot",
+    )));
+    let came = call(&proxy.url(), &["doctor"]);
+    assert_eq!((came.code, &*level(&came, "channels")), (0, "warning"), "{came:?}");
+}
+
 #[test]
 fn a_user_who_cannot_lock_is_told_the_remedy() {
     let server = Server::start();

@@ -269,6 +269,9 @@ async fn acquire_in_one_round<E: Env>(
                     _ => None,
                 };
                 acquisition.on_response(now, response);
+                if acquisition.misses_messages() {
+                    servers.node(keys).warn_of_polling(&keys.lock);
+                }
                 match &paused {
                     Some(paused) => call.faults.store(Some(paused)),
                     None => call.faults.record(acquisition.last_fault()),

@@ -2,7 +2,6 @@
 
 use super::{Env, Lane, Servers};
 use crate::external::{Error, RetriedWrite, Step};
-use crate::protocol::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,11 +20,9 @@ pub async fn write<E: Env>(
             Step::Ask(mut request) => {
                 Arc::make_mut(&mut request.keys).fence_retention = fence_retention;
                 let deadline = write.reply_deadline(env.now(), env.limits());
-                let command = request.command.clone();
+                let released = request.released_token().cloned();
                 let response = servers.ask(Lane::Callers, request, deadline).await;
-                if let Command::Release { token, .. } = &command {
-                    servers.released_by_token(token);
-                }
+                released.inspect(|token| servers.released_by_token(token));
                 write.answered(env.now(), response.reply);
             }
             Step::Wait(pause) => env.sleep_until(env.now() + pause).await,

@@ -9,7 +9,7 @@ use crate::machine::{
     self, AFTER_LEASE, Doubt, Failure, GrantedLease, LeaseState, PendingRelease, Requester,
     Subscription, WaiterId,
 };
-use crate::protocol::{AcquireReply, Fault, FaultKind, flight};
+use crate::protocol::{AcquireReply, Fault, FaultKind, PUBLISH_REFUSED, flight};
 use crate::{Instant, Settings, TimeLimits};
 use std::sync::Arc;
 use std::time::Duration;
@@ -208,6 +208,11 @@ impl Acquisition {
                 machine::Step::Failed(failure) => return Err(self.failed(failure, now)),
             }
         }
+    }
+
+    /// The warning that the driver should log once, if the waiter has to poll.
+    pub fn warning(&self) -> Option<String> {
+        self.machine.misses_messages().then(|| format!("waiters poll: {PUBLISH_REFUSED}"))
     }
 
     /// Makes the next step a request, because the lock may be free.

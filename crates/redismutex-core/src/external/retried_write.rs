@@ -8,8 +8,8 @@ use crate::{Instant, ReplyDeadline, TimeLimits};
 use std::time::Duration;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How often a lease is asked to shorten at the end that the server has just named. After that it is
-/// shortened without the condition, because another client keeps moving that end.
+/// How often a lease is asked to shorten at the end that the server has just named. After that it
+/// is shortened without the condition, because another client keeps moving that end.
 const MAX_CONDITIONAL_CUTS: u32 = 5;
 
 /// An idempotent write in progress.

@@ -24,6 +24,8 @@ const FAILOVER_CHECK_INTERVAL: Duration = Duration::from_secs(7);
 /// During a failover pause the first waiter polls this often, or every `delay` if that is longer. A
 /// proof or an operator may end the pause early.
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// With [`Settings::notices_del`], the first waiter polls this often, or every `delay` if longer.
+const DEL_CHECK_INTERVAL: Duration = Duration::from_millis(450);
 /// A waiter polls this long after the holder's lease ends, so that the key has expired.
 const AFTER_EXPIRY: Duration = Duration::from_millis(2);
 /// The server keeps a polling waiter for this long beyond three polls.
@@ -92,6 +94,10 @@ pub struct Acquisition {
     distrusts_pushed_grants: bool,
     /// The longest sleep of the first waiter, however long the holder's lease is.
     check_interval: Duration,
+    /// The same for that waiter alone, while the others stay silent.
+    del_check_interval: Duration,
+    min_hold: Duration,
+    misses_messages: bool,
 }
 
 impl Acquisition {
@@ -131,6 +137,12 @@ impl Acquisition {
             random,
             distrusts_pushed_grants: false,
             check_interval: LONGEST_SLEEP,
+            del_check_interval: match settings.notices_del {
+                true => settings.delay().max(DEL_CHECK_INTERVAL),
+                false => LONGEST_SLEEP,
+            },
+            min_hold: settings.min_hold,
+            misses_messages: false,
         };
         this.set_limits(TimeLimits::default());
         if let Some(channel) = channel.filter(|_| waits) {
@@ -210,6 +222,11 @@ impl Acquisition {
     /// Whether the waiter is queued and gets its grant by Pub/Sub.
     pub fn listens(&self) -> bool {
         matches!(self.queued, WaitMode::Listens(_))
+    }
+
+    /// Whether the waiter polls although it is subscribed, because scripts cannot publish.
+    pub fn misses_messages(&self) -> bool {
+        self.misses_messages
     }
 
     /// The queue entry, which must be removed if the acquisition ends without a guard.
@@ -306,7 +323,8 @@ impl Acquisition {
     /// Schedules a poll for the end of the holder's lease, which is in `left` (zero if unknown).
     fn watch_holder(&mut self, now: Instant, left: Duration) {
         let pause = if left.is_zero() { RECHECK_AS_FIRST } else { left + AFTER_EXPIRY };
-        self.send_at = self.send_at.min(now + pause.min(self.check_interval));
+        let longest = self.check_interval.min(self.del_check_interval);
+        self.send_at = self.send_at.min(now + pause.min(longest));
     }
 
     /// Handles a lost connection: asks again, because messages or the server itself may be gone.
@@ -336,6 +354,7 @@ impl Acquisition {
         self.timer.on_reply();
         self.last_fault = None;
         self.has_reported_caller = self.listens();
+        self.misses_messages = busy.place.is_some_and(|place| place.misses_messages);
         self.paused_until = busy.pause_left.map(|left| now + left);
         if let Some(left) = busy.pause_left.filter(|_| sent >= self.timer.retries_until()) {
             self.end = Some(Err(Failure::Unavailable(failover::fault(left))));
@@ -390,10 +409,16 @@ impl Acquisition {
     /// holder uses another library, its release sends no message, so the first three waiters poll
     /// at growing intervals. A waiter that moves to the front is told so ([`Self::watch_holder`]).
     fn sleep(&mut self, place: Option<QueuePosition>) -> Duration {
-        let polls = matches!(self.queued, WaitMode::Polls(_));
-        let Some(QueuePosition { left, ahead, foreign }) = place else {
+        let polls = self.misses_messages || matches!(self.queued, WaitMode::Polls(_));
+        let Some(QueuePosition { left, ahead, foreign, .. }) = place else {
             let pause = if polls { self.delay } else { RECHECK_AFTER_ENQUEUE.min(self.delay) };
-            return self.random.shorten(pause);
+            // A permit of a rate ends without a message, and only the second reply says when.
+            let is_first_reply = self.queue_entry().is_some() && self.queued_at.is_none();
+            return match self.min_hold {
+                min_hold if min_hold.is_zero() => self.random.shorten(pause),
+                _ if is_first_reply => Duration::ZERO,
+                min_hold => self.random.shorten(pause.min(min_hold)),
+            };
         };
         let longest = match self.paused_until {
             Some(_) => self.check_interval.min(self.delay.max(PAUSE_CHECK_INTERVAL)),
@@ -408,7 +433,8 @@ impl Acquisition {
         let stagger = Duration::from_millis(
             u64::from(ahead.min(4)) * 200 + u64::from(ahead.saturating_sub(4)) * 500,
         );
-        (lease_end.unwrap_or(self.delay) + stagger).min(LONGEST_SLEEP)
+        let longest = if ahead == 0 { self.del_check_interval } else { LONGEST_SLEEP };
+        (lease_end.unwrap_or(self.delay) + stagger).min(longest).min(LONGEST_SLEEP)
     }
 
     fn request(&self, now: Instant) -> Request {

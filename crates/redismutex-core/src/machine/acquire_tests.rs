@@ -97,6 +97,24 @@ fn wait(acquisition: &mut Acquisition, now: Instant) -> Duration {
 }
 
 #[test]
+fn waiter_for_a_rate_learns_at_once_when_the_permit_ends() {
+    let settings = Settings { min_hold: ms(100), ..Settings::default() };
+    let mut acquisition = Acquisition::new(requester(), &settings, START, Some("channel".into()));
+    for reply in [busy(), busy_at(60, 0, false)] {
+        asks(acquisition.step(START));
+        answer(&mut acquisition, START, START, reply);
+    }
+    assert_eq!(wait(&mut acquisition, START), ms(60) + AFTER_EXPIRY);
+
+    // A quorum never tells, so its waiter asks again within one `min_hold`.
+    let mut acquisition = Acquisition::new(requester(), &settings, START, None);
+    subscribe(&mut acquisition, START, Subscription::NoQueue);
+    asks(acquisition.step(START));
+    answer(&mut acquisition, START, START, busy());
+    assert!((ms(1)..=ms(100)).contains(&wait(&mut acquisition, START)));
+}
+
+#[test]
 fn free_lock_takes_one_request() {
     let mut acquisition = with_block_time(ms(5000));
     assert_eq!(asks(acquisition.step(START)), None, "the first is a plain try");

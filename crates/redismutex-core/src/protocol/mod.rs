@@ -20,7 +20,9 @@ pub use effect::{Effect, LockKind, Verdict};
 pub use fault::{Fault, FaultDetails, FaultKind};
 pub use keys::{Key, LockKeys, era_of, slot_of};
 pub use kinds::flight;
-pub use kinds::mutex::reply::{AcquireReply, BusyReply, Inspection, OwnerReply, QueuePosition};
+pub use kinds::mutex::reply::{
+    AcquireReply, BusyReply, Inspection, OwnerReply, PUBLISH_REFUSED, QueuePosition,
+};
 pub use kinds::once::{BeginReply, DuePeriod, LastRun, Turn};
 pub use kinds::share::holders::{ShareHolder, Shares};
 pub use kinds::share::{Share, ShareSettings};

@@ -177,6 +177,12 @@ impl Request {
         (self.kind().works_in_moving_slot || self.joins_flight()).then_some(script)
     }
 
+    /// The owner token, if this is a release.
+    pub(crate) fn released_token(&self) -> Option<&Arc<str>> {
+        let Command::Release { token, .. } = &self.command else { return None };
+        Some(token)
+    }
+
     /// The effect of the request on the lock.
     pub fn effect(&self) -> Effect {
         match self.command {

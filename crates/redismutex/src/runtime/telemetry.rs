@@ -6,6 +6,7 @@
 
 mod in_flight;
 pub(crate) mod pauses;
+pub(crate) mod refusals;
 
 pub(crate) use in_flight::{HoldMetrics, WaitMetrics};
 use redismutex_core::engine::{Event, EventKind};
@@ -15,6 +16,9 @@ pub(crate) fn report(event: Event) {
         && !pauses::record(server, since.as_deref(), fault)
     {
         return;
+    }
+    if let EventKind::Degraded(fault) = &event.kind {
+        refusals::record(fault);
     }
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     if matches!(std::thread::current().name(), Some("redismutex-io" | "redismutex-timer")) {
@@ -139,10 +143,16 @@ mod sinks {
                 log!(warn, "a renewal failed", fault = fault.message.as_str(), left_ms = left_ms);
             }
             EventKind::Lost { reason, fence } => {
+                let reason = match reason {
+                    redismutex_core::machine::LossReason::Expired(Some(fault)) => {
+                        format!("Expired({:?})", fault.message)
+                    }
+                    other => format!("{other:?}"),
+                };
                 log!(
                     error,
                     "lost while it was held",
-                    reason = format!("{:?}", crate::Loss::of(reason.clone())).as_str(),
+                    reason = reason.as_str(),
                     fence = fence.map(u64::from)
                 );
             }

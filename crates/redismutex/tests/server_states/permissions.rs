@@ -17,6 +17,7 @@ on_both_faces! {
     lock_whose_companions_are_denied_leaves_the_others_their_queue
     without_channels_waiters_poll_and_keep_their_order
     holder_without_channels_lets_the_next_have_it
+    if_scripts_cannot_publish_waiters_poll_with_one_warning
     wrong_password_is_told_at_once
     missing_password_is_told_at_once
     key_that_is_no_lock_is_told_and_left_alone
@@ -180,6 +181,26 @@ fn without_channels_waiters_poll_and_keep_their_order(kind: Kind) {
     }
     guard.release().unwrap();
     assert!(!bench.admin.exists("k"));
+}
+
+/// The subscription stands, as on a sharded service that refuses channels outside the key's slot.
+fn if_scripts_cannot_publish_waiters_poll_with_one_warning(kind: Kind) {
+    crate::warnings::collect();
+    let bench = Bench::new(kind);
+    let mutex = user(&bench, &["~*", "&*", "+@all", "-publish"]).block(BEYOND_PATIENCE);
+    let mut guard = mutex.acquire("k").unwrap();
+    for _ in 0..2 {
+        let waiter = mutex.acquiring("k");
+        bench.queued("k", 1);
+        // Every waiter asks once more soon after it has queued.
+        thread::sleep(ms(1000));
+        let released = Instant::now();
+        guard.release().unwrap();
+        let wait;
+        (guard, wait) = waiter.guard_after(released);
+        assert!(wait < PATIENCE, "{wait:?}");
+    }
+    crate::warnings::assert_warned_once(bench.server.port(), "waiters poll");
 }
 
 fn holder_without_channels_lets_the_next_have_it(kind: Kind) {

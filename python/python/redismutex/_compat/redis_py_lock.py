@@ -109,6 +109,7 @@ class BaseLock:
         self.local.token = None
         delay = _duration("sleep", sleep)
         self._mutex = self._mutex_class(redis, block_time=None, delay=delay, renew=not timeout, **settings)
+        self._mutex._notices_del = True
         if self._is_overridden("register_scripts") and self._can_use("register_scripts"):
             self.register_scripts()
 

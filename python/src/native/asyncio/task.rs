@@ -82,7 +82,7 @@ impl ReadyQueue {
         }
         done.iter().try_for_each(|task| task.complete(py))?;
         // Raising the error here would lose the turn's changes to the watched sockets.
-        if let Err(error) = crate::errors::log_pauses(py) {
+        if let Err(error) = crate::errors::log_warnings(py) {
             error.write_unraisable(py, None);
         }
         Ok(())

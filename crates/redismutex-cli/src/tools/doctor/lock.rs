@@ -9,6 +9,7 @@ use crate::server::voters;
 use crate::text::clean_key;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex::{Error, Value};
+use redismutex_core::protocol::PUBLISH_REFUSED;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -107,10 +108,19 @@ fn hand_off(mutex: &RedisMutex, account: &AclUser, guard: Guard) -> [Finding; 2]
             Ok(Err(error)) => Err(refused(&error, account, mutex)),
             Err(_) => Err("the waiter crashed".to_owned()),
         };
-        // Tests whether PUBLISH is allowed, on a channel that nobody subscribes to.
-        let publishing = command(mutex, &[b"PUBLISH", b"redismutex:doctor", b"-"]);
+        let publishing = publish_in_script(mutex, key);
         [channels(pushed, acquired, publishing), released]
     })
+}
+
+/// Publishes as a release does, on a channel without subscribers. A sharded service behind one
+/// address refuses that in a script with a key. A cluster uses a channel in the key's slot instead.
+fn publish_in_script(mutex: &RedisMutex, key: &[u8]) -> Result<Value, Error> {
+    const SCRIPT: &[u8] = b"return redis.call('PUBLISH', ARGV[1], '-')";
+    match mutex.address().contains("+cluster:") {
+        true => command(mutex, &[b"PUBLISH", b"redismutex:doctor", b"-"]),
+        false => command(mutex, &[b"EVAL", SCRIPT, b"1", key, b"redismutex:doctor"]),
+    }
 }
 
 fn channels(
@@ -124,11 +134,7 @@ fn channels(
         }
         (Ok(()), Some(true)) => match publishing {
             Ok(_) => Finding::ok("channels", "waiters are notified at once when it is their turn"),
-            Err(_) => Finding::warning(
-                "channels",
-                "this user may not notify waiters of their turn: they poll; \
-                 give it +publish and &redismutex:*",
-            ),
+            Err(_) => Finding::warning("channels", format!("waiters poll: {PUBLISH_REFUSED}")),
         },
         (Ok(()), Some(false)) => Finding::warning(
             "channels",

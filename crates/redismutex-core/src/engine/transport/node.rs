@@ -9,7 +9,7 @@ use crate::engine::transport::late_extensions::LateExtensions;
 use crate::engine::{Connection, Env, Event, EventKind, Inbox, Lane};
 use crate::machine::Subscription;
 use crate::protocol::plain::Dialect;
-use crate::protocol::{Fault, Key, Request};
+use crate::protocol::{Fault, FaultKind, Key, PUBLISH_REFUSED, Request};
 use crate::{ConnectionId, Instant};
 pub(crate) use connecting::Connecting;
 use connecting::DialState;
@@ -33,6 +33,7 @@ pub struct Node<E: Env> {
     dials: AtomicU32,
     /// Whether the server refuses EVALSHA but accepts EVAL.
     needs_source: AtomicBool,
+    has_warned_of_polling: AtomicBool,
     /// The server's failover state; `None` if failover protection is off.
     eras: Option<EraTracker>,
     pub(crate) outvoted: LateExtensions,
@@ -124,8 +125,19 @@ impl<E: Env> Node<E> {
             takes_messages: false,
         };
         let (dials, outvoted) = (AtomicU32::new(0), LateExtensions::default());
-        let (state, needs_source, outage) = (Mutex::new(state), false.into(), Outage::default());
-        Arc::new(Self { env, inbox, state, dials, needs_source, eras, outvoted, outage })
+        let (state, (needs_source, has_warned_of_polling, outage)) =
+            (Mutex::new(state), Default::default());
+        Arc::new(Self {
+            env,
+            inbox,
+            state,
+            dials,
+            needs_source,
+            has_warned_of_polling,
+            eras,
+            outvoted,
+            outage,
+        })
     }
 
     /// The environment for this server.
@@ -227,6 +239,13 @@ impl<E: Env> Node<E> {
     pub(crate) fn adopt_source(&self, key: &Key, refused: Fault) {
         if !self.needs_source.swap(true, Ordering::Relaxed) {
             self.degraded(key, "each request carries its whole script", refused);
+        }
+    }
+
+    /// Warns once that the scripts of this server cannot publish.
+    pub(crate) fn warn_of_polling(&self, key: &Key) {
+        if !self.has_warned_of_polling.swap(true, Ordering::Relaxed) {
+            self.degraded(key, "waiters poll", Fault::new(FaultKind::Denied, PUBLISH_REFUSED));
         }
     }
 

@@ -31,7 +31,12 @@ end
 local rank, left, foreign = call('ZRANK', queue, me), holder_left or call('PTTL', lock), 0
 if rank > 1 then rank = bury_dead() end
 if pause_left then return { now_us, math.max(left, pause_left), place_of(rank), 0, pause_left } end
-if rank <= 2 then
+-- An ACL may refuse a script's PUBLISH, and so does a sharded service behind one address. The
+-- channel of this test has no subscriber.
+local tested = window == '0' and publish((channel_of(me) or '') .. ':test', '')
+if type(tested) == 'table' then
+  foreign = 2
+elseif rank <= 2 then
   local last = pcall('GET', grant)
   local _, _, start = string.match(type(last) == 'string' and last or '', '$GRANT_RECORD()')
   if not start or string.sub(last, start, start + #holder - 1) ~= holder then foreign = 1 end

@@ -331,6 +331,8 @@ def acquire(
                 acquirer.without_scripts()
                 listener = None
             acquirer.answered(reply)
+            if isinstance(acquirer, _core.Acquisition) and (warning := acquirer.warning()):
+                _log.once(pool_of(dialect.client), warning)
             continue
         if check_stop is not None:
             check_stop()

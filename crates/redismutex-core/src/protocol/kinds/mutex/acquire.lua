@@ -13,7 +13,7 @@
 --         {server time us, left ms, place, foreign}
 --         busy, to a waiter that has queued before. left: -1 if the record has no expiry; place:
 --         how many waiters would notice the holder's death before this one; foreign: 1 if no script
---         granted the lock, so its release wakes no waiter
+--         granted the lock, so its release wakes no waiter, and 2 if scripts cannot publish
 --         {server time us, left ms, place, 0, ms}  the failover pause lasts for another ms
 --
 -- The common cases come first, with the smallest replies: formatting a reply element costs about as

@@ -16,6 +16,10 @@ pub enum AcquireReply {
     Busy(BusyReply),
 }
 
+/// Explains [`QueuePosition::misses_messages`] to the user.
+pub const PUBLISH_REFUSED: &str = "the server refuses PUBLISH in scripts: allow +publish and &redismutex:*, \
+                                   or connect to a sharded service as a cluster";
+
 /// The details of a refused acquire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BusyReply {
@@ -36,6 +40,8 @@ pub struct QueuePosition {
     pub ahead: u32,
     /// Whether the holder uses another library, so that its release wakes no waiter.
     pub foreign: bool,
+    /// Whether the server refuses a script's PUBLISH, so that no message reaches the waiter.
+    pub misses_messages: bool,
 }
 
 impl AcquireReply {
@@ -67,6 +73,7 @@ impl AcquireReply {
                 left: left.count().map(Duration::from_millis),
                 ahead: ahead.int()?.try_into().ok()?,
                 foreign: foreign.int()? == 1,
+                misses_messages: foreign.int()? == 2,
             };
             let server_us = server_us.count()?;
             return Some(Self::Busy(BusyReply { server_us, place: Some(place), pause_left }));
