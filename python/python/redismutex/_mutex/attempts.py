@@ -213,7 +213,7 @@ def watch_holder(
     while True:
         record, is_paused = yield partial(ask, call)
         holder = None if record is None else Holder._of(record)
-        # The holder may still restore its lock in a failover pause, which begins at the first acquire.
+        # The holder may restore its lock in a failover pause, which begins at the first acquire.
         is_free = holder is None and not is_paused
         if (holder or (is_free and was_free)) and (holder and holder.value) != (seen and seen.value):
             return holder
