@@ -84,7 +84,7 @@ pub(crate) struct TurnsInner {
 impl TurnsInner {
     pub(crate) fn new(mutex: &MutexInner, key: &[u8], schedule: Schedule) -> Self {
         let machine = Repeat::job(mutex.client.env().now(), schedule.rules());
-        let (mutex, key) = (mutex.clone().persistent(), Key::new(&*mutex.prefixed(key)));
+        let (mutex, key) = (mutex.clone().persistent(), Key::new(&mutex.prefixed(key)));
         Self { mutex, key, schedule, machine, last: None, ask_at: Instant(0) }
     }
 

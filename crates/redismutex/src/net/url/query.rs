@@ -117,7 +117,7 @@ pub(super) fn parse(words: &str) -> Result<Query, String> {
                 query.sentinel_ssl = merge("values of sentinel_ssl", query.sentinel_ssl, ssl)?;
             }
             "master_name" | "sentinelServiceName" => {
-                add(&mut query.master_name, "services", text()?)?
+                add(&mut query.master_name, "services", text()?)?;
             }
             "node" => query.nodes.push(text()?),
             "ssl_server_name" => add(&mut query.server_name, "server names", text()?)?,
