@@ -29,13 +29,23 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
             let arguments =
                 (error.to_string(), key_object(py, key), holder, held_for, waiting, free_in);
             let instance = class(py, "BlockTimeExceedError").and_then(|it| it.call1(arguments));
-            return instance.map_or_else(|error| error, PyErr::from_value);
+            let busy = instance.map_or_else(|error| error, PyErr::from_value);
+            return with_detail(py, busy, "_without_wait", Some(&error.describe_without_wait()));
+        }
+        Error::Denied { key, cause, .. } => {
+            let denied = exception(py, "MutexConfigError", error.to_string(), key.as_ref());
+            return with_detail(py, denied, "_code", cause.code());
         }
         Error::Lost { .. } => "LockLost",
         Error::Unavailable { .. } => "_unavailable",
         _ => "MutexConfigError",
     };
     exception(py, name, error.to_string(), error.key())
+}
+
+/// Sets a private attribute of `error`, so that the package need not parse the message.
+fn with_detail(py: Python<'_>, error: PyErr, name: &str, value: Option<&str>) -> PyErr {
+    error.value(py).setattr(name, value).err().unwrap_or(error)
 }
 
 /// Logs each new failover pause and refused command. The library only queues these warnings,

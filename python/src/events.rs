@@ -3,6 +3,7 @@
 use crate::convert::Seconds;
 use pyo3::prelude::*;
 use redismutex_core::engine::{EventKind, Observer, lock};
+use redismutex_core::machine::LossReason;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -13,8 +14,9 @@ struct EventRecord {
     lease: u64,
     /// `failing`, `recovered` or `lost`.
     kind: &'static str,
-    /// For `failing`: the cause, and the seconds until the lock is lost.
+    /// For `failing` and `lost`: the error of the last renewal, if it failed.
     fault: String,
+    /// For `failing`: the seconds until the lock is lost.
     left: f64,
 }
 
@@ -48,6 +50,9 @@ impl EventQueue {
                     ("failing", fault.to_string(), left.as_secs_f64())
                 }
                 EventKind::Renewed if changes_to(false) => ("recovered", String::new(), 0.0),
+                EventKind::Lost { reason: LossReason::Expired(Some(fault)), .. } => {
+                    ("lost", fault.to_string(), 0.0)
+                }
                 EventKind::Lost { .. } => ("lost", String::new(), 0.0),
                 _ => return,
             };

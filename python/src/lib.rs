@@ -65,6 +65,12 @@ mod _core {
         Ok(redismutex::unstable::new_token()?)
     }
 
+    /// Whether `token` has the form of an owner token that the library makes.
+    #[pyfunction]
+    fn is_generated_token(token: &[u8]) -> bool {
+        std::str::from_utf8(token).is_ok_and(redismutex::unstable::is_generated_token)
+    }
+
     /// Host, process id and `program`.
     #[pyfunction]
     fn holder_label(program: &str) -> String {

@@ -6,6 +6,7 @@ import pickle
 import time
 import weakref
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 import redis.asyncio
@@ -15,7 +16,7 @@ import valkey
 from redis.exceptions import LockNotOwnedError
 
 from conftest import PATIENCE, SHORT_LEASE, eventually, eventually_async, has_lease, leftovers, queued
-from redismutex import Lock, MutexConfigError, MutexPausedError, aio
+from redismutex import Lock, MutexConfigError, MutexPausedError, RedisMutex, aio
 from redismutex.guard import Holding
 
 HOUR = 3600
@@ -62,15 +63,25 @@ async def test_do_release_takes_the_token_of_another_object(server, conn, key, t
     await client.aclose()
 
 
+async def test_do_release_minds_the_key_and_the_kind_of_a_renewed_lock(server, conn, key):
+    holder = aio.Lock(server.url, key)
+    await holder.acquire()
+    with pytest.raises(LockNotOwnedError):
+        Lock(conn, key + "2").do_release(holder.local.token)
+    assert await holder.owned()
+    Lock(conn, key).do_release(holder.local.token)
+    assert not conn.exists(key)
+
+
 @pytest.mark.parametrize("library", [redis, valkey])
-@pytest.mark.parametrize("password", ["wrong", "right"])
-def test_refusal_is_also_an_error_of_the_client(server, conn, key, transport, library, password):
+@pytest.mark.parametrize(("password", "kind"), [("wrong", "AuthenticationError"), ("right", "NoPermissionError")])
+def test_refusal_is_also_an_error_of_the_client(server, conn, key, transport, library, password, kind):
     conn.execute_command("ACL", "SETUSER", key, "on", ">right", "+@all", "~other")
     client = library.from_url(server.url, username=key, password=password)
     lock = Lock(client, key, HOUR, transport=transport)
     lock.local.token = "00000000-0000-4000-8000-000000000000"
     for call in lock.acquire, lock.locked, lock.owned, lock.reacquire, lock.release:
-        with pytest.raises(redis.RedisError if library is redis else valkey.ValkeyError) as caught:
+        with pytest.raises(getattr(library.exceptions, kind)) as caught:
             call()
         assert isinstance(caught.value, MutexConfigError)
         copy = pickle.loads(pickle.dumps(caught.value))
@@ -181,6 +192,27 @@ async def test_failed_release_does_not_replace_a_cancellation(own_server, key, f
     task = asyncio.ensure_future(work())
     await asyncio.wait({task})
     assert task.cancelled()
+
+
+async def test_failed_release_does_not_replace_a_cancellation_of_finish(server, conn, key, transport):
+    client = redis.asyncio.from_url(server.url)
+    turn = await aio.RedisMutex(client, transport=transport).once(key, HOUR)
+    conn.delete(key)
+    conn.client_pause(100)
+    task = asyncio.ensure_future(turn.finish())
+    await asyncio.sleep(0)
+    assert task.cancel()
+    await asyncio.wait({task})
+    assert task.cancelled()
+    await client.aclose()
+
+
+def test_failed_release_does_not_replace_an_interrupt_of_finish(conn, key, monkeypatch):
+    turn = RedisMutex(conn, transport="client").once(key, HOUR)
+    conn.delete(key)
+    monkeypatch.setattr(turn._grant, "note_end", Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt):
+        turn.finish()
 
 
 def test_failed_release_does_not_replace_an_interrupt(conn, key):

@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from conftest import LONG_LEASE, PATIENT, leftovers
-from redismutex import BlockTimeExceedError, MutexLockError, RedisMutex, aio, with_redismutex
+from redismutex import BlockTimeExceedError, Lock, MutexLockError, RedisMutex, aio, with_redismutex
 
 
 def test_recursive_function_fails_at_once(conn, key, transport):
@@ -87,3 +87,23 @@ async def test_run_inside_its_own_lock_fails_at_once(server, mutex, key):
     async with awaited.acquire(key + "2"):
         with pytest.raises(MutexLockError, match="wait for itself"):
             await awaited.once(key + "2", 3600)
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda mutex, key: mutex.get_or_compute(key, bytes),
+        lambda mutex, key: mutex.once(key, 3600),
+        lambda mutex, key: mutex.lead(key, lambda guard: None),
+        lambda mutex, key: Lock(mutex.redis, key).acquire(),
+    ],
+)
+async def test_call_that_never_reenters_is_advised_to_use_another_key(server, key, call):
+    mutex = RedisMutex(server.url, reentrant=True, **PATIENT)
+    with mutex.acquire(key), pytest.raises(MutexLockError, match="a key of its own") as caught:
+        call(mutex, key)
+    assert "reentrant=True" not in str(caught.value)
+    mutex = aio.RedisMutex(server.url, reentrant=True, **PATIENT)
+    async with mutex.acquire(key):
+        with pytest.raises(MutexLockError, match="a key of its own"):
+            await call(mutex, key)

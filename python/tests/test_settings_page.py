@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from conftest import ROOT
-from redismutex import RedisMutex
+from redismutex import Lock, RedisMutex
 
 # Flags of `run` that choose the command, its keys, hooks and output, or repeat a default.
 OTHER_FLAGS = [
@@ -68,6 +68,7 @@ def rust() -> dict[str, str]:
 def python() -> dict[str, str]:
     """`None` leaves the default to the core."""
     defaults = {name: it.default for name, it in inspect.signature(RedisMutex).parameters.items()}
+    defaults["on_pause"] = inspect.signature(Lock).parameters["on_pause"].default
     unset = (None, inspect.Parameter.empty)
     return {name: rust_default(name) if it in unset else plain(it) for name, it in defaults.items()}
 

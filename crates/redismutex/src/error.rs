@@ -369,6 +369,18 @@ impl Error {
         self
     }
 
+    /// The message for a caller that did not wait. Public for the Python package.
+    #[doc(hidden)]
+    pub fn describe_without_wait(&self) -> String {
+        let Self::BlockTimeExceeded { key, holder, held_for, waiting, is_computing: false, .. } =
+            self
+        else {
+            return self.to_string();
+        };
+        let holder = describe_holder(holder.as_deref(), *held_for, *waiting);
+        format!("{key:?} is held by someone else{holder}")
+    }
+
     /// Creates [`Error::Lost`].
     pub fn of_loss(key: impl AsRef<[u8]>, loss: Loss) -> Self {
         Self::Lost { key: Key::new(key.as_ref()), loss }

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import re
 import sys
 import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from types import FrameType
 from typing import Any, Optional
@@ -69,10 +70,16 @@ def is_held_under(holder: Optional[Record], tokens: list[str]) -> bool:
     return 0 < len(listed) < holder["count"] and any(map(_core.share_of, tokens))
 
 
-def self_wait_error(key: Key, waits: bool) -> MutexLockError:
+def self_wait_error(key: Key, waits: bool, can_reenter: bool = True) -> MutexLockError:
+    """`can_reenter`: whether `reentrant=True` applies to this kind of call."""
+    remedy = (
+        "use the same client and reentrant=True for both acquisitions"
+        if can_reenter
+        else "give this call a key of its own, because it never re-enters a lock"
+    )
     message = (
         f"{key!r} is held by this thread or task already, which would wait for itself: acquire it once, "
-        "outside of the recursive or nested call, or use the same client and reentrant=True for both acquisitions"
+        f"outside of the recursive or nested call, or {remedy}"
     )
     return _SelfWaitError(message, key) if waits else MutexLockError(message, key)
 
@@ -83,8 +90,20 @@ def refusal(timeout: BlockTimeExceedError, key: Key, waits: bool, is_nested: boo
         return self_wait_error(key, waits)
     if waits:
         return timeout
-    message = re.sub(r"was (held by someone else) for the whole wait of [^:]*", r"is \1", str(timeout))
+    message = timeout._without_wait or str(timeout)
     return MutexLockError(message, key, timeout.holder, timeout.held_for, timeout.waiting, timeout.free_in)
+
+
+@contextmanager
+def keeping_cancellation(error: Optional[BaseException]) -> Iterator[None]:
+    """Surrounds a release after `error`. A failure of the release replaces that, unless it is to
+    stop the caller, like a cancellation or `KeyboardInterrupt`."""
+    try:
+        yield
+    except Exception as failure:
+        if error is None or isinstance(error, Exception):
+            raise
+        handle_release_error(error, failure, "raise")
 
 
 def handle_release_error(error: Optional[BaseException], failure: Exception, on_lost: str) -> None:

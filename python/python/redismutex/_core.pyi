@@ -58,6 +58,7 @@ __all__ = [
     "holder_label",
     "inspect",
     "inspected",
+    "is_generated_token",
     "new_token",
     "now",
     "share_of",
@@ -531,6 +532,7 @@ class TestServer:
     def stop(self) -> None: ...
 
 def new_token() -> str: ...
+def is_generated_token(token: bytes) -> bool: ...
 def holder_label(program: str) -> str: ...
 def url_address(url: str) -> str:
     """The URL without credentials and parameters. A `ValueError` never quotes the URL."""

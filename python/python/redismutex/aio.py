@@ -245,7 +245,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         check_work(work, is_async=True)
         candidate = Candidate(self, key)
         if await self._is_inside_block_of(candidate.name):
-            raise self_wait_error(candidate.key, waits=True)
+            raise self_wait_error(candidate.key, waits=True, can_reenter=False)
         try:
             while not candidate.is_over:
                 await asyncio.sleep(candidate.pause_left())
@@ -380,7 +380,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             begun = await self._request_grant(call, settings)
         except BlockTimeExceedError:
             if is_nested:
-                raise self_wait_error(key, waits=True) from None
+                raise self_wait_error(key, waits=True, can_reenter=False) from None
             raise
         if isinstance(begun, dict):
             return begun

@@ -77,6 +77,9 @@ class LockLost(MutexUnlockError):
 class BlockTimeExceedError(_BusyError, TimeoutError):
     """Another client held the lock for all of `block_time`. Retry later, or wait longer."""
 
+    # The core's message for a caller that did not wait.
+    _without_wait = ""
+
 
 class MutexUnavailableError(MutexError, ConnectionError):
     """The server was unreachable or did not execute the request. The lock's state is unknown."""
@@ -96,6 +99,9 @@ class MutexPausedError(MutexUnavailableError):
 class MutexConfigError(MutexError, ValueError):
     """Settings, the URL, the key or permissions are invalid: a retry does not help."""
 
+    # The first word of the server's error, if the server denied the request.
+    _code: Optional[str] = None
+
 
 @cache
 def _extended(base: type[MutexError], *also: type[Exception]) -> Any:
@@ -105,7 +111,7 @@ def _extended(base: type[MutexError], *also: type[Exception]) -> Any:
         if isinstance(self, MutexPausedError):
             return _paused, (str(self), self.key, self.retry_after)
         if isinstance(self, MutexConfigError):
-            return _refused, (str(self), self.key)
+            return _refused, (str(self), self.key, self._code)
         return _unavailable, (str(self), self.key)
 
     def init(self: MutexError, message: str, *details: Any, **named: Any) -> None:
@@ -142,9 +148,14 @@ def _paused(message: str, key: Optional[Key], retry_after: float) -> MutexPaused
     return error
 
 
-def _refused(message: str, key: Optional[Key]) -> MutexConfigError:
-    """Builds a `MutexConfigError` that programs for redis-py's lock catch too."""
-    error: MutexConfigError = _extended(MutexConfigError, *_client_errors("ResponseError"))(message, key)
+_DENIALS = {"NOAUTH": "AuthenticationError", "WRONGPASS": "AuthenticationError", "NOPERM": "NoPermissionError"}
+
+
+def _refused(message: str, key: Optional[Key], code: Optional[str]) -> MutexConfigError:
+    """Builds a `MutexConfigError` that is also what redis-py raises for the server's `code`."""
+    also = _client_errors(_DENIALS.get(code or "", "ResponseError"))
+    error: MutexConfigError = _extended(MutexConfigError, *also)(message, key)
+    error._code = code
     return error
 
 

@@ -32,13 +32,15 @@ class Lock(BaseLock):
     - `acquire(token=...)` refuses a URL, `limit`, `shared` and `min_hold`.
     - In an outage, an `acquire` that already waits goes on until `blocking_timeout`, and a
       `release` that fails keeps `local.token`. A full server raises `ConnectionError`.
+    - At the end of a `with` block, a failed release does not replace a cancellation, a
+      `KeyboardInterrupt` or a `SystemExit`.
     - Bad arguments raise `TypeError` or `MutexConfigError`, as do an empty name and a `timeout`
       over ten years.
     - Waiting inside a `RedisMutex` block of the same key raises `MutexLockError` at once.
     - A `sleep` below half a second counts only while the holder uses another library, and where
       waiters have to poll. A release by redis-py's lock with our token is noticed like a `DEL`.
     - `extend` takes two requests, so that a retry adds once. Of two extensions at the same moment,
-      one may be lost.
+      one may be lost. A replaced script runs as it is, followed by the same two requests.
     """
 
     _mutex_class = RedisMutex

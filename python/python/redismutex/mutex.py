@@ -365,7 +365,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         check_work(work, is_async=False)
         candidate = Candidate(self, key, stop)
         if self._is_inside_block_of(candidate.name):
-            raise self_wait_error(candidate.key, waits=True)
+            raise self_wait_error(candidate.key, waits=True, can_reenter=False)
         try:
             while not candidate.is_over:
                 candidate.sleep()
@@ -547,7 +547,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             return self._request_grant(call, settings, turn)
         except BlockTimeExceedError:
             if is_nested:
-                raise self_wait_error(key, waits=True) from None
+                raise self_wait_error(key, waits=True, can_reenter=False) from None
             raise
 
     def _acquire_all(self, request: KeyRequest[Guard]) -> MultiGuard:

@@ -7,6 +7,7 @@ from datetime import datetime, timezone, tzinfo
 from typing import Literal, Optional, Union
 
 from . import _core
+from ._blocks import keeping_cancellation
 from ._keys import Key
 from ._log import logger
 from ._settings import OnLost, Seconds, seconds
@@ -90,8 +91,11 @@ class Turn(Guard):
         code = checked_exit_code(exit_code)
         try:
             self._grant.note_end(code)
-        finally:
-            self.release()
+        except BaseException as error:
+            with keeping_cancellation(error):
+                self.release()
+            raise
+        self.release()
 
     def _release_after(self, error: Optional[BaseException]) -> None:
         self.finish(exit_code_of(error))

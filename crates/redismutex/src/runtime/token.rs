@@ -1,6 +1,7 @@
 //! Owner tokens: version 4 UUIDs, formatted as redismutex 1.0.0 formats them.
 
 use redismutex_core::engine::lock;
+use redismutex_core::protocol::Share;
 use std::io;
 use std::sync::{Arc, Mutex};
 
@@ -14,6 +15,13 @@ const TOKENS_PER_READ: usize = 32;
 /// If the system provides no random bytes.
 pub fn new_token() -> io::Result<String> {
     Ok(format_uuid(random_bytes()?).into_iter().map(char::from).collect())
+}
+
+/// Whether `token` has the form that [`new_token`] makes, for a mutex or for a share.
+pub fn is_generated_token(token: &str) -> bool {
+    let unique = Share::of_token(token).and(token.rsplit(':').next()).unwrap_or(token);
+    u128::from_str_radix(&unique.replace('-', ""), 16)
+        .is_ok_and(|number| format_uuid(number.to_be_bytes()) == unique.as_bytes())
 }
 
 /// A faster source of owner tokens that buffers random bytes. Must not be used after a fork.

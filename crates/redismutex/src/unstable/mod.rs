@@ -10,7 +10,7 @@ pub use crate::net::config::text_file::{describe_file, read_text};
 pub use crate::net::url::{split_urls, unquote_url};
 pub use crate::runtime::telemetry::pauses::take_pause_warnings;
 pub use crate::runtime::telemetry::refusals::take_refusal_warnings;
-pub use crate::runtime::token::new_token;
+pub use crate::runtime::token::{is_generated_token, new_token};
 pub use crate::sys::label::holder_label;
 
 #[cfg(all(unix, feature = "unstable-local"))]

@@ -5,7 +5,6 @@ Each operation is a generator of actions, as in the client transport, so both cl
 
 from __future__ import annotations
 
-import re
 import threading
 from collections.abc import Generator
 from functools import partial
@@ -14,9 +13,9 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union
 
 from .. import _calls, _core, _log
-from .._blocks import handle_release_error, is_held_under
+from .._blocks import is_held_under, keeping_cancellation, self_wait_error
 from .._frameworks.common import renewing
-from .._keys import KeyLike, Name
+from .._keys import KeyLike, Name, as_bytes, key_name
 from .._redis_py import detection, proxies
 from .._runtime.lease_log import kept_guards
 from .._settings import WHOLE_LOCK, NamedLockOptions, Seconds, UnsetInt, choice, seconds, takes
@@ -31,6 +30,7 @@ from ..errors import (
     _refused,
     _SelfWaitError,
 )
+from ..guard import Guard
 from . import redis_py_hooks as hooks
 
 if TYPE_CHECKING:
@@ -41,8 +41,6 @@ Token = Union[str, bytes]
 #: What `acquire` does if a failover pause is why it does not get the lock.
 OnPause = Literal["return_false", "raise"]
 
-# The owner tokens that this package makes. Others may not be unique, so they are never retried.
-_OWN_TOKEN = re.compile(rb"(~share:\d+:\d+:)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # A shorter lease could end before its reply is read, so a shorter `timeout` is set afterwards.
 _SHORTEST_FIRST_LEASE_SECONDS = 1.0
 _RETRY_SECONDS = 2.0
@@ -172,7 +170,7 @@ class BaseLock:
                     yield from self._hold(guard, None if is_exact else timeout)
                     return True
             except _SelfWaitError:
-                raise
+                raise self_wait_error(self._key(), waits=True, can_reenter=False) from None
             except MutexPausedError as error:
                 pause = error
             except (BlockTimeExceedError, LockLost):
@@ -217,13 +215,15 @@ class BaseLock:
     def _do_release(self, expected: Token) -> Generator[Action, Any, None]:
         token = _as_bytes(expected)
         guard = kept_guards.get(token)
+        if guard is not None and as_bytes(key_name(guard.key)) != as_bytes(self._key()):
+            raise self._not_owned("release")
         try:
             if self._uses_script("release"):
                 yield from self._run_script("release", token)
-            # The guard is invalid in a forked child, which therefore releases by token.
-            elif guard is not None and guard.is_valid():
+            # A forked child, where the guard is invalid, and the other class release by token.
+            elif guard is not None and guard.is_valid() and isinstance(guard, Guard) == (self._module == "lock"):
                 yield kept_guards.pop(token, guard).release
-            elif _OWN_TOKEN.fullmatch(token):
+            elif _core.is_generated_token(token):
                 yield from self._set_lease(token, self._min_hold_left(token) or None)
             else:
                 yield self._plain(token).release
@@ -266,7 +266,7 @@ class BaseLock:
                 # As in redis-py, the lease stays, because the caller goes on as the holder.
                 if not (yield from self._owned()):
                     raise self._not_owned(action)
-            elif _OWN_TOKEN.fullmatch(token):
+            elif _core.is_generated_token(token):
                 yield from self._set_lease(token, max(expiry, self._min_hold_left(token)))
             else:
                 yield partial(self._plain(token).extend, expiry, replace_ttl=True)
@@ -301,7 +301,7 @@ class BaseLock:
         if self._held is None:
             return False
         token = self._token("inspect")
-        if _OWN_TOKEN.fullmatch(token):
+        if _core.is_generated_token(token):
             return is_held_under((yield self._inspect), [token.decode()])
         return bool((yield self._plain(token).owned))
 
@@ -318,21 +318,20 @@ class BaseLock:
         """Ends a `with` block by the public `release`, which a subclass may override. As in
         redis-py, its failure replaces the block's `error`, unless that is to stop the caller."""
         try:
-            yield release
-        except Exception as failure:
-            if error is not None and not isinstance(error, Exception):
-                handle_release_error(error, failure, "raise")
-            elif self.raise_on_release_error or not isinstance(failure, self._errors().LockError):
+            with keeping_cancellation(error):
+                yield release
+        except self._errors().LockError as failure:
+            if self.raise_on_release_error:
                 raise
-            else:
-                _log.logger.warning("%r was not ours at the end of its block: %s", self.name, failure)
+            _log.logger.warning("%r was not ours at the end of its block: %s", self.name, failure)
 
     def _translated(self, work: Generator[Action, Any, T]) -> Generator[Action, Any, T]:
         """Runs `work`, and makes its `MutexConfigError` an error of the client's library too."""
         try:
             return (yield from work)
         except MutexConfigError as error:
-            raise _refused(str(error), error.key).with_traceback(error.__traceback__) from error.__cause__
+            refused = _refused(str(error), error.key, error._code)
+            raise refused.with_traceback(error.__traceback__) from error.__cause__
 
     def _inspect(self) -> Any:
         return self._mutex._call(_calls.Inspect(self._key()))
@@ -365,7 +364,8 @@ class BaseLock:
         return fits and self._mutex._share == WHOLE_LOCK and not self._mutex._min_hold
 
     def _plain(self, token: Optional[bytes], sleep: float = 0.1) -> Any:
-        """The client's own lock, for a token that this package has not made."""
+        """The client's own lock, for a token that this package has not made. Such a token may not
+        be unique, so its requests must not be retried."""
         if not self._is_plain():
             client = "a client" if self._module == "lock" else "an asyncio client"
             raise MutexConfigError(f"a token of your own needs {client}, and no URL, limit, shared or min_hold")

@@ -9,7 +9,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Optional, TypeVar, cast
 
 from .. import _log
-from .._blocks import handle_release_error
+from .._blocks import handle_release_error, keeping_cancellation
 from .._keys import Key, is_prefixed, mark_key
 from .._settings import OnLost, Seconds, seconds
 from .._types import AsyncGrant
@@ -221,8 +221,11 @@ class Turn(Guard):
         code = checked_exit_code(exit_code)
         try:
             await self._grant.note_end(code)
-        finally:
-            await self.release()
+        except BaseException as error:
+            with keeping_cancellation(error):
+                await self.release()
+            raise
+        await self.release()
 
     async def _release_after(self, error: Optional[BaseException]) -> None:
         await self.finish(exit_code_of(error))

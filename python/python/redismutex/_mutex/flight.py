@@ -9,7 +9,7 @@ from datetime import timedelta
 from typing import Any, Callable, Optional, Union
 
 from .. import _core, _log
-from .._blocks import refusal
+from .._blocks import refusal, self_wait_error
 from .._calls import Write
 from .._keys import KeyLike, mark_key
 from .._settings import (
@@ -86,7 +86,9 @@ class FlightCall:
         except MutexError as error:
             mark_key(error, bool(self._mutex.prefix))
             if isinstance(error, BlockTimeExceedError):
-                raise refusal(error, self.key, self._waits, is_nested) from None
+                if is_nested:
+                    raise self_wait_error(self.key, self._waits, can_reenter=False) from None
+                raise refusal(error, self.key, self._waits) from None
             if not (self._may_skip_lock and isinstance(error, MutexUnavailableError)):
                 raise
             place, _ = self._mutex._lock_id(self.name)
