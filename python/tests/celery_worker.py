@@ -55,4 +55,6 @@ class Worker:
         # A result unsubscribes when it is collected, which needs the server.
         for result in self._results:
             result.backend = None
+        # So do the results of a chord, which `send` has not seen.
+        self.app.backend.remove_pending_result = lambda result: result
         self.app.close()

@@ -1,5 +1,5 @@
-"""The example "N a second" of docs/celery.md in three worker processes, of which one is killed.
-`cargo xtask frameworks` runs it with 200 tasks."""
+"""The example "N a second" of docs/celery.md in three worker processes, of which one is killed,
+and the recipes beside an unrelated task. `cargo xtask frameworks` has 200 and 150 tasks."""
 
 import collections
 import json
@@ -7,8 +7,10 @@ import os
 import signal
 import time
 
+import pytest
+
 from celery_worker import Worker
-from conftest import LONG_LEASE, eventually, requests
+from conftest import LONG_LEASE, eventually, queued, requests
 from redismutex import RedisMutex
 from test_documents import example
 
@@ -24,7 +26,8 @@ from redismutex import RedisMutex
 
 app.conf.update(task_default_queue=queue, worker_lost_wait=0.5)
 # A waiter that polled would make hundreds of requests.
-call_partner.mutex_settings["delay"] = 0.001
+# With `block_time`, as on a queue of their own.
+call_partner.mutex_settings.update(delay=0.001, block_time=2)
 observer = RedisMutex(app.conf.mutex_conn)
 
 @celery.signals.task_postrun.connect
@@ -51,13 +54,17 @@ def smallest_gap(times):
     return min(later - earlier for earlier, later in zip(times, times[5:]))
 
 
+def recipe(heading, server):
+    tasks = "queue = app.conf.task_default_queue\n" + example("celery.md", heading)
+    return tasks.replace("localhost:6379/0", "localhost:6379/1").replace(
+        "localhost:6379", f"127.0.0.1:{server.port}"
+    )
+
+
 def test_five_tasks_a_second_with_a_kill(own_server, tmp_path):
     server = own_server()
     conn = server.client()
-    tasks = "queue = app.conf.task_default_queue\n" + example("celery.md", "N a second") + PARTNER
-    tasks = tasks.replace("localhost:6379/0", "localhost:6379/1").replace(
-        "localhost:6379", f"127.0.0.1:{server.port}"
-    )
+    tasks = recipe("N a second", server) + PARTNER
     with Worker(tmp_path, tasks, server.port, server.url, processes=3) as worker:
         # Three processes alone never wait for as long as `block_time`.
         with RedisMutex(conn, expiry=LONG_LEASE).acquire("partner-api"):
@@ -93,3 +100,69 @@ def test_five_tasks_a_second_with_a_kill(own_server, tmp_path):
     assert attempts == expected
     # The redelivery looks at the killed worker's claim once a second.
     assert scripts < 20 * sum(states.values()) + 5 * seconds
+
+
+# Follows an example, whose settings it leaves alone. It replaces the functions that the bodies call.
+BACKLOG = """
+import contextlib, types
+
+app.conf.update(task_default_queue=queue)
+
+def urlopen(*_, **__):
+    conn.rpush("starts", time.time())
+    return contextlib.nullcontext(types.SimpleNamespace(status=200))
+
+def print(*_):
+    urlopen()
+    time.sleep(0.2)
+
+@app.task
+def unrelated(sent):
+    conn.rpush("waits", time.time() - sent)
+
+@celery.signals.task_prerun.connect
+def count(**_):
+    conn.incr("deliveries")
+"""
+
+
+@pytest.mark.parametrize(("heading", "name"), [("N a second", "call_partner"), ("One at a time", "import_feed")])
+def test_backlog_does_not_starve_an_unrelated_task(own_server, tmp_path, heading, name):
+    """The gate asserts only the order. The times are asserted at full size."""
+    server, backlog = own_server(), min(TASKS, 150)
+    conn = server.client()
+    with Worker(tmp_path, recipe(heading, server) + BACKLOG, server.port, server.url, processes=4) as worker:
+
+        def wait_of_unrelated():
+            worker.send("unrelated", time.time(), ignore_result=True)
+            return float(eventually(lambda: conn.lpop("waits")))
+
+        def send_backlog():
+            for number in range(backlog):
+                worker.send(name, number, ignore_result=True)
+
+        wait_of_unrelated()
+        if backlog < 150:
+            key = "import" if name == "import_feed" else "partner-api"
+            with RedisMutex(conn, expiry=LONG_LEASE).acquire(key):
+                send_backlog()
+                # A task that waits in its worker joins the lock's queue.
+                eventually(lambda: queued(conn, key) or int(conn.get("deliveries")) > backlog)
+                assert not queued(conn, key)
+                wait_of_unrelated()
+            eventually(lambda: conn.llen("starts"))
+            return
+        send_backlog()
+        waits = []
+        for started in range(0, backlog, 10):
+            waits.append(wait_of_unrelated())
+            eventually(lambda n=started: conn.llen("starts") >= n + 10)
+    starts = sorted(map(float, conn.lrange("starts", 0, -1)))
+    rate, gap = (backlog - 1) / (starts[-1] - starts[0]), smallest_gap(starts)
+    print(
+        f"Celery, {heading}: {backlog} tasks in {int(conn.get('deliveries'))} deliveries, {rate:.2f} a second; "
+        f"six starts took at least {gap:.4f} s; an unrelated task waited at most {max(waits):.2f} s; "
+        f"load {os.getloadavg()[0]:.1f}"
+    )
+    assert len(starts) == backlog and max(waits) < 5
+    assert name == "import_feed" or (rate > 4 and gap >= 0.999)

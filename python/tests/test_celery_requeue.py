@@ -1,5 +1,6 @@
 """`"requeue"` and `min_hold` of Celery tasks: in a real worker, and called as a worker does."""
 
+import contextlib
 import json
 import logging
 import uuid
@@ -8,12 +9,13 @@ from unittest import mock
 
 import celery
 import pytest
-from celery.exceptions import Ignore, Reject
+from celery.exceptions import Ignore, Reject, Retry
+from kombu import Exchange, Queue
 from kombu.exceptions import OperationalError
 
 from celery_worker import Worker
-from conftest import LIMITS, LONG_LEASE, PATIENCE, eventually, queued
-from redismutex import MutexLockError, RedisMutex, with_redismutex
+from conftest import LIMITS, LONG_LEASE, PATIENCE, Stopwatch, eventually, queued
+from redismutex import MutexLockError, MutexPausedError, RedisMutex, with_redismutex
 from redismutex.celery import MutexTask
 from test_pause import pause
 
@@ -89,13 +91,14 @@ def define(function, **options):
     return app.task(function, name=str(uuid.uuid4()), lazy=False, shared=False, **options)
 
 
-def based(url, key, function, settings=(), **options):
+def based(url, key, function, settings=(), on_busy="requeue", **options):
     options.update(mutex_conn=url, mutex_key=key, mutex_settings={"expiry": LONG_LEASE, **dict(settings)})
-    return define(function, base=MutexTask, mutex_on_busy="requeue", **options)
+    return define(function, base=MutexTask, mutex_on_busy=on_busy, **options)
 
 
-def decorated(url, key, function, **options):
-    locked = with_redismutex(url, key, blocking=False, on_busy="requeue", expiry=LONG_LEASE)
+def decorated(url, key, function, settings=(), on_busy="requeue", **options):
+    settings = {"blocking": "block_time" in settings, "expiry": LONG_LEASE, **dict(settings)}
+    locked = with_redismutex(url, key, on_busy=on_busy, **settings)
     return define(locked(function), **options)
 
 
@@ -112,7 +115,7 @@ def deliver(task, task_id, /, **request):
         celery._state._task_stack.pop()
 
 
-def body():
+def body(*_):
     return "done"
 
 
@@ -156,6 +159,83 @@ def test_delay_has_jitter_and_outlasts_a_pause(own_server, key, caplog, kind, st
     delays = {call.kwargs["countdown"] for call in send.call_args_list}
     assert len(delays) == 2 and all(least <= delay <= most for delay in delays)
     assert f"requeued {task.name}[{key}]" in caplog.text
+
+
+@pytest.mark.parametrize("kind", [based, decorated])
+@pytest.mark.parametrize(("min_hold", "least", "most"), [(200, 200 - PATIENCE, 201), (HOUR, 299, 300)])
+def test_task_whose_permit_is_far_off_is_requeued_at_once_until_then(
+    server, conn, key, transport, kind, min_hold, least, most
+):
+    settings = {"limit": 1, "min_hold": min_hold, "block_time": PATIENCE, "transport": transport}
+    task = kind(conn, key, body, settings, default_retry_delay=1)
+    assert deliver(task, key) == "done"
+    with mock.patch.object(task, "apply_async") as send, Stopwatch() as watch:
+        assert deliver(task, f"{key}:second") is Ignore
+    assert watch.seconds < PATIENCE / 3 and least < send.call_args.kwargs["countdown"] <= most
+
+
+@pytest.mark.parametrize("kind", [based, decorated])
+def test_task_whose_permit_is_near_waits_in_the_worker(server, key, kind):
+    task = kind(server.url, key, body, {"min_hold": 0.2, "block_time": PATIENCE})
+    assert [deliver(task, key), deliver(task, f"{key}:second")] == ["done"] * 2
+
+
+def delayed_by(seconds):
+    """The prefix of the routing key with which RabbitMQ delays a message."""
+    return ".".join(f"{seconds:028b}") + "."
+
+
+def published(task, key, **request):
+    """Delivers a task that is sent again, in an app with quorum queues. Returns that message."""
+    topic, quorum = Exchange("tasks", "topic"), {"x-queue-type": "quorum"}
+    queues = [Queue(name, topic, f"{name}.#", queue_arguments=quorum) for name in ("celery", "gpu")]
+    for queue in [*queues, Queue("plain", Exchange("plain"), "plain")]:
+        task.app.amqp.queues.add(queue)
+    transport = task.app.producer_pool.connections.connection.transport
+    # Only the broker is a mock: Celery computes the route as it does for RabbitMQ.
+    with mock.patch.object(transport, "driver_type", "amqp"), mock.patch("kombu.Producer.publish") as publish:
+        with contextlib.suppress(Retry):
+            deliver(task, key, **request)
+    return publish.call_args.kwargs
+
+
+@pytest.mark.parametrize("kind", [based, decorated])
+@pytest.mark.parametrize("on_busy", ["requeue", "retry"])
+class TestQuorumQueues:
+    @pytest.mark.parametrize(
+        ("delivered", "delay", "expected"),
+        [
+            (("tasks", "gpu.#"), 1, ("celery_delayed_27", delayed_by(1) + "gpu.#")),
+            (("tasks", "gpu.big"), 0.1, ("celery_delayed_27", delayed_by(1) + "gpu.big")),
+            (
+                ("celery_delayed_delivery", delayed_by(5) + "gpu.#"),
+                1.2,
+                ("celery_delayed_27", delayed_by(2) + "gpu.#"),
+            ),
+            (("tasks", "gpu.#"), 0, ("tasks", "gpu.#")),
+            (("plain", "plain"), 1, ("plain", "plain")),
+            (("", "plain"), 1, ("", "plain")),
+        ],
+    )
+    def test_route_is_kept_and_delay_rounded_up(self, server, conn, key, kind, on_busy, delivered, delay, expected):
+        conn.set(key, "another client", ex=LONG_LEASE)
+        task = kind(server.url, key, body, on_busy=on_busy, bind=True, default_retry_delay=delay)
+        message = published(task, key, delivery_info=dict(zip(["exchange", "routing_key"], delivered)))
+        assert (getattr(message["exchange"], "name", message["exchange"]), message["routing_key"]) == expected
+
+    def test_last_second_of_a_pause_is_rounded_up(self, server, key, kind, on_busy):
+        task = kind(server.url, key, body, on_busy=on_busy, bind=True)
+        with mock.patch.object(RedisMutex, "_call", side_effect=MutexPausedError("paused", key, 0.3)):
+            assert published(task, key)["routing_key"] == delayed_by(1) + "celery.#"
+
+
+@pytest.mark.parametrize("kind", [based, decorated])
+@pytest.mark.parametrize("on_busy", ["requeue", "retry"])
+def test_hidden_arguments_stay_hidden(server, conn, key, sent, kind, on_busy):
+    conn.set(key, "another client", ex=LONG_LEASE)
+    with contextlib.suppress(Retry):
+        deliver(kind(server.url, key, body, on_busy=on_busy, bind=True), key, argsrepr="(*)", kwargsrepr="{*}")
+    assert [(one["argsrepr"], one["kwargsrepr"]) for one in sent] == [("(*)", "{*}")]
 
 
 @pytest.mark.parametrize(("acks_late", "error"), [(True, Reject), (False, OperationalError)])

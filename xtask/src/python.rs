@@ -94,7 +94,7 @@ pub(crate) fn frameworks() -> Result {
     run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000").env("REDISMUTEX_TEST_LOAD_SECONDS", "30"))
 }
 
-/// Runs Celery's rate limit with 200 tasks, and each other job queue's recipe in its worker.
+/// Runs Celery's recipes with up to 200 tasks, and each other job queue's recipe in its worker.
 fn job_queues() -> Result {
     let venv = Venv::with_package(Suite::Rest)?;
     let mut rate = venv.command("pytest -q -s python/tests/test_celery_rate.py");

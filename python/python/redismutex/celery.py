@@ -13,6 +13,7 @@ import inspect
 import re
 import time
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Callable, Optional, Union, get_args
 
 from celery.app import utils as celery_utils
@@ -21,7 +22,14 @@ from celery.exceptions import Ignore, Reject
 from kombu.utils.json import dumps
 
 from . import _core
-from ._frameworks.celery_task import is_redelivered, log_name, requeue_later, time_limited_wait
+from ._frameworks.celery_task import (
+    acquire_unless_far_off,
+    is_redelivered,
+    log_name,
+    requeue_later,
+    retry_later,
+    time_limited_wait,
+)
 from ._frameworks.common import connect, log_skip, renewing
 from ._frameworks.templates import parameter_names, warn_if_template
 from ._log import logger
@@ -32,7 +40,6 @@ from .errors import (
     MutexConfigError,
     MutexError,
     MutexLockError,
-    MutexPausedError,
     MutexUnavailableError,
 )
 from .guard import Guard, Holder
@@ -81,10 +88,12 @@ class MutexTask(Task):  # type: ignore[misc]
     Wrong settings fail when Celery binds the task. A `limit` without a `mutex_key` gives a warning
     then, unless `mutex_settings` is a property.
 
-    A requeued task keeps its id, retry count, chain, chord, queue, priority and headers, and is
-    logged at level INFO. An eager call, a direct call and a call from within a task raise the error
-    instead. If the broker cannot be reached, a task with `acks_late` is rejected, so that it is
-    delivered again; any other task fails.
+    A requeued task keeps its id, retry count, chain, chord, queue, priority, headers and
+    `argsrepr`, and is logged at level INFO. An eager call, a direct call and a call from within a
+    task raise the error instead. If the broker cannot be reached, a task with `acks_late` is
+    rejected, so that it is delivered again; any other task fails. With `min_hold`, a task whose
+    permit is further off than `block_time` is requeued at once, until that permit is free but for
+    at most five minutes.
 
     A delivery waits for its predecessor for as long as it takes. With a `time_limit` or
     `soft_time_limit`, it waits for a tenth of that and is then requeued, which counts as no retry.
@@ -143,7 +152,7 @@ class MutexTask(Task):  # type: ignore[misc]
         except (MutexLockError, BlockTimeExceedError) as busy:
             delivery.requeue_if_wanted(busy)
             if self.mutex_on_busy == "retry":
-                raise self.retry(exc=busy) from busy
+                raise retry_later(self, busy) from busy
             if self.mutex_on_busy != "skip":
                 raise
             log_skip(delivery.name, busy.key, delivery.holder)
@@ -151,8 +160,7 @@ class MutexTask(Task):  # type: ignore[misc]
         except MutexUnavailableError as away:
             delivery.requeue_if_wanted(away)
             if self.mutex_on_busy == "retry":
-                countdown = away.retry_after if isinstance(away, MutexPausedError) else None
-                raise self.retry(exc=away, countdown=countdown) from away
+                raise retry_later(self, away) from away
             raise
         finally:
             # Holding on to the mutex keeps the shared connection open until the next call.
@@ -265,11 +273,14 @@ class _TaskDelivery:
             requeue_later(self._task, error, self._requeue_headers())
 
     def _acquire(self, mutex: RedisMutex, key: str, **options: Any) -> Guard:
+        acquire: Callable[..., Guard] = partial(mutex.acquire, key, **options)
+        if self._requeues and self._from_broker:
+            acquire = partial(acquire_unless_far_off, mutex, acquire)
         guard = mutex.try_acquire(key, **options)
         while guard is None:
             guard = self._wait_for_predecessor(mutex, key, options)
             try:
-                guard = guard or mutex.acquire(key, **options)
+                guard = guard or acquire()
             except (MutexLockError, BlockTimeExceedError):
                 # A duplicate may have taken the lock since it was seen free.
                 if not (self._from_broker and self._is_held_by_predecessor(key)):

@@ -21,7 +21,13 @@ from typing import (
     overload,
 )
 
-from ._frameworks.celery_task import acquire_if_repeated, requeue_later, task_of
+from ._frameworks.celery_task import (
+    acquire_if_repeated,
+    acquire_unless_far_off,
+    requeue_later,
+    retry_later,
+    task_of,
+)
 from ._frameworks.common import connect, log_skip, without_frames
 from ._frameworks.deferred import deferred_function, deferred_result, is_coroutine_function
 from ._frameworks.templates import parameter_names, warn_if_template
@@ -163,7 +169,10 @@ class with_redismutex(Generic[_Busy]):
                 try:
                     if self.on_busy == "skip":
                         guard = acquire_if_repeated(function, mutex, key, self._acquire)
-                    guard = guard or self._acquire(mutex, key)
+                    elif task is not None:
+                        guard = acquire_unless_far_off(mutex, functools.partial(self._acquire, mutex, key))
+                    if guard is None:
+                        guard = self._acquire(mutex, key)
                 except (MutexLockError, BlockTimeExceedError) as busy:
                     if task is not None:
                         requeue_later(task, busy, {})
@@ -237,9 +246,9 @@ class with_redismutex(Generic[_Busy]):
     def _retry_if_paused(self, error: MutexError, args: tuple[Any, ...]) -> None:
         retry = getattr(args[0] if args else None, "retry", None)
         if self.on_busy == "retry" and retry is not None and isinstance(error, MutexPausedError):
-            raise retry(exc=error, countdown=error.retry_after)
+            raise retry_later(args[0], error)
 
-    def _raise_unless_skipped(self, busy: Exception, args: tuple[Any, ...]) -> None:
+    def _raise_unless_skipped(self, busy: MutexError, args: tuple[Any, ...]) -> None:
         if self.on_busy in ("raise", "requeue"):
             raise busy
         if self.on_busy == "retry":
@@ -247,7 +256,7 @@ class with_redismutex(Generic[_Busy]):
             if retry is None:
                 raise TypeError("on_busy='retry' is for Celery tasks with bind=True") from busy
             # Raises Celery's `Retry`, which frees the worker for other tasks.
-            raise retry(exc=busy)
+            raise retry_later(args[0], busy)
 
 
 @takes(RunOptions)

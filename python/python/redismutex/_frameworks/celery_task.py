@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import math
 import random
+import re
 import sys
 import time
 from collections.abc import Iterator
@@ -21,6 +22,11 @@ from ..mutex import RedisMutex
 _WAIT_SHARE = 0.1
 # The header of a requeued message that holds its wait's id and the seconds waited so far.
 _WAITED_HEADER = "redismutex_waited"
+# A delayed message stays unacknowledged in a worker. This is below RabbitMQ's `consumer_timeout`
+# and the `visibility_timeout` of Redis and SQS, after which the broker delivers it again.
+_LONGEST_DELAY_SECONDS = 300.0
+# The delay in binary, which Celery puts before the routing key for RabbitMQ's quorum queues.
+_DELAY_PREFIX = re.compile(r"^(?:[01]\.){28}")
 
 
 def log_name(task: Any) -> str:
@@ -33,14 +39,67 @@ def is_redelivered(task: Any) -> bool:
     return bool((task.request.delivery_info or {}).get("redelivered"))
 
 
+def acquire_unless_far_off(mutex: RedisMutex, acquire: Callable[..., Any]) -> Any:
+    """Calls `acquire`, but raises at once if `min_hold` keeps the permits beyond `block_time`."""
+    if mutex._min_hold and mutex.blocking:
+        try:
+            return acquire(blocking=False)
+        except MutexLockError as busy:
+            if (busy.free_in or 0) > waiting(mutex.block_time):
+                raise
+    return acquire()
+
+
+def retry_later(task: Any, error: MutexError) -> Any:
+    """Calls `task.retry`, for `default_retry_delay` or for the rest of a failover pause."""
+    options = {"countdown": error.retry_after} if isinstance(error, MutexPausedError) else {}
+    # A decorator also accepts the `retry` method of an object that is no Celery task.
+    if hasattr(task, "signature_from_request"):
+        if _has_quorum_queues(task):
+            options["countdown"] = math.ceil(options.get("countdown", task.default_retry_delay or 0))
+        options.update(_kept_options(task))
+    return task.retry(exc=error, **options)
+
+
 def requeue_later(task: Any, error: MutexError, headers: dict[str, Any]) -> NoReturn:
-    """Requeues a delivery for `default_retry_delay`, or for the rest of a failover pause."""
+    """Requeues a delivery for `default_retry_delay`, or until a permit is free if that is later,
+    or for the rest of a failover pause."""
     usual = task.default_retry_delay or 0
-    delay = error.retry_after if isinstance(error, MutexPausedError) else usual
+    free_in = getattr(error, "free_in", None) or 0
+    least = error.retry_after if isinstance(error, MutexPausedError) else max(usual, free_in)
     # Not from `random` itself, which a task may have seeded alike in all workers.
-    delay += random.SystemRandom().uniform(0, min(delay, usual) / 2)
+    delay = least + random.SystemRandom().uniform(0, min(least, usual) / 2)
+    if _has_quorum_queues(task):
+        delay = max(math.ceil(least), int(delay))
+    delay = min(delay, max(_LONGEST_DELAY_SECONDS, 1.5 * usual))
     logger.info("requeued %s for %.1f s: %s", log_name(task), delay, str(error))
     _requeue(task, headers, delay)
+
+
+def _has_quorum_queues(task: Any) -> bool:
+    """Whether Celery leaves delays to RabbitMQ, in whole seconds. It refuses a shorter delay."""
+    return any((one.queue_arguments or {}).get("x-queue-type") == "quorum" for one in task.app.amqp.queues.values())
+
+
+def _kept_options(task: Any) -> dict[str, Any]:
+    """The options of the delivered message that Celery's `signature_from_request` loses."""
+    from kombu.entity import Exchange, Queue
+
+    options = {name: text for name in ("argsrepr", "kwargsrepr") if (text := task.request.get(name)) is not None}
+    delivery = task.request.delivery_info or {}
+    exchange = delivery.get("exchange")
+    routing_key, was_delayed = _DELAY_PREFIX.subn("", delivery.get("routing_key") or "")
+    if exchange and routing_key and _has_quorum_queues(task):
+        # Celery routes a delayed message by its `queue` alone, which a delivery does not name. So
+        # describe the route as a queue that is never declared.
+        known = (one.exchange for queue in task.app.amqp.queues.values() for one in (queue, *queue.bindings))
+        kind = (
+            "topic" if was_delayed else next((one.type for one in known if one and one.name == exchange), "direct")
+        )
+        target = Exchange(exchange, kind)  # type: ignore[no-untyped-call]
+        route = Queue(routing_key, target, routing_key, no_declare=True)  # type: ignore[no-untyped-call]
+        options.update(queue=route, exchange=exchange, routing_key=routing_key)
+    return options
 
 
 def _requeue(task: Any, headers: dict[str, Any], delay: float = 0) -> NoReturn:
@@ -52,7 +111,7 @@ def _requeue(task: Any, headers: dict[str, Any], delay: float = 0) -> NoReturn:
     # `send_task` replaces an empty `parent_id` by the running task's id, but headers override it.
     headers = {**(message.options.get("headers") or {}), **headers, "parent_id": task.request.parent_id}
     try:
-        message.apply_async(headers=headers, countdown=delay)
+        message.apply_async(headers=headers, countdown=delay, **_kept_options(task))
     except OperationalError as error:
         if task.acks_late:
             # The broker is down. A task that failed would be acknowledged when it is back.
