@@ -1,4 +1,5 @@
-//! The rustls configuration for a connection's settings. Files are read anew for each connection.
+//! The rustls configuration for a connection's settings. The files that they name are read anew
+//! for each connection.
 
 use super::verify::Verifier;
 use crate::net::config::pem::{MAX_PEM_BYTES, Pem};
@@ -11,7 +12,8 @@ use rustls::{ClientConfig, RootCertStore};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 /// Validates the settings without connecting, so that the builder reports a wrong file at once.
 pub(crate) fn check(settings: &TlsSettings) -> Result<(), String> {
@@ -65,25 +67,59 @@ fn certified_key(
 }
 
 fn verifier(settings: &TlsSettings, provider: &CryptoProvider) -> Result<Verifier, String> {
-    let mut roots = RootCertStore::empty();
     // Read even if verification is off, so that a wrong file is reported.
     let trusted = settings.roots.as_ref().map(Pem::certificates).transpose()?.unwrap_or_default();
+    let mut roots = Arc::new(RootCertStore::empty());
     if let Some(pem) = &settings.roots {
         for certificate in &trusted {
-            roots.add(certificate.clone()).map_err(|_| pem.error("a certificate is damaged"))?;
+            let added = Arc::make_mut(&mut roots).add(certificate.clone());
+            added.map_err(|_| pem.error("a certificate is damaged"))?;
         }
     } else if settings.checks != Verification::Nothing {
-        roots = system_roots()?;
+        roots = SYSTEM_ROOTS.get(Instant::now())?;
     }
     let names = settings.names.iter().filter_map(|name| ServerName::try_from(name.clone()).ok());
     let algorithms = provider.signature_verification_algorithms;
     Ok(Verifier { checks: settings.checks, roots, trusted, names: names.collect(), algorithms })
 }
 
+/// How long the system's authorities are reused, and so how late a change to them is noticed.
+const ROOTS_LIFETIME: Duration = Duration::from_secs(5);
+static SYSTEM_ROOTS: RootsCache = RootsCache(Mutex::new(None));
+
+/// The last result of [`system_roots`], which reads hundreds of files. It uses only `try_lock`,
+/// because a forked child may find the mutex locked forever.
+struct RootsCache(Mutex<Option<CachedRoots>>);
+
+/// When the authorities expire, the values of [`ROOT_VARIABLES`], and the authorities.
+type CachedRoots = (Instant, [Option<PathBuf>; 2], Arc<RootCertStore>);
+
+impl RootsCache {
+    fn get(&self, now: Instant) -> Result<Arc<RootCertStore>, String> {
+        let paths = ROOT_VARIABLES.map(variable);
+        if let Ok(Some((until, read_from, roots))) = self.0.try_lock().as_deref()
+            && now < *until
+            && *read_from == paths
+        {
+            return Ok(roots.clone());
+        }
+        let roots = Arc::new(system_roots()?);
+        if let Ok(mut last) = self.0.try_lock() {
+            *last = Some((now + ROOTS_LIFETIME, paths, roots.clone()));
+        }
+        Ok(roots)
+    }
+}
+
+const ROOT_VARIABLES: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
+
+fn variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from)
+}
+
 /// The authorities in `SSL_CERT_FILE` and `SSL_CERT_DIR`, or else the system's. If there are none,
 /// as in a bare container, the bundled public ones.
 fn system_roots() -> Result<RootCertStore, String> {
-    let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
     // Check the file's size first, because rustls-native-certs reads it without a limit.
     if let Some(path) = variable("SSL_CERT_FILE")
         && let Err(error) = File::open(&path).and_then(|file| read_text(file, MAX_PEM_BYTES))
@@ -95,7 +131,7 @@ fn system_roots() -> Result<RootCertStore, String> {
     if roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs).0 > 0 {
         return Ok(roots);
     }
-    for name in ["SSL_CERT_FILE", "SSL_CERT_DIR"] {
+    for name in ROOT_VARIABLES {
         if let Some(path) = variable(name) {
             return Err(format!("{}: no certificate can be read", describe_file(name, &path)));
         }

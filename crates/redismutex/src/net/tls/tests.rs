@@ -150,6 +150,16 @@ fn garbage_in_place_of_certificates_is_refused() {
 }
 
 #[test]
+fn system_authorities_are_read_once_in_their_lifetime() {
+    let (cache, now) = (RootsCache(Mutex::new(None)), Instant::now());
+    let first = cache.get(now).unwrap();
+    assert!(Arc::ptr_eq(&first, &cache.get(now + ROOTS_LIFETIME / 2).unwrap()));
+    assert!(!Arc::ptr_eq(&first, &cache.get(now + ROOTS_LIFETIME).unwrap()));
+    let _as_after_a_fork = cache.0.lock();
+    assert_eq!(cache.get(now).unwrap().len(), first.len());
+}
+
+#[test]
 fn system_authorities_are_those_of_ssl_cert_file() {
     const CHILD: &str = "REDISMUTEX_TEST_ROOTS";
     if let Ok(count) = std::env::var(CHILD) {

@@ -7,12 +7,13 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_t
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use std::sync::Arc;
 
 /// Checks a server's certificate as strictly as `checks` demands.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) checks: Verification,
-    pub(super) roots: RootCertStore,
+    pub(super) roots: Arc<RootCertStore>,
     /// The certificates that the user gave as authorities. A server may present one as its own.
     pub(super) trusted: Vec<CertificateDer<'static>>,
     /// Names that are accepted besides the host that was dialed.
