@@ -6,6 +6,7 @@ use crate::native::teardown::HelperThread;
 use pyo3::exceptions::PyValueError;
 use pyo3::intern;
 use pyo3::prelude::*;
+use pyo3::types::{PyCFunction, PyDict, PyTuple};
 use redismutex::unstable::{self, UrlSummary};
 use redismutex::{AfterFailover, AfterRestart, Builder, OnUnavailable, RedisMutex};
 use redismutex_core::protocol::{ShareSettings, flight};
@@ -13,6 +14,7 @@ use redismutex_core::{
     DEFAULT_EXPIRY, Deployment, LONGEST, SHORTEST_EXPIRY, check_in_quorum, check_range,
     reply_timeout_for_socket_timeout,
 };
+use std::sync::mpsc;
 use std::time::Duration;
 
 /// The URL without credentials and parameters. A `ValueError` never quotes the URL.
@@ -69,12 +71,7 @@ impl ServerSettings {
         let mut builder = self.others.into_iter().fold(first, Builder::node);
         let login = (self.username, self.password);
         if let Some(provider) = self.credentials {
-            builder = builder.credentials(move || {
-                // The exit waits, because Python aborts if it finalizes during the provider's call.
-                let _awaited = HelperThread::register();
-                Python::attach(|py| provider.call0(py)?.extract(py))
-                    .map_err(|error: PyErr| format!("the credential provider failed: {error}"))
-            });
+            builder = builder.credentials(move || ask_provider(&provider));
         } else if login != (None, None) {
             builder = builder.credentials(move || Ok(login.clone()));
         }
@@ -86,6 +83,30 @@ impl ServerSettings {
         }
         builder
     }
+}
+
+/// Calls a credential provider on a thread of Python's own. At exit, Python unwinds the threads
+/// that still run its code, which aborts the process if Rust is on their stack.
+fn ask_provider(provider: &Py<PyAny>) -> Result<(Option<String>, Option<String>), String> {
+    let (sender, outcomes) = mpsc::channel();
+    let reply = move |outcome: &Bound<'_, PyTuple>, _: Option<&Bound<'_, PyDict>>| {
+        let login = outcome.extract().and_then(|(login, error): (Bound<'_, PyAny>, Option<_>)| {
+            error.map_or_else(|| login.extract(), |error| Err(PyErr::from_value(error)))
+        });
+        let _ = sender.send(login.map_err(|error| error.to_string()));
+    };
+    let awaited_at_exit = HelperThread::register();
+    let started = Python::try_attach(|py| {
+        let start = || {
+            let arguments = (provider, PyCFunction::new_closure(py, None, None, reply)?);
+            py.import("redismutex._runtime.threads")?.call_method1("call_on_thread", arguments)
+        };
+        start().map(drop).map_err(|error| error.to_string())
+    });
+    drop(awaited_at_exit);
+    (started.unwrap_or_else(|| Err("Python has shut down".to_owned())))
+        .and_then(|()| outcomes.recv().map_err(|error| error.to_string())?)
+        .map_err(|error| format!("the credential provider failed: {error}"))
 }
 
 /// Extracts one item of a dictionary.

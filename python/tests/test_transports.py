@@ -374,10 +374,8 @@ from redismutex import aio
 class Provider(redis.CredentialProvider):
     def get_credentials(self):
         asked.append(1)
-        until = time.monotonic() + 0.8
-        while time.monotonic() < until:
+        while True:
             time.sleep(0.0001)
-        return "default", "any"
 
 class Slow:
     def __del__(self, sleep=time.sleep):

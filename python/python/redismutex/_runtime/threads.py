@@ -6,6 +6,7 @@ thread-dependent state is created on first use, and again after a patch or a for
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import os
 import queue
@@ -44,6 +45,8 @@ def starts_greenlets() -> bool:
 
 
 def after_fork_in_child(hook: Callable[[], None]) -> None:
+    """Registers `hook` to tidy up early. uWSGI forks without running it, so the process id must
+    decide what a child may use."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=hook)
 
@@ -65,6 +68,29 @@ def start(work: Callable[[], None], name: str) -> None:
         import_module(library).spawn(work)
     else:
         threading.Thread(target=work, name=name, daemon=True).start()
+
+
+def call_on_thread(
+    function: Callable[[], object], reply: Callable[[object, Optional[BaseException]], None]
+) -> None:
+    """Passes the result or the exception of `function` to `reply`, from a real daemon thread. The
+    extension calls credential providers this way."""
+
+    def run() -> None:
+        try:
+            result = function()
+        except BaseException as error:
+            reply(None, error)
+        else:
+            reply(result, None)
+
+    monkey = sys.modules.get("gevent.monkey")
+    start_thread = monkey.get_original("_thread", "start_new_thread") if monkey else _thread.start_new_thread
+    try:
+        start_thread(run, ())
+    except RuntimeError:
+        # Python 3.12 starts no thread during `atexit`, when a release may still need a connection.
+        run()
 
 
 class _PollingQueue(Generic[T]):
