@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
+import inspect
+import signal
 import socket
 import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import redis
 import redis.asyncio
 
 from conftest import PATIENCE, PATIENT, Server, eventually, free_port, server_binary, unix_only
-from redismutex import MutexError, MutexUnavailableError, RedisMutex, aio
+from redismutex import Lock, MutexError, MutexUnavailableError, RedisMutex, aio
 
 # Before a server, for not all of them are built with TLS. It asks for certificates.
 PROXY = """
@@ -65,6 +70,9 @@ class Encrypted:
         self._process = subprocess.Popen(self._command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         assert self._process.stdout is not None
         assert self._process.stdout.readline().strip() == b"ready"
+
+    def signal(self, number: int) -> None:
+        self._process.send_signal(number)
 
     def end(self) -> None:
         self._process.kill()
@@ -197,6 +205,50 @@ async def test_certificates_that_only_the_client_accepts(
             assert conn.exists(key)
         async with aio.RedisMutex(awaited, **PATIENT).acquire_lock(key):
             assert conn.exists(key)
+
+
+@unix_only
+async def test_first_call_falls_back_after_a_stall(encrypted: Encrypted, key: str) -> None:
+    (encrypted.place / "plain").write_text("basicConstraints=CA:FALSE\nauthorityKeyIdentifier=keyid\n")
+    encrypted.end()
+    encrypted.start(*ONLY_FOR_OPENSSL["common name"][0].split())
+    settings = {"port": encrypted.port, "ssl": True, "ssl_check_hostname": True, **encrypted.files()}
+    async with redis.asyncio.Redis(**settings) as client:
+        mutex, awaited = RedisMutex(redis.Redis(**settings), **PATIENT), aio.RedisMutex(client, **PATIENT)
+        with ThreadPoolExecutor(1) as pool:
+            encrypted.signal(signal.SIGSTOP)
+            # Longer than the 3 s after which a request gives up on a silent server.
+            asyncio.get_running_loop().call_later(4, encrypted.signal, signal.SIGCONT)
+            waiting = pool.submit(mutex.acquire, key)
+            await (await awaited.acquire(f"{key}:awaited")).release()
+            waiting.result().release()
+        assert mutex.transport == awaited.transport == "client"
+
+
+async def test_new_locks_repeat_no_work_of_their_client(
+    encrypted: Encrypted, key: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", str(encrypted.place / "ca.pem"))
+    settings = {"port": encrypted.port, "ssl": True, **encrypted.files("ssl_ca_certs")}
+    client, awaited = redis.Redis(**settings), redis.asyncio.Redis(**settings)
+
+    async def lock() -> None:
+        with Lock(client, key, timeout=PATIENCE):
+            pass
+        async with aio.Lock(awaited, key, timeout=PATIENCE):
+            pass
+
+    await lock()
+    work = [(ssl, "create_default_context"), (inspect, "signature")]
+    spies = [mock.Mock(wraps=getattr(*one)) for one in work]
+    for (module, name), spy in zip(work, spies):
+        monkeypatch.setattr(module, name, spy)
+    await lock()
+    assert [spy.call_count for spy in spies] == [0, 0]
+    # A new mutex trusts the file as it is now.
+    encrypted.end()
+    encrypted.start()
+    await lock()
 
 
 def test_self_signed_certificate_as_the_authority(encrypted: Encrypted, key: str) -> None:

@@ -6,10 +6,12 @@ therefore another lock.
 
 from __future__ import annotations
 
+import os
 import ssl
 import sys
 import weakref
 from dataclasses import dataclass
+from functools import cache, lru_cache
 from typing import Any, Callable, Optional, Union
 from urllib.parse import quote, quote_plus, urlencode
 
@@ -163,7 +165,7 @@ def _from_settings(client: Any) -> Union[ServerConfig, UnsupportedClient]:
     return _from_pool(pool) if endpoint is None else _from_endpoint(endpoint, type(pool).__module__)
 
 
-# The results of `lock_place` by pool, because reading a client's TLS settings loads certificates.
+# The results of `lock_place` by pool, because each acquisition of a reentrant lock asks for one.
 _places: weakref.WeakKeyDictionary[Any, object] = weakref.WeakKeyDictionary()
 
 
@@ -191,6 +193,14 @@ def has_fallen_back(server: Optional[ServerConfig]) -> bool:
     """Whether the native TLS handshake has failed where the client's succeeded."""
     client = server and server["fallback"]
     return client is not None and tls_fallback.refusal(client) is not None
+
+
+def may_be_open(pool: Any) -> bool:
+    """False for an asyncio pool without an open connection, as after its client's `aclose`."""
+    try:
+        return any(one.is_connected for one in (*pool._available_connections, *pool._in_use_connections))
+    except AttributeError:
+        return True
 
 
 def _from_pool(pool: Any) -> Union[ServerConfig, UnsupportedClient]:
@@ -295,6 +305,7 @@ def _set_tls(server: ServerConfig, kwargs: dict[str, Any]) -> Optional[str]:
     return None
 
 
+@cache
 def _checks_names(module: str) -> bool:
     """The default of `ssl_check_hostname` in this library: true since redis-py 6, false in
     valkey-py."""
@@ -305,12 +316,27 @@ def _checks_names(module: str) -> bool:
 
 
 def _roots(kwargs: dict[str, Any]) -> bytes:
-    context = ssl.create_default_context(cafile=kwargs.get("ssl_ca_certs"), cadata=kwargs.get("ssl_ca_data"))
+    """The authorities that the client trusts, as PEM. They are parsed again if a file changes."""
+    file, data, system = kwargs.get("ssl_ca_certs"), kwargs.get("ssl_ca_data"), ssl.get_default_verify_paths()
+    versions = tuple(map(_file_version, (file, system.cafile, system.capath)))
+    return _parsed_roots(file, data if data is None or isinstance(data, str) else bytes(data), versions)
+
+
+def _file_version(path: Optional[str]) -> object:
+    if not path:
+        return None
+    found = os.stat(path)
+    return path, found.st_ino, found.st_size, found.st_mtime_ns
+
+
+@lru_cache(maxsize=64)
+def _parsed_roots(file: Optional[str], data: Union[str, bytes, None], _versions: object) -> bytes:
+    context = ssl.create_default_context(cafile=file, cadata=data)
     found = context.get_ca_certs(binary_form=True)
     return "".join(map(ssl.DER_cert_to_PEM_cert, found)).encode()
 
 
-def identity(server: ServerConfig) -> tuple[tuple[str, str], ...]:
+def identity(server: ServerConfig) -> tuple[object, ...]:
     """A cache key that is equal for servers that can share a connection."""
     plain = {
         **server,
@@ -318,8 +344,9 @@ def identity(server: ServerConfig) -> tuple[tuple[str, str], ...]:
         "others": [str(url) for url in server["others"]],
         "password": server["password"] and str(server["password"]),
     }
-    names = sorted(plain.keys() - {"names", "proxy", "fallback"})
-    return tuple((name, _SecretStr(repr(plain[name]))) for name in names)
+    names = sorted(plain.keys() - {"names", "proxy", "fallback", "tls_roots"})
+    # The roots are too long for a `repr`, and `bytes` remember their hash.
+    return server["tls_roots"], _SecretStr(repr([plain[name] for name in names]))
 
 
 def _server(url: str) -> ServerConfig:

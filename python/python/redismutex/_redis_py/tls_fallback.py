@@ -1,7 +1,7 @@
 """Falls back to the user's client where only its TLS library accepts the certificates.
 
 OpenSSL accepts more than rustls: X.509 version 1, a host name in the common name, P-521 keys. The
-server's certificate is unknown until a connection is made, so the first request decides.
+server's certificate is unknown until a connection is made, so the first answer decides.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Callable, Optional
 
-from .._calls import AcquireAll, Call, Inspect
-from .._log import logger
+from .._calls import STOP_POLL_SECONDS, Acquire, AcquireAll, Call, Inspect, JoinFlight, Once, Write
+from .._log import logger, now
 from .._types import NativeSettings
 from ..errors import MutexConfigError, MutexUnavailableError
 
@@ -61,18 +61,30 @@ class TlsFallback:
         return type(self)(self._client, self._native, self._through, settings, self._drive)
 
     def call(self, call: Call) -> Any:
-        if self._chosen is None and not is_decided(self._client):
-            self._drive(self._probe(call))
-        return self._transport().call(call)
+        transport = self._chosen or self._drive(self._choose(call))
+        return transport.call(call)
 
-    def _transport(self) -> Any:
-        if not is_decided(self._client):
-            return self._native(self._settings)
-        if self._chosen is None:
-            self._chosen = (self._through if refusal(self._client) else self._native)(self._settings)
-        return self._chosen
+    def _choose(self, call: Call) -> Generator[Any, Any, Any]:
+        """The transport for `call`. Probes for as long as `call` would retry in an outage."""
+        settings, until = self._settings, now() + _patience(call, self._settings)
+        while not is_decided(self._client):
+            error = yield from self._probe(call)
+            if error is None or is_decided(self._client):
+                break
+            if isinstance(error, MutexConfigError) or now() >= until:
+                raise error
+            again = min(now() + max(settings["delay"], STOP_POLL_SECONDS), until)
+            while (pause := again - now()) > 0:
+                if check_stop := getattr(call, "check_stop", None):
+                    yield check_stop
+                yield min(pause, STOP_POLL_SECONDS)
+            settings = {**settings, "block_time": max(until - now(), settings["delay"])}
+        make = self._through if refusal(self._client) else self._native
+        self._chosen = make(self._settings)
+        return self._chosen if settings is self._settings else make(settings)
 
-    def _probe(self, call: Call) -> Generator[Callable[[], Any], Any, None]:
+    def _probe(self, call: Call) -> Generator[Callable[[], Any], Any, Optional[Exception]]:
+        """Sends one native request, and returns its error."""
         probe = None
         try:
             probe = self._native(self._settings)
@@ -87,8 +99,9 @@ class TlsFallback:
                         yield connection.connect
                         yield connection.disconnect
                     self._fall_back(error)
-        else:
-            _refusals[_pool(self._client)] = None
+            return error
+        _refusals[_pool(self._client)] = None
+        return None
 
     def _is_about_tls(self, error: Exception, probe: Any) -> bool:
         """Whether `error` is about certificates. `probe` is the native transport, if it was
@@ -110,6 +123,16 @@ class AsyncTlsFallback(TlsFallback):
     """The asyncio counterpart of `TlsFallback`."""
 
     async def call(self, call: Call) -> Any:
-        if self._chosen is None and not is_decided(self._client):
-            await self._drive(self._probe(call))
-        return await self._transport().call(call)
+        transport = self._chosen or await self._drive(self._choose(call))
+        return await transport.call(call)
+
+
+def _patience(call: Call, settings: NativeSettings) -> float:
+    """For how many seconds `call` retries while the server is unavailable."""
+    if isinstance(call, Write):
+        return call.timeout
+    if isinstance(call, JoinFlight):
+        waits = settings["on_unavailable"] != "compute"
+    else:
+        waits = call.waits if isinstance(call, Acquire) else isinstance(call, (AcquireAll, Once))
+    return settings["block_time"] if waits else 0.0
