@@ -221,6 +221,28 @@ def test_forked_child_leaves_the_connection_and_the_waiters_to_its_parent(quiet_
     assert leftovers(quiet_server.client(), key) == []
 
 
+FORK_WITHOUT_HOOKS = """
+import ctypes
+take_turns(mutex)
+# As uWSGI forks: neither Python nor gevent learns of it.
+if not (child := ctypes.PyDLL(None).fork()):
+    # The parent's hub, which runs meanwhile, must not get this process's wake-ups.
+    with gevent.Timeout(PATIENCE / 2):
+        for _ in range(10):
+            take_turns(RedisMutex(url, **PATIENT), 2)
+        take_turns(mutex)
+    os._exit(0)
+while not (ended := monkey.get_original("os", "waitpid")(child, os.WNOHANG))[0]:
+    with gevent.Timeout(PATIENCE / 2):
+        take_turns(mutex, 2)
+assert ended[1] == 0
+"""
+
+
+def test_fork_without_the_hooks_of_python(quiet_server, key):
+    check(FORK_WITHOUT_HOOKS, quiet_server, key)
+
+
 EXIT = """
 def acquire():
     guard = mutex.acquire(key)

@@ -446,7 +446,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         if self._server is None:
             transport: Transport = aio_native.through(self.redis, settings)
         else:
-            transport = aio_native.to_server(loop, self._server, settings)
+            transport = aio_native.to_server(loop, self._server, self.redis, settings)
         self._ready = (loop, transport)
         return transport
 

@@ -6,13 +6,12 @@ A native connection would bypass these patches, except gevent's, whose hub can d
 from __future__ import annotations
 
 import _socket
+import os
 import socket
 import sys
 from operator import is_
 from types import FunctionType
 from typing import Any, Callable, Optional
-
-from .._runtime.threads import after_fork_in_child
 
 # Instrumentation libraries, whose wrappers do not change a client's behaviour.
 _TRACERS = {
@@ -60,11 +59,11 @@ def sockets() -> Optional[str]:
 
 def state() -> object:
     """Returns the same object until sockets or client classes are patched or the process forks."""
-    global _state
-    now = _now()
+    global _state, _process
+    now, process = _now(), os.getpid()
     # Compared by identity, because a wrapper may compare equal to the wrapped function.
-    if len(now) != len(_state) or not all(map(is_, now, _state)):
-        _state = now
+    if process != _process or len(now) != len(_state) or not all(map(is_, now, _state)):
+        _state, _process = now, process
     return _state
 
 
@@ -93,15 +92,10 @@ _CLIENTS = (
 )
 _METHODS = ("execute_command", "set", "get", "delete")
 _state: list[Any] = []
+_process = 0
 # The size of `sys.modules` at the last lookup, and the `__dict__.get` of each class found.
 _modules = 0
 _patched: list[Callable[[str], Any]] = []
-
-
-@after_fork_in_child
-def _forget_state() -> None:
-    global _state
-    _state = []
 
 
 def is_mock(thing: Any) -> bool:

@@ -15,18 +15,19 @@ from .adapters import ProxyTransport, through_client, with_key_mapping
 from .client.aio import ClientTransport, drive
 from .driver import DrivenGrant
 from .event_loop import LoopConnections
+from .shared import owner_of
 
 
 class NativeTransport:
     """Runs lock operations on one event loop's native connection."""
 
-    def __init__(self, loop: LoopConnections, server: ServerConfig, settings: NativeSettings) -> None:
+    def __init__(self, loop: LoopConnections, shared: Any, settings: NativeSettings) -> None:
         self._loop = loop
-        self._server = server
-        self._mutex = loop.mutex_for(server, settings).configured(settings)
+        self._shared = shared
+        self._mutex = shared.configured(settings)
 
     def configured(self, settings: NativeSettings) -> NativeTransport:
-        return NativeTransport(self._loop, self._server, settings)
+        return NativeTransport(self._loop, self._shared, settings)
 
     async def call(self, call: Call) -> Any:
         return NativeGrant.wrap(self._loop, await self._loop.run(self._mutex.call(call)))
@@ -39,11 +40,16 @@ class NativeGrant(DrivenGrant):
         await self._run(self._guard.lost())
 
 
-def to_server(loop: LoopConnections, server: ServerConfig, settings: NativeSettings) -> Any:
-    """The native transport to `server`, wrapped for a context-local proxy or a TLS fallback."""
+def to_server(loop: LoopConnections, server: ServerConfig, connection: Any, settings: NativeSettings) -> Any:
+    """The native transport to `server`, wrapped for a context-local proxy or a TLS fallback.
+    `connection` is the client or URL that `server` was derived from."""
     if server["proxy"] is not None:
         return ProxyTransport(server["proxy"], partial(_for_proxied_client, loop, server["failover"]), settings)
-    client, native = server["fallback"], partial(NativeTransport, loop, server)
+    client, owner = server["fallback"], owner_of(connection)
+
+    def native(settings: NativeSettings) -> NativeTransport:
+        return NativeTransport(loop, loop.mutex_for(server, owner, settings), settings)
+
     if client is not None and detection.is_async_client(client):
         return AsyncTlsFallback(
             client,
@@ -76,7 +82,7 @@ def _for_proxied_client(
     if isinstance(found, detection.UnsupportedClient):
         refuse_through_client(failover, found.reason)
         return through(client, settings)
-    return to_server(loop, {**found, "failover": failover}, settings)
+    return to_server(loop, {**found, "failover": failover}, client, settings)
 
 
 def _awaited(client: Any, settings: NativeSettings) -> ClientTransport:

@@ -8,14 +8,19 @@ import math
 import sys
 import weakref
 from functools import partial
-from typing import Any
+from typing import Any, Optional
 
 from .. import _core
+from .._log import now
 from .._redis_py import detection
-from .._runtime.threads import after_fork_in_child
+from .._runtime.threads import ProcessLocal
 from .._types import NativeSettings, ServerConfig
 from .adapters import with_key_mapping
 from .driver import Driver
+from .shared import SharedConnections
+
+# How long the connection of a credential provider stays unused before it ends with a closed client.
+_IDLE_SECONDS = 5.0
 
 
 class LoopConnections(Driver):
@@ -23,7 +28,11 @@ class LoopConnections(Driver):
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = weakref.ref(loop)
-        self._mutexes: dict[Any, _core.AsyncMutex] = {}
+        self._shared = SharedConnections()
+        # The mutexes that live as long as the loop, by `detection.identity` without the login.
+        self._lasting: dict[Any, _core.AsyncMutex] = {}
+        # When a mutex was last made for each owner that has a credential provider.
+        self._used_at: weakref.WeakKeyDictionary[Any, float] = weakref.WeakKeyDictionary()
         awaited: set[asyncio.Future[None]] = set()
         # Only a callback of the loop holds the pending futures strongly, so closing the loop
         # drops their tasks and releases their locks.
@@ -36,14 +45,27 @@ class LoopConnections(Driver):
             wakeup_fd = self._reactor.fileno()
             loop.add_reader(wakeup_fd, self._on_wakeup, wakeup_fd, awaited)
 
-    def mutex_for(self, server: ServerConfig, settings: NativeSettings) -> Any:
-        """The shared mutex for `server`, which lives as long as the loop. Call `configured` on the
-        result, because `settings` apply only to a new connection."""
-        identity = detection.identity(server)
-        mutex = self._mutexes.get(identity)
-        if mutex is None:
-            mutex = self._mutexes[identity] = _core.AsyncMutex(self._reactor, server, settings["expiry"])
+    def mutex_for(self, server: ServerConfig, owner: Optional[object], settings: NativeSettings) -> Any:
+        """The shared mutex for `server`. Keep the result and call `configured` on it, because
+        `settings` apply only to a new connection."""
+        mutex = self._shared.get(server, owner, lambda: _core.AsyncMutex(self._reactor, server, settings["expiry"]))
+        if server["credentials"] is None:
+            # A URL has no owner, and a program may make a client for each request.
+            self._lasting[detection.identity({**server, "username": None, "password": None})] = mutex
+        elif owner is not None:
+            if owner not in self._used_at:
+                asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._end_if_closed, weakref.ref(owner))
+            self._used_at[owner] = now()
         return with_key_mapping(mutex, server["names"])
+
+    def _end_if_closed(self, reference: weakref.ref[Any]) -> None:
+        """Lets go of the connections of a closed client, which the program may still refer to."""
+        if (owner := reference()) is None:
+            return
+        if now() - self._used_at[owner] < _IDLE_SECONDS or detection.may_be_open(owner):
+            asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._end_if_closed, reference)
+        else:
+            del self._used_at[owner], self._shared.kept[owner]
 
     async def run(self, operation: _core.Operation) -> Any:
         """Awaits `operation`. On cancellation, any lock that it acquired is released."""
@@ -92,7 +114,7 @@ def _schedule_turn(reference: weakref.ref[LoopConnections]) -> None:
             loop.call_soon_threadsafe(connections._turn)
 
 
-_loops: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, LoopConnections] = weakref.WeakKeyDictionary()
+_loops: ProcessLocal[weakref.WeakKeyDictionary[Any, LoopConnections]] = ProcessLocal(weakref.WeakKeyDictionary)
 
 
 def running() -> asyncio.AbstractEventLoop:
@@ -107,14 +129,8 @@ def running() -> asyncio.AbstractEventLoop:
 
 
 def current() -> LoopConnections:
-    loop = running()
-    ours = _loops.get(loop)
+    loop, loops = running(), _loops()
+    ours = loops.get(loop)
     if ours is None:
-        ours = _loops[loop] = LoopConnections(loop)
+        ours = loops[loop] = LoopConnections(loop)
     return ours
-
-
-@after_fork_in_child
-def _forget_loops() -> None:
-    global _loops
-    _loops = weakref.WeakKeyDictionary()

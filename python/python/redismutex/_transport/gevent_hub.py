@@ -6,6 +6,7 @@ This module imports gevent, so it is loaded only after gevent has patched the so
 from __future__ import annotations
 
 import logging
+import os
 import weakref
 from typing import Any, Callable, Optional
 
@@ -38,14 +39,13 @@ class HubConnections(Driver):
         self.loop = loop
         self._reactor = _core.Reactor()
         self._awaited: set[AsyncResult] = set()
-        self._is_inherited = False
+        self._process = os.getpid()
         wakeup = (self._reactor.fileno(), _READ)
         # Any thread may change `_wanted`, but only the hub's thread may touch the watchers.
         self._wanted = {wakeup}
         self._watchers: dict[tuple[int, int], Any] = {}
         self._update_watchers()
         self._wakeup = self._watchers[wakeup]
-        _all.add(self)
 
     def connect(self, server: ServerConfig, expiry: Optional[float]) -> _core.AsyncMutex:
         mutex = _core.AsyncMutex(self._reactor, server, expiry)
@@ -65,12 +65,17 @@ class HubConnections(Driver):
             raise
         return operation.result()
 
+    def is_inherited(self) -> bool:
+        return self._process != os.getpid()
+
     def abandon(self) -> None:
-        """Stops reading in a forked child, which would otherwise take its parent's replies."""
-        self._is_inherited = True
+        """Stops watching in a forked child, which would otherwise take its parent's replies."""
         if self._is_of_this_thread():
+            _thread.connections = None
             self._wanted.clear()
-            # Not at once: until gevent has reset the loop, its epoll instance is the parent's.
+            # The loop shares its epoll instance with the parent until it is reset, which gevent
+            # does only in its own `fork`. The reset takes effect in the loop's next round.
+            self.loop.reinit()
             self.loop.run_callback(self._update_watchers)
 
     def _is_of_this_thread(self) -> bool:
@@ -88,7 +93,7 @@ class HubConnections(Driver):
             result.wait()
         finally:
             self._awaited.discard(result)
-            if not self._awaited and not self._is_inherited:
+            if not self._awaited and not self.is_inherited():
                 self._wakeup.ref = False
 
     def _poll(self, operation: _core.Operation, result: AsyncResult) -> None:
@@ -100,7 +105,9 @@ class HubConnections(Driver):
                 self._turn(fd)
 
     def _turn(self, *fd: int) -> None:
-        if not self._is_inherited:
+        if self.is_inherited():
+            self.abandon()
+        else:
             super()._turn(*fd)
 
     def _turn_soon(self) -> object:
@@ -192,7 +199,7 @@ class HubTransport:
 
 
 def _login(provider: Callable[[], Login]) -> Login:
-    """Runs on a short-lived thread of the extension, where a patched socket makes a new hub."""
+    """Runs on a short-lived thread, where a patched socket makes a new hub."""
     try:
         return provider()
     finally:
@@ -201,11 +208,11 @@ def _login(provider: Callable[[], Login]) -> Login:
 
 
 _thread = _ThreadLocal()
-_all: weakref.WeakSet[HubConnections] = weakref.WeakSet()
 _mutexes: weakref.WeakValueDictionary[int, _core.AsyncMutex] = weakref.WeakValueDictionary()
 
 
 def _current() -> HubConnections:
+    _abandon_inherited()
     loop = gevent.get_hub().loop
     ours: Optional[HubConnections] = getattr(_thread, "connections", None)
     if ours is None or ours.loop is not loop:
@@ -213,11 +220,13 @@ def _current() -> HubConnections:
     return ours
 
 
-@after_fork_in_child
-def _forget_hubs() -> None:
-    for connections in _all:
-        connections.abandon()
-    _thread.connections = None
+def _abandon_inherited() -> None:
+    ours: Optional[HubConnections] = getattr(_thread, "connections", None)
+    if ours is not None and ours.is_inherited():
+        ours.abandon()
+
+
+after_fork_in_child(_abandon_inherited)
 
 
 def _finish_releases() -> None:

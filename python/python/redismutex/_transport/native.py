@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import threading
-import weakref
 from functools import partial
 from typing import Any, Optional
 
@@ -12,18 +9,17 @@ from .. import _core
 from .._redis_py import detection, patches
 from .._redis_py.tls_fallback import TlsFallback
 from .._runtime.shutdown import at_exit
-from .._runtime.threads import after_fork_in_child
+from .._runtime.threads import ProcessLocal
 from .._settings import NO_FAILOVER, refuse_through_client
 from .._types import FailoverSettings, NativeSettings, ServerConfig
 from .adapters import ProxyTransport, through_client, with_key_mapping
 from .client.blocking import ClientTransport, drive
+from .shared import SharedConnections, owner_of
 
-# Reentrant, because a signal handler may acquire a lock while its thread holds this one.
-_lock = threading.RLock()
-_mutexes: weakref.WeakValueDictionary[Any, Any] = weakref.WeakValueDictionary()
-# `_kept` holds each connection for as long as the client's pool lives, so that a program that
-# creates a mutex for each call does not reconnect each time.
-_kept: weakref.WeakKeyDictionary[Any, Any] = weakref.WeakKeyDictionary()
+__all__ = ["mutex_for", "owner_of"]
+
+# A mutex that still uses a connection of the parent process gets `_ForkError` and reconnects.
+_shared = ProcessLocal(SharedConnections)
 
 
 def mutex_for(server: ServerConfig, owner: Optional[object], settings: NativeSettings) -> Any:
@@ -44,11 +40,6 @@ def mutex_for(server: ServerConfig, owner: Optional[object], settings: NativeSet
     return with_key_mapping(_connected(server, owner, settings), server["names"])
 
 
-def owner_of(client: Any) -> Optional[object]:
-    """The object that owns the client's connections: its pool, or a cluster's node manager."""
-    return getattr(client, "connection_pool", None) or getattr(client, "nodes_manager", None)
-
-
 def _for_proxied_client(failover: FailoverSettings, client: Any, settings: NativeSettings) -> Any:
     found = detection.from_client(client, falls_back=failover == NO_FAILOVER)
     if isinstance(found, detection.UnsupportedClient):
@@ -63,23 +54,7 @@ def _connected(server: ServerConfig, owner: Optional[object], settings: NativeSe
         from .gevent_hub import HubMutex
 
         kind = HubMutex
-    identity = (os.getpid(), kind, *detection.identity(server))
-    with _lock:
-        mutex = _mutexes.get(identity)
-        if mutex is None:
-            mutex = _mutexes[identity] = kind(server, settings["expiry"])
-        if owner is not None:
-            _kept[owner] = mutex
-    return mutex
+    return _shared().get(server, owner, lambda: kind(server, settings["expiry"]))
 
 
 at_exit(_core.finish_releases)
-
-
-@after_fork_in_child
-def _forget_connections() -> None:
-    """A mutex that still uses a connection of the parent gets `_ForkError` and reconnects."""
-    global _lock, _mutexes, _kept
-    _lock = threading.RLock()
-    _mutexes = weakref.WeakValueDictionary()
-    _kept = weakref.WeakKeyDictionary()

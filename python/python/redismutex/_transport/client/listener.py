@@ -145,24 +145,27 @@ def _is_permanent(error: Exception) -> bool:
 
 
 _listeners: ProcessLocal[weakref.WeakKeyDictionary[Any, PushListener]] = ProcessLocal(weakref.WeakKeyDictionary)
-_all: weakref.WeakSet[PushListener] = weakref.WeakSet()
+# Not a `WeakSet`, which cannot be listed while another thread adds to it.
+_all: weakref.WeakValueDictionary[int, PushListener] = weakref.WeakValueDictionary()
 
 
 def listener_of(client: Any) -> Optional[PushListener]:
     """The listener of the client's pool; `None` if the server has refused it."""
     listener = _listeners().get(client.connection_pool)
     if listener is None:
+        _close_inherited_sockets()
         listener = _listeners().setdefault(client.connection_pool, PushListener())
-        _all.add(listener)
+        _all[id(listener)] = listener
     return None if listener.is_refused else listener
 
 
-@after_fork_in_child
 def _close_inherited_sockets() -> None:
     """Closes the inherited sockets, which would keep a dead parent's waiters in the queue. The
     parent is unaffected: redis-py calls `shutdown` only in the process that opened a socket."""
-    for listener in list(_all):
-        if listener._connection is not None:
+    for listener in [one for reference in _all.valuerefs() if (one := reference())]:
+        if listener._process != os.getpid() and listener._connection is not None:
             with contextlib.suppress(Exception):
                 listener._connection.disconnect()
-    _all.clear()
+
+
+after_fork_in_child(_close_inherited_sockets)

@@ -1,0 +1,38 @@
+"""Which mutexes share a native connection, and how long it stays open without them."""
+
+from __future__ import annotations
+
+import threading
+import weakref
+from typing import Any, Callable, Optional
+
+from .._redis_py import detection
+from .._types import ServerConfig
+
+
+class SharedConnections:
+    """The native mutexes of a process or an event loop, one for each server and login."""
+
+    def __init__(self) -> None:
+        # Reentrant, because a signal handler may acquire a lock while its thread holds this one.
+        self._lock = threading.RLock()
+        self._mutexes: weakref.WeakValueDictionary[Any, Any] = weakref.WeakValueDictionary()
+        #: The mutexes of each owner by their failover settings, so that a program that creates a
+        #: mutex for each call does not reconnect each time.
+        self.kept: weakref.WeakKeyDictionary[Any, dict[Any, Any]] = weakref.WeakKeyDictionary()
+
+    def get(self, server: ServerConfig, owner: Optional[object], connect: Callable[[], Any]) -> Any:
+        """The mutex for `server`. It lives while it is in use or `owner` is alive."""
+        identity = detection.identity(server)
+        with self._lock:
+            mutex = self._mutexes.get(identity)
+            if mutex is None:
+                mutex = self._mutexes[identity] = connect()
+            if owner is not None:
+                self.kept.setdefault(owner, {})[tuple(server["failover"].values())] = mutex
+        return mutex
+
+
+def owner_of(client: Any) -> Optional[object]:
+    """The object that owns the client's connections: its pool, or a cluster's node manager."""
+    return getattr(client, "connection_pool", None) or getattr(client, "nodes_manager", None)
