@@ -301,8 +301,17 @@ async def many(library: Library, key: str, count: int) -> list[int]:
     return [(now() - started) // count]
 
 
+async def fresh(library: Library, key: str, count: int) -> list[int]:
+    assert isinstance(library, RedisPy)
+    started = time.process_time_ns()
+    for _ in range(count):
+        with library.make(key):
+            pass
+    return [(time.process_time_ns() - started) // count]
+
+
 WORKLOADS: dict[str, Callable[..., Coroutine[Any, Any, list[int]]]] = {
-    work.__name__: work for work in (pairs, wait, contend, many)
+    work.__name__: work for work in (pairs, wait, contend, many, fresh)
 }
 
 

@@ -26,12 +26,13 @@ const IMAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/images");
 
 type Workload = (&'static str, fn(&BenchRun));
 
-const WORKLOADS: [Workload; 9] = [
+const WORKLOADS: [Workload; 10] = [
     ("one-lock", peers::one_lock),
     ("hand-off", peers::hand_off),
     ("contended-throughput", peers::contended),
     ("many-locks", peers::many_locks),
     ("idle-waiters", peers::idle_waiters),
+    ("new-lock", peers::new_lock),
     ("command-line", command_line::run),
     ("server-time", server_time::run),
     ("shares", shares::run),

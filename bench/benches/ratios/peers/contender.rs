@@ -76,7 +76,7 @@ impl Contender {
         Ok(())
     }
 
-    fn command(&self) -> Command {
+    pub(super) fn command(&self) -> Command {
         if self.language == Language::Rust {
             return worker::command(&format!("library {}", self.name));
         }

@@ -4,9 +4,11 @@
 
 mod contender;
 mod library;
+mod new_lock;
 mod worker;
 
 pub(crate) use contender::versions;
+pub(crate) use new_lock::new_lock;
 pub(crate) use worker::serve;
 
 use crate::BenchRun;

@@ -1,0 +1,59 @@
+//! New lock: the client's CPU time for a lock object that is used once, on a `rediss://` client
+//! that trusts the system's authorities.
+
+use super::contender::Contender;
+use crate::BenchRun;
+use redismutex_bench::results::Language;
+use redismutex_bench::rounds::alternate;
+use redismutex_bench::worker::Worker;
+use redismutex_testkit::{Server, random_key, server::Port};
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+const LOCKS: u32 = 500;
+
+pub(crate) fn new_lock(run: &BenchRun) {
+    let file = |name| run.server.dir().join(name).display().to_string();
+    let (certificate, key, bundle) = (file("cert.pem"), file("key.pem"), file("bundle.pem"));
+    let request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=bench \
+                   -addext subjectAltName=IP:127.0.0.1";
+    output(Command::new("openssl").args(request.split(' ')).args([
+        "-out",
+        &certificate,
+        "-keyout",
+        &key,
+    ]));
+    // The server's certificate joins the system's, so that the client needs no TLS setting.
+    let print = "import ssl; print(open(ssl.get_default_verify_paths().cafile).read())";
+    let system = output(Command::new("python3").args(["-c", print]));
+    let own = fs::read(&certificate).expect("the certificate");
+    fs::write(&bundle, [system, own].concat()).expect("a writable folder");
+    let port = Port::reserve().expect("a free port");
+    let _server = Server::builder()
+        .arg("tls-port", port.number().to_string())
+        .arg("tls-auth-clients", "no")
+        .arg("tls-cert-file", certificate)
+        .arg("tls-key-file", key)
+        .start();
+
+    let line = format!("fresh rediss://127.0.0.1:{} {} {LOCKS}", port.number(), random_key());
+    let [ours, baseline] = ["Lock", "redis-py"].map(|name| {
+        let is_wanted = |it: &Contender| it.language == Language::Python && it.name == name;
+        let mut command = Contender::all().into_iter().find(is_wanted).expect("listed").command();
+        command.env("SSL_CERT_FILE", &bundle);
+        let (mut worker, line) = (Worker::start(command), &line);
+        worker.numbers().expect("the worker starts");
+        move || {
+            worker.say(line);
+            Duration::from_nanos(worker.number().expect("the worker takes locks"))
+        }
+    });
+    run.compared("Lock over TLS, CPU", "redis-py", alternate(run.rounds, ours, baseline));
+}
+
+fn output(command: &mut Command) -> Vec<u8> {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
