@@ -88,14 +88,17 @@ impl ServerSettings {
 /// Calls a credential provider on a thread of Python's own. At exit, Python unwinds the threads
 /// that still run its code, which aborts the process if Rust is on their stack.
 fn ask_provider(provider: &Py<PyAny>) -> Result<(Option<String>, Option<String>), String> {
+    // The exit waits until Python drops `reply` with its thread, because greenlet can crash if
+    // that thread ends during finalization.
+    let awaited = HelperThread::register();
     let (sender, outcomes) = mpsc::channel();
     let reply = move |outcome: &Bound<'_, PyTuple>, _: Option<&Bound<'_, PyDict>>| {
+        let _ = &awaited;
         let login = outcome.extract().and_then(|(login, error): (Bound<'_, PyAny>, Option<_>)| {
             error.map_or_else(|| login.extract(), |error| Err(PyErr::from_value(error)))
         });
         let _ = sender.send(login.map_err(|error| error.to_string()));
     };
-    let awaited_at_exit = HelperThread::register();
     let started = Python::try_attach(|py| {
         let start = || {
             let arguments = (provider, PyCFunction::new_closure(py, None, None, reply)?);
@@ -103,7 +106,6 @@ fn ask_provider(provider: &Py<PyAny>) -> Result<(Option<String>, Option<String>)
         };
         start().map(drop).map_err(|error| error.to_string())
     });
-    drop(awaited_at_exit);
     (started.unwrap_or_else(|| Err("Python has shut down".to_owned())))
         .and_then(|()| outcomes.recv().map_err(|error| error.to_string())?)
         .map_err(|error| format!("the credential provider failed: {error}"))
