@@ -45,7 +45,7 @@ async fn lead(mutex: RedisMutex, term: watch::Sender<Option<Lease>>) -> Result<(
     let work = async move |lease| {
         term.send_replace(Some(lease));
         // A real leader consumes a queue here, and passes `lease.fence()` with each write.
-        pending().await
+        pending::<()>().await;
     };
     mutex.lead("leader", work).await
 }

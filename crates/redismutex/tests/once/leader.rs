@@ -25,7 +25,7 @@ fn stand(mutex: &RedisMutex, terms: &UnboundedSender<Lease>) -> JoinHandle<Resul
     let (mutex, terms) = (mutex.clone(), terms.clone());
     let work = async move |lease| {
         terms.send(lease).unwrap();
-        pending().await
+        pending::<()>().await;
     };
     tokio::spawn(async move { mutex.lead("k", work).await })
 }
@@ -138,7 +138,7 @@ fn stop_flag_ends_a_standby_but_not_the_release_of_a_leader() {
             standby.join().unwrap()
         })
     });
-    assert!(matches!(led, Ok(Err(Error::Interrupted { .. }))), "{led:?}");
+    assert!(matches!(led, Ok(Err(Error::Interrupted))), "{led:?}");
     assert_eq!(proxy.requests_matching(&release_requests()).min(1), 1);
 }
 

@@ -1,3 +1,5 @@
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
 use super::*;
 use crate::net::config::Topology;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
