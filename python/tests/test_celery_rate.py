@@ -102,7 +102,7 @@ def test_five_tasks_a_second_with_a_kill(own_server, tmp_path):
     assert scripts < 20 * sum(states.values()) + 5 * seconds
 
 
-# Follows an example, whose settings it leaves alone. It replaces the functions that the bodies call.
+# Follows an example, and replaces only the functions that its body calls.
 BACKLOG = """
 import contextlib, types
 
