@@ -246,7 +246,7 @@ async fn log_in(connection: &Connection, words: &[&str]) -> Result<Value, Fault>
     // `ERR` may mean "too many clients". The server then closes the connection, which a `PING`
     // reveals.
     match sent(connection.command(&["PING"])).await {
-        Err(closed) if closed.kind == FaultKind::NotSent => {
+        Err(closed) if closed.kind == FaultKind::NotSent && closed.code.is_empty() => {
             let closed = Fault::not_sent(format!("it closed the connection ({fault})"));
             // `fault` is the server's own text. A proxy whose server is down sends other errors.
             let is_full = fault.message.contains("max number of clients");
