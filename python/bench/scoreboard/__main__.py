@@ -20,6 +20,7 @@ ROOT = HERE.parents[2]
 sys.path[:0] = [str(HERE), str(ROOT / "python/tests")]
 
 import cases  # noqa: E402
+import trouble  # noqa: E402
 
 import redismutex  # noqa: E402
 
@@ -27,7 +28,7 @@ PEERS = ROOT / "target/peers"
 PAGE = ROOT / "docs/scoreboard.md"
 RSLOCK = Path(os.environ.get("HOLD_RSLOCK", ROOT / "target/debug/examples/hold_rslock"))
 #: How many libraries are tested in parallel; most cases only wait for leases to end.
-AT_ONCE = 3
+AT_ONCE = 4
 #: The page shortens each observation to this many characters, because some error messages print
 #: whole objects.
 LONGEST = 140
@@ -43,11 +44,15 @@ class Library(NamedTuple):
     def title(self) -> str:
         return f"{self.name} {self.version}"
 
+    @property
+    def is_ours(self) -> bool:
+        return self.package in ("redismutex", "redismutex.Lock")
+
     def testbed(self) -> cases.Testbed:
         if self.package is None:
             return cases.Testbed([str(RSLOCK), "rslock"], dict(os.environ))
         environment = dict(os.environ)
-        if self.name != "redismutex" or self.version.startswith("1."):
+        if not self.is_ours:
             environment["PYTHONPATH"] = str(self.place())
         return cases.Testbed([sys.executable, str(HERE / "holder.py"), self.package], environment)
 
@@ -69,13 +74,16 @@ def rslock_version() -> str:
 
 
 LIBRARIES = [
-    Library("redismutex", redismutex.__version__, "redismutex"),
+    Library("our `RedisMutex`", redismutex.__version__, "redismutex"),
+    Library("our `Lock`", redismutex.__version__, "redismutex.Lock"),
     Library("redis-py `Lock`", "8.1.0", "redis"),
     Library("python-redis-lock", "4.0.1", "python-redis-lock"),
     Library("pottery", "3.0.1", "pottery"),
     Library("redismutex", "1.0.0", "redismutex==1.0.0"),
     Library("rslock", rslock_version(), None),
 ]
+
+CASES = [*cases.CASES, *trouble.CASES]
 
 Result = tuple[Optional[bool], str]
 
@@ -107,6 +115,10 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
     signs = {True: "yes", False: "**no**", None: "-"}
     for title, row in results.items():
         lines.append(f"| {title} | " + " | ".join(signs[good] for good, _ in row) + " |")
+    lines += ["", "## Where we say no", ""]
+    for case, (title, row) in zip(CASES, results.items()):
+        if any(library.is_ours and good is False for library, (good, _) in zip(LIBRARIES, row)):
+            lines += wrapped(f"- **{title}.** {trouble.REASONS[case.__name__]}", "  ")
     lines += ["", "## Observations", ""]
     for title, row in results.items():
         lines += [*wrapped(f"**{title}**"), ""]
@@ -117,7 +129,8 @@ def page(server: str, results: dict[str, list[Result]]) -> str:
                 lines += wrapped(f"- {library.title}: {textwrap.shorten(what, LONGEST, placeholder=' …')}", "  ")
         lines.append("")
     lines += wrapped(
-        "See [the cases](../python/bench/scoreboard/cases.py) and "
+        "See [the faults](../python/bench/scoreboard/cases.py), "
+        "[the ordinary trouble](../python/bench/scoreboard/trouble.py) and "
         "[how each library is called](../python/bench/scoreboard/holder.py)."
     )
     return "\n".join(lines) + "\n"
@@ -142,9 +155,9 @@ def main() -> None:
     wanted = sys.argv[1:]
     results: dict[str, list[Result]] = {}
     for library in LIBRARIES:
-        if library.package not in (None, "redismutex"):
+        if library.package and not library.is_ours:
             library.place()
-    for case in cases.CASES:
+    for case in CASES:
         if wanted and case.__name__ not in wanted:
             continue
         title = (case.__doc__ or "").strip()

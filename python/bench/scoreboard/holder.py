@@ -7,6 +7,8 @@ LEASE and WAIT are seconds; `-`: not set, or wait for as long as it takes. TASK:
 - `hold`: acquires, and releases when told to; `renew`: the same, with automatic renewal
 - `raise`: raises an error in a `with` block; `lose`: the same, after the lock was lost
 - `cancel`: cancels an acquisition of asyncio after 0.2 s
+- `again`: acquires and releases, and when told to, does as `hold` with a new lock object
+- `many`: prints the CPU time of making, acquiring and releasing a lock object
 
 The program prints `ready`, waits for a line on stdin, and then prints the outcome of each step.
 `bench/examples/hold_rslock.rs` does the same for the Rust library rslock.
@@ -15,13 +17,17 @@ The program prints `ready`, waits for a line on stdin, and then prints the outco
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
 import sys
+import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple, Optional
+from urllib.parse import urlsplit
 
 import redis
+import redis.sentinel
 
 Seconds = Optional[float]
 
@@ -42,7 +48,16 @@ class Lock(NamedTuple):
 def one(urls: list[str]) -> Any:
     if len(urls) > 1:
         raise MissingFeature
-    return redis.StrictRedis.from_url(urls[0])
+    return client_of(urls[0])
+
+
+@functools.cache
+def client_of(url: str) -> Any:
+    """The process's client. `sentinel://HOST:PORT` stands for the service `it`."""
+    address = urlsplit(url)
+    if address.scheme == "sentinel":
+        return redis.sentinel.Sentinel([(address.hostname, address.port)]).master_for("it", db=1)
+    return redis.StrictRedis.from_url(url)
 
 
 def redis_py(urls: list[str], key: str, lease: Seconds, wait: Seconds, renew: bool) -> Lock:
@@ -67,7 +82,7 @@ def pottery(urls: list[str], key: str, lease: Seconds, wait: Seconds, renew: boo
     if renew:
         raise MissingFeature
     settings = {} if lease is None else {"auto_release_time": lease}
-    lock = Redlock(key=key, masters={redis.Redis.from_url(url) for url in urls}, **settings)
+    lock = Redlock(key=key, masters={client_of(url) for url in urls}, **settings)
     how = {"blocking": False} if wait == 0 else {"timeout": -1 if wait is None else wait}
     return Lock(lambda: lock.acquire(**how), lock.release, lambda: lock)
 
@@ -104,14 +119,24 @@ def redismutex_2(urls: list[str], key: str, lease: Seconds, wait: Seconds, renew
     settings: dict[str, Any] = {"block_time": wait, **({} if lease is None else {"expiry": lease})}
     # `RedisMutex` refuses a `block_time` above `expiry` unless `renew` is on, so long waits renew.
     waits_longer = wait is None or wait > (lease or 7)
-    mutex = RedisMutex(urls if len(urls) > 1 else urls[0], renew=renew or waits_longer, **settings)
+    mutex = RedisMutex(urls if len(urls) > 1 else one(urls), renew=renew or waits_longer, **settings)
     guards: list[Any] = []
     return Lock(
         lambda: guards.append(mutex.acquire(key)) or True, lambda: guards[0].release(), lambda: mutex.acquire(key)
     )
 
 
+def redismutex_lock(urls: list[str], key: str, lease: Seconds, wait: Seconds, renew: bool) -> Lock:
+    import redismutex
+
+    # A `Lock` without `timeout` is renewed.
+    settings = {"expiry": lease} if renew else {"timeout": lease}
+    lock = redismutex.Lock(urls if len(urls) > 1 else one(urls), key, blocking_timeout=wait, **settings)
+    return Lock(lock.acquire, lock.release, lambda: lock)
+
+
 LIBRARIES = {
+    "redismutex.Lock": redismutex_lock,
     "redis": redis_py,
     "python-redis-lock": python_redis_lock,
     "pottery": pottery,
@@ -134,6 +159,10 @@ def acquire_async(library: str, url: str, key: str, lease: float) -> Any:
         from redismutex import aio
 
         return aio.RedisMutex(url, expiry=lease).acquire(key)
+    if library == "redismutex.Lock":
+        from redismutex import aio
+
+        return aio.Lock(url, key, timeout=lease).acquire()
     raise MissingFeature
 
 
@@ -173,6 +202,19 @@ def hold(lock: Lock) -> str:
     return "released"
 
 
+def cpu_time(new_lock: Callable[[], Lock]) -> str:
+    def use() -> None:
+        lock = new_lock()
+        lock.acquire()
+        lock.release()
+
+    use()
+    begun = time.process_time()
+    for _ in range(100):
+        use()
+    return f"{(time.process_time() - begun) * 10:.1f} ms"
+
+
 def say(what: str) -> None:
     print(what, flush=True)
 
@@ -180,7 +222,8 @@ def say(what: str) -> None:
 def main() -> None:
     library, urls, key, lease, wait, task = sys.argv[1:]
     times = [None if text == "-" else float(text) for text in (lease, wait)]
-    lock = LIBRARIES[library](urls.split(","), key, *times, task == "renew")
+    new_lock = functools.partial(LIBRARIES[library], urls.split(","), key, *times, task == "renew")
+    lock = new_lock()
     attempt = acquire_async(library, urls, key, times[0] or 0) if task == "cancel" else None
     say("ready")
     sys.stdin.readline()
@@ -188,7 +231,15 @@ def main() -> None:
         say(asyncio.run(cancelled(attempt)))
     elif task in ("raise", "lose"):
         say(in_block(lock, task == "lose"))
+    elif task == "many":
+        say(cpu_time(new_lock))
     else:
+        if task == "again":
+            lock.acquire()
+            lock.release()
+            say("released")
+            sys.stdin.readline()
+            lock = new_lock()
         say(hold(lock))
 
 

@@ -25,6 +25,11 @@ class Proxy:
         #: Checked for each reply. The first time it is true, the reply waits for `reply_delay`.
         self.delays_reply_if: Optional[Callable[[], bool]] = None
         self.reply_delay = 0.0
+        #: The seconds by which every reply is delayed.
+        self.round_trip = 0.0
+        #: If set, the reply to every request, which is not forwarded.
+        self.error = b""
+        self._forgotten: set[socket.socket] = set()
         self._is_cut = False
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -35,6 +40,10 @@ class Proxy:
             close(connection)
         time.sleep(seconds)
         self._is_cut = False
+
+    def forget_connections(self) -> None:
+        """Drops the requests of all open connections in silence. New connections work."""
+        self._forgotten.update(self._connections)
 
     def end(self) -> None:
         for connection in [self._listener, *self._connections]:
@@ -58,7 +67,11 @@ class Proxy:
     def _requests(self, client: socket.socket, server: socket.socket) -> None:
         while data := read(client):
             try:
-                server.sendall(data)
+                if self.error:
+                    # Each command of a pipeline begins with `*`.
+                    client.sendall(self.error * (data.count(b"\r\n*") + 1))
+                elif client not in self._forgotten:
+                    server.sendall(data)
             except OSError:
                 break
         close(server)
@@ -71,6 +84,7 @@ class Proxy:
             if self.delays_reply_if and self.delays_reply_if():
                 self.delays_reply_if = None
                 time.sleep(self.reply_delay)
+            time.sleep(self.round_trip)
             try:
                 client.sendall(data)
             except OSError:
