@@ -10,7 +10,7 @@ import pytest
 import redis
 
 import redismutex
-from conftest import LONG_LEASE, ROOT, Server
+from conftest import LONG_LEASE, ROOT, Server, run_script
 
 DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").glob("*.md"))]
 # job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
@@ -23,12 +23,17 @@ def example(page: str, heading: str) -> str:
     return section.split("```python\n")[1].split("```")[0]
 
 
+# This example changes redis-py for a whole process, so it runs in children: below, and in packages.py.
+SWITCH_RECIPE = example("migrating.md", "Packages that use redis-py's lock")
+
+
 def blocks() -> list[Any]:
     found = []
     for document in DOCUMENTS:
         for match in re.finditer(r"^```python\n(.*?)^```", document.read_text(), re.MULTILINE | re.DOTALL):
             line = document.read_text()[: match.start()].count("\n") + 2
-            found.append(pytest.param(document, line, match[1], id=f"{document.relative_to(ROOT)}:{line}"))
+            if match[1] != SWITCH_RECIPE:
+                found.append(pytest.param(document, line, match[1], id=f"{document.relative_to(ROOT)}:{line}"))
     return found
 
 
@@ -49,6 +54,22 @@ def test_block(
     monkeypatch.setattr(redis, "StrictRedis", lambda **settings: made(**{**settings, "port": server.port}))
     text = text.replace("localhost:6379", f"localhost:{server.port}")
     exec(compile("\n" * (line - 1) + text, str(document), "exec"), {"__name__": "example"})
+
+
+def test_recipe_switches_clients_but_not_pipelines(server: Server) -> None:
+    script = """
+conn, async_conn = redis.from_url(sys.argv[1]), redis.asyncio.from_url(sys.argv[1])
+assert isinstance(conn.lock("a"), redismutex.Lock)
+assert isinstance(redis.lock.Lock(redis=conn, name="a"), redismutex.Lock)
+assert isinstance(async_conn.lock("a"), redismutex.aio.Lock)
+assert type(conn.pipeline().lock("a")).__module__ == "redis.lock"
+assert type(async_conn.pipeline().lock("a")).__module__ == "redis.asyncio.lock"
+lock = conn.lock("switched", timeout=60)
+assert lock.acquire(token="mine") and conn.get("switched") == b"mine"
+lock.release()
+"""
+    ended = run_script(f"import sys\n{SWITCH_RECIPE}{script}", server.url)
+    assert ended.returncode == 0, ended.stderr
 
 
 def test_tasks_of_celery(server: Server, key: str) -> None:

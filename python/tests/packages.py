@@ -1,0 +1,366 @@
+"""Packages that use redis-py's lock, each in its real flow, switched by the recipe of
+docs/migrating.md. `cargo xtask frameworks` installs them and names this file; the gate does not
+collect it. The recipe changes redis-py for a whole process, so each package runs in a child."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Callable
+
+import pytest
+
+from conftest import LIMITS, PATIENCE, Server, Stopwatch, eventually, queued, run_program
+from redismutex import MutexPausedError, RedisMutex
+from test_documents import SWITCH_RECIPE
+
+
+class Process:
+    """`python ARGUMENTS` in a process group of its own, with its output in a file."""
+
+    def __init__(self, log: Path, arguments: list[str]) -> None:
+        self.log = log
+        with log.open("w") as output:
+            self.child = subprocess.Popen(
+                [sys.executable, "-u", *arguments],
+                cwd=log.parent,
+                stdin=subprocess.PIPE,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+            )
+
+    def count(self, text: str) -> int:
+        return self.log.read_text().count(text)
+
+    def wait_for(self, text: str, times: int = 1) -> None:
+        eventually(lambda: self.count(text) >= times or self.child.poll() is not None)
+        assert self.count(text) >= times, f"it exited without printing {text!r}"
+
+    def kill(self) -> None:
+        if self.child.poll() is None:
+            os.killpg(self.child.pid, signal.SIGKILL)
+        with self.child:  # Closes the pipe and waits.
+            pass
+
+
+class Project:
+    """A user's module `app`, which begins with the recipe, and its server and processes."""
+
+    def __init__(self, server: Server, directory: Path) -> None:
+        self.server, self.directory, self.conn = server, directory, server.client()
+        self.processes: list[Process] = []
+
+    def write(self, source: str) -> None:
+        url = f"redis://127.0.0.1:{self.server.port}/1"
+        (self.directory / "app.py").write_text(f"{SWITCH_RECIPE}\n{LIMITS}\nURL = {url!r}\n{source}")
+
+    def start(self, *arguments: str) -> Process:
+        self.processes.append(Process(self.directory / f"{len(self.processes)}.log", list(arguments)))
+        return self.processes[-1]
+
+    def call(self, code: str) -> Process:
+        return self.start("-c", f"from app import *\n{code}")
+
+    def celery(self, arguments: str) -> Process:
+        return self.start("-m", "celery", "-A", "app", *arguments.split(), "--loglevel", "info")
+
+    def run(self, code: str) -> str:
+        ended = run_program([sys.executable, "-c", f"from app import *\n{code}"], cwd=self.directory)
+        assert ended.returncode == 0, ended.stderr
+        return ended.stdout.strip()
+
+    def was_granted(self, key: str) -> bool:
+        """Whether `key` was locked by redismutex: redis-py's lock records no grant."""
+        return bool(self.conn.exists(f"redismutex:{{{key}}}:grant"))
+
+    def restart_server(self) -> None:
+        """A clean restart that keeps the data."""
+        self.conn.save()
+        self.server.signal("SIGTERM")
+        self.server.process.wait()
+        self.server.start()
+
+
+@pytest.fixture
+def project(own_server: Callable[..., Server], tmp_path: Path) -> Iterator[Project]:
+    project = Project(own_server(patient=True), tmp_path)
+    yield project
+    for process in project.processes:
+        process.kill()
+        print(f"--- {process.child.args}\n{process.log.read_text()}")
+
+
+WORKER = "worker --pool solo --without-mingle --without-gossip"
+
+BEAT_TIMEOUT_SECONDS = 6
+BEAT_KEY = "redbeat::lock"
+SENT = "Sending due task"
+REDBEAT = f"""
+import celery
+
+app = celery.Celery("app", broker=URL)
+app.conf.update(
+    beat_scheduler="redbeat.RedBeatScheduler",
+    beat_max_loop_interval=1,
+    beat_schedule={{"tick": {{"task": "tick", "schedule": 1}}}},
+    redbeat_redis_url=URL,
+    redbeat_lock_timeout={BEAT_TIMEOUT_SECONDS},
+)
+"""
+
+
+def start_beats(project: Project) -> tuple[Process, Process]:
+    project.write(REDBEAT)
+    leader = project.celery("beat")
+    leader.wait_for(SENT)
+    standby = project.celery("beat")
+    eventually(lambda: queued(project.conn, BEAT_KEY))
+    return leader, standby
+
+
+@pytest.mark.parametrize("ticks", [0, 20])
+def test_redbeat_standby_takes_over_within_timeout(project: Project, ticks: int) -> None:
+    """Each tick extends the lock, which must replace its time and not add to it."""
+    leader, standby = start_beats(project)
+    leader.wait_for(SENT, leader.count(SENT) + ticks)
+    assert not standby.count(SENT)
+    leader.kill()
+    assert 0 < project.conn.pttl(BEAT_KEY) <= BEAT_TIMEOUT_SECONDS * 1000
+    with Stopwatch() as takeover:
+        standby.wait_for("Acquired lock")
+    print(f"the standby took over in {takeover.seconds:.1f} s")
+    assert takeover.seconds < BEAT_TIMEOUT_SECONDS + 1
+    standby.wait_for(SENT, 3)
+    assert 0 < project.conn.pttl(BEAT_KEY) <= BEAT_TIMEOUT_SECONDS * 1000
+    assert not leader.count("Traceback") and not standby.count("Traceback")
+
+
+def test_redbeat_hands_over_when_stopped(project: Project) -> None:
+    leader, standby = start_beats(project)
+    leader.child.terminate()
+    assert leader.child.wait(PATIENCE) == 0
+    standby.wait_for(SENT)
+    assert leader.count("Releasing lock") and not leader.count("Traceback")
+
+
+ONCE_KEY = "qo_report_day-Monday"
+CELERY_ONCE = """
+import celery, celery_once
+
+app = celery.Celery("app", broker=URL)
+settings = {"url": URL, "blocking_timeout": 10 * PATIENCE}
+app.conf.ONCE = {"backend": "celery_once.backends.Redis", "settings": settings}
+
+@app.task(base=celery_once.QueueOnce, name="report")
+def report(day):
+    print(f"report for {day}")
+
+def send(day):
+    try:
+        report.delay(day)
+        print(day, "sent")
+    except (celery_once.AlreadyQueued, redismutex.MutexPausedError) as error:
+        print(day, type(error).__name__)
+"""
+
+
+def test_celery_once_refuses_duplicate_until_task_has_run(project: Project) -> None:
+    project.write(CELERY_ONCE)
+    assert project.run("send('Monday')") == "Monday sent"
+    assert project.was_granted(ONCE_KEY)
+    # The lock has outlived the process that took it.
+    assert project.run("send('Monday'); send('Friday')") == "Monday AlreadyQueued\nFriday sent"
+    worker = project.celery(WORKER)
+    worker.wait_for("report for Friday")
+    assert project.run("send('Monday')") == "Monday sent"
+    worker.wait_for("succeeded", 3)
+    assert worker.count("report for Monday") == 2
+
+
+def test_celery_once_blocking_sender_notices_deletion(project: Project) -> None:
+    """celery-once releases by `DEL`, which sends no message."""
+    project.write(CELERY_ONCE)
+    sender = project.call("settings['blocking'] = True; send('Monday'); send('Monday')")
+    sender.wait_for("Monday sent")
+    eventually(lambda: queued(project.conn, ONCE_KEY))
+    project.celery(WORKER).wait_for("report for Monday")
+    with Stopwatch() as wait:
+        sender.wait_for("Monday sent", 2)
+    assert wait.seconds < 3
+
+
+def test_celery_once_does_not_take_pause_for_duplicate(project: Project) -> None:
+    project.write(CELERY_ONCE)
+    sender = project.call("send('Monday'); input(); send('Friday')")
+    sender.wait_for("Monday sent")
+    project.restart_server()
+    sender.child.communicate(b"\n", PATIENCE)
+    assert sender.count("Friday MutexPausedError")
+
+
+DOGPILE = """
+import dogpile.cache
+
+arguments = {"url": URL, "distributed_lock": True, "thread_local_lock": False, "lock_timeout": %r}
+region = dogpile.cache.make_region().configure("dogpile.cache.redis", arguments=arguments)
+
+def get(value, expiration_time=None):
+    def create():
+        print("creating")
+        redis.from_url(URL, socket_timeout=None).blpop("finish")
+        return value
+
+    print("got", region.get_or_create("page", create, expiration_time))
+"""
+
+
+@pytest.mark.parametrize("timeout", [None, 60])
+def test_dogpile_creates_once_and_serves_stale_value_meanwhile(project: Project, timeout: Any) -> None:
+    project.write(DOGPILE % timeout)
+    creator = project.call("get('first')")
+    creator.wait_for("creating")
+    waiters = [project.call("get('other')") for _ in range(2)]
+    eventually(lambda: queued(project.conn, "_lockpage") == 2)
+    project.conn.rpush("finish", 1)
+    for process in (creator, *waiters):
+        process.wait_for("got first")
+    assert not any(waiter.count("creating") for waiter in waiters)
+
+    renewer = project.call("get('second', expiration_time=0)")
+    renewer.wait_for("creating")
+    assert project.run("get('other', expiration_time=0)") == "got first"
+    project.conn.rpush("finish", 1)
+    renewer.wait_for("got second")
+    assert not project.conn.exists("_lockpage")
+
+
+def test_dogpile_serves_stale_value_during_pause(project: Project) -> None:
+    project.write(DOGPILE % 60)
+    project.conn.rpush("finish", 1)
+    reader = project.call("get('first'); input(); get('second', expiration_time=0)")
+    reader.wait_for("got first")
+    project.restart_server()
+    reader.child.communicate(b"\n", PATIENCE)
+    assert reader.count("got first") == 2
+
+
+DJANGO_REDIS = """
+from django.conf import settings
+
+settings.configure(CACHES={"default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": URL}})
+from django.core.cache import cache
+
+def work(name):
+    with cache.lock("report", timeout=LONG_LEASE) as lock:
+        print("holding")
+        redis.from_url(URL, socket_timeout=None).blpop("finish")
+        cache.set("turns", [*cache.get("turns", []), (lock.fence, name)])
+    print("released")
+"""
+
+
+def test_django_redis_serves_waiters_in_order(project: Project) -> None:
+    project.write(DJANGO_REDIS)
+    project.call("work('a')").wait_for("holding")
+    for place, name in enumerate("bc", 1):
+        project.call(f"work({name!r})")
+        eventually(lambda place=place: queued(project.conn, ":1:report") == place)
+    assert project.run("print(cache.lock('report').acquire(blocking=False))") == "False"
+    project.conn.rpush("finish", 1, 1, 1)
+    for process in project.processes:
+        process.wait_for("released")
+    by_time_and_fence = "turns = cache.get('turns'); print(*(name for _, name in turns + sorted(turns)))"
+    assert project.run(by_time_and_fence) == "a b c a b c"
+
+
+KOMBU = """
+import contextlib, kombu
+
+options = {"visibility_timeout": 1, "global_keyprefix": %r}
+queue = kombu.Connection(URL, transport_options=options).SimpleQueue("jobs")
+
+def consume():
+    while True:
+        with contextlib.suppress(queue.Empty):
+            print("got", queue.get(timeout=1).payload)
+"""
+
+
+@pytest.mark.parametrize("prefix", ["", "shop:"])
+def test_kombu_restores_message_of_killed_consumer(project: Project, prefix: str) -> None:
+    """kombu restores unacknowledged messages under the lock `unacked_mutex`."""
+    project.write(KOMBU % prefix)
+    mutex = f"{prefix}unacked_mutex"
+    first = project.call("queue.put('letter'); print('got', queue.get().payload); input()")
+    first.wait_for("got letter")
+    first.kill()
+    time.sleep(1)  # The visibility timeout.
+    with project.conn.lock(mutex):
+        project.run("queue.channel.qos.restore_visible()")
+        assert project.conn.hlen(f"{prefix}unacked") == 1
+    project.call("consume()").wait_for("got letter")
+    assert project.was_granted(mutex)
+    eventually(lambda: not project.conn.exists(mutex))
+
+
+CELERY = """
+import celery
+
+app = celery.Celery("app", broker=URL)
+
+@app.task(name="report")
+def report(day):
+    print(f"report for {day}")
+"""
+
+
+def test_kombu_worker_runs_tasks_during_pause(project: Project) -> None:
+    """A worker tries kombu's lock whenever it connects, and would take an error for an outage."""
+    project.write(CELERY)
+    worker = project.celery(WORKER)
+    eventually(lambda: project.was_granted("unacked_mutex") and not project.conn.exists("unacked_mutex"))
+    project.restart_server()
+    worker.wait_for("paused for")
+    newcomer = project.celery(f"{WORKER} --queues other --hostname newcomer")
+    project.run("report.delay('Friday'); report.apply_async(['Sunday'], queue='other')")
+    worker.wait_for("report for Friday")
+    newcomer.wait_for("report for Sunday")
+    # The pause outlasts PATIENCE, so the tasks have not waited for its end.
+    with pytest.raises(MutexPausedError):
+        RedisMutex(project.conn).try_acquire("free")
+
+
+TASKIQ = """
+import asyncio, taskiq_redis
+
+broker = taskiq_redis.RedisStreamBroker(URL, consumer_id="0", idle_timeout=0)
+
+@broker.task(task_name="report")
+async def report(day):
+    async with redis.asyncio.from_url(URL) as conn, conn.lock(day):
+        print(f"report for {day}")
+
+async def send(day):
+    await broker.startup()
+    await report.kiq(day)
+    await broker.shutdown()
+"""
+
+
+def test_taskiq_claims_message_on_pipeline_with_plain_lock(project: Project) -> None:
+    """After each read, the worker claims abandoned messages under a lock on a pipeline."""
+    project.write(TASKIQ)
+    project.run("asyncio.run(send('Monday'))")
+    assert project.conn.xreadgroup("taskiq", "dead", {"taskiq": ">"})
+    project.run("asyncio.run(send('Friday'))")
+    worker = project.start("-m", "taskiq", "worker", "app:broker", "--workers", "1")
+    worker.wait_for("report for Monday")
+    assert project.was_granted("Monday")
+    assert not project.was_granted("autoclaim:taskiq:taskiq")
+    assert not worker.count("Traceback")
