@@ -6,6 +6,7 @@
 mod bench;
 mod check;
 mod demo;
+mod frameworks;
 mod image;
 mod installs;
 mod lowest;
@@ -69,7 +70,8 @@ cargo xtask <command>
     --shares                semaphores and read-write locks instead, with restarts and slot moves
     --seconds N             with --shares: each of the four runs takes that long (default 45)
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
-  frameworks              Celery, APScheduler and single flight in web servers, with kill -9
+  frameworks              real Python software on our locks, with kill -9; redis-py's own tests
+    --only STEP             one step: queues, packages, clients, faults
   scoreboard              what other lock libraries do when things go wrong: docs/scoreboard.md
   simulate                every topology of fault in virtual time, every promise checked
     --seeds N               that many runs (default 1000)
@@ -190,7 +192,10 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             Box::new(move || slow::simulate(&options, weather, &kinds))
         }
         "partitions" => Box::new(slow::partitions),
-        "frameworks" => Box::new(python::frameworks),
+        "frameworks" => {
+            let only = option::<String>(args, "--only")?;
+            Box::new(move || frameworks::command(only.as_deref()))
+        }
         "scoreboard" => Box::new(python::scoreboard),
         "fuzz" => {
             let seconds = option(args, "--seconds")?.unwrap_or(300);

@@ -39,14 +39,6 @@ const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/
 const APSCHEDULER_4: &str = "apscheduler==4.0.0a6";
 const WITH_APSCHEDULER_4: &str = "pytest -q python/tests/test_apscheduler_version.py";
 
-/// The job queues of `docs/job-queues.md`: each one's heading there, and its package.
-const JOB_QUEUES: &[(&str, &str)] = &[
-    ("RQ", "rq==3.1.0"),
-    ("Dramatiq", "dramatiq==2.2.1"),
-    ("arq", "arq==0.28.0"),
-    ("Taskiq", "taskiq-redis==1.2.4"),
-];
-
 /// Creates the environment, with the packages that `suite` needs.
 pub(crate) fn prepare(suite: Suite) -> Result {
     Venv::with_requirements(suite).map(drop)
@@ -71,8 +63,8 @@ pub(crate) fn stress() -> Result {
 pub(crate) fn other_tests() -> Result {
     pytest(&mut suite_command(Suite::Rest)?, false)?;
     let venv = Venv::with_package(Suite::Rest)?;
-    venv.test_with(APSCHEDULER_4, WITH_APSCHEDULER_4)?;
-    OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(client, WITH_OLDER))
+    venv.test_with(&[APSCHEDULER_4], WITH_APSCHEDULER_4)?;
+    OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(&[client], WITH_OLDER))
 }
 
 fn suite_command(suite: Suite) -> Result<std::process::Command> {
@@ -81,28 +73,6 @@ fn suite_command(suite: Suite) -> Result<std::process::Command> {
     pytest.arg(if suite == Suite::Main { "3" } else { "6" }).args(suite.pytest_files());
     suite.choose_server(&mut pytest)?;
     Ok(pytest)
-}
-
-/// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight
-/// in web servers with 30 s of load after each recovery.
-pub(crate) fn frameworks() -> Result {
-    job_queues()?;
-    let mut pytest = Venv::with_package(Suite::Rest)?.command(
-        "pytest -q -s python/tests/test_frameworks_under_faults.py \
-         python/tests/test_flight_in_web_servers.py",
-    );
-    run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000").env("REDISMUTEX_TEST_LOAD_SECONDS", "30"))
-}
-
-/// Runs Celery's recipes with up to 200 tasks, and each other job queue's recipe in its worker.
-fn job_queues() -> Result {
-    let venv = Venv::with_package(Suite::Rest)?;
-    let mut rate = venv.command("pytest -q -s python/tests/test_celery_rate.py");
-    run::run(rate.env("REDISMUTEX_TEST_JOBS", "200"))?;
-    JOB_QUEUES.iter().try_for_each(|(name, package)| {
-        let line = format!("pytest -q python/tests/job_queues.py::test_recipe[{name}]");
-        venv.test_with(package, &line)
-    })
 }
 
 pub(crate) fn check() -> Result {
@@ -126,11 +96,12 @@ pub(crate) fn scoreboard() -> Result {
     run::run(scoreboard.env("HOLD_RSLOCK", holder))
 }
 
-struct Venv(PathBuf);
+/// The Python environment in `target/venv`.
+pub(crate) struct Venv(PathBuf);
 
 impl Venv {
     /// The environment for `suite`, with a freshly built wheel. Only the first call builds it.
-    fn with_package(suite: Suite) -> Result<Self> {
+    pub(crate) fn with_package(suite: Suite) -> Result<Self> {
         static INSTALLED: OnceLock<Result> = OnceLock::new();
         let venv = Self::with_requirements(suite)?;
         INSTALLED.get_or_init(|| venv.install_wheel(&venv.build_wheel()?)).clone()?;
@@ -193,18 +164,18 @@ impl Venv {
         run::run(&mut self.command(line))
     }
 
-    /// Runs the command `line` with `package` (such as `redis==3.5.3`) first on `PYTHONPATH`.
-    fn test_with(&self, package: &str, line: &str) -> Result {
-        let place = root().join("target/clients").join(package);
+    /// Runs the command `line` with `packages` (such as `redis==3.5.3`) first on `PYTHONPATH`.
+    pub(crate) fn test_with(&self, packages: &[&str], line: &str) -> Result {
+        let place = root().join("target/clients").join(packages.join("+"));
         if !place.exists() {
-            run::run(self.command(PIP_INSTALL).arg("--target").arg(&place).arg(package))?;
+            run::run(self.command(PIP_INSTALL).arg("--target").arg(&place).args(packages))?;
         }
-        println!("  {line}, with {package}");
+        println!("  {line}, with {}", packages.join(", "));
         pytest(self.command(line).env("PYTHONPATH", &place), false)
     }
 
     /// The command `line`, with the environment activated for maturin and for subprocesses.
-    fn command(&self, line: &str) -> std::process::Command {
+    pub(crate) fn command(&self, line: &str) -> std::process::Command {
         let (bin, mut words) = (self.0.join("bin"), line.split_whitespace());
         let mut command = program(bin.join(words.next().unwrap_or_default()));
         command.args(words);

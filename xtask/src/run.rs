@@ -33,6 +33,17 @@ pub(crate) fn all_passed(failures: Vec<String>) -> Result {
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
 }
 
+/// The step that `--only` names, or all of them.
+pub(crate) fn select<T: Copy>(steps: &[(&str, T)], only: Option<&str>) -> Result<Vec<T>> {
+    let named = steps.iter().filter(|(name, _)| only.is_none_or(|it| it == *name));
+    let selected: Vec<_> = named.map(|(_, step)| *step).collect();
+    if selected.is_empty() {
+        let names: Vec<_> = steps.iter().map(|(name, _)| *name).collect();
+        return Err(format!("--only takes one of: {}", names.join(", ")));
+    }
+    Ok(selected)
+}
+
 pub(crate) fn root() -> PathBuf {
     // Cargo sets the variable at run time. The compiled-in path is for a binary that is run
     // directly.

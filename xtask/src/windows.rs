@@ -28,14 +28,9 @@ const SKIPPED: &[(&str, &str)] = &[
 ];
 
 pub(crate) fn command(only: Option<&str>) -> Result {
-    let steps: Vec<_> =
-        STEPS.iter().filter(|(name, _)| only.is_none_or(|it| it == *name)).collect();
-    if steps.is_empty() {
-        let names: Vec<_> = STEPS.iter().map(|(name, _)| *name).collect();
-        return Err(format!("--only takes one of: {}", names.join(", ")));
-    }
+    let steps = run::select(STEPS, only)?;
     let toolchain = Toolchain::new()?;
-    steps.iter().try_for_each(|(_, step)| step(&toolchain))
+    steps.iter().try_for_each(|step| step(&toolchain))
 }
 
 /// Runs clippy, which includes everything that `cargo check` does.

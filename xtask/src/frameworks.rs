@@ -1,0 +1,66 @@
+//! `cargo xtask frameworks`: tests with other people's Python software that are too slow for the
+//! gate, or need packages that it does not install.
+
+use crate::python::Venv;
+use crate::run::{self, Result};
+use crate::test::Suite;
+
+type Step = fn(&Venv) -> Result;
+
+const STEPS: &[(&str, Step)] =
+    &[("queues", job_queues), ("packages", packages), ("clients", clients), ("faults", faults)];
+
+/// The job queues of `docs/job-queues.md`: each one's heading there, and its package.
+const JOB_QUEUES: &[(&str, &str)] = &[
+    ("RQ", "rq==3.1.0"),
+    ("Dramatiq", "dramatiq==2.2.1"),
+    ("arq", "arq==0.28.0"),
+    ("Taskiq", "taskiq-redis==1.2.4"),
+];
+
+/// The packages that the recipe in `docs/migrating.md` switches to our `Lock`.
+const PACKAGES: &[&str] = &[
+    "celery-once==3.0.1",
+    "celery-redbeat==2.4.2",
+    "django-redis==7.0.0",
+    "dogpile.cache==1.5.0",
+    "kombu==5.7.0",
+    "taskiq-redis==1.2.4",
+];
+
+pub(crate) fn command(only: Option<&str>) -> Result {
+    let steps = run::select(STEPS, only)?;
+    let venv = Venv::with_package(Suite::Rest)?;
+    steps.iter().try_for_each(|step| step(&venv))
+}
+
+/// Runs Celery's recipes with up to 200 tasks, and each other job queue's recipe in its worker.
+fn job_queues(venv: &Venv) -> Result {
+    let mut rate = venv.command("pytest -q -s python/tests/test_celery_rate.py");
+    run::run(rate.env("REDISMUTEX_TEST_JOBS", "200"))?;
+    JOB_QUEUES.iter().try_for_each(|(name, package)| {
+        let line = format!("pytest -q python/tests/job_queues.py::test_recipe[{name}]");
+        venv.test_with(&[package], &line)
+    })
+}
+
+fn packages(venv: &Venv) -> Result {
+    venv.test_with(PACKAGES, "pytest -q -n 3 python/tests/packages.py")
+}
+
+/// Runs the lock tests of the newest redis-py and valkey-py. The latter need a Valkey server.
+fn clients(venv: &Venv) -> Result {
+    let mut pytest = venv.command("pytest -q -s python/tests/client_suites.py");
+    Suite::Main.choose_server(&mut pytest)?;
+    run::run(&mut pytest)
+}
+
+/// Runs the fault tests of Celery and APScheduler with 1 000 jobs each, and those of single flight
+/// in web servers with 30 s of load after each recovery.
+fn faults(venv: &Venv) -> Result {
+    let mut pytest = venv.command(
+        "pytest -q -s python/tests/test_frameworks_under_faults.py \
+         python/tests/test_flight_in_web_servers.py",
+    );
+    run::run(pytest.env("REDISMUTEX_TEST_JOBS", "1000").env("REDISMUTEX_TEST_LOAD_SECONDS", "30"))
+}
