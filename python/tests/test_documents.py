@@ -23,7 +23,7 @@ def example(page: str, heading: str) -> str:
     return section.split("```python\n")[1].split("```")[0]
 
 
-# This example changes redis-py for a whole process, so it runs in children: below, and in packages.py.
+# This example changes redis-py for a whole process, so it runs only in child processes.
 SWITCH_RECIPE = example("migrating.md", "Packages that use redis-py's lock")
 
 
