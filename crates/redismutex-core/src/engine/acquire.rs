@@ -237,7 +237,7 @@ async fn acquire_in_one_round<E: Env>(
     let mut claim = Claim::new(servers.clone(), keys.clone(), token.clone());
     let mut has_reported_pause = false;
     // Explains the failover pause, if the last reply reported one.
-    let mut paused: Option<Fault> = None;
+    let mut paused: Option<Box<Fault>> = None;
     loop {
         let now = env.now();
         let newest_follower = call.leader.as_ref().and_then(|it| it.newest_follower(None));
@@ -264,7 +264,7 @@ async fn acquire_in_one_round<E: Env>(
                 }
                 paused = match response.reply.as_ref().map(AcquireReply::parse) {
                     Ok(Ok(AcquireReply::Busy(BusyReply { pause_left: Some(left), .. }))) => {
-                        Some(pause::met(&servers.node(keys), Some(keys), left))
+                        Some(Box::new(pause::met(&servers.node(keys), Some(keys), left)))
                     }
                     _ => None,
                 };
@@ -342,7 +342,7 @@ async fn acquire_in_one_round<E: Env>(
                 return Ok(held);
             }
             Step::Failed(Failure::Unavailable(fault)) if fault.pause_left().is_some() => {
-                return Err(Failure::Unavailable(paused.unwrap_or(fault)));
+                return Err(Failure::Unavailable(paused.map_or(fault, |it| *it)));
             }
             Step::Failed(computed @ Failure::Computed(_)) => {
                 // The script that returned the result has released the lock and the queue entry.

@@ -84,7 +84,8 @@ pub struct Acquisition {
     last_busy: Option<LastBusyReply>,
     /// The end of the server's failover pause, during which it grants no free lock.
     paused_until: Option<Instant>,
-    last_fault: Option<Fault>,
+    /// Boxed, because every future that acquires contains this machine.
+    last_fault: Option<Box<Fault>>,
     /// Whether a request was written and got no reply, so that it may still take the lock.
     is_in_doubt: bool,
     requests: u32,
@@ -94,8 +95,7 @@ pub struct Acquisition {
     distrusts_pushed_grants: bool,
     /// The longest sleep of the first waiter, however long the holder's lease is.
     check_interval: Duration,
-    /// The same for that waiter alone, while the others stay silent.
-    del_check_interval: Duration,
+    notices_del: bool,
     min_hold: Duration,
     misses_messages: bool,
 }
@@ -137,10 +137,7 @@ impl Acquisition {
             random,
             distrusts_pushed_grants: false,
             check_interval: LONGEST_SLEEP,
-            del_check_interval: match settings.notices_del {
-                true => settings.delay().max(DEL_CHECK_INTERVAL),
-                false => LONGEST_SLEEP,
-            },
+            notices_del: settings.notices_del,
             min_hold: settings.min_hold,
             misses_messages: false,
         };
@@ -203,7 +200,7 @@ impl Acquisition {
 
     /// The fault that is being retried, if any.
     pub fn last_fault(&self) -> Option<&Fault> {
-        self.last_fault.as_ref()
+        self.last_fault.as_deref()
     }
 
     /// The result of a single flight, if the acquisition has ended with one.
@@ -323,8 +320,13 @@ impl Acquisition {
     /// Schedules a poll for the end of the holder's lease, which is in `left` (zero if unknown).
     fn watch_holder(&mut self, now: Instant, left: Duration) {
         let pause = if left.is_zero() { RECHECK_AS_FIRST } else { left + AFTER_EXPIRY };
-        let longest = self.check_interval.min(self.del_check_interval);
-        self.send_at = self.send_at.min(now + pause.min(longest));
+        let pause = self.sleep_of_first(pause);
+        self.send_at = self.send_at.min(now + pause.min(self.check_interval));
+    }
+
+    /// Shortens a `sleep` of the first waiter, if it has to notice a `DEL`.
+    fn sleep_of_first(&self, sleep: Duration) -> Duration {
+        if self.notices_del { sleep.min(self.delay.max(DEL_CHECK_INTERVAL)) } else { sleep }
     }
 
     /// Handles a lost connection: asks again, because messages or the server itself may be gone.
@@ -396,7 +398,7 @@ impl Acquisition {
         } else if sent.max(now) >= self.timer.retries_until() {
             self.end = Some(Err(Failure::Unavailable(fault)));
         } else {
-            self.last_fault = Some(fault);
+            self.last_fault = Some(Box::new(fault));
             let pause = (SHORTEST_PAUSE * 2u32.pow(self.timer.faults().min(8))).min(LONGEST_PAUSE);
             self.send_at = (now + self.random.shorten(pause)).min(self.timeout_at);
         }
@@ -433,8 +435,8 @@ impl Acquisition {
         let stagger = Duration::from_millis(
             u64::from(ahead.min(4)) * 200 + u64::from(ahead.saturating_sub(4)) * 500,
         );
-        let longest = if ahead == 0 { self.del_check_interval } else { LONGEST_SLEEP };
-        (lease_end.unwrap_or(self.delay) + stagger).min(longest).min(LONGEST_SLEEP)
+        let sleep = (lease_end.unwrap_or(self.delay) + stagger).min(LONGEST_SLEEP);
+        if ahead == 0 { self.sleep_of_first(sleep) } else { sleep }
     }
 
     fn request(&self, now: Instant) -> Request {
