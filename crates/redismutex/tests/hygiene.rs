@@ -19,7 +19,10 @@ use tokio::task::JoinSet;
 static TURN: Mutex<()> = Mutex::new(());
 
 fn my_turn() -> MutexGuard<'static, ()> {
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+    let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    // With the feature `signal`, tokio's first runtime opens descriptors for the whole process.
+    drop(runtime());
+    turn
 }
 
 fn runtime() -> tokio::runtime::Runtime {

@@ -1,5 +1,5 @@
-//! What /proc shows of processes. It may hide a process (`hidepid`), be missing, or belong to
-//! another PID namespace, so an entry that cannot be read proves nothing.
+//! Reads /proc. It may hide a process (`hidepid`), be missing, or belong to another PID namespace,
+//! so an entry that cannot be read proves nothing.
 
 use std::collections::HashMap;
 use std::fs;

@@ -46,7 +46,7 @@ struct Member {
     state: Delivery,
 }
 
-/// What has become of the last signals at one process.
+/// The delivery of the last signals to one process.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Delivery {
     Due,

@@ -238,7 +238,7 @@ impl Event<'_> {
     }
 }
 
-/// What `kill` has returned, for which process, and the remedy.
+/// Names the process, the error of `kill`, and the remedy.
 pub(crate) fn refusal_sentence(refusal: &Refusal) -> String {
     let remedy = match refusal.error {
         nix::Error::EPERM => {

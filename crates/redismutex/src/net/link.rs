@@ -1,4 +1,4 @@
-//! What the connections of one mutex know about the way to its servers.
+//! The state of the network path to the servers, shared by the connections of one mutex.
 
 use redismutex_core::{DEFAULT_REPLY_TIMEOUT, TimeLimits};
 use std::sync::atomic::{AtomicU32, Ordering};
