@@ -34,14 +34,17 @@ class Difference(NamedTuple):
 
 
 DIFFERENCES = [
-    Difference("a lock without a timeout has a lease", 'ttl("foo") == -1', ["test_lock"]),
     Difference(
-        "timeout=0 means no timeout, so extend and reacquire raise LockError",
+        "a lock without a timeout has a lease",
+        'ttl("foo") == -1',
+        ["test_lock", "test_reacquire_lock_zero_timeout_keeps_lock"],
+    ),
+    Difference(
+        "extend with timeout=0 raises LockError, not LockNotOwnedError, since the lock is owned",
         "a lock with no timeout",
         [
             "test_extend_lock_zero_additional_time_replace_ttl_raises_error",
             "test_extend_lock_zero_timeout_without_replace_raises_error",
-            "test_reacquire_lock_zero_timeout_keeps_lock",
         ],
     ),
     Difference(

@@ -178,6 +178,19 @@ def test_extension_to_no_time_keeps_the_lease(conn, key, token):
         lock.extend(0, replace_ttl=True)
 
 
+@pytest.mark.parametrize("token", [None, "worker"])
+def test_reacquire_with_a_timeout_of_0_keeps_the_lock(conn, key, token):
+    lock = Lock(conn, key, 0)
+    lock.acquire(token=token)
+    assert lock.reacquire() is True
+    assert lock.owned()
+    conn.set(key, "another", ex=HOUR)
+    with pytest.raises(LockNotOwnedError):
+        lock.reacquire()
+    with pytest.raises(LockNotOwnedError):
+        lock.release()
+
+
 @pytest.mark.parametrize("fault", ["outage", "loss"])
 async def test_failed_release_does_not_replace_a_cancellation(own_server, key, fault, monkeypatch):
     monkeypatch.setattr("redismutex._compat.redis_py_lock._RETRY_SECONDS", 0.0)

@@ -239,7 +239,8 @@ class BaseLock:
 
     def _check_extension(self, action: str) -> None:
         self._token(action)
-        if not self.timeout:
+        # As in redis-py, `reacquire` accepts a timeout of 0, and leaves the lease as it is.
+        if self.timeout is None or (not self.timeout and action == "extend"):
             raise self._error(f"Cannot {action} a lock with no timeout")
 
     def _extend(
