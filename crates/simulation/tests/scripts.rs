@@ -385,3 +385,14 @@ fn batch_does_what_its_requests_do_one_by_one() {
         assert_eq!(together.told(), alone.told(), "case {case}");
     }
 }
+
+#[test]
+fn late_copy_of_an_acquire_leaves_the_lock_of_a_flight_that_has_stored_its_result() {
+    let (mut bench, token) = (Bench::new(), "~flight:holder");
+    overdue::asks(&mut bench, START, token, 0);
+    bench.machine.set_time(START + SECOND);
+    let (result, ttl) = (Arc::from(&b"result"[..]), Duration::from_secs(5));
+    bench.run(Command::StoreResult { token: token.into(), result, ttl });
+    overdue::asks(&mut bench, START + SECOND + US, token, 0);
+    assert_eq!(bench.machine.peek(b"key").map(|it| it.0), Some(token.into()));
+}

@@ -8,9 +8,8 @@
 //!   server's record names it. No expired guard is returned.
 //! - **P3, P4, P9**: in calm weather nothing is lost; a loss is reported within a millisecond of
 //!   the deadline; `max_hold` ends every renewal.
-//! - **P5**: a wait ends within its block time and 4 s. A reply to what was asked before the end
-//!   may take 1 s; where it is "busy" for a waiter without a place, a subscription may fail twice,
-//!   in 1 s each; the last reply may take 1 s. To these come the pauses of its own process and,
+//! - **P5**: a wait ends within its block time and 4 s, or 15 s if messages may be delayed, which
+//!   is the cap of a call whose steps are answered. To these come the pauses of its process and,
 //!   with late executors, a second for each of eight turns (else one in all). A process begins at
 //!   most 7 connections within a second in which no new fault happens. While a lock is awaited or
 //!   held, each server gets at most 20 requests and one more in each *interval*: the shortest lease

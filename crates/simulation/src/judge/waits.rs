@@ -29,8 +29,10 @@ pub(super) struct TrackedWait {
     holding: Vec<usize>,
 }
 
-/// A wait may exceed its block time by four timeouts of 1 s: two requests and two subscriptions.
+/// How long a wait may exceed its block time if no message is delayed.
 const UNANSWERED: Nanos = 4 * SECOND;
+/// The same among faults: a call whose steps are answered may take five default `reply_timeout`s.
+const SLOW_CALL: Nanos = 15 * SECOND;
 /// The allowance for scheduling delays: eight polls of a task, each up to a second late.
 const TURNS: Nanos = 8 * SECOND;
 /// The longest sleep of a waiter.
@@ -148,7 +150,8 @@ impl Judge {
         // Allow 1 % more, because the clock of the process may be slow.
         let slow = nanos(wait.block_time) / 100;
         let turns = if world.plan.late_turns > 0.0 { TURNS } else { SECOND };
-        if over > UNANSWERED + turns + slow {
+        let is_punctual = matches!(world.plan.fault_mix, FaultMix::Calm | FaultMix::Deadly);
+        if over > if is_punctual { UNANSWERED } else { SLOW_CALL } + turns + slow {
             let text = format!("{} waited for {} after its block time", wait.token, seconds(over));
             self.report(world, "P5 (every wait ends)", &text);
         }

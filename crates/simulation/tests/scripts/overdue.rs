@@ -21,7 +21,7 @@ fn for_each_kind(test: impl Fn(&mut Bench, [&str; 3])) {
     }
 }
 
-fn asks(bench: &mut Bench, now: u64, token: &str, ticket: u64) {
+pub(super) fn asks(bench: &mut Bench, now: u64, token: &str, ticket: u64) {
     bench.machine.set_time(now);
     let (expiry, window) = (Duration::from_secs(60), Duration::ZERO);
     let entry = Some(waiter_entry(expiry, Ok("process"), ID, token, "").into());

@@ -17,7 +17,18 @@ if stored_us and (extra == '0'
   or redis.call('PTTL', KEYS[#KEYS]) > tonumber(extra)) then
   -- A replica may not have an invalidation yet, and no write follows that it would refuse.
   --#include role.lua
-  if redis.pcall('GET', KEYS[1]) == ARGV[1] or (ARGV[5] and redis.call('ZSCORE', KEYS[2], ARGV[5])) then
+  local is_holder = redis.pcall('GET', KEYS[1]) == ARGV[1]
+  if is_holder then
+    -- A result that is younger than the grant is the holder's own. This request is then a late copy
+    -- of its acquire, and the holder still relies on the lock.
+    --#include clock.lua
+    local record = redis.pcall('GET', KEYS[4])
+    local granted_us = type(record) == 'string' and string.match(record, '^%d+') or now_us
+    if tonumber(granted_us) < tonumber(stored_us) and tonumber(stored_us) <= tonumber(now_us) then
+      return { 0, string.sub(stored, start) }
+    end
+  end
+  if is_holder or (ARGV[5] and redis.call('ZSCORE', KEYS[2], ARGV[5])) then
     local function release(ARGV)
       --#include release.lua
     end
