@@ -31,7 +31,8 @@ pub(crate) fn command() -> Result {
         run_cargo(&format!("clippy --quiet {selection} -- -D warnings"))?;
     }
     // No `--bins`: the `redismutex` program's pages would overwrite those of the library.
-    run_cargo(&format!("doc --quiet --no-deps {WORKSPACE} --lib --examples --bin xtask"))
+    let targets = "--features redismutex/testing --lib --examples --bin xtask";
+    run_cargo(&format!("doc --quiet --no-deps {WORKSPACE} {targets}"))
 }
 
 fn run_cargo(line: &str) -> Result {

@@ -43,7 +43,8 @@ fn rustdoc(to: &Path) -> Result {
     // Rustdoc's search and its list of crates cover everything that is in the directory.
     let _ = fs::remove_dir_all(&made);
     let mut doc = cargo();
-    doc.args(["doc", "--quiet", "--no-deps"]).args(WORKSPACE.split(' '));
+    doc.args(["doc", "--quiet", "--no-deps", "--features=redismutex/testing"])
+        .args(WORKSPACE.split(' '));
     run::run(doc.env("RUSTDOCFLAGS", "-D warnings"))?;
     tree::files(&made).iter().try_for_each(|file| write(&to.join(file), read(&made.join(file))?))
 }

@@ -14,7 +14,7 @@
 //! | compute a value once for all callers | [`RedisMutex::get_or_compute`] |
 //! | lock several keys | [`RedisMutex::acquire_all`] |
 //! | hand the locks on at shutdown | [`RedisMutex::flush`] |
-//! | test against a private server | `TestServer`, with the feature `testing` |
+//! | test against a private server | [`TestServer`], with the feature `testing` |
 //! | set a prefix, a label, the login or TLS | [`Builder`] |
 //! | reach Sentinel, a cluster or a quorum | [`RedisMutex::builder`] |
 //! | find out who holds a lock, or why a wait lasts | [`RedisMutex::inspect`], [`RedisMutex::wait_trouble`] |
