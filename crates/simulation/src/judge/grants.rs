@@ -65,7 +65,8 @@ impl RequestObserver for Judge {
             Some(Command::Acquire { token, .. }) => {
                 self.note_late(world, token);
                 self.check_pause(world, reply);
-                let is_busy = reply.int().map_or(!reply.parts().is_empty(), |reply| reply < 0);
+                // Two parts are the result of a single flight.
+                let is_busy = reply.int().map_or(reply.parts().len() > 2, |reply| reply < 0);
                 // Check this only if the server keeps its data, because a server in its failover
                 // pause replies busy even to the holder.
                 if is_busy && self.keeps_data && is_holder(world, &world.keys[key], token) {
