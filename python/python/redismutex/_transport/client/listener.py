@@ -144,7 +144,12 @@ def _is_permanent(error: Exception) -> bool:
     return type(error).__name__ == "NoPermissionError" or str(error).startswith(("NOPERM", "unknown command"))
 
 
-_listeners: ProcessLocal[weakref.WeakKeyDictionary[Any, PushListener]] = ProcessLocal(weakref.WeakKeyDictionary)
+def _begin_process() -> weakref.WeakKeyDictionary[Any, PushListener]:
+    _close_inherited_sockets()
+    return weakref.WeakKeyDictionary()
+
+
+_listeners = ProcessLocal(_begin_process)
 # Not a `WeakSet`, which cannot be listed while another thread adds to it.
 _all: weakref.WeakValueDictionary[int, PushListener] = weakref.WeakValueDictionary()
 
@@ -153,7 +158,6 @@ def listener_of(client: Any) -> Optional[PushListener]:
     """The listener of the client's pool; `None` if the server has refused it."""
     listener = _listeners().get(client.connection_pool)
     if listener is None:
-        _close_inherited_sockets()
         listener = _listeners().setdefault(client.connection_pool, PushListener())
         _all[id(listener)] = listener
     return None if listener.is_refused else listener
