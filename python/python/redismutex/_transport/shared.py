@@ -34,5 +34,6 @@ class SharedConnections:
 
 
 def owner_of(client: Any) -> Optional[object]:
-    """The object that owns the client's connections: its pool, or a cluster's node manager."""
-    return getattr(client, "connection_pool", None) or getattr(client, "nodes_manager", None)
+    """The object that owns the client's connections: its pool, or a cluster client itself, since
+    the node manager of asyncio takes no weak reference."""
+    return getattr(client, "connection_pool", None) or (client if hasattr(client, "nodes_manager") else None)
