@@ -217,7 +217,7 @@ def error_in_block(testbed: Testbed) -> Outcome:
 
 
 def error_after_loss(testbed: Testbed) -> Outcome:
-    """It also does if the lock was lost in the meantime"""
+    """An exception also comes out of the block if the lock was lost"""
     holder = testbed.held(10, task="lose")
     testbed.admin.flushall()
     holder.go()
