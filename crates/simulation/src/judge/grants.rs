@@ -101,8 +101,9 @@ impl RequestObserver for Judge {
         }
         self.check_records(world, key);
         // After the clock was set back, a newcomer gets the first position without being admitted.
-        let has_admitted =
-            world.plan.fault_mix != FaultMix::SetBack && admits_waiters(call, reply, published);
+        let has_admitted = world.plan.fault_mix != FaultMix::SetBack
+            && admits_waiters(call, reply, published)
+            && !request.is_some_and(|it| is_from_skipped_waiter(world, key, &it.command));
         self.note_room(world, key, &holders, has_admitted);
     }
 }
@@ -274,4 +275,13 @@ fn key_of(world: &World, call: &Call) -> Option<usize> {
         Call::CompareAndDelete { key, .. } => key,
     };
     world.keys.iter().position(|keys| keys.lock.as_bytes() == lock)
+}
+
+/// Whether `command` is a late acquire of a waiter that other requests would skip. The script takes
+/// its own caller for alive, and so admits no waiter behind it.
+fn is_from_skipped_waiter(world: &World, key: usize, command: &Command) -> bool {
+    let Command::Acquire { token, .. } = command else { return false };
+    let (keys, machine) = (&world.keys[key], &world.server().machine);
+    let (queue, seen) = (machine.members(keys.queue()), machine.members(keys.seen()));
+    super::waiters(world, &queue, &seen).any(|(it, is_alive)| !is_alive && *it.token == **token)
 }
