@@ -8,7 +8,7 @@ use redismutex_testkit::{
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Longer than any confirmation lasts with the `down-after-milliseconds` of `start`.
+/// Longer than any confirmation lasts.
 const CONFIRMATION: Duration = Duration::from_millis(3500);
 
 /// Sentinels that never fail over, so that a stall of the machine replaces no primary.

@@ -42,9 +42,10 @@ impl World {
     /// The stored readings of a connection's process, as evidence about the connection's server.
     pub(crate) fn sentinel_readings(&self, wire: usize) -> Vec<SentinelReading> {
         let wire = &self.wires[wire];
-        let about_server = |(named, reading): &(usize, SentinelReading)| SentinelReading {
-            primary_age: reading.primary_age.filter(|_| *named == wire.server),
-            ..reading.clone()
+        let about_server = |(named, reading): &(usize, SentinelReading)| match *named == wire.server
+        {
+            true => reading.clone(),
+            false => reading.clone().about_another_server(),
         };
         self.processes[wire.process].known.readings.values().map(about_server).collect()
     }
@@ -113,8 +114,8 @@ impl World {
         let mut reading = SentinelReading {
             sent: self.clock(process),
             replicas: self.plan.replicas,
-            down_after,
             primary_age: Some(primary_age).filter(|age| self.is_up(primary) && *age < down_after),
+            primary_for: Duration::ZERO,
             peer_ages: (0..SENTINELS).filter(|it| *it != sentinel).map(peer_age).collect(),
         };
         match self.plan.injected_bug() {

@@ -11,8 +11,20 @@ use std::time::Duration;
 const MAX_REPLICA_LAG: Duration = Duration::from_secs(1);
 /// How long after the last acknowledgement of each replica the primary counts as confirmed.
 const REPLICAS_CONFIRM_FOR: Duration = Duration::from_secs(2);
-/// A Sentinel's answer counts no longer, because `SENTINEL FAILOVER` does not wait for a timeout.
+/// How long a reply to a Sentinel's ping counts. Its `down-after-milliseconds` says nothing: the
+/// other Sentinels may have a shorter one, and `SENTINEL FAILOVER` waits for none.
 const SENTINEL_CONFIRMS_FOR: Duration = Duration::from_secs(3);
+/// A Sentinel pings a second after the last reply, so two ages this close are from its start.
+const SAME_MOMENT: Duration = Duration::from_millis(100);
+
+/// How long ago a Sentinel heard a server or a peer, from `last-ok-ping-reply` and
+/// `last-ping-sent`, which is zero unless a ping is unanswered. `Duration::MAX` means never: a
+/// Sentinel that starts sets both to the current time, as if it had just heard all that it lists.
+pub fn heard_ago(last_ok_reply: Duration, last_ping_sent: Duration) -> Duration {
+    let is_unheard =
+        !last_ping_sent.is_zero() && last_ping_sent.abs_diff(last_ok_reply) <= SAME_MOMENT;
+    if is_unheard { Duration::MAX } else { last_ok_reply }
+}
 
 /// One Sentinel's replies to `SENTINEL MASTER` and `SENTINEL SENTINELS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,25 +33,30 @@ pub struct SentinelReading {
     pub sent: Instant,
     /// `num-slaves`, which includes dead replicas.
     pub replicas: usize,
-    /// `down-after-milliseconds`.
-    pub down_after: Duration,
-    /// The primary's `last-ok-ping-reply`. `None` if the Sentinel names another primary, or flags
-    /// this one as down or failing over.
+    /// The primary's [`heard_ago`]. `None` if the Sentinel names another primary, or flags this one
+    /// as down or failing over.
     pub primary_age: Option<Duration>,
-    /// The `last-ok-ping-reply` of each other Sentinel.
+    /// The primary's `role-reported-time`: for how long the Sentinel has known it as the primary.
+    /// Zero if the Sentinel does not say, names another primary or still describes the former one.
+    pub primary_for: Duration,
+    /// The [`heard_ago`] of each other Sentinel.
     pub peer_ages: Vec<Duration>,
 }
 
 impl SentinelReading {
+    /// This reading as evidence about a server that the Sentinel does not name as the primary.
+    #[must_use]
+    pub fn about_another_server(self) -> Self {
+        Self { primary_age: None, primary_for: Duration::ZERO, ..self }
+    }
+
     /// Until when this Sentinel confirms the primary. It must hear the primary and half of the
     /// Sentinels, because the others cannot elect a leader alone.
     pub fn confirms_until(&self) -> Option<Instant> {
         let mut ages = [&[Duration::ZERO], &*self.peer_ages].concat();
         ages.sort();
         let age = ages[ages.len().div_ceil(2) - 1].max(self.primary_age?);
-        // A healthy server's age reaches a second, so a shorter `down_after` counts as 3 s.
-        let left = self.down_after.max(SENTINEL_CONFIRMS_FOR).checked_sub(age)?;
-        Some(self.sent + left.min(SENTINEL_CONFIRMS_FOR))
+        Some(self.sent + SENTINEL_CONFIRMS_FOR.checked_sub(age)?)
     }
 }
 
@@ -98,22 +115,36 @@ mod tests {
 
     #[test]
     fn sentinel_must_hear_the_primary_and_half_of_the_sentinels() {
-        let confirmed = |down_after, primary: Option<u64>, peers| {
-            let (down_after, peer_ages) = (Duration::from_secs(down_after), seconds(peers));
-            let primary_age = primary.map(Duration::from_secs);
-            let reading =
-                SentinelReading { sent: SENT, replicas: 2, down_after, primary_age, peer_ages };
+        let confirmed = |primary: Option<u64>, peers| {
+            let reading = SentinelReading {
+                sent: SENT,
+                replicas: 2,
+                primary_age: primary.map(Duration::from_secs),
+                primary_for: Duration::ZERO,
+                peer_ages: seconds(peers),
+            };
             lasts(reading.confirms_until())
         };
-        assert_eq!(confirmed(30, Some(0), &[0, 99]), 3, "one Sentinel of three is dead");
-        assert_eq!(confirmed(30, Some(0), &[28, 99]), 2, "it was cut off 28 s ago");
-        assert_eq!(confirmed(30, Some(0), &[31, 99]), 0);
-        assert_eq!(confirmed(30, Some(29), &[0, 0]), 1);
-        assert_eq!(confirmed(30, None, &[0, 0]), 0);
-        assert_eq!(confirmed(1, Some(1), &[0, 0]), 2, "a short down-after");
-        assert_eq!(confirmed(3, Some(0), &[99, 0, 99, 0]), 3, "two of five have moved");
-        assert_eq!(confirmed(3, Some(0), &[99, 0, 99, 99]), 0);
-        assert_eq!(confirmed(3, Some(0), &[]), 3, "a single Sentinel");
+        assert_eq!(confirmed(Some(0), &[0, 99]), 3, "one Sentinel of three is dead");
+        assert_eq!(confirmed(Some(0), &[2, 99]), 1, "it was cut off 2 s ago");
+        assert_eq!(confirmed(Some(0), &[4, 99]), 0);
+        assert_eq!(confirmed(Some(1), &[0, 0]), 2);
+        assert_eq!(confirmed(Some(4), &[0, 0]), 0);
+        assert_eq!(confirmed(None, &[0, 0]), 0);
+        assert_eq!(confirmed(Some(0), &[99, 0, 99, 0]), 3, "two of five have moved");
+        assert_eq!(confirmed(Some(0), &[99, 0, 99, 99]), 0);
+        assert_eq!(confirmed(Some(0), &[]), 3, "a single Sentinel");
+    }
+
+    #[test]
+    fn sentinel_that_starts_has_heard_nothing() {
+        let ms = Duration::from_millis;
+        let heard = |reply, ping| heard_ago(ms(reply), ms(ping));
+        assert_eq!(heard(700, 700), Duration::MAX);
+        assert_eq!(heard(700, 701), Duration::MAX);
+        assert_eq!(heard(700, 600), Duration::MAX);
+        assert_eq!(heard(40, 0), ms(40), "no ping is unanswered");
+        assert_eq!(heard(1300, 300), ms(1300), "a ping is under way");
     }
 
     #[test]

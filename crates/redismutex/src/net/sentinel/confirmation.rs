@@ -10,7 +10,7 @@ use crate::sys::clock;
 use redismutex_core::Instant;
 use redismutex_core::engine::{Connection as _, Reply, lock};
 use redismutex_core::protocol::Value;
-use redismutex_core::protocol::failover::confirmation::SentinelReading;
+use redismutex_core::protocol::failover::confirmation::{SentinelReading, heard_ago};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Wake as _};
@@ -28,17 +28,23 @@ pub(super) fn reading(
     describes_former: bool,
 ) -> Option<SentinelReading> {
     let millis = |entry, name| field(entry, name)?.count().map(Duration::from_millis);
-    let age = |entry| millis(entry, "last-ok-ping-reply");
+    let age = |entry| {
+        let last_ping_sent = millis(entry, "last-ping-sent").unwrap_or_default();
+        Some(heard_ago(millis(entry, "last-ok-ping-reply")?, last_ping_sent))
+    };
+    let is_primary = field(state, "role-reported").and_then(text).is_some_and(|it| it == "master");
     let flags = text(field(state, "flags")?)?;
     let is_failing = flags.contains("_down") || flags.contains("failover_in_progress");
     Some(SentinelReading {
         sent,
         replicas: field(state, "num-slaves")?.count()?.try_into().ok()?,
-        down_after: millis(state, "down-after-milliseconds")?,
         primary_age: match describes_former {
             true => Some(Duration::ZERO),
             false => age(state).filter(|_| !is_failing),
         },
+        primary_for: millis(state, "role-reported-time")
+            .filter(|_| is_primary && !describes_former)
+            .unwrap_or_default(),
         peer_ages: peers.list()?.iter().map(|peer| age(peer).unwrap_or(Duration::MAX)).collect(),
     })
 }

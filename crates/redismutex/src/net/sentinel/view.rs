@@ -111,9 +111,9 @@ impl ServiceView {
     /// The last reading of each Sentinel, as evidence about `primary`. `None` if all refuse.
     pub(super) fn readings_of(&self, primary: &Primary) -> Option<Vec<SentinelReading>> {
         let of = |report: &SentinelReport| {
-            let mut reading = report.reading.clone()?;
-            reading.primary_age.take_if(|_| !report.primary.is_same_server(primary));
-            Some(reading)
+            let reading = report.reading.clone()?;
+            let is_named = report.primary.is_same_server(primary);
+            Some(if is_named { reading } else { reading.about_another_server() })
         };
         Some(self.reports.iter().filter_map(of).collect::<Vec<_>>()).filter(|it| !it.is_empty())
     }
