@@ -1,6 +1,7 @@
 //! The handshake: log in, and find out which server this is and what it supports.
 
 use super::probe::{self, ReadOnlyProbe};
+use super::replies::{field, optional, optional_text, sent, text, unless_refused};
 use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
 use crate::sys::clock;
@@ -263,45 +264,4 @@ pub(crate) fn suggest_tls(fault: Fault, peer: &Connection, to: &Address, scheme:
     }
     let message = format!("{fault}; if this port expects TLS, write {scheme}:// in the URL");
     Fault { message, ..fault }
-}
-
-/// Looks up `name` in a map reply, such as the reply to `HELLO`.
-pub(crate) fn field<'a>(reply: &'a Value, name: &str) -> Option<&'a Value> {
-    let mut pairs = reply.list()?.chunks_exact(2);
-    pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
-}
-
-pub(crate) fn text(value: &Value) -> Option<String> {
-    Some(String::from_utf8_lossy(value.bytes()?).into_owned())
-}
-
-/// Awaits a reply. A lost reply is reported as `NotSent`, because a handshake command never needs
-/// to be undone.
-pub(crate) async fn sent(reply: Reply) -> Result<Value, Fault> {
-    reply.await.0.map_err(|fault| match fault.kind {
-        FaultKind::Unknown => Fault { kind: FaultKind::NotSent, ..fault },
-        _ => fault,
-    })
-}
-
-/// Awaits the reply to an optional command. `None` if the server refuses the command.
-///
-/// # Errors
-/// A transient failure, after which the handshake has to be repeated.
-pub(crate) async fn optional(reply: Reply) -> Result<Option<Value>, Fault> {
-    unless_refused(sent(reply).await)
-}
-
-fn unless_refused(reply: Result<Value, Fault>) -> Result<Option<Value>, Fault> {
-    let Err(fault) = reply else { return Ok(reply.ok()) };
-    let is_about_the_key = matches!(&*fault.code, "WRONGTYPE" | "MOVED" | "ASK" | "CLUSTERDOWN");
-    match fault.kind {
-        _ if is_about_the_key || fault.is_command_refusal() => Ok(None),
-        FaultKind::Nonsense => Err(Fault { kind: FaultKind::Refusing, ..fault }),
-        _ => Err(fault),
-    }
-}
-
-pub(crate) async fn optional_text(reply: Reply) -> Result<Option<String>, Fault> {
-    Ok(optional(reply).await?.as_ref().and_then(text))
 }

@@ -3,7 +3,7 @@
 //! Addresses are reused, for example by pods, and mean different hosts on the two sides of a NAT.
 //! The hosts of the URL define which deployment is meant.
 
-use super::handshake::optional_text;
+use super::replies::optional_text;
 use super::warnings::Warnings;
 use crate::net::config::{Address, Endpoint, HostPort};
 use crate::net::connection::Connection;

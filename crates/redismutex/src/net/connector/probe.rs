@@ -1,7 +1,7 @@
 //! The handshake's questions that an ACL may deny. A denied command is not sent, because each
 //! denial is an entry in `ACL LOG`, on which operators set alarms.
 
-use super::handshake::{field, sent, text};
+use super::replies::{field, sent, text};
 use crate::net::config::Login;
 use crate::net::connection::Connection;
 use redismutex_core::engine::{Promotion, Reply};

@@ -5,7 +5,7 @@ use super::view::Primary;
 use crate::net::config::{Address, Endpoint};
 use crate::net::connection::{Connection, PrimaryWatchers};
 use crate::net::connector::Connector;
-use crate::net::connector::handshake::{field, text};
+use crate::net::connector::replies::{field, text};
 use crate::sys::clock;
 use redismutex_core::Instant;
 use redismutex_core::engine::{Connection as _, Reply, lock};
