@@ -2,6 +2,7 @@
 
 mod commands;
 mod failover;
+mod info;
 mod lock;
 mod once;
 mod permissions;

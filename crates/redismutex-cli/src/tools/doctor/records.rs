@@ -1,6 +1,6 @@
 //! Checks whether the records of released locks take much of the server's memory.
 
-use super::server::InfoReply;
+use super::info::InfoReply;
 use super::{Finding, string_of};
 use redismutex::Value;
 use redismutex::blocking::Server;

@@ -2,10 +2,11 @@
 //!
 //! A refused INFO or CONFIG is only a warning, as most users rightly lack these commands.
 
+use super::info::{InfoReply, unchecked};
 use super::{Finding, commands, records, string_of};
 use crate::text::span;
+use redismutex::Value;
 use redismutex::blocking::Server;
-use redismutex::{Error, Value};
 use std::time::{Duration, SystemTime};
 
 /// A smaller clock offset does not matter for the times that redismutex shows.
@@ -245,35 +246,6 @@ fn parse_time(reply: &Value) -> Option<SystemTime> {
     SystemTime::UNIX_EPOCH.checked_add(since)
 }
 
-/// The warning for a check that could not run because `command` failed.
-fn unchecked(check: &'static str, command: &str, error: &Error) -> Finding {
-    let mut why = error.to_string();
-    // The library's advice for NOPERM is about locks, and does not apply here.
-    if why.contains("NOPERM") {
-        why = format!("this user may not run {command}");
-    }
-    Finding::warning(check, format!("could not be checked: {why}"))
-}
-
-pub(super) struct InfoReply(String);
-
-impl InfoReply {
-    /// Runs `INFO name`. The error is the warning to report for `check`.
-    pub(super) fn section(
-        server: &Server,
-        name: &str,
-        check: &'static str,
-    ) -> Result<Self, Finding> {
-        let reply = server.command(&["INFO", name]).map_err(|it| unchecked(check, "INFO", &it))?;
-        let problem = "could not be checked: the reply is not a string";
-        string_of(&reply).map(Self).ok_or_else(|| Finding::warning(check, problem))
-    }
-
-    pub(super) fn field(&self, name: &str) -> Option<&str> {
-        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -283,13 +255,6 @@ mod tests {
         let of_one = [0, 1, 2, 3].map(|replicas| acknowledgement("", replicas, 1).level_name());
         assert_eq!(of_one, ["remedy", "warning", "ok", "remedy"]);
         assert_eq!(acknowledgement("", 4, 2).level_name(), "ok");
-    }
-
-    #[test]
-    fn a_field_is_found_by_its_whole_name() {
-        let info = InfoReply("# Memory\r\nmaxmemory_policy:noeviction\r\nmaxmemory:0\r\n".into());
-        assert_eq!(info.field("maxmemory"), Some("0"));
-        assert_eq!(info.field("max"), None);
     }
 
     #[test]
