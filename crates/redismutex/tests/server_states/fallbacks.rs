@@ -5,7 +5,7 @@ use crate::warnings::{self, assert_warned_once};
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
 use redismutex_core::protocol::failover::ERA;
-use redismutex_core::protocol::waiter_entry;
+use redismutex_core::protocol::{slot_of, waiter_entry};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::time::{Duration, SystemTime};
@@ -61,6 +61,38 @@ fn user_without_info_is_warned_of_restarts() {
         mutex.acquire("k").unwrap().release().unwrap();
     }
     assert_warned_once(server.port(), "twice");
+}
+
+/// Makes `server` look like a sharded service, whose scripts cannot name keys of several slots.
+fn sharded(server: &Server) -> Proxy {
+    let spans_slots = Matcher::test(|words| {
+        let [command, _, count, rest @ ..] = words else { return false };
+        let count = String::from_utf8_lossy(count).parse().unwrap_or(0);
+        let mut slots = rest.iter().take(count).map(|key| slot_of(key));
+        let first = slots.next();
+        command.starts_with(b"EVAL") && slots.any(|slot| Some(slot) != first)
+    });
+    let proxy = Proxy::start(server.address());
+    let refusal = Action::Refuse("CROSSSLOT Keys in request don't hash to the same slot");
+    proxy.rule(Rule::when(spans_slots).then(refusal));
+    proxy
+}
+
+#[test]
+fn sharded_service_that_restarts_warns_once_of_two_holders() {
+    for is_held in [false, true] {
+        let server = Server::start();
+        let proxy = sharded(&server);
+        let mutex = mutex(proxy.url()).with_expiry(ms(3000));
+        let guard = Some(mutex.acquire("k").unwrap()).filter(|_| is_held);
+        server.restart_empty();
+        assert!(guard.is_none_or(|guard| guard.lost_within(PATIENCE)));
+        for _ in 0..2 {
+            mutex.acquire("k").unwrap().release().unwrap();
+            proxy.close_all();
+        }
+        assert_warned_once(proxy.address().port(), "twice");
+    }
 }
 
 #[test]

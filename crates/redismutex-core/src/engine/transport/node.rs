@@ -45,6 +45,8 @@ struct NodeState<E: Env> {
     /// The subscribed channels. In a cluster: one for each slot in which this process has waited.
     channels: BTreeSet<Arc<str>>,
     dialect: Dialect,
+    /// The [`Dialect::cost`] of the last warning, which a reconnection must not repeat.
+    reported_cost: &'static str,
     /// Whether a fallback was ever used in which a renewal can shorten the lease.
     has_replaced_leases: bool,
     /// The locks for which the ACL allows the lock key, but not related keys such as the queue.
@@ -117,6 +119,7 @@ impl<E: Env> Node<E> {
             lanes: Default::default(),
             channels: BTreeSet::new(),
             dialect: Dialect::default(),
+            reported_cost: "",
             has_replaced_leases: false,
             lock_only: HashSet::new(),
             last_dial: Instant(0),
@@ -207,6 +210,7 @@ impl<E: Env> Node<E> {
 
     /// Switches to a fallback `dialect` that has succeeded after `refused`, and warns once.
     pub(crate) fn adopt_dialect(&self, dialect: Dialect, key: &Key, refused: &Fault) {
+        let cost = dialect.cost(refused);
         let is_news = {
             let mut state = lock(&self.state);
             state.has_replaced_leases |= dialect.replaces_leases();
@@ -215,15 +219,15 @@ impl<E: Env> Node<E> {
                 if state.lock_only.len() == MAX_LOCK_ONLY_KEYS {
                     state.lock_only.clear();
                 }
-                state.lock_only.insert(key.clone()) && state.lock_only.len() == 1
+                state.lock_only.insert(key.clone());
             } else {
-                std::mem::replace(&mut state.dialect, dialect) != dialect
+                state.dialect = dialect;
             }
+            std::mem::replace(&mut state.reported_cost, cost) != cost
         };
         if !is_news {
             return;
         }
-        let cost = dialect.cost(refused);
         let twice = match self.eras.is_some() && dialect != Dialect::Scripts {
             true => ", and a failover or a restart may grant a lock twice",
             false => "",
