@@ -1,7 +1,8 @@
 //! Changes of the primary that lose nothing cost no pause.
 
 use redismutex_testkit::cluster::Failover;
-use redismutex_testkit::{Cluster, RENEWED_LEASE, Sentinels, Server, eventually};
+use redismutex_testkit::proxy::{Action, Matcher, Rule};
+use redismutex_testkit::{Cluster, PATIENCE, Proxy, RENEWED_LEASE, Sentinels, Server, eventually};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -110,6 +111,30 @@ fn try_acquire_of_a_new_client_waits_for_the_proof() {
         Err(error) => assert!(begun.elapsed() >= Duration::from_millis(500), "{error}"),
     }
     takes_a_free_lock(&mutex, "key");
+}
+
+/// With `io-threads`, Redis 8.8 counts bytes of the replication stream before its offset has them.
+#[test]
+fn byte_count_that_runs_ahead_is_read_again() {
+    let Service { sentinel, first, second } = &Service::start();
+    let mutex = crate::connect(sentinel.url());
+    takes_a_free_lock(&mutex, "key");
+    let (proxy, admin) = (Proxy::start(first.address()), first.admin());
+    admin.config_set("replica-announce-port", &proxy.address().port().to_string());
+    admin.cmd(&["FAILOVER", "TO", "127.0.0.1", &second.port().to_string()]);
+    eventually(|| second.is_primary() && first.history() == second.history());
+
+    let count = "total_net_repl_input_bytes:";
+    let ahead = admin.cmd(&["INFO"]).text().unwrap().replace(count, &format!("{count}1"));
+    let is_status = Matcher::test(|words| words == [b"INFO"]);
+    let bad_readings = proxy.rule(Rule::when(is_status).then(Action::Answer(ahead.leak())));
+    sentinel.name(second.address());
+    thread::scope(|scope| {
+        scope.spawn(|| takes_a_free_lock(&mutex, "key"));
+        // The Sentinel sends INFO too, but only the proof follows it with TIME.
+        assert!(proxy.wait_for(&Matcher::command("TIME"), 1, PATIENCE));
+        bad_readings.remove();
+    });
 }
 
 #[test]

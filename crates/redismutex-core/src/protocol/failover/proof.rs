@@ -149,7 +149,10 @@ impl ProvableFailover {
         // the offsets agree too.
         let kept_data = self.has_kept_its_data(replica) == Some(true);
         if !(self.is_current(primary) && self.has_both_ids(replica) && ends_alike && kept_data) {
-            return Evidence::MayHaveLost;
+            // With `io-threads`, Redis counts bytes before its offset includes them. The surplus of
+            // a full resync never goes away, so no later reading accepts that.
+            let may_catch_up = ends_alike && self.surplus_bytes(replica) > Some(0);
+            return if may_catch_up { Evidence::Undecided } else { Evidence::MayHaveLost };
         }
         // A slow reply looks like a clock that is ahead, so this is no final refusal.
         if primary.lead_over(replica) > MAX_CLOCK_LEAD {
@@ -160,17 +163,21 @@ impl ProvableFailover {
 
     /// Whether the previous primary has had no full resync. `None` if its INFO lacks a field.
     fn has_kept_its_data(&self, former: &ServerStatus) -> Option<bool> {
+        if self.former_received.is_some() {
+            return Some(self.surplus_bytes(former)? == 0);
+        }
+        // A full resync restarts the backlog. It is a ring, so enough writes look the same.
         let end = former.offset("second_repl_offset:")?;
-        let Some(before) = self.former_received else {
-            // A full resync restarts the backlog. It is a ring, so enough writes look the same.
-            return Some(former.offset("repl_backlog_first_byte_offset:")? < end);
-        };
-        // The count includes snapshots, and the offset only the new primary's stream of commands.
-        let received = former.offset("total_net_repl_input_bytes:")?.checked_sub(before)?;
-        Some(
-            received.checked_add(end)?
-                == former.offset("slave_read_repl_offset:")?.checked_add(1)?,
-        )
+        Some(former.offset("repl_backlog_first_byte_offset:")? < end)
+    }
+
+    /// The bytes that the previous primary has received beyond the new one's stream of commands,
+    /// such as a snapshot. `None` without a count, or if the count falls short.
+    fn surplus_bytes(&self, former: &ServerStatus) -> Option<u64> {
+        let count = former.offset("total_net_repl_input_bytes:")?;
+        let next = former.offset("slave_read_repl_offset:")?.checked_add(1)?;
+        let stream = next.checked_sub(former.offset("second_repl_offset:")?)?;
+        count.checked_sub(self.former_received?)?.checked_sub(stream)
     }
 
     /// The command that ends the pause, once a replica has given [`Evidence::Lossless`].
