@@ -2,11 +2,17 @@
 
 use crate::common::{Came, Logged, call, until};
 use crate::pause::{keyspace, plant_foreign_era};
-use redismutex_testkit::{Cluster, ManualSentinel, Sentinels, Server};
+use redismutex::blocking::RedisMutex;
+use redismutex_testkit::{Cluster, ManualSentinel, PATIENCE, Sentinels, Server};
+use std::time::Duration;
 
 fn row<'a>(came: &'a Came, check: &str) -> &'a str {
     let found = came.out.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
     found.unwrap_or_else(|| panic!("no {check}: {came:?}"))
+}
+
+fn recommended_for(url: &str) -> String {
+    row(&call(url, &["doctor"]), "url").split_whitespace().nth(2).unwrap().to_owned()
 }
 
 /// Checks the recommended parameters against the row of "Settings to copy" for `topology`.
@@ -31,6 +37,53 @@ fn doctor_recommends_the_settings_to_copy() {
     let came = call(&own, &["doctor"]);
     assert!(row(&came, "url").contains(&format!("{own} ")), "{came:?}");
     assert!(row(&came, "url").contains("`--expiry 8`"), "{came:?}");
+}
+
+#[test]
+fn doctor_accepts_the_url_that_it_recommends() {
+    let primary = Server::start();
+    let mut replicas = vec![Server::replica_of(&primary)];
+    let sentinel = ManualSentinel::start(primary.address());
+    for needed in [1, 2, 2] {
+        replicas.push(Server::replica_of(&primary));
+        // A new replica may take a second to acknowledge its first write.
+        primary.admin().cmd(&["SET", "warm-up", ""]);
+        replicas.iter().for_each(|replica| replica.wait_until_caught_up(&primary));
+        for url in [primary.url(), sentinel.url(), sentinel.url() + "?acknowledged_by=1"] {
+            let url = recommended_for(&url);
+            let came = call(&url, &["doctor"]);
+            assert!(came.code == 0 && row(&came, "replication").starts_with("ok"), "{came:?}");
+            assert!(url.ends_with(&format!("?longest_lease=15&acknowledged_by={needed}")), "{url}");
+            assert!(!came.out.contains("margin"), "{came:?}");
+        }
+    }
+}
+
+/// The steps of a plain `SENTINEL FAILOVER`, which the holder's Sentinel never hears of.
+#[test]
+fn recommended_url_keeps_one_holder_while_the_replicas_move_one_by_one() {
+    const LEASE: Duration = Duration::from_secs(2);
+    for count in [2, 3] {
+        let old = Server::start();
+        let replicas: Vec<_> = (0..count).map(|_| Server::replica_of(&old)).collect();
+        let sentinels = [(); 2].map(|()| ManualSentinel::start(old.address()));
+        let [holder, rival] = sentinels.each_ref().map(|sentinel| {
+            let url = recommended_for(&format!("{}?longest_lease=2", sentinel.url()));
+            RedisMutex::builder(url).expiry(LEASE).block_time(PATIENCE).build().unwrap()
+        });
+        let (guard, new) = (holder.acquire("key").unwrap(), &replicas[0]);
+        new.promote();
+        sentinels[1].name(new.address());
+        std::thread::scope(|scope| {
+            let overlaps = scope.spawn(|| rival.acquire("key").map(|_| guard.is_valid()).unwrap());
+            for (moved, replica) in replicas[1..].iter().enumerate() {
+                // The last of three replicas stays behind for longer than the pause.
+                std::thread::sleep(LEASE * 2 * u32::try_from(moved).unwrap());
+                replica.follow(new);
+            }
+            assert!(!overlaps.join().unwrap(), "two holders with {count} replicas");
+        });
+    }
 }
 
 pub(crate) fn doctor_without_a_trace(url: &str, servers: &[Server]) -> Came {
@@ -62,7 +115,9 @@ fn doctor_tells_the_cost_of_a_failover_and_neither_lengthens_nor_begins_a_pause(
     assert!(row(&came, "unplanned").contains("1m 00s"), "{came:?}");
     assert!(row(&came, "unplanned").contains("--set-length"), "{came:?}");
     let recommended = row(&came, "url").split_whitespace().nth(2).unwrap();
-    assert!(recommended.contains("?longest_lease=27"), "{came:?}");
+    // With one replica there is no `acknowledged_by`, so the pause needs its margin.
+    assert!(recommended.ends_with("?longest_lease=27"), "{came:?}");
+    assert!(row(&came, "margin").starts_with("warning"), "{came:?}");
     assert!(row(&call(recommended, &["doctor"]), "unplanned").contains("27s"));
 
     // The replicas do not know this user.

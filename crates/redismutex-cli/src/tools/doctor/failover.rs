@@ -1,6 +1,6 @@
 //! Says what a failover or a restart would cost on these servers.
 
-use super::server::{configured, merged};
+use super::server::{configured, majority_of, merged};
 use super::{Finding, string_of};
 use crate::args::ServerArgs;
 use crate::exit::Failure;
@@ -39,7 +39,8 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         (primary.address(), findings)
     };
     let mut findings = merged(primaries.iter().enumerate().map(examine).collect());
-    findings.push(super::url::recommended(&urls, !skips_pause && has_spare_replicas(&servers)));
+    let majority = acknowledging_majority(&servers).filter(|_| !skips_pause);
+    findings.extend(super::url::recommended(&urls, majority));
     Ok(findings)
 }
 
@@ -48,13 +49,15 @@ pub(super) fn skips_pause(settings: &Deployment) -> bool {
         || settings.after_failover == Some(AfterFailover::GrantAtOnce)
 }
 
-/// Whether each primary has two replicas, so that one may fail while the other acknowledges.
-fn has_spare_replicas(primaries: &[Server]) -> bool {
+/// The `acknowledged_by` that is a majority for each primary, if each can then spare a replica.
+fn acknowledging_majority(primaries: &[Server]) -> Option<u32> {
     let replicas = |primary: &Server| {
         let info = string_of(&primary.command(&["INFO", "replication"]).ok()?)?;
         info_field(&info, "connected_slaves:")?.parse::<u32>().ok()
     };
-    primaries.iter().map(replicas).min().flatten() >= Some(2)
+    let counts = primaries.iter().map(replicas).collect::<Option<Vec<_>>>()?;
+    let majority = majority_of(*counts.iter().max()?);
+    counts.iter().all(|count| majority < *count).then_some(majority)
 }
 
 fn costs(

@@ -131,7 +131,7 @@ fn replication(server: &Server, acknowledged_by: u32, is_one_address: bool) -> F
             format!(
                 "there are replicas, and if one takes over this address, clients that still reach \
                  the old primary get the same locks: set acknowledged_by={} in all clients{}",
-                count.parse().unwrap_or(1_u32).div_ceil(2),
+                majority_of(count.parse().unwrap_or(1)),
                 if count == "1" { ", after adding a second replica" } else { "" }
             ),
         ),
@@ -168,10 +168,15 @@ fn read_only(server: &Server) -> Finding {
     }
 }
 
+/// How many of `replicas` form a majority of the servers together with their primary.
+pub(super) fn majority_of(replicas: u32) -> u32 {
+    replicas.div_ceil(2)
+}
+
 /// Checks that `needed` replicas plus the primary are a majority, and that one server may fail.
 fn acknowledgement(check: &'static str, replicas: u32, needed: u32) -> Finding {
     let message = |what: &str| format!("acknowledged_by={needed} of {replicas} connected: {what}");
-    let majority = replicas.div_ceil(2);
+    let majority = majority_of(replicas);
     if replicas < needed {
         Finding::remedy(check, message("no lock is granted; start more replicas"))
     } else if needed < majority {

@@ -1,4 +1,5 @@
-//! Recommends the URL of "Settings to copy" in docs/failover.md, and keeps what the user has set.
+//! Recommends the URL of "Settings to copy" in docs/failover.md. It keeps what the user has set,
+//! except an `acknowledged_by` that is no majority.
 
 use super::Finding;
 use redismutex::unstable::UrlSummary;
@@ -7,21 +8,30 @@ use std::time::Duration;
 
 /// A lease that outlasts a failover with the documented settings of the servers.
 const EXPIRY: Duration = Duration::from_secs(15);
-/// How long a primary that Sentinel has replaced may go on renewing leases.
+/// How long a primary that Sentinel has replaced may go on renewing leases, unless a majority has
+/// to acknowledge them.
 const SENTINEL_SLACK: Duration = Duration::from_secs(12);
+/// The default of `--expiry`, and of Python's `Lock`.
+const LONGEST_DEFAULT_EXPIRY: Duration = Duration::from_secs(30);
 
-/// The URL for all clients, without logins. `may_acknowledge`: whether `acknowledged_by=1` suits
-/// the servers and the other settings.
-pub(super) fn recommended(urls: &[UrlSummary], may_acknowledge: bool) -> Finding {
-    let has_sentinel = urls.iter().any(|url| url.address.contains("+sentinel://"));
-    let slack = if has_sentinel { SENTINEL_SLACK } else { Duration::ZERO };
+/// The URL for all clients, without logins. `majority`: the least safe `acknowledged_by`, if that
+/// setting suits the servers and the other settings.
+pub(super) fn recommended(urls: &[UrlSummary], majority: Option<u32>) -> Vec<Finding> {
+    let acknowledged_by = |url: &UrlSummary| match url.deployment.acknowledged_by {
+        Some(0) => Some(0),
+        own => own.max(majority),
+    };
+    let needs_slack = urls.iter().any(|url| {
+        let has_majority = majority.is_some() && acknowledged_by(url) >= majority;
+        url.address.contains("+sentinel://") && !has_majority
+    });
+    let slack = if needs_slack { SENTINEL_SLACK } else { Duration::ZERO };
     let longest = urls.iter().find_map(|it| it.deployment.longest_lease).unwrap_or(EXPIRY + slack);
     let with_settings = |url: &UrlSummary| {
         let settings = url.deployment;
-        let replicas = settings.acknowledged_by.or(may_acknowledge.then_some(1));
         let parameters = [
             Some(format!("longest_lease={}", longest.as_secs_f64())),
-            replicas.map(|replicas| format!("acknowledged_by={replicas}")),
+            acknowledged_by(url).map(|replicas| format!("acknowledged_by={replicas}")),
             (settings.after_restart == Some(AfterRestart::GrantAtOnce))
                 .then(|| "after_restart=grant_at_once".into()),
             (settings.after_failover == Some(AfterFailover::GrantAtOnce))
@@ -35,7 +45,7 @@ pub(super) fn recommended(urls: &[UrlSummary], may_acknowledge: bool) -> Finding
     let mut text = urls.iter().map(with_settings).collect::<Vec<_>>().join(" ");
     text += " for all clients, with your login and TLS parameters; longest_lease should be their \
              longest expiry";
-    if has_sentinel {
+    if needs_slack {
         text += &format!(", plus {} s with Sentinel", slack.as_secs());
     }
     let expiry = longest.saturating_sub(slack);
@@ -45,5 +55,14 @@ pub(super) fn recommended(urls: &[UrlSummary], may_acknowledge: bool) -> Finding
         let expiry = expiry.as_secs_f64();
         text += &format!(": set expiry to {expiry} s in programs, and pass `--expiry {expiry}`");
     }
-    Finding::ok("url", text)
+    let mut findings = vec![Finding::ok("url", text)];
+    if needs_slack && longest <= LONGEST_DEFAULT_EXPIRY {
+        let text = format!(
+            "the default expiry of {} s, of the command line and of Python's Lock, is cut to \
+             longest_lease, which leaves no margin for a replaced primary: set it in all clients",
+            LONGEST_DEFAULT_EXPIRY.as_secs()
+        );
+        findings.push(Finding::warning("margin", text));
+    }
+    findings
 }
