@@ -52,6 +52,8 @@ pub struct Tally {
     pub splits: u64,
     /// Queries in which no Sentinel confirmed the server.
     pub unconfirmed: u64,
+    /// Clients that dated a promotion or restart, and found every replica older than 15 s.
+    pub late_clients: u64,
     /// The failovers that waited for the replica to catch up.
     pub planned: u64,
     /// The failovers whose pause a proof has ended.
@@ -95,7 +97,7 @@ impl Tally {
         macro_rules! sum {
             ($($field:ident),*) => { $(self.$field += other.$field;)* };
         }
-        sum!(splits, unconfirmed);
+        sum!(splits, unconfirmed, late_clients);
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
@@ -139,6 +141,9 @@ impl fmt::Display for Tally {
                 "single flight: {computations} computations ({overtaken} overtaken), {passed} locks \
                  passed on, {results} results shared, {invalidations} invalidations"
             )?;
+        }
+        if self.late_clients > 0 {
+            writeln!(f, "{} clients came over 15 s after a promotion", self.late_clients)?;
         }
         if self.splits > 0 {
             let Self { splits, unconfirmed, .. } = self;

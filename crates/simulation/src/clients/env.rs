@@ -204,7 +204,8 @@ impl Future for Dial {
         });
         match handshake {
             Some(Ok(server)) => {
-                let is_watched = self.env.endpoint == Endpoint::Sentinels;
+                let skips = sim.with(|world| world.processes[self.env.process].skips_confirmation);
+                let is_watched = self.env.endpoint == Endpoint::Sentinels && !skips;
                 Poll::Ready(Ok(Arc::new(SimConnection { sim, wire, server, is_watched })))
             }
             Some(Err(fault)) => Poll::Ready(Err(fault)),

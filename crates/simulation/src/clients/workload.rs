@@ -71,7 +71,11 @@ impl SimEnv {
 
     /// Sleeps for a random time. Returns whether the run continues.
     pub(super) async fn rest(&self, shortest: Duration) -> bool {
-        pause(self, self.draw(|rng, plan| rng.between(shortest, plan.longest_rest))).await;
+        let rest = self.draw(|rng, plan| match plan.has_late_clients() && rng.chance(0.8) {
+            true => rng.between(ms(10_000), ms(60_000)),
+            false => rng.between(shortest, plan.longest_rest),
+        });
+        pause(self, rest).await;
         self.sim.with(|world| world.is_running())
     }
 

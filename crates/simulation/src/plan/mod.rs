@@ -199,6 +199,22 @@ impl Plan {
             has_clocks_apart: self.seed % 3 == 2,
             ..self.forgetful_servers()
         }
+        .stretched()
+    }
+
+    /// Whether the workers of a Sentinel service mostly rest, so that the first client of a new
+    /// primary often comes long after the promotion.
+    pub fn has_late_clients(&self) -> bool {
+        let has_sentinels = self.fault_mix == FaultMix::Failovers && !self.is_behind_address;
+        has_sentinels && self.without.is_none() && self.seed % 103 >= 88
+    }
+
+    /// Gives a run with late clients the time for several of them, and few faults between them.
+    fn stretched(self) -> Self {
+        match self.has_late_clients() {
+            true => Self { length: 600 * SECOND, fault_interval: ms(60_000), ..self },
+            false => self,
+        }
     }
 
     /// Uses `peers` independent primaries without replicas.
@@ -256,6 +272,7 @@ impl Plan {
             fault_interval: ms(5_000),
             ..self
         }
+        .stretched()
     }
 
     /// Starts from a calm plan without polling waiters, and spaces the crashes so that the leases
@@ -316,8 +333,8 @@ impl Plan {
         let foreign_clients = usize::from(condition == Condition::NoForeignClients);
         let without = Some(condition);
         let fleet = Fleet::default();
-        let plan = Self { has_shares: false, has_flights: false, ..self.under(fault_mix) };
-        Self { without, foreign_clients, fleet, acknowledged_by: 0, ..plan }
+        let plan = Self { without, has_shares: false, has_flights: false, ..self }.under(fault_mix);
+        Self { foreign_clients, fleet, acknowledged_by: 0, ..plan }
     }
 
     /// Whether clients may keep using a former primary for a while.

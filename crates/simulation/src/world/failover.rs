@@ -25,7 +25,8 @@ impl World {
         }
     }
 
-    fn announce_primary(&mut self) {
+    pub(crate) fn announce_primary(&mut self) {
+        self.switch_sentinels();
         for process in 0..self.processes.len() {
             let is_late = self.plan.has_partitions() && self.rng.chance(0.5);
             let longest = if is_late { 5 * SECOND } else { 100 * MILLISECOND };
@@ -40,6 +41,7 @@ impl World {
         self.keep_to_one_heir();
         let history = self.new_id();
         self.promoted_at = self.now;
+        self.relink(self.primary);
         let server = self.server_mut();
         server.machine.change_replication(|it| it.promote(history));
         server.former_era = server.machine.peek(ERA).map(|(record, _)| record);
@@ -69,6 +71,7 @@ impl World {
         let run = self.new_id();
         self.servers[server].set_run(run);
         self.servers[server].forget_scripts();
+        self.relink(server);
     }
 
     /// Empties the primary after a restart. Its replicas drop their data too.
@@ -86,7 +89,7 @@ impl World {
         let (now, primary) = (self.now, self.primary);
         let it = &mut self.servers[server];
         it.machine.change_replication(|it| it.is_primary = false);
-        (it.follows, it.missed) = (Some(primary), Some(Vec::new()));
+        (it.follows, it.missed, it.linked_at) = (Some(primary), Some(Vec::new()), now);
         let lag = self.lag_of_replicas();
         self.schedule(now + lag, Event::Replicate { server });
     }

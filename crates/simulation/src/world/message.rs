@@ -36,6 +36,10 @@ impl Call {
         matches!(self, Self::Command(argv) if argv[0] == b"INFO")
     }
 
+    pub(crate) fn is_client_list(&self) -> bool {
+        matches!(self, Self::Command(argv) if argv[0] == b"CLIENT")
+    }
+
     /// Whether this is a plain INFO, which only the proof of a failover sends.
     pub(crate) fn is_plain_info(&self) -> bool {
         matches!(self, Self::Command(argv) if *argv == [b"INFO"])

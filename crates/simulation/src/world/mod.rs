@@ -16,6 +16,7 @@ pub(crate) mod serve;
 pub(crate) mod server;
 pub(crate) mod slots;
 pub(crate) mod splits;
+pub(crate) mod time_in_charge;
 pub(crate) mod trace;
 pub(crate) mod vanishing;
 

@@ -139,6 +139,7 @@ impl World {
         self.note(|world| format!("** server {} frees its backlog", world.primary + 1));
         let history = self.new_id();
         self.server().machine.change_replication(|it| it.reset_backlog(history, false));
+        self.relink(self.primary);
         self.replicate_later(self.primary, &[]);
     }
 }

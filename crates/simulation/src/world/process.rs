@@ -26,6 +26,8 @@ pub(crate) struct Process {
     pub(crate) reachable_since: Nanos,
     pub(crate) active_workers: usize,
     pub(crate) known: SentinelView,
+    /// Whether the process relies on a primary without confirming it, as releases before 2.1 do.
+    pub(crate) skips_confirmation: bool,
     /// The servers whose replication id the process has seen.
     pub(crate) known_servers: BTreeSet<usize>,
 }

@@ -115,7 +115,7 @@ impl World {
             sent: self.clock(process),
             replicas: self.plan.replicas,
             primary_age: Some(primary_age).filter(|age| self.is_up(primary) && *age < down_after),
-            primary_for: Duration::ZERO,
+            primary_for: self.named_for(sentinel, primary),
             peer_ages: (0..SENTINELS).filter(|it| *it != sentinel).map(peer_age).collect(),
         };
         match self.plan.injected_bug() {

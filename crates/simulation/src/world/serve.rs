@@ -125,6 +125,7 @@ impl World {
         let process = self.wires[wire].process;
         let reply = match self.plan.release_of(process) {
             _ if call.is_info() => self.info_with_replicas(number, call),
+            _ if call.is_client_list() => self.list_replicas(number, call),
             Some(release) => {
                 self.tally.old_scripts += 1;
                 self.tally.scripts_of_1fc203ca += u64::from(release == Release::V1fc203ca);
@@ -181,7 +182,8 @@ impl World {
         let (process, server) = (self.wires[wire].process, self.wires[wire].server);
         let has_been_lost = self.tally.failovers + self.tally.restarts > 0;
         let is_first = self.plan.begins_with_failover && !has_been_lost;
-        let is_due = self.plan.is_lean && is_grant && !is_first && self.rng.chance(0.7);
+        let is_eager = self.plan.is_lean || self.plan.has_late_clients();
+        let is_due = is_eager && is_grant && !is_first && self.rng.chance(0.7);
         match self.plan.fault_mix {
             FaultMix::Failovers if server != self.primary => {}
             FaultMix::Failovers if is_first || self.rng.chance(0.01) => {

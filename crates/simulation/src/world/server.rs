@@ -94,6 +94,10 @@ pub(crate) struct Server {
     pub(crate) former_era: Option<Vec<u8>>,
     /// The last replication id whose failover pause a proof has ended.
     pub(crate) proved: Option<String>,
+    /// When this replica opened its connection to its primary.
+    pub(crate) linked_at: Nanos,
+    /// When each Sentinel last switched to this server.
+    pub(crate) named_at: [Nanos; 3],
     /// The time of the last sync.
     pub(crate) synced: Nanos,
     /// Until this time, the replica does not learn of a new primary.
@@ -162,6 +166,8 @@ impl Server {
             listeners: BTreeMap::new(),
             follows: None,
             missed: None,
+            linked_at: 0,
+            named_at: [0; 3],
             synced: 0,
             cut_off_until: 0,
             has_diverged: false,

@@ -77,6 +77,9 @@ pub(super) fn run(keys: &mut Keyspace, words: &[&[u8]]) -> Reply {
         (b"INFO", [section]) if section.eq_ignore_ascii_case(b"commandstats") => {
             Ok(Reply::Bulk(Vec::new()))
         }
+        (b"CLIENT", [b"LIST", b"TYPE", b"replica"]) => {
+            Ok(Reply::Bulk(keys.replication.client_list().into_bytes()))
+        }
         (b"INFO", []) => {
             let sections = [server_info(keys), keys.replication.stats(), keys.replication.info()];
             Ok(Reply::Bulk(sections.join("\r\n").into_bytes()))

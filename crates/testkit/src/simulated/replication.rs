@@ -19,6 +19,8 @@ pub struct Replication {
     pub history_before: String,
     /// The host and port of each connected replica, and its `lag` in seconds.
     pub replicas: Vec<((&'static str, usize), u64)>,
+    /// The `age` of each replica's connection in `CLIENT LIST`, in seconds.
+    pub replica_ages: Vec<u64>,
     /// Whether the server has a replication backlog, which its first replica creates.
     pub has_backlog: bool,
     /// `master_repl_offset`. It counts writes here, and bytes in Redis.
@@ -38,6 +40,7 @@ impl Default for Replication {
             history: "1".repeat(40),
             history_before: NO_HISTORY.to_owned(),
             replicas: Vec::new(),
+            replica_ages: Vec::new(),
             has_backlog: false,
             offset: 0,
             second_offset: None,
@@ -83,6 +86,12 @@ impl Replication {
     fn shift_history(&mut self, history: String) {
         self.history_before = std::mem::replace(&mut self.history, history);
         self.second_offset = Some(self.offset + 1);
+    }
+
+    /// The fields that clients look for in `CLIENT LIST TYPE replica`.
+    pub(super) fn client_list(&self) -> String {
+        let line = |(id, age)| format!("id={id} name= age={age} idle=0 flags=S cmd=replconf\n");
+        self.replica_ages.iter().enumerate().map(line).collect()
     }
 
     /// The field that clients look for in `INFO stats`.
