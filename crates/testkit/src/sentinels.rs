@@ -96,7 +96,8 @@ impl Builder {
         }
         let watching = self.watching(&servers[0]);
         let sentinels = (0..SENTINELS).map(|_| watching.clone().start()).collect();
-        let all = Sentinels { servers, sentinels, has_short_periods: self.has_short_periods };
+        let has_short_periods = self.has_short_periods;
+        let all = Sentinels { servers, sentinels, has_short_periods, watching };
         all.tune(&[&QUICK_PERIODS[..], &NO_TILT].concat());
         until("all sentinels know each other and the replicas", || {
             all.sentinels.iter().try_for_each(|sentinel| all.is_known_to(sentinel))
@@ -139,6 +140,8 @@ pub struct Sentinels {
     sentinels: Vec<Server>,
     has_short_periods: bool,
     servers: Vec<Server>,
+    /// The configuration of a sentinel, which names the first primary.
+    watching: ServerBuilder,
 }
 
 impl Sentinels {
@@ -172,6 +175,23 @@ impl Sentinels {
     #[must_use]
     pub fn sentinels(&self) -> &[Server] {
         &self.sentinels
+    }
+
+    /// Starts one more sentinel at a new address, and waits until the running ones list it.
+    #[must_use]
+    pub fn another_sentinel(&self) -> Server {
+        let new = self.watching.clone().start();
+        let port = Some(new.port().to_string());
+        for sentinel in self.sentinels.iter().filter(|sentinel| sentinel.is_awake()) {
+            until(&format!("{sentinel:?} lists {new:?}"), || {
+                let peers = sentinel.ask(&["SENTINEL", "SENTINELS", Self::SERVICE])?;
+                let mut fields = peers.parts().iter().flat_map(|it| it.parts().chunks_exact(2));
+                let is_listed = fields
+                    .any(|it| it[0].text().as_deref() == Some("port") && it[1].text() == port);
+                is_listed.then_some(()).ok_or_else(|| format!("it lists {peers:?}"))
+            });
+        }
+        new
     }
 
     /// The watched servers, whatever their roles are now.

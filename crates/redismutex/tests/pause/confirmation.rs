@@ -84,6 +84,21 @@ fn replicas_alone_or_a_sentinel_alone_confirm_the_primary() {
 }
 
 #[test]
+fn running_client_learns_of_new_sentinels() {
+    let sentinels = start(Sentinels::builder());
+    let mutex = connect(&sentinels);
+    mutex.acquire("key").unwrap().release().unwrap();
+    sentinels.replicas()[0].kill9();
+    sentinels.sentinels()[1..].iter().for_each(Server::kill9);
+    let two_more = || [(); 2].map(|()| sentinels.another_sentinel());
+    // The first Sentinel then hears three of seven, so only the last two confirm the primary.
+    two_more().iter().for_each(Server::kill9);
+    let _last = two_more();
+    thread::sleep(CONFIRMATION);
+    mutex.acquire("key").unwrap().release().unwrap();
+}
+
+#[test]
 fn sentinels_that_refuse_their_state_stop_no_lock() {
     let sentinels = start(Sentinels::builder());
     for sentinel in sentinels.sentinels() {

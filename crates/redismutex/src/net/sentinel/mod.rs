@@ -3,7 +3,7 @@
 pub(super) mod confirmation;
 mod view;
 
-use self::view::{Primary, SentinelPeer, SentinelReport, ServiceView};
+use self::view::{ASK_AGAIN_AFTER, Primary, SentinelPeer, SentinelReport, ServiceView};
 use crate::net::config::{AccessConfig, Address, Endpoint, HostPort, Login};
 use crate::net::connection::Connection;
 use crate::net::connector::handshake;
@@ -179,6 +179,7 @@ impl SentinelClient {
         let reading = confirmation::reading(asked, &state, &peers, described.is_none());
         let run_id = described.and_then(|it| it.id);
         Ok(Some(SentinelReport {
+            asked,
             from: SentinelPeer { host: host.clone(), id: optional_text(id).await? },
             primary: Primary {
                 epoch: epoch.unwrap_or(0),
@@ -228,7 +229,7 @@ impl SentinelClient {
         let mut listening: Vec<(HostPort, ListenerFuture)> = Vec::new();
         let mut sleep = Sleep::new(clock::now(), connector.timer.clone());
         poll_fn::<(), _>(|cx| {
-            // Check the list of Sentinels periodically, because connection attempts discover more.
+            // Check the list of Sentinels periodically, because their answers change it.
             while Pin::new(&mut sleep).poll(cx).is_ready() {
                 let hosts = lock(&self.view).hosts();
                 listening.retain(|(host, _)| hosts.contains(host));
@@ -272,10 +273,11 @@ impl SentinelClient {
             connector.warnings.once(NO_NOTICES, &self.address_of(&host));
         }
         // Ask once at the start, because a failover may have happened before the subscription.
-        let mut has_news = true;
+        let (mut has_news, mut due) = (true, clock::now());
         while !sentinel.is_closed() {
-            if has_news || subscribed.is_none() {
+            if has_news || subscribed.is_none() || due <= clock::now() {
                 let Ok(answer) = self.ask(&connector, &sentinel, &host).await else { return };
+                due = answer.asked + ASK_AGAIN_AFTER;
                 self.update(None, |view| view.notice(answer, clock::now()));
             }
             has_news =

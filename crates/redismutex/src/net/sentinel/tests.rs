@@ -14,7 +14,7 @@ fn peer(port: u16) -> SentinelPeer {
 fn answer(from: u16, epoch: u64, primary: u16) -> SentinelReport {
     let peers = (1..=3).filter(|port| *port != from).map(peer).collect();
     let primary = Primary { epoch, host: host(primary), run_ids: Vec::new() };
-    SentinelReport { from: peer(from), primary, peers, reading: None }
+    SentinelReport { asked: START, from: peer(from), primary, peers, reading: None }
 }
 
 /// The port of the primary; `None` if the Sentinels disagree.
@@ -77,6 +77,22 @@ fn sentinel_that_the_seeds_no_longer_list_is_forgotten() {
         [SentinelReport { peers: vec![peer(2), peer(4)], ..answer(1, 1, 10) }, answer(3, 9, 90)];
     assert_eq!(decide(&mut view, &answers, START), Some(10));
     assert_eq!(view.hosts(), [1, 2, 4].map(host));
+}
+
+#[test]
+fn list_of_sentinels_follows_later_answers() {
+    let mut view = view_of(&[1]);
+    let mut hosts_after = |seconds, from, listed: &[u16]| {
+        let asked = START + Duration::from_secs(seconds);
+        let peers = listed.iter().copied().map(peer).collect();
+        view.notice(SentinelReport { asked, peers, ..answer(from, 1, 10) }, asked);
+        view.hosts().iter().map(|it| it.port).collect::<Vec<_>>()
+    };
+    assert_eq!(hosts_after(1, 1, &[2, 4]), [1, 2, 4]);
+    assert_eq!(hosts_after(2, 2, &[1, 9]), [1, 2, 4], "a seed's list comes first");
+    assert_eq!(hosts_after(3, 9, &[1, 8]), [1, 2, 4], "it is not trusted");
+    assert_eq!(hosts_after(40, 4, &[2, 5]), [1, 2, 5, 4], "the seed is silent");
+    assert_eq!(hosts_after(80, 1, &[]), [1, 2, 5, 4], "the seed has lost its configuration");
 }
 
 #[test]

@@ -12,6 +12,10 @@ const PRIMARY_FRESH_FOR: Duration = Duration::from_secs(1);
 /// locks for ten seconds. Afterwards an older epoch is accepted from a majority, because epochs
 /// start again when all Sentinels are reinstalled.
 const OLD_EPOCH_IGNORED_FOR: Duration = Duration::from_secs(30);
+/// The longest time between two queries to a Sentinel, whose list of the others may change.
+pub(super) const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// A Sentinel that has not answered for this long no longer says which others there are.
+const LIST_COUNTS_FOR: Duration = Duration::from_secs(30);
 
 /// The primary of a service according to the Sentinels.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +43,7 @@ pub(super) struct SentinelPeer {
 /// One Sentinel's answer: the primary, and the other Sentinels that it knows.
 #[derive(Clone, Debug)]
 pub(super) struct SentinelReport {
+    pub(super) asked: Instant,
     pub(super) from: SentinelPeer,
     pub(super) primary: Primary,
     pub(super) peers: Vec<SentinelPeer>,
@@ -146,6 +151,10 @@ impl ServiceView {
             return;
         }
         self.keep(&answer);
+        // A Sentinel that lists no others may have lost its configuration.
+        if !self.is_new() && !answer.peers.is_empty() {
+            self.refresh_peers(now);
+        }
         match &self.current {
             Some(known) if answer.primary.epoch < known.primary.epoch => {}
             Some(known) if answer.primary.epoch == known.primary.epoch => {
@@ -211,16 +220,32 @@ impl ServiceView {
         Some(Err(fault.without_outage()))
     }
 
-    /// Sets `peers` to the Sentinels that the seeds list, or, if no seed answered, to those that
-    /// the other Sentinels list. Removes the answers of Sentinels that are no longer in `peers`.
+    /// The Sentinels that the seeds list, or, if no seed answered, those that the others list.
+    fn listed_in<'a>(
+        &self,
+        answers: impl Iterator<Item = &'a SentinelReport> + Clone,
+    ) -> Vec<SentinelPeer> {
+        let has_seed = answers.clone().any(|answer| self.is_from_seed(answer));
+        let sources = answers.filter(|answer| self.is_from_seed(answer) == has_seed);
+        sources.flat_map(|it| it.peers.iter().chain([&it.from])).cloned().collect()
+    }
+
+    /// Sets `peers` from the recent reports, while the connection to the primary lasts.
+    fn refresh_peers(&mut self, now: Instant) {
+        let recent = self.reports.iter().filter(|it| now < it.asked + LIST_COUNTS_FOR);
+        let mut peers = self.listed_in(recent.clone());
+        // One that answers stays, because the seeds may not have found it again after a reset.
+        peers.extend(recent.map(|it| it.from.clone()));
+        self.peers = peers;
+    }
+
+    /// Sets `peers` from `answers`, and removes the answers of Sentinels that are no longer in it.
     fn update_peers(&mut self, answers: &mut Vec<SentinelReport>, now: Instant) {
         answers.retain(|answer| self.trusts(answer));
         if answers.is_empty() {
             return;
         }
-        let has_seed = answers.iter().any(|answer| self.is_from_seed(answer));
-        let sources = answers.iter().filter(|answer| self.is_from_seed(answer) == has_seed);
-        self.peers = sources.flat_map(|it| it.peers.iter().chain([&it.from])).cloned().collect();
+        self.peers = self.listed_in(answers.iter());
         let count = answers.len();
         answers.retain(|answer| self.trusts(answer));
         // If answers were dropped, a seed may have restarted with its initial configuration, which
