@@ -46,6 +46,10 @@ pub enum InjectedBug {
     OneReplicaIsListed,
     /// A Sentinel lists no others, so that it confirms the primary without hearing any.
     SentinelHasNoPeers,
+    /// A Sentinel confirms the primary for its own `down-after-milliseconds`.
+    DownAfterConfirms,
+    /// A Sentinel reports no `last-ping-sent`, so that its start counts as a reply from all.
+    StartCountsAsReply,
     /// The user's own client reports every renewal as successful.
     ExternalRenewalNeverFails,
     /// No `external::Cleanup` is run.

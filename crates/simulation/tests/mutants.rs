@@ -88,7 +88,12 @@ fn server_that_may_have_forgotten_grants_takes_the_right_steps() {
 
 #[test]
 fn primary_that_is_confirmed_too_easily_grants_twice() {
-    for name in ["one replica confirms the primary", "isolated Sentinel confirms the primary"] {
+    for name in [
+        "one replica confirms the primary",
+        "isolated Sentinel confirms the primary",
+        "Sentinel confirms for its own down-after",
+        "restarted Sentinel confirms the primary",
+    ] {
         let wrong = wrong_steps(mutant(name));
         assert!(wrong.iter().any(|(_, promise)| promise == "P15"), "`{name}`: {wrong:?}");
     }

@@ -1,5 +1,5 @@
-//! Mistakes in the confirmation of a primary. The first two make the engine misjudge its evidence
-//! without a change of its source, so they need no build of their own.
+//! Mistakes in the confirmation of a primary. The first four make the engine misjudge its
+//! evidence without a change of its source, so they need no build of their own.
 
 use crate::mutant::{InjectedBug, Mutant, source, world};
 use crate::plan::FaultMix::Failovers;
@@ -9,6 +9,8 @@ const RULES: &str = "protocol/failover/confirmation.rs";
 pub(super) const MUTANTS: &[Mutant] = &[
     world("one replica confirms the primary", Failovers, InjectedBug::OneReplicaIsListed),
     world("isolated Sentinel confirms the primary", Failovers, InjectedBug::SentinelHasNoPeers),
+    world("Sentinel confirms for its own down-after", Failovers, InjectedBug::DownAfterConfirms),
+    world("restarted Sentinel confirms the primary", Failovers, InjectedBug::StartCountsAsReply),
     source(
         "freshest replica confirms the primary",
         Failovers,

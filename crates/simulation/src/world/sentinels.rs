@@ -1,12 +1,12 @@
 //! What three Sentinels tell a process. Each shares a host with the server of its index.
 
 use crate::mutant::InjectedBug;
-use crate::time::{Nanos, SECOND, nanos};
+use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::{Event, World};
 use redismutex_core::TimeLimits;
 use redismutex_core::engine::ReplySlot;
 use redismutex_core::protocol::Value;
-use redismutex_core::protocol::failover::confirmation::SentinelReading;
+use redismutex_core::protocol::failover::confirmation::{SentinelReading, heard_ago};
 use std::time::Duration;
 
 const SENTINELS: usize = 3;
@@ -100,21 +100,40 @@ impl World {
 
     fn reading(&self, sentinel: usize, process: usize) -> SentinelReading {
         let (primary, split) = (self.primary_of(sentinel), self.split.as_ref());
-        let age = |until: Nanos| Duration::from_nanos(self.now - last_beat(sentinel, until));
-        let age_of = |is_isolated: bool| match split {
-            Some(split) if (split.sentinel == Some(sentinel)) != is_isolated => age(split.since),
-            _ => age(self.now),
+        let isolated = split.filter(|it| it.sentinel == Some(sentinel));
+        let down_after = isolated.map_or(self.plan.down_after(), |it| it.down_after);
+        let restart = isolated.and_then(|it| it.restart).filter(|at| *at <= self.now);
+        let ago = |time: Nanos| Duration::from_nanos(self.now - time);
+        // `last-ok-ping-reply` and `last-ping-sent` of a host on one side of the partition.
+        let pings = |is_isolated: bool| {
+            let beyond = split.filter(|_| isolated.is_some() != is_isolated);
+            match (beyond, restart) {
+                (None, _) => (ago(last_beat(sentinel, self.now)), Duration::ZERO),
+                // A Sentinel takes longer than a millisecond to start and answer.
+                (Some(_), Some(restart)) => (ago(restart) + ms(1), ago(restart) + ms(1)),
+                (Some(split), None) => {
+                    let age = ago(last_beat(sentinel, split.since));
+                    (age, age.saturating_sub(ms(1_000)))
+                }
+            }
+        };
+        let age = |(reply, ping)| match self.plan.injected_bug() {
+            Some(InjectedBug::StartCountsAsReply) => heard_ago(reply, Duration::ZERO),
+            Some(InjectedBug::DownAfterConfirms) => {
+                heard_ago(reply, ping).saturating_sub(down_after - ms(3_000))
+            }
+            _ => heard_ago(reply, ping),
         };
         let peer_age = |peer| match self.is_host_alive(peer) {
-            true => age_of(split.is_some_and(|it| it.sentinel == Some(peer))),
+            true => age(pings(split.is_some_and(|it| it.sentinel == Some(peer)))),
             false => Duration::MAX,
         };
-        let down_after = self.plan.down_after();
-        let primary_age = age_of(split.is_some_and(|it| it.servers.contains(&primary)));
+        let of_primary = pings(split.is_some_and(|it| it.servers.contains(&primary)));
+        let is_down = !self.is_up(primary) || of_primary.0 >= down_after;
         let mut reading = SentinelReading {
             sent: self.clock(process),
             replicas: self.plan.replicas,
-            primary_age: Some(primary_age).filter(|age| self.is_up(primary) && *age < down_after),
+            primary_age: (!is_down).then(|| age(of_primary)),
             primary_for: self.named_for(sentinel, primary),
             peer_ages: (0..SENTINELS).filter(|it| *it != sentinel).map(peer_age).collect(),
         };

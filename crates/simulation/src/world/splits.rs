@@ -13,27 +13,35 @@
 //! | the same, and one replica | the same, and that replica keeps following the old primary |
 //! | one replica and its Sentinel, as if their host were dead | no failover; locks go on |
 //!
+//! In half of the partitions of the primary, the isolated Sentinel has a `down-after` of 30 s. In
+//! three of ten it restarts with its state. In three of ten, `SENTINEL FAILOVER` starts the
+//! promotion after 3 s, whatever `down-after` is.
+//!
 //! In three of ten partitions of the primary, one process reaches every server and hears no
 //! Sentinel. The judge checks P15 and P16 as in any failover, and that the Sentinels confirm a
 //! running primary while at most one host is away (P10). Processes with earlier scripts take part,
 //! but their engine confirms the primary: a real client of an earlier release does not.
 //!
-//! Fixed scenes add `SENTINEL FAILOVER` with a client that hears no Sentinel, and a holder that
-//! keeps its lock without a replica's host, without the former primary's host, and without any
-//! Sentinel.
+//! Fixed scenes add `SENTINEL FAILOVER` at the start of a partition and with a client that hears no
+//! Sentinel, and a holder that keeps its lock without a replica's host, without the former
+//! primary's host, and without any Sentinel.
 //!
 //! P15 is checked on these conditions:
 //!
-//! - `down-after-milliseconds` is at least 3 s,
+//! - each Sentinel's `down-after-milliseconds` is at least 3 s,
 //! - no Sentinel restarts without its state, and an isolated one learns of the new primary as soon
 //!   as it hears the others again,
 //! - after a failover that does not wait for `down-after`, such as `SENTINEL FAILOVER`, no client
 //!   uses the old primary in the 3 s for which an earlier confirmation may last. A lease that it
 //!   grants then can outlast the pause.
 
-use crate::time::{Nanos, SECOND, nanos};
+use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::sentinels::last_beat;
 use crate::world::{Event, World};
+use std::time::Duration;
+
+/// Sentinel's default for `down-after-milliseconds`.
+pub(crate) const DEFAULT_DOWN_AFTER: Duration = ms(30_000);
 
 /// A partition between some hosts and all others. A dead host is one that is isolated alone.
 pub(crate) struct Split {
@@ -45,6 +53,12 @@ pub(crate) struct Split {
     pub(crate) servers: Vec<usize>,
     /// The isolated Sentinel.
     pub(crate) sentinel: Option<usize>,
+    /// The isolated Sentinel's `down-after-milliseconds`.
+    pub(crate) down_after: Duration,
+    /// When the isolated Sentinel restarts with its state.
+    pub(crate) restart: Option<Nanos>,
+    /// When the others begin a failover: after their `down-after`, or at `SENTINEL FAILOVER`.
+    pub(crate) failover: Nanos,
     /// The processes whose index has this parity are isolated.
     pub(crate) side: Option<usize>,
     /// This process reaches every server, and no Sentinel.
@@ -79,6 +93,9 @@ impl World {
             primary: self.primary,
             servers: servers.to_vec(),
             sentinel: servers.first().copied(),
+            down_after: self.plan.down_after(),
+            restart: None,
+            failover: self.now + nanos(self.plan.down_after()),
             side: None,
             deaf: None,
         }
@@ -98,11 +115,22 @@ impl World {
         let replica = (primary + 1 + self.rng.below(2)) % self.servers.len();
         let length = nanos(self.plan.down_after()) + self.rng.number() % (10 * SECOND) - SECOND;
         let (side, deaf) = (Some(process % 2), self.rng.chance(0.3).then_some(process));
-        let split = match self.rng.below(5) {
+        let mut split = match self.rng.below(5) {
             0 => self.split_of(&[replica], length),
             1 | 2 => Split { side, deaf, ..self.split_of(&[primary], length) },
             _ => Split { side, deaf, ..self.split_of(&[primary, replica], length) },
         };
+        if split.servers.contains(&primary) {
+            if self.rng.chance(0.5) {
+                split.down_after = DEFAULT_DOWN_AFTER;
+            }
+            if self.rng.chance(0.3) {
+                split.restart = Some(self.now + self.rng.number() % length);
+            }
+            if self.rng.chance(0.3) {
+                split.failover = self.now + 3 * SECOND;
+            }
+        }
         self.begin_split(split);
     }
 
@@ -111,10 +139,12 @@ impl World {
     pub(crate) fn begin_split(&mut self, split: Split) {
         let Split { until, servers, side, deaf, .. } = &split;
         self.note(|_| format!("** {servers:?} split off until {until}: {side:?}, deaf {deaf:?}"));
+        let Split { down_after, restart, failover, .. } = &split;
+        self.note(|_| format!("** {down_after:?}, restart {restart:?}, failover {failover}"));
         self.tally.splits += 1;
         self.is_failing_over = true;
         servers.iter().for_each(|server| self.servers[*server].cut_off_until = *until);
-        let elected = self.now + nanos(self.plan.down_after()) + self.random_time(100, 1_500);
+        let elected = failover + self.random_time(100, 1_500);
         if servers.contains(&self.primary) && elected < *until {
             self.schedule(elected, Event::Elect);
         }

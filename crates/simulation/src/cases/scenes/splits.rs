@@ -9,7 +9,7 @@ use crate::plan::FaultMix;
 use crate::run::{Outcome, play};
 use crate::time::{Nanos, SECOND, ms};
 use crate::world::World;
-use crate::world::splits::Split;
+use crate::world::splits::{DEFAULT_DOWN_AFTER, Split};
 use redismutex_core::engine::Env as _;
 use std::time::Duration;
 
@@ -22,11 +22,14 @@ const BLOCK_TIME: Duration = ms(8_000);
 const LENGTH: Nanos = 40 * SECOND;
 
 /// Runs each scene, and returns a description of the bug that it looks for, and its outcome.
-pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 6] {
+pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 9] {
     let plan = || quiet_plan(FaultMix::Failovers, mutant);
     [
-        ("an isolated primary grants", play(plan(), |it| is_isolated(it, &[OLD]))),
-        ("one of two replicas confirms", play(plan(), |it| is_isolated(it, &[OLD, REPLICA]))),
+        ("an isolated primary grants", play(plan(), |it| is_isolated(it, |_| {}))),
+        ("one of two replicas confirms", play(plan(), |it| is_isolated(it, with_a_replica))),
+        ("a patient Sentinel confirms", play(plan(), |it| is_isolated(it, with_uneven_settings))),
+        ("a forced failover is missed", play(plan(), |it| is_isolated(it, with_forced_failover))),
+        ("a restarted Sentinel confirms", play(plan(), |it| is_isolated(it, with_a_restart))),
         ("a client without Sentinels misses a failover", play(plan(), is_replaced_unheard)),
         ("a dead replica stops locks", play(plan(), |it| goes_on(it, lose_a_replica))),
         ("a dead primary stops locks", play(plan(), |it| goes_on(it, World::replace_primary))),
@@ -50,19 +53,46 @@ impl Worker {
 
 /// `stale` asks the old primary for the lock that `holder` has on the new one.
 async fn competes([stale, holder, idle]: [Worker; 3]) {
-    let rival = async { stale.finishes(stale.acquires("stale", ms(300)).await).await };
+    let rival = async {
+        // A restart that is planned for later comes now, when it could mislead `stale`.
+        stale.with(|world| {
+            let restart = world.split.as_mut().and_then(|split| split.restart.as_mut());
+            restart.into_iter().for_each(|restart| *restart = world.now);
+        });
+        stale.finishes(stale.acquires("stale", ms(300)).await).await;
+    };
     holder.keeps_the_lock(rival).await;
     idle.finishes(None).await;
 }
 
-/// `servers` are cut off together with a client and a Sentinel.
-async fn is_isolated(actors: [Worker; 3], servers: &'static [usize]) {
+/// The primary is cut off together with a client and a Sentinel.
+async fn is_isolated(actors: [Worker; 3], vary: fn(&mut Split)) {
     let [stale, ..] = &actors;
     stale.releases(stale.acquires("before", BLOCK_TIME).await).await;
     let side = Some(stale.env.process % 2);
-    stale.with(|world| world.begin_split(Split { side, ..world.split_of(servers, LENGTH) }));
+    stale.with(|world| {
+        let mut split = Split { side, ..world.split_of(&[OLD], LENGTH) };
+        vary(&mut split);
+        world.begin_split(split);
+    });
     pause(&stale.env, BLOCK_TIME).await;
     competes(actors).await;
+}
+
+fn with_a_replica(split: &mut Split) {
+    split.servers.push(REPLICA);
+}
+
+fn with_uneven_settings(split: &mut Split) {
+    split.down_after = DEFAULT_DOWN_AFTER;
+}
+
+fn with_forced_failover(split: &mut Split) {
+    (split.down_after, split.failover) = (DEFAULT_DOWN_AFTER, split.since);
+}
+
+fn with_a_restart(split: &mut Split) {
+    split.restart = Some(split.until);
 }
 
 /// `SENTINEL FAILOVER` promotes one replica, while the other still follows the old primary.
