@@ -67,6 +67,7 @@ cargo xtask <command>
   failovers               real failovers, compared with how other libraries lock
     --count N               that many (default 30)
     --planned               planned maintenance with the default settings instead
+    --rules                 when locks must stop or pause, and when not, instead
     --shares                semaphores and read-write locks instead, with restarts and slot moves
     --seconds N             with --shares: each of the four runs takes that long (default 45)
   partitions              real network cuts, compared with a plain lock (needs root, ip and nft)
@@ -173,6 +174,7 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             }
         }
         "failovers" if args.contains("--planned") => Box::new(slow::planned_failovers),
+        "failovers" if args.contains("--rules") => Box::new(slow::failover_rules),
         "failovers" if args.contains("--shares") => {
             let seconds = option(args, "--seconds")?.unwrap_or(45);
             Box::new(move || slow::share_failovers(seconds))

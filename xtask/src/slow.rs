@@ -99,6 +99,11 @@ pub(crate) fn planned_failovers() -> Result {
     run::publish("reliability.md", "failovers --planned", &failover_table("maintenance", &rows))
 }
 
+/// Checks the failover rules on real servers. The tests mostly sleep, so several run at once.
+pub(crate) fn failover_rules() -> Result {
+    run::run(test_binary("failovers").args(IGNORED).args(["rules::", "--test-threads=6"]))
+}
+
 /// Checks the limits of semaphores and read-write locks under load, through failovers, restarts and
 /// slot moves, for `seconds` each. The runs take turns, because together they starve a small host.
 pub(crate) fn share_failovers(seconds: u64) -> Result {

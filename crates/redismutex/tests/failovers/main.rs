@@ -11,6 +11,7 @@ mod crowd;
 mod partitions;
 mod plain;
 mod planned;
+mod rules;
 mod shares;
 mod stage;
 
