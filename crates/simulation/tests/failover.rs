@@ -39,7 +39,7 @@ fn simulated_slots_keep_locks_exclusive_and_alive_while_they_move() {
 #[test]
 fn simulated_failovers_keep_locks_exclusive_and_alive() {
     // 19 and 23 have processes with `after_failover=grant_at_once`.
-    let all = sound(FaultMix::Failovers, 0..24);
+    let all = sound(FaultMix::Failovers, 0..30);
     assert!(all.failovers > 100 && all.acquisitions > 500 && all.by_message > 200, "{all:?}");
     assert!(all.planned > 10 && all.proved > 10, "{all:?}");
     assert!(all.scripts_of_1fc203ca > 10 && all.scripts_of_0588b954 > 10, "{all:?}");
