@@ -39,3 +39,4 @@ pub use plan::{Condition, FaultMix, Plan};
 pub use run::shrink::shrink;
 pub use run::{Outcome, run, traced};
 pub use tally::Tally;
+pub use world::old_scripts::last_released;

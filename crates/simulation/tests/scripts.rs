@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+#[path = "scripts/decision.rs"]
+mod decision;
 #[path = "scripts/overdue.rs"]
 mod overdue;
 

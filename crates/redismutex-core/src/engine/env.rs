@@ -99,6 +99,8 @@ pub struct ServerFacts {
     pub uptime: Option<Duration>,
     /// Whether the server answered LOADING.
     pub is_loading: bool,
+    /// Whether the era record shows a failover pause, or was written before the server's start.
+    pub has_unsettled_record: bool,
     /// Whether the server has `replica-read-only no`, and so accepts writes after a demotion.
     pub writes_as_replica: bool,
     /// Set if the server has replaced a primary, and the era record does not show that yet.
@@ -134,11 +136,6 @@ pub trait Connection: 'static {
     fn id(&self) -> ConnectionId;
     /// The server's `run_id`, if INFO reports one.
     fn server(&self) -> Option<&str>;
-    /// Whether the handshake found that the server is in its failover pause, or that it has
-    /// restarted since its replication id was last stored in the era record.
-    fn may_be_paused(&self) -> bool {
-        false
-    }
     /// The server's state according to the handshake.
     fn facts(&self) -> ServerFacts {
         ServerFacts::default()

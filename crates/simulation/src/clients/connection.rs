@@ -3,7 +3,7 @@
 use crate::sim::Sim;
 use crate::world::client::{ClientEnd, ConnectionPhase};
 use crate::world::message::{Call, ServerInfo, Upstream};
-use redismutex_core::engine::{CallMode, Connection, Reply};
+use redismutex_core::engine::{CallMode, Connection, Reply, ServerFacts};
 use redismutex_core::protocol::failover::confirmation::SentinelReading;
 use redismutex_core::protocol::plain::RawCommand;
 use redismutex_core::protocol::{Request, Script};
@@ -43,8 +43,8 @@ impl Connection for SimConnection {
         Some(&self.server.run)
     }
 
-    fn may_be_paused(&self) -> bool {
-        self.server.may_be_paused
+    fn facts(&self) -> ServerFacts {
+        self.server.facts
     }
 
     fn sentinel_readings(&self) -> Option<Vec<SentinelReading>> {

@@ -252,15 +252,15 @@ pub(super) const MUTANTS: &[Mutant] = &[
     source(
         "nobody heeds the restart of a single server",
         Restarts,
-        "engine/failover/eras.rs",
-        "self.may_pause.load(Ordering::Relaxed)",
+        "engine/failover/server_state.rs",
+        "self.is_suspect.load(Ordering::Relaxed)",
         "false",
     ),
     source(
         "new client does not heed the pause of a single server",
         Restarts,
-        "engine/failover/eras.rs",
-        "before.is_none() && may_be_paused",
-        "{ let _ = may_be_paused; false }",
+        "engine/failover/server_state.rs",
+        "None if facts.has_unsettled_record",
+        "None if false",
     ),
 ];

@@ -1,6 +1,7 @@
 //! The messages that travel over a connection.
 
 use redismutex_core::engine::CallMode;
+use redismutex_core::engine::ServerFacts;
 use redismutex_core::protocol::plain::RawCommand;
 use redismutex_core::protocol::{Fault, Request, Script, Value};
 use redismutex_testkit::Reply;
@@ -70,8 +71,7 @@ pub(crate) enum Downstream {
 #[derive(Clone, Debug)]
 pub(crate) struct ServerInfo {
     pub(crate) run: String,
-    /// Whether the server may have forgotten grants, so the client must start the failover pause.
-    pub(crate) may_be_paused: bool,
+    pub(crate) facts: ServerFacts,
 }
 
 /// Whether a reply begins with a replication id.

@@ -101,6 +101,11 @@ fn settle_args(args: &[Vec<u8>]) -> Vec<Vec<u8>> {
     [&args[..3], &scope].concat()
 }
 
+/// The script `name` of the last release, with its includes.
+pub fn last_released(name: &str) -> String {
+    assemble(Release::V0588b954, name, true)
+}
+
 fn assemble(release: Release, name: &str, has_gate: bool) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(release.folder());
     let read = |kind| std::fs::read_to_string(folder.join(kind).join(name)).ok();

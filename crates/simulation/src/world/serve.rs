@@ -78,8 +78,8 @@ impl World {
                     self.subscribe(wire, channel);
                 }
                 self.wires[wire].client.channels.extend(channels);
-                let may_be_paused = self.server_of(wire).may_be_paused(now);
-                self.send_down(wire, Downstream::Opened(ServerInfo { run, may_be_paused }));
+                let facts = self.server_of(wire).facts(now);
+                self.send_down(wire, Downstream::Opened(ServerInfo { run, facts }));
             }
             Upstream::Subscribe(channel) => match self.moved(wire, channel.as_bytes()) {
                 Some(moved) => self.send_down(wire, Downstream::Reply(moved)),

@@ -7,6 +7,7 @@ use crate::world::message::Call;
 use crate::world::old_scripts::OldScripts;
 use redismutex_core::Instant;
 use redismutex_core::engine::CallMode;
+use redismutex_core::engine::ServerFacts;
 use redismutex_core::protocol::failover::{self, ERA};
 use redismutex_core::protocol::{Batch, BatchScript, Request, Script};
 use redismutex_testkit::{
@@ -214,16 +215,15 @@ impl Server {
         self.clock.when(Instant((ms * 1000 + self.set_back_us) * 1000))
     }
 
-    /// Whether the server may have forgotten grants, so that a new client must run the script that
-    /// starts the failover pause.
-    pub(crate) fn may_be_paused(&self, now: Nanos) -> bool {
+    /// What a handshake finds out about the server's era record.
+    pub(crate) fn facts(&self, now: Nanos) -> ServerFacts {
         let (record, now_us) = (self.machine.peek(ERA), self.us(now));
         // Round as INFO does, and saturate because the clock may have been set back.
         let uptime = (now_us / 1_000_000).saturating_sub(self.started_us / 1_000_000);
         let history = self.machine.replication().history;
-        record.is_some_and(|(record, _)| {
-            failover::may_have_forgotten(&record, now_us, uptime, &history)
-        })
+        let record = record.map(|(record, _)| record).unwrap_or_default();
+        let has_unsettled_record = failover::may_have_forgotten(&record, now_us, uptime, &history);
+        ServerFacts { has_unsettled_record, ..ServerFacts::default() }
     }
 
     pub(crate) fn set_run(&mut self, run: String) {

@@ -39,8 +39,8 @@ pub(crate) trait RequestAttempt {
     fn degraded(&self, cost: &str, refused: Fault);
 
     /// Whether the mutex takes free locks during a failover pause.
-    fn skips_pause(&self) -> bool {
-        self.eras().is_some_and(|eras| eras.skips_pause)
+    fn grants_at_once(&self) -> bool {
+        self.eras().is_some_and(|eras| eras.grants_at_once)
     }
 
     fn home_slot(&self) -> Option<u16> {

@@ -3,7 +3,7 @@
 use crate::engine::Connection;
 use crate::engine::failover::attempt::RequestAttempt;
 use crate::engine::failover::eras::Era;
-use crate::engine::failover::history::{self, suspect_eras};
+use crate::engine::failover::history::{self, gated_eras};
 use crate::engine::failover::phase::{CheckPhase, NextStep, Preflight};
 use crate::engine::failover::restorable_lease::RestorableLease;
 use crate::engine::failover::{moving, replicas};
@@ -73,7 +73,7 @@ impl FailoverChecks {
             // Slots move one after another, so the home slots of both servers may have changed.
             return attempt.refresh_slot_map(connection).map(Preflight::SlotMap);
         }
-        let (eras, now) = (suspect_eras(attempt)?, attempt.sent());
+        let (eras, now) = (gated_eras(attempt)?, attempt.sent());
         let era = history::era(attempt, connection.id());
         // Even before a release, a holder must know of a failover pause, to restore its lock.
         let is_first = era.is_none() && self.holder.is_some();
@@ -95,7 +95,7 @@ impl FailoverChecks {
         if let Some(reply) = attempt.complete_slot_map(connection) {
             return Some(Preflight::SlotMap(reply));
         }
-        let eras = suspect_eras(attempt)?;
+        let eras = gated_eras(attempt)?;
         let slot = eras.slot(&attempt.request().keys);
         let home = attempt.home_slot().filter(|home| *home != slot);
         let server = home.and_then(|home| eras.on(attempt.lane(), connection.id(), home));
@@ -125,7 +125,7 @@ impl FailoverChecks {
         let record = era_of(attempt.eras()?.slot(keys));
         // Restore at least the rest of the lease, even if the request asks for less.
         let left = length_for(now.until(lease.ends_at()));
-        let alone = if attempt.skips_pause() { Vote::Unchecked } else { Vote::Sole };
+        let alone = if attempt.grants_at_once() { Vote::Unchecked } else { Vote::Sole };
         let vote = self.voter.map_or(alone, |it| lease.missing_votes.of(it, lease.deadline()));
         let restore = |expiry| {
             let command = failover::restore(&record, grant, expiry, history, vote, in_full);
@@ -162,7 +162,7 @@ impl FailoverChecks {
     /// server may have forgotten the lock.
     pub(crate) fn retries_not_ours(&mut self, attempt: &impl RequestAttempt) -> bool {
         let is_valid = self.holder.as_ref().is_some_and(|holder| holder.is_valid(attempt.now()));
-        if suspect_eras(attempt).is_none() || !is_valid || self.is_missing {
+        if gated_eras(attempt).is_none() || !is_valid || self.is_missing {
             return false;
         }
         self.needs_history = match attempt.request().effect() {
@@ -183,7 +183,7 @@ impl FailoverChecks {
         attempt: &impl RequestAttempt,
         connection: ConnectionId,
     ) -> Option<NextStep> {
-        let eras = suspect_eras(attempt).filter(|eras| eras.fails_over())?;
+        let eras = gated_eras(attempt).filter(|eras| eras.fails_over())?;
         self.pause_retries += 1;
         if self.pause_retries > MAX_PAUSE_RETRIES {
             return None;
@@ -211,7 +211,7 @@ impl FailoverChecks {
     ) -> bool {
         let may_concern_era = || {
             let is_unknown = history::era(attempt, connection).is_none();
-            suspect_eras(attempt).is_some() && is_unknown && fault.is_command_refusal()
+            gated_eras(attempt).is_some() && is_unknown && fault.is_command_refusal()
         };
         let retries = self.history_requests < MAX_HISTORY_REQUESTS
             && (&*fault.code == "SETTLING" || may_concern_era());
@@ -230,7 +230,7 @@ impl FailoverChecks {
         }
         // No lock is granted during a failover pause, so a grant proves that the slot has none.
         if verdict == Verdict::Granted
-            && let Some(eras) = suspect_eras(attempt).filter(|eras| eras.is_by_slot())
+            && let Some(eras) = gated_eras(attempt).filter(|eras| eras.is_by_slot())
         {
             let slot = eras.slot(&attempt.request().keys);
             eras.on_grant(attempt.lane(), connection, slot, attempt.now());
@@ -352,7 +352,7 @@ impl FailoverChecks {
         let era = self.write_point.as_ref().and_then(|written| written.era.clone());
         // If scripts cannot read the replication id, only the role and the replicas are checked.
         let has_history =
-            suspect_eras(attempt).is_some() && !era.as_ref().is_some_and(Era::lacks_history);
+            gated_eras(attempt).is_some() && !era.as_ref().is_some_and(Era::lacks_history);
         let before = era.and_then(|era| era.report);
         let fault = match outcome {
             Ok(it) if it.history.is_empty() => {

@@ -4,9 +4,10 @@ use crate::deployment::DEFAULT_LONGEST_LEASE;
 use crate::engine::failover::acknowledgements::WaitCommands;
 use crate::engine::failover::confirmation::Confirmation;
 use crate::engine::failover::proof_state::ProofState;
+use crate::engine::failover::server_state::{LongestLease, ServerState, ServerWatch};
 use crate::engine::shared_reply::SharedReply;
 use crate::engine::sync::lock;
-use crate::engine::{Connection, Lane, Promotion, ServerFacts};
+use crate::engine::{Connection, Lane};
 use crate::protocol::failover::{self, EraReport, EraScope, ReplicaConfirmation};
 use crate::protocol::plain::RawCommand;
 use crate::protocol::{Effect, LockKeys, Request, slot_of};
@@ -23,9 +24,6 @@ const HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// How long the failover state of a cluster node is reused for its other slots. Short, because the
 /// server may lose its data while its connections stay open.
 pub(super) const HISTORY_FRESH_FOR: Duration = Duration::from_millis(100);
-
-/// Servers subtract two times in whole seconds, so an uptime or an age may be wrong by this much.
-const UPTIME_ERROR: Duration = Duration::from_secs(1);
 
 /// The last replication id seen on any connection, by the slot of the era record. Shared by the
 /// servers of a cluster.
@@ -45,14 +43,11 @@ pub(crate) struct EraTracker {
     /// `None` unless Sentinels may replace the server, and nothing else guards against that.
     pub(crate) confirmation: Option<Confirmation>,
     /// Whether the mutex has `after_failover=grant_at_once`.
-    pub(crate) skips_pause: bool,
+    pub(crate) grants_at_once: bool,
     pub(crate) proof: ProofState,
     kind: ServerKind,
     histories: ReplicationIds,
-    /// Whether the server may be in its failover pause. Set when a restart is detected.
-    may_pause: AtomicBool,
-    /// Whether the server accepts writes as a replica. If so, the scripts have to check its role.
-    writes_as_replica: AtomicBool,
+    server: ServerWatch,
     has_warned: AtomicBool,
     known: Mutex<EraCache>,
 }
@@ -71,13 +66,9 @@ pub(crate) enum ServerKind {
     Voter,
 }
 
-/// What is known of one server's restarts, and what each of its two connections has read.
+/// What each of a server's two connections has read.
 #[derive(Default)]
 struct EraCache {
-    /// The server's last `run_id`, if INFO reports one.
-    run: Option<Arc<str>>,
-    /// Whether the server has restarted, and `check_era.lua` has not replied since.
-    has_restarted: bool,
     lanes: [ConnectionEras; 2],
 }
 
@@ -149,8 +140,9 @@ impl Era {
 
 impl EraTracker {
     pub(crate) fn new(deployment: Deployment, kind: ServerKind, histories: ReplicationIds) -> Self {
-        let skips_pause = deployment.after_failover == Some(AfterFailover::GrantAtOnce);
-        let confirms = kind == ServerKind::Replicated && deployment.replicas() == 0 && !skips_pause;
+        let grants_at_once = deployment.after_failover == Some(AfterFailover::GrantAtOnce);
+        let confirms =
+            kind == ServerKind::Replicated && deployment.replicas() == 0 && !grants_at_once;
         Self {
             longest: deployment.longest(),
             is_longest_declared: deployment.longest_lease.is_some(),
@@ -158,12 +150,11 @@ impl EraTracker {
             replicas: deployment.replicas(),
             acknowledgements: WaitCommands::default(),
             confirmation: confirms.then(Confirmation::default),
-            skips_pause,
+            grants_at_once,
             proof: ProofState::default(),
             kind,
             histories,
-            may_pause: AtomicBool::new(false),
-            writes_as_replica: AtomicBool::new(false),
+            server: ServerWatch::default(),
             has_warned: AtomicBool::new(false),
             known: Mutex::default(),
         }
@@ -203,58 +194,26 @@ impl EraTracker {
         if self.kind == ServerKind::Replicated { EraScope::Service } else { EraScope::Server }
     }
 
-    /// Whether the server may have forgotten grants now.
-    pub(crate) fn is_suspect(&self) -> bool {
-        self.kind != ServerKind::Standalone
-            || self.may_pause.load(Ordering::Relaxed)
-            || self.writes_as_replica.load(Ordering::Relaxed)
+    /// Whether scripts have to check for a failover pause before they grant a lock.
+    pub(crate) fn needs_gate(&self) -> bool {
+        self.kind != ServerKind::Standalone || self.server.needs_gate()
     }
 
     /// Whether the next handshake has to look for a promotion. A client that knows a `run_id`
     /// notices another server by that, and the other kinds of server check every grant.
     pub(crate) fn dates_promotion(&self) -> bool {
-        self.kind == ServerKind::Standalone && lock(&self.known).run.is_none()
+        self.kind == ServerKind::Standalone && !self.server.knows_run_id()
     }
 
-    /// Detects a restart or a recent promotion from the facts of a new connection. `outage`: the
-    /// time since the first failed attempt to connect. Call this before [`met`](Self::met).
-    pub(crate) fn connected(&self, facts: ServerFacts, outage: Option<Duration>) {
-        self.writes_as_replica.store(facts.writes_as_replica, Ordering::Relaxed);
-        let may_lack_grants = facts.promotion.is_some_and(|promotion| match promotion {
-            Promotion::Before(age) => age < self.longest + UPTIME_ERROR,
-            // The failover may be months old, so only a client that opted in pauses for it.
-            Promotion::Undated => self.is_longest_declared,
-        });
-        self.may_pause.fetch_or(may_lack_grants, Ordering::Relaxed);
-        let young = outage.map(|outage| outage.min(self.longest.max(DEFAULT_LONGEST_LEASE)));
-        let has_started =
-            facts.uptime.zip(young).is_some_and(|(uptime, young)| uptime < young + UPTIME_ERROR);
-        let mut known = lock(&self.known);
-        // If an earlier `run_id` is known, `met` detects the restart by comparing the ids.
-        if known.run.is_none() && (has_started || facts.is_loading) {
-            self.may_pause.store(true, Ordering::Relaxed);
-            known.has_restarted = true;
-        }
+    /// Takes the facts of a new connection. `outage`: the time since the first failed attempt.
+    pub(crate) fn on_handshake(&self, connection: &impl Connection, outage: Option<Duration>) {
+        let longest = LongestLease { length: self.longest, is_declared: self.is_longest_declared };
+        self.server.on_handshake(connection.server(), connection.facts(), outage, longest);
     }
 
     /// Returns true only once, so that the warning of an unknown replication id is not repeated.
     pub(crate) fn should_warn(&self) -> bool {
         !self.has_warned.swap(true, Ordering::Relaxed)
-    }
-
-    /// Detects a restart from the `run_id` of a new connection, which is `None` if INFO is refused.
-    /// `may_be_paused` is the result of [`Connection::may_be_paused`].
-    pub(crate) fn met(&self, run: Option<&str>, may_be_paused: bool) {
-        let mut known = lock(&self.known);
-        let before = run.and_then(|run| known.run.replace(run.into()));
-        if before.is_none() && may_be_paused {
-            // A first connection has no `run_id` to compare, so trust what other clients stored.
-            self.may_pause.store(true, Ordering::Relaxed);
-        }
-        if before.is_some_and(|before| Some(&*before) != run) {
-            self.may_pause.store(true, Ordering::Relaxed);
-            known.has_restarted = true;
-        }
     }
 
     pub(crate) fn slot(&self, keys: &LockKeys) -> u16 {
@@ -369,9 +328,9 @@ impl EraTracker {
     pub(crate) fn last_history(&self, slot: Option<u16>) -> String {
         let history = slot.and_then(|slot| lock(&self.histories).get(&slot).cloned());
         let history = history.as_deref().unwrap_or_default();
-        match lock(&self.known).has_restarted {
-            true => failover::known_before_restart(history),
-            false => history.into(),
+        match self.server.state() {
+            ServerState::Restarted => failover::known_before_restart(history),
+            ServerState::Intact | ServerState::Suspect => history.into(),
         }
     }
 
@@ -417,12 +376,10 @@ impl EraTracker {
         let report = report.map(Arc::new);
         let of_server = report.clone().filter(|report| is_home && !report.history.is_empty());
         let era = Era { report, is_refused, was_open, paused_until, asked, answered: now };
-        // Only a reply clears `may_pause`, not the clock: another client may lengthen the pause.
-        self.may_pause.store(!was_open, Ordering::Relaxed);
-        let mut known = lock(&self.known);
         if is_home {
-            known.has_restarted = false;
+            self.server.on_era(!was_open);
         }
+        let mut known = lock(&self.known);
         let on = known.on(lane, connection);
         on.has_asked = true;
         on.of_server = of_server.map(|report| (slot, report)).or(on.of_server.take());

@@ -20,17 +20,17 @@ pub(super) const NO_REPLICATION_ID: &str =
 pub(super) const FORMER_HOME_SLOTS: usize = 64;
 
 /// The server's failover state, if it may have forgotten grants and its era record can be read.
-pub(super) fn suspect_eras(attempt: &impl RequestAttempt) -> Option<&EraTracker> {
-    attempt.eras().filter(|eras| attempt.can_read_era() && eras.is_suspect())
+pub(super) fn gated_eras(attempt: &impl RequestAttempt) -> Option<&EraTracker> {
+    attempt.eras().filter(|eras| attempt.can_read_era() && eras.needs_gate())
 }
 
 pub(super) fn era(attempt: &impl RequestAttempt, connection: ConnectionId) -> Option<Era> {
-    let eras = suspect_eras(attempt)?;
+    let eras = gated_eras(attempt)?;
     eras.on(attempt.lane(), connection, eras.slot(&attempt.request().keys))
 }
 
 pub(crate) fn gate(attempt: &impl RequestAttempt, connection: ConnectionId) -> Gate {
-    match suspect_eras(attempt) {
+    match gated_eras(attempt) {
         None => Gate::Off,
         Some(_) if era(attempt, connection).is_some_and(|era| era.is_refused) => Gate::Off,
         Some(eras) if eras.is_by_slot() => Gate::Slot,
@@ -40,7 +40,7 @@ pub(crate) fn gate(attempt: &impl RequestAttempt, connection: ConnectionId) -> G
 
 /// Whether the pause is known to be over, so that no restore can be in flight.
 pub(crate) fn is_pause_over(attempt: &impl RequestAttempt, connection: ConnectionId) -> bool {
-    suspect_eras(attempt).is_some_and(|eras| {
+    gated_eras(attempt).is_some_and(|eras| {
         let slot = eras.slot(&attempt.request().keys);
         eras.is_pause_over(attempt.lane(), connection, slot, attempt.sent())
     })
@@ -51,7 +51,7 @@ pub(crate) fn is_pause_over(attempt: &impl RequestAttempt, connection: Connectio
 /// grants, so only a client that knew the earlier replication id can start the failover pause.
 pub(super) fn is_first_acquire(attempt: &impl RequestAttempt, connection: ConnectionId) -> bool {
     attempt.request().effect() == Effect::Takes
-        && suspect_eras(attempt)
+        && gated_eras(attempt)
             .is_some_and(|eras| eras.is_by_slot() && !eras.has_asked_on(attempt.lane(), connection))
 }
 

@@ -18,3 +18,4 @@ mod proof_state;
 pub(super) mod prover;
 mod replicas;
 pub(super) mod restorable_lease;
+mod server_state;

@@ -292,7 +292,7 @@ impl<E: Env> Primary<E> {
     /// Whether a new client checks this server for a pause. It checks a single server only if the
     /// handshake shows a restart or a pause, so call this after a command.
     fn is_checked(&self) -> bool {
-        self.node.eras().is_some_and(EraTracker::is_suspect)
+        self.node.eras().is_some_and(EraTracker::needs_gate)
     }
 
     fn replicas(&self) -> u32 {

@@ -97,7 +97,7 @@ impl<E: Env> RequestAttempt for RoutedRequest<E> {
             && matches!(self.route, Route::Cluster(_))
             && self.is_slot_moving()
             && !self.node.ignores_pauses()
-            && !self.skips_pause()
+            && !self.grants_at_once()
     }
 
     fn ranked_slots(&self) -> impl Iterator<Item = u16> {

@@ -11,18 +11,17 @@
 -- alone was moved. No longer lease revives a pause that began this long ago, and no slot move does.
 local LONG_AGO = '1000000000000000'
 
-local call, pcall = redis.call, redis.pcall
 --#include role.lua
 --#include clock.lua
 --#include records.lua
 
 if type(info) ~= 'string' or not string.find(info, 'master_replid:' .. ARGV[1], 1, true) then return 0 end
 local is_server = ARGV[2] == 'server'
-local history, since, longest, state = read_era(KEYS[1])
+local record = read_era(KEYS[1])
 -- A slot without a record inherits from its server.
-if not history then return is_server and 0 or 1 end
-local lineage = is_server and read_lineage() or {}
-longest = tonumber(longest)
+if not record then return is_server and 0 or 1 end
+local lineage = is_server and read_lineage(KEYS[1]) or {}
+local history, since, longest, state = record.history, record.since, record.longest, record.state
 
 if ARGV[3] == '' then
   -- A late proof would bring back the previous primary's pause.
@@ -33,11 +32,12 @@ else
   local new, is_recent = tonumber(ARGV[3]), now_us - since < 1000 * (longest + 1)
   if history ~= ARGV[1] or state == UNCONFIRMED or (state == PAUSED and is_recent) then return 0 end
   if new > longest and not is_recent then
-    -- The pause must stay over with the new length, also for a slot that moves (see check_era.lua).
-    since = string.format('%.0f', math.min(tonumber(since), now_us - 2000 * (new + 1000)))
+    -- The pause must stay over with the new length, also for a slot that moves (see inherit.lua).
+    since = digits(math.min(tonumber(since), now_us - 2000 * (new + 1000)))
   end
   longest, lineage.longest, lineage.setter = new, ARGV[3], ARGV[4]
 end
-write_era(history, since, longest, state, math.max(call('PTTL', KEYS[1]), 2 * longest))
-if lineage.history == history then write_lineage(lineage) end
+local kept = math.max(redis.call('PTTL', KEYS[1]), 2 * longest)
+write_era(KEYS[1], history, { since = since, state = state }, longest, kept)
+if lineage.history == history then write_lineage(KEYS[1], lineage) end
 return 1

@@ -6,20 +6,19 @@
 -- ARGV[2] run      the run_id of the previous primary
 -- returns 1 the pause is ended, 0 the records no longer wait for this proof
 
-local call, pcall = redis.call, redis.pcall
 --#include role.lua
 --#include clock.lua
 --#include records.lua
 
-local history, since, longest, state = read_era(KEYS[1])
-local lineage = read_lineage()
+local key, history = KEYS[1], ARGV[1]
+local record, lineage = read_era(key), read_lineage(key)
 -- Another failover may have happened since the check.
-if type(info) ~= 'string' or not string.find(info, 'master_replid:' .. ARGV[1], 1, true) then return 0 end
-if history ~= ARGV[1] or state ~= PAUSED then return 0 end
+if type(info) ~= 'string' or not string.find(info, 'master_replid:' .. history, 1, true) then return 0 end
+if not record or record.history ~= history or record.state ~= PAUSED then return 0 end
 if lineage.history ~= history or lineage.former_run ~= ARGV[2] then return 0 end
 
-lineage.former_run, lineage.lifted, longest = nil, since, tonumber(longest)
-since, state = carried_over(lineage.former_since, lineage.former_state, longest)
-write_era(history, since, longest, state, KEPT_MS)
-write_lineage(lineage)
+lineage.former_run, lineage.lifted = nil, record.since
+local former = { since = lineage.former_since, state = lineage.former_state }
+write_era(key, history, carried_over(former, record.longest, now_us), record.longest, KEPT_MS)
+write_lineage(key, lineage)
 return 1

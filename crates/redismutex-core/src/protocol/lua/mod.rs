@@ -92,6 +92,8 @@ fn part(name: &str) -> &'static str {
         "score.lua" => include_str!("score.lua"),
         "stale_cut.lua" => include_str!("stale_cut.lua"),
         "waiters.lua" => include_str!("waiters.lua"),
+        "decide.lua" => include_str!("../failover/decide.lua"),
+        "facts.lua" => include_str!("../failover/facts.lua"),
         "era.lua" => include_str!("../failover/era.lua"),
         "gate.lua" => include_str!("../failover/gate.lua"),
         "inherit.lua" => include_str!("../failover/inherit.lua"),

@@ -74,8 +74,6 @@ pub(crate) struct Connection {
     pub(super) takes_messages: AtomicBool,
     /// The server's run id, if the handshake learned it.
     pub(super) server: OnceLock<String>,
-    /// Whether the handshake found that the server may have lost locks in a failover or restart.
-    pub(super) may_be_paused: AtomicBool,
     pub(super) facts: OnceLock<engine::ServerFacts>,
     pub(super) on_notice: OnceLock<NoticeCallback>,
     /// The Sentinels that named this server as their primary.
@@ -107,7 +105,6 @@ impl Connection {
             channels: Mutex::default(),
             takes_messages: AtomicBool::new(false),
             server: OnceLock::new(),
-            may_be_paused: AtomicBool::new(false),
             facts: OnceLock::new(),
             on_notice: OnceLock::new(),
             sentinels: OnceLock::new(),
@@ -281,10 +278,6 @@ impl engine::Connection for Connection {
 
     fn server(&self) -> Option<&str> {
         self.server.get().map(String::as_str)
-    }
-
-    fn may_be_paused(&self) -> bool {
-        self.may_be_paused.load(Ordering::Acquire)
     }
 
     fn facts(&self) -> engine::ServerFacts {

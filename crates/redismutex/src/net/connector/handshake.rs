@@ -138,14 +138,13 @@ async fn identify(
         if options.dates_promotion && is_promoted && !record.starts_with(history.as_bytes()) {
             facts.promotion = Some(probe::promotion(connection, login).await?);
         }
-        let may_be_paused = match (era, number("server_time_usec:").zip(uptime)) {
+        facts.has_unsettled_record = match (era, number("server_time_usec:").zip(uptime)) {
             (Some(Value::Bytes(era)), Some((now_us, uptime))) => {
                 failover::may_have_forgotten(&era, now_us, uptime, history)
             }
             // If the server's time is unknown, assume lost locks whenever the `ERA` key exists.
             (era, _) => matches!(era, Some(Value::Bytes(_))),
         };
-        connection.may_be_paused.store(may_be_paused, Ordering::Release);
         facts.writes_as_replica = read_only.writes_as_replica(connection).await?;
     }
     connection.facts.get_or_init(|| facts);

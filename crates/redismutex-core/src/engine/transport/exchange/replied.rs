@@ -34,7 +34,7 @@ impl<E: Env> Exchange<E> {
         if verdict == Verdict::NotOurs && self.failover.retries_not_ours(target) {
             return self.write(connection, false);
         }
-        if verdict == Verdict::Paused && target.skips_pause() {
+        if verdict == Verdict::Paused && target.grants_at_once() {
             // This script has no failover check, and hands the lock to no waiter of another mutex.
             target.dialect = Dialect::LockOnly;
             return self.write(connection, false);

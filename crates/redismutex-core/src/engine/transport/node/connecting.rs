@@ -148,8 +148,7 @@ impl<E: Env> Node<E> {
                 it.connection = Some(connection.clone());
                 let outage = state.down_since.take().map(|since| since.until(self.env.now()));
                 if let Some(eras) = &self.eras {
-                    eras.connected(connection.facts(), outage);
-                    eras.met(connection.server(), connection.may_be_paused());
+                    eras.on_handshake(&*connection, outage);
                 }
                 state.has_connected = true;
                 state.takes_messages = connection.takes_messages();

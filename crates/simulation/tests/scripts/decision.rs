@@ -1,0 +1,241 @@
+//! The failover decision of `check_era.lua`: each row of the table in `docs/protocol.md`, and the
+//! same decisions as the script of 2.1.0 in generated states.
+
+use super::{SECOND, START};
+use redismutex_core::protocol::failover::{EraScope, ReplicaConfirmation, check_era};
+use redismutex_testkit::{LoadedScript, Replication, Reply, Rng, SimulatedServer};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const ERA: &str = "redismutex:{0}:era";
+const LINEAGE: &str = "redismutex:{0}:lineage";
+const INHERITED: &str = "redismutex:{0}:inherited";
+const OTHER_ERAS: [&str; 2] = ["redismutex:{1}:era", "redismutex:{2}:era"];
+const THIS: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
+const PREVIOUS: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
+const ANCESTOR: &str = "cccccccccccccccccccccccccccccccccccccccc";
+const UNRELATED: &str = "dddddddddddddddddddddddddddddddddddddddd";
+const NONE: &str = "0000000000000000000000000000000000000000";
+const RUN: &str = "e1";
+const UNCONFIRMED: &str = "0";
+const PAUSED: &str = "1";
+const PRISTINE: &str = "2";
+
+/// Lets a state add lines to a section of INFO, in the key of the section's name.
+const MORE_INFO: &str = "
+local function with_more(run)
+  return function(command, ...)
+    local reply = run(command, ...)
+    return command == 'INFO' and reply .. (run('GET', ...) or '') or reply
+  end
+end
+local call, pcall = with_more(redis.call), with_more(redis.pcall)
+local redis = { call = call, pcall = pcall, error_reply = redis.error_reply }
+";
+
+/// A server, its keys, and the arguments of one call. The pause is 60 s long.
+#[derive(Clone, Debug)]
+struct State {
+    replication: Replication,
+    uptime: u64,
+    keys: Vec<(&'static str, String)>,
+    has_key: bool,
+    args: Vec<String>,
+}
+
+fn ago(seconds: i64) -> String {
+    START.wrapping_add_signed(-seconds * SECOND as i64).to_string()
+}
+
+fn era(history: &str, age: i64, state: &str) -> String {
+    format!("{history} {} {} 60000 {state}", ago(age - 60), ago(age))
+}
+
+impl State {
+    /// A server of `scope` that has run for 1000 s, without records, and a new client.
+    fn of(scope: &str) -> Self {
+        let replication = Replication { history: THIS.into(), ..Replication::default() };
+        let args = ["60000", "", "-", "client", scope].map(String::from).into();
+        Self { replication, uptime: 1000, keys: Vec::new(), has_key: true, args }
+    }
+
+    /// A slot whose node has a pause in `state`, which began `age` seconds ago.
+    fn slot(age: i64, state: &str) -> Self {
+        Self::of("slot").more_args(&[THIS, &ago(age), state, "", ""])
+    }
+
+    fn more_args(mut self, args: &[&str]) -> Self {
+        self.args.extend(args.iter().map(ToString::to_string));
+        self
+    }
+
+    fn arg(mut self, number: usize, value: &str) -> Self {
+        self.args[number - 1] = value.into();
+        self
+    }
+
+    fn knew(self, history: &str) -> Self {
+        self.arg(2, history)
+    }
+
+    fn followed(self, history: &str) -> Self {
+        self.arg(3, history)
+    }
+
+    fn key(mut self, key: &'static str, value: impl Into<String>) -> Self {
+        self.keys.push((key, value.into()));
+        self
+    }
+
+    fn record(self, history: &str, age: i64, state: &str) -> Self {
+        self.key(ERA, era(history, age, state))
+    }
+
+    fn promoted(mut self) -> Self {
+        (self.replication.history_before, self.replication.has_backlog) = (PREVIOUS.into(), true);
+        self.replication.received = Some(500);
+        self
+    }
+
+    /// The reply, and every key afterwards with its expiry.
+    fn run(&self, machine: &SimulatedServer, script: LoadedScript) -> (Reply, Vec<String>) {
+        machine.renew();
+        machine.set_time(START);
+        machine.set_started(START - self.uptime * SECOND);
+        machine.set_run_id(RUN);
+        machine.set_replication(self.replication.clone());
+        for (key, value) in &self.keys {
+            drop(machine.command(&[b"SET", key.as_bytes(), value.as_bytes()]));
+        }
+        let keys = Vec::from_iter(self.has_key.then(|| ERA.into()));
+        let args: Vec<_> = self.args.iter().map(|arg| arg.clone().into_bytes()).collect();
+        let reply = machine.run(script, &keys, &args);
+        let describe = |key: Vec<u8>| {
+            let (value, expiry) = machine.peek(&key).unwrap();
+            format!("{} = {} until {expiry:?}", key.escape_ascii(), value.escape_ascii())
+        };
+        let mut records: Vec<_> = machine.keys().into_iter().map(describe).collect();
+        // `inherited` counts only while it names the start of the pause in the era record.
+        let since = reply.parts()[3].text().unwrap();
+        let inherited = format!("{INHERITED} = {THIS} {since} ");
+        records.retain(|it| !it.starts_with(INHERITED) || it.starts_with(&inherited));
+        records.sort();
+        (reply, records)
+    }
+}
+
+fn load_current(machine: &mut SimulatedServer) -> LoadedScript {
+    let command =
+        check_era(b"", Duration::ZERO, "", ReplicaConfirmation::NotNeeded, EraScope::Server);
+    machine.load(&(MORE_INFO.to_owned() + std::str::from_utf8(&command[1]).unwrap()))
+}
+
+/// The row, a state, and the age and state of the pause that it must lead to.
+fn rows() -> Vec<(u32, State, i64, &'static str)> {
+    let (single, service) = (|| State::of("server"), || State::of("service"));
+    let lineage = |history| format!("{history} {RUN} - - - - - - - ");
+    let inherited = format!("{THIS} {} {} {PAUSED}", ago(5), ago(900));
+    let proved = State::slot(800, PAUSED).arg(10, &ago(5)).record(THIS, 5, PAUSED);
+    vec![
+        (1, service().record(THIS, 10, PAUSED).knew(UNRELATED), 10, PAUSED),
+        (1, single().record(THIS, 70, PRISTINE).knew(UNRELATED), 70, PRISTINE),
+        (1, service().record(THIS, -10, PAUSED), 0, PAUSED),
+        (1, proved.key(INHERITED, inherited), 800, PAUSED),
+        (2, State::slot(5, PAUSED).record(THIS, 10, PRISTINE), 5, PAUSED),
+        (3, service().record(THIS, 90, UNCONFIRMED).followed(PREVIOUS), 90, UNCONFIRMED),
+        (4, service().record(THIS, 90, UNCONFIRMED).followed(THIS), 0, PAUSED),
+        (5, service().record(THIS, 10, PRISTINE).followed(""), 10, UNCONFIRMED),
+        (6, single().record(THIS, 10, PRISTINE).knew(UNRELATED), 0, PAUSED),
+        (7, service().record(PREVIOUS, 90, PAUSED).key(LINEAGE, lineage(PREVIOUS)), 90, PAUSED),
+        (8, State::slot(5, PAUSED), 5, PAUSED),
+        (9, State::slot(50, PAUSED).promoted().record(PREVIOUS, 20, PAUSED), 20, PAUSED),
+        (9, State::slot(5, PAUSED).promoted().record(PREVIOUS, 20, PAUSED), 5, PAUSED),
+        (10, State::slot(500, PAUSED).record(UNRELATED, 130, PAUSED), 500, PAUSED),
+        (10, State::slot(500, PRISTINE).record(UNRELATED, 10, PRISTINE), 999, PAUSED),
+        (11, service().followed(""), 0, UNCONFIRMED),
+        (12, service(), 0, PRISTINE),
+        (13, single().knew(UNRELATED), 999, PAUSED),
+        (13, single().record(UNRELATED, 20, PAUSED), 20, PAUSED),
+        (15, service().knew(UNRELATED), 0, PAUSED),
+        (15, single().promoted(), 0, PAUSED),
+        (15, single().knew(THIS), 0, PAUSED),
+        (15, State::slot(500, PAUSED).record(UNRELATED, 110, PAUSED), 0, PAUSED),
+    ]
+}
+
+#[test]
+fn each_row_of_the_table_holds() {
+    let mut machine = SimulatedServer::new();
+    let script = load_current(&mut machine);
+    for (row, state, age, pause) in rows() {
+        let (reply, _) = state.run(&machine, script);
+        let decided = [3, 4].map(|at| reply.parts()[at].text().unwrap());
+        assert_eq!(decided, [ago(age), pause.into()], "row {row}: {state:#?}");
+    }
+    let page = include_str!("../../../../docs/protocol.md");
+    let number = |line: &str| line.strip_prefix("| ")?.split(' ').next()?.parse().ok();
+    let listed: BTreeSet<u32> = page.lines().filter_map(number).collect();
+    assert_eq!(listed, rows().iter().map(|row| row.0).collect());
+}
+
+fn generate(rng: &mut Rng) -> State {
+    let id = |rng: &mut Rng| *rng.pick(&[THIS, THIS, PREVIOUS, PREVIOUS, ANCESTOR, UNRELATED]);
+    let age = |rng: &mut Rng| *rng.pick(&[-5, 0, 5, 20, 61, 100, 130, 2000]);
+    let pause = |rng: &mut Rng| *rng.pick(&[UNCONFIRMED, PAUSED, PAUSED, PRISTINE]);
+    let counted = format!("{PREVIOUS},{ANCESTOR},#{}=7;", &PREVIOUS[24..]);
+    let ancestors = |rng: &mut Rng| *rng.pick(&["-", ANCESTOR, &counted]);
+
+    let scope = *rng.pick(&["server", "service", "shard", "slot", "slot", "home"]);
+    let restarted = format!("{} restarted", id(rng));
+    let known = [id(rng), "", "", "unknown", " restarted", &restarted];
+    let mut state = State::of(scope).knew(rng.pick::<&str>(&known));
+    state = state.followed(rng.pick::<&str>(&["-", "-", "-", "", THIS, PREVIOUS]));
+    state = state.arg(1, rng.pick::<&str>(&["7000", "60000", "90000"]));
+    if scope == "shard" {
+        state = state.more_args(&[&OTHER_ERAS.join(" ")]);
+    } else if scope == "slot" || scope == "home" {
+        let node = if rng.chance(0.9) { THIS } else { PREVIOUS };
+        let lifted = if rng.chance(0.5) { ago(age(rng)) } else { String::new() };
+        let ancestors = ancestors(rng).trim_matches('-');
+        state = state.more_args(&[node, &ago(age(rng)), pause(rng), ancestors, &lifted]);
+    }
+    state.has_key = scope != "server" || rng.chance(0.9);
+    state.uptime = *rng.pick(&[0, 3, 50, 1000]);
+    state.replication.history_before = (*rng.pick(&[NONE, PREVIOUS])).into();
+    state.replication.has_backlog = rng.chance(0.5);
+    state.replication.received = *rng.pick(&[None, Some(0), Some(500)]);
+    state.replication.replicas.extend(rng.chance(0.3).then_some((("replica", 1), 0)));
+    if rng.chance(0.02) {
+        state.replication.history.clear();
+    }
+
+    let (history, since) = (id(rng), age(rng));
+    let (run, former) = (*rng.pick(&[RUN, "f2", "-"]), ago(age(rng)));
+    let former = if rng.chance(0.4) { format!("f2 {former} {PAUSED}") } else { "- - -".into() };
+    let lineage = format!("{} {run} {} failover {former} - 60000 a", id(rng), ancestors(rng));
+    let keys = [
+        (0.8, ERA, era(history, since, pause(rng))),
+        (0.7, LINEAGE, lineage),
+        (0.5, INHERITED, format!("{history} {} {} {}", ago(since), ago(age(rng)), pause(rng))),
+        (0.5, OTHER_ERAS[0], era(id(rng), age(rng), pause(rng))),
+        (0.5, OTHER_ERAS[1], era(id(rng), age(rng), pause(rng))),
+        (0.3, "stats", "evicted_keys:3\r\n".into()),
+        (0.3, "commandstats", "cmdstat_flushall:calls=1,usec=9\r\n".into()),
+    ];
+    let keys = keys.into_iter().filter(|key| rng.chance(key.0));
+    keys.fold(state, |state, (_, key, value)| state.key(key, value))
+}
+
+/// No state has a dated promotion or a restart from a dump, which 2.1.0 does not recognise.
+#[test]
+fn generated_states_are_decided_as_in_2_1() {
+    let mut machine = SimulatedServer::new();
+    let released = MORE_INFO.to_owned() + &redismutex_simulation::last_released("check_era.lua");
+    let (released, current) = (machine.load(&released), load_current(&mut machine));
+    let states = std::env::var("STATES").map_or(20_000, |count| count.parse().unwrap());
+    for seed in 0..states {
+        let state = generate(&mut Rng::new(seed));
+        let (expected, actual) = (state.run(&machine, released), state.run(&machine, current));
+        assert!(expected == actual, "{seed}: {state:#?}\n2.1: {expected:#?}\nnow: {actual:#?}");
+    }
+}
