@@ -27,6 +27,7 @@ mod tally;
 mod time;
 mod world;
 
+pub use cases::scenes::late_clients::play_late_client;
 pub use cases::scenes::slow_link::{SlowHold, hold_over_slow_link};
 pub use cases::steps::{wrong_share_steps, wrong_steps};
 pub use mutant::{Mutant, MutationSite};

@@ -1,6 +1,7 @@
 //! Failovers that forget the last grants. Many: `cargo xtask simulate --failovers N`.
 
-use redismutex_simulation::{Condition, FaultMix, Plan, Tally, do_without, run};
+use redismutex_simulation::{Condition, FaultMix, Plan, Tally, do_without, play_late_client, run};
+use std::time::Duration;
 
 /// No condition that is dropped here needs more runs to be missed.
 const MOST_RUNS: u64 = 60;
@@ -54,6 +55,24 @@ fn simulated_partitions_keep_locks_exclusive_with_default_settings() {
     let all = sound(FaultMix::Failovers, (16..).filter(has_splits).take(8));
     assert!(all.splits > 10 && all.unconfirmed > 10 && all.acquisitions > 200, "{all:?}");
     assert!(all.scripts_of_1fc203ca > 10, "{all:?}");
+}
+
+#[test]
+fn simulated_late_clients_keep_locks_exclusive() {
+    let is_late = |seed: &u64| Plan::of(*seed).under(FaultMix::Failovers).has_late_clients();
+    let all = sound(FaultMix::Failovers, (0..).filter(is_late).take(8));
+    assert!(all.late_clients > 10 && all.failovers > 50 && all.acquisitions > 100, "{all:?}");
+}
+
+/// The pause is 3 s, and the first client comes up to 30 s after its end.
+#[test]
+fn first_client_outwaits_the_old_primary_whenever_it_comes() {
+    for (seed, after) in (0..).zip((0..=33_000).step_by(500).map(Duration::from_millis)) {
+        for acknowledged_by in [0, 1] {
+            let verdict = play_late_client(seed, acknowledged_by, after).verdict;
+            assert_eq!(verdict, None, "after {after:?}, acknowledged by {acknowledged_by}");
+        }
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Scenes, which are test cases in which three processes run the engine in a fixed order of events.
 
 mod flights;
+pub(crate) mod late_clients;
 mod old_primary;
 mod proofs;
 pub(crate) mod slow_link;
@@ -71,6 +72,7 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
         |(description, it): (_, Outcome)| Some((description, promise(&it.verdict?).to_owned()));
     let others = old_primary::play_all(&behind_address).into_iter().chain(proofs::play_all(mutant));
     let others = others.chain(splits::play_all(mutant)).chain(flights::play_all(mutant));
+    let others = others.chain(late_clients::play_all(mutant));
     wrong.into_iter().chain(others).filter_map(broken).collect()
 }
 

@@ -122,6 +122,6 @@ fn lose_a_replica(world: &mut World) {
 }
 
 /// The first process hears no Sentinel any more.
-fn silence_the_sentinels(world: &mut World) {
+pub(super) fn silence_the_sentinels(world: &mut World) {
     world.begin_split(Split { deaf: Some(0), ..world.split_of(&[], LENGTH) });
 }
