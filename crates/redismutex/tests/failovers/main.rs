@@ -6,6 +6,8 @@
 #![cfg(feature = "blocking")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
+#[path = "../support/answered.rs"]
+mod answered;
 mod crowd;
 #[cfg(target_os = "linux")]
 mod partitions;

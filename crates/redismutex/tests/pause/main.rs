@@ -11,6 +11,7 @@ mod cluster;
 mod confirmation;
 mod false_proofs;
 mod grant_at_once;
+mod late_client;
 mod long_leases;
 mod moving;
 mod planned;

@@ -1,5 +1,4 @@
-//! The failover rules on real servers, with the default settings and therefore slowly.
-//!
-//! `cargo xtask failovers --rules` runs these tests.
+//! The failover rules on real servers, slowly: `cargo xtask failovers --rules`.
 
 mod confirmation;
+mod late_client;
