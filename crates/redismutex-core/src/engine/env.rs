@@ -103,7 +103,7 @@ pub struct ServerFacts {
     pub has_unsettled_record: bool,
     /// Whether the server has `replica-read-only no`, and so accepts writes after a demotion.
     pub writes_as_replica: bool,
-    /// Set if the server has replaced a primary, and the era record does not show that yet.
+    /// Set if the server has replaced a primary, and the era record has no pause for that yet.
     pub promotion: Option<Promotion>,
 }
 

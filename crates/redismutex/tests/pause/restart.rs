@@ -3,7 +3,7 @@
 use crate::TryUntilAnswered;
 use redismutex::blocking::{Guard, RedisMutex};
 use redismutex::{AfterRestart, Error};
-use redismutex_core::protocol::failover::ERA;
+use redismutex_core::protocol::failover::{ERA, info_field};
 use redismutex_testkit::proxy::{Action, Matcher, Rule};
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -318,4 +318,40 @@ fn lock_that_was_handed_over_outlives_a_restart() {
     let adopted = worker.adopt("key", &value);
     assert!(matches!(adopted, Err(Error::Unavailable { .. })), "{adopted:?}");
     assert_eq!(server.admin().get("key"), Some(value), "the worker may try again");
+}
+
+/// Whether a new client is paused at `server`, which has run for longer than the client's pause.
+fn pauses_a_late_client(server: &Server) -> bool {
+    let uptime = || {
+        let info = server.admin().cmd(&["INFO", "server"]).text().unwrap();
+        info_field(&info, "uptime_in_seconds:").unwrap().parse::<u64>().unwrap()
+    };
+    eventually(|| uptime() > 4);
+    let mutex = connect_with(server.url(), Duration::from_secs(2));
+    drop(mutex.try_acquire("key"));
+    let record = server.admin().cmd(&[b"GET", ERA]).text().unwrap();
+    let over_us: u128 = record.split(' ').nth(1).unwrap().parse().unwrap();
+    let written_us = server.admin().cmd(&[b"PEXPIRETIME", ERA]).int().unwrap() as u128 * 1000;
+    over_us + 30 * 24 * 3600 * 1_000_000 > written_us
+}
+
+/// After a backup over the replication protocol, each dump names a previous replication id.
+#[test]
+fn old_restart_from_a_dump_is_not_taken_for_a_promotion() {
+    let server = Server::start();
+    drop(Server::replica_of(&server));
+    server.admin().cmd(&["SAVE"]);
+    server.restart();
+    let info = server.admin().cmd(&["INFO", "replication"]).text().unwrap();
+    assert!(info_field(&info, "master_replid2:").unwrap().contains(|digit| digit != '0'));
+    assert!(!pauses_a_late_client(&server));
+}
+
+#[test]
+fn promotion_is_not_taken_for_a_restart_after_its_statistics_were_reset() {
+    let primary = Server::start();
+    let replica = Server::replica_of(&primary);
+    replica.promote();
+    replica.admin().cmd(&["CONFIG", "RESETSTAT"]);
+    assert!(pauses_a_late_client(&replica));
 }

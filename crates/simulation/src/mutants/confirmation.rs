@@ -1,10 +1,11 @@
-//! Mistakes in the confirmation of a primary. The first four make the engine misjudge its
-//! evidence without a change of its source, so they need no build of their own.
+//! Mistakes in the confirmation of a primary, and in dating its promotion. The first four make the
+//! engine misjudge its evidence without a change of its source, so they need no build.
 
-use crate::mutant::{InjectedBug, Mutant, source, world};
+use crate::mutant::{InjectedBug, Mutant, script, source, world};
 use crate::plan::FaultMix::Failovers;
 
 const RULES: &str = "protocol/failover/confirmation.rs";
+const DATING: &str = "protocol/failover/promotion.rs";
 
 pub(super) const MUTANTS: &[Mutant] = &[
     world("one replica confirms the primary", Failovers, InjectedBug::OneReplicaIsListed),
@@ -24,5 +25,33 @@ pub(super) const MUTANTS: &[Mutant] = &[
         RULES,
         "ages.len().div_ceil(2)",
         "ages.len()",
+    ),
+    source("replicas alone date a promotion", Failovers, DATING, "it.primary_for", "Duration::MAX"),
+    source(
+        "Sentinels alone date a promotion",
+        Failovers,
+        DATING,
+        "replica_age.min(named_for)",
+        "named_for",
+    ),
+    source(
+        "oldest replica dates a promotion",
+        Failovers,
+        DATING,
+        "ages.iter().min()",
+        "ages.iter().max()",
+    ),
+    source(
+        "old primary stops granting at the promotion",
+        Failovers,
+        DATING,
+        "in_charge.saturating_sub(OLD_PRIMARY_GRANTS_FOR)",
+        "in_charge",
+    ),
+    script(
+        "dated pause begins before a recorded one",
+        Failovers,
+        "since = not_before(record, since)",
+        "",
     ),
 ];

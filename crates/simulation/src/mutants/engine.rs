@@ -260,7 +260,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "new client does not heed the pause of a single server",
         Restarts,
         "engine/failover/server_state.rs",
-        "None if facts.has_unsettled_record",
-        "None if false",
+        "facts.has_unsettled_record",
+        "false",
     ),
 ];

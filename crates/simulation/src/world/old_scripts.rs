@@ -94,6 +94,7 @@ impl OldScripts {
 fn settle_args(args: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let scope = match &*args[4] {
         b"server" => Vec::new(),
+        b"service" => args[4..5].to_vec(),
         b"slot" => args[5..8].to_vec(),
         b"home" => [&args[5..8], &[b"1".to_vec()]].concat(),
         _ => args[4..].to_vec(),

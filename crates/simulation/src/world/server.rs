@@ -7,7 +7,7 @@ use crate::world::message::Call;
 use crate::world::old_scripts::OldScripts;
 use redismutex_core::Instant;
 use redismutex_core::engine::CallMode;
-use redismutex_core::engine::ServerFacts;
+use redismutex_core::engine::{Promotion, ServerFacts};
 use redismutex_core::protocol::failover::{self, ERA};
 use redismutex_core::protocol::{Batch, BatchScript, Request, Script};
 use redismutex_testkit::{
@@ -220,10 +220,13 @@ impl Server {
         let (record, now_us) = (self.machine.peek(ERA), self.us(now));
         // Round as INFO does, and saturate because the clock may have been set back.
         let uptime = (now_us / 1_000_000).saturating_sub(self.started_us / 1_000_000);
-        let history = self.machine.replication().history;
+        let Replication { history, history_before, .. } = self.machine.replication();
         let record = record.map(|(record, _)| record).unwrap_or_default();
         let has_unsettled_record = failover::may_have_forgotten(&record, now_us, uptime, &history);
-        ServerFacts { has_unsettled_record, ..ServerFacts::default() }
+        // Only that the promotion can be dated matters: no replica replaces a single server here.
+        let promotion = failover::promotion::lacks_pause(&record, &history, &history_before)
+            .then_some(Promotion::Before(std::time::Duration::MAX));
+        ServerFacts { has_unsettled_record, promotion, ..ServerFacts::default() }
     }
 
     pub(crate) fn set_run(&mut self, run: String) {

@@ -136,6 +136,14 @@ fn rows() -> Vec<(u32, State, i64, &'static str)> {
     let lineage = |history| format!("{history} {RUN} - - - - - - - ");
     let inherited = format!("{THIS} {} {} {PAUSED}", ago(5), ago(900));
     let proved = State::slot(800, PAUSED).arg(10, &ago(5)).record(THIS, 5, PAUSED);
+    let dated = || service().promoted().more_args(&[THIS, "100000"]);
+    let successor = |age| format!("{THIS} {RUN} {PREVIOUS} - f2 {} {PAUSED} - - ", ago(age));
+    let confirmed = || dated().record(THIS, 1, UNCONFIRMED).followed(THIS);
+    let from_dump = |commands: &str| {
+        let mut state = single().promoted().key("commandstats", commands);
+        state.replication.received = Some(0);
+        state
+    };
     vec![
         (1, service().record(THIS, 10, PAUSED).knew(UNRELATED), 10, PAUSED),
         (1, single().record(THIS, 70, PRISTINE).knew(UNRELATED), 70, PRISTINE),
@@ -144,6 +152,9 @@ fn rows() -> Vec<(u32, State, i64, &'static str)> {
         (2, State::slot(5, PAUSED).record(THIS, 10, PRISTINE), 5, PAUSED),
         (3, service().record(THIS, 90, UNCONFIRMED).followed(PREVIOUS), 90, UNCONFIRMED),
         (4, service().record(THIS, 90, UNCONFIRMED).followed(THIS), 0, PAUSED),
+        (4, confirmed().key(LINEAGE, successor(500)), 100, PAUSED),
+        (4, confirmed().key(LINEAGE, successor(20)), 20, PAUSED),
+        (4, confirmed(), 0, PAUSED),
         (5, service().record(THIS, 10, PRISTINE).followed(""), 10, UNCONFIRMED),
         (6, single().record(THIS, 10, PRISTINE).knew(UNRELATED), 0, PAUSED),
         (7, service().record(PREVIOUS, 90, PAUSED).key(LINEAGE, lineage(PREVIOUS)), 90, PAUSED),
@@ -156,6 +167,16 @@ fn rows() -> Vec<(u32, State, i64, &'static str)> {
         (12, service(), 0, PRISTINE),
         (13, single().knew(UNRELATED), 999, PAUSED),
         (13, single().record(UNRELATED, 20, PAUSED), 20, PAUSED),
+        (13, from_dump("cmdstat_info:calls=3"), 999, PAUSED),
+        (14, dated().record(PREVIOUS, 500, PAUSED), 100, PAUSED),
+        (14, dated().record(PREVIOUS, 20, PAUSED), 20, PAUSED),
+        (15, dated(), 0, PAUSED),
+        (15, dated().record(ANCESTOR, 500, PAUSED), 0, PAUSED),
+        (15, dated().record(PREVIOUS, 500, UNCONFIRMED), 0, PAUSED),
+        (15, dated().record(PREVIOUS, 500, PAUSED).arg(6, UNRELATED), 0, PAUSED),
+        (15, from_dump("cmdstat_info:calls=3\r\ncmdstat_config|resetstat:calls=1"), 0, PAUSED),
+        (15, from_dump("cmdstat_info:calls=3\r\ncmdstat_replicaof:calls=1"), 0, PAUSED),
+        (15, from_dump(""), 0, PAUSED),
         (15, service().knew(UNRELATED), 0, PAUSED),
         (15, single().promoted(), 0, PAUSED),
         (15, single().knew(THIS), 0, PAUSED),
@@ -176,6 +197,19 @@ fn each_row_of_the_table_holds() {
     let number = |line: &str| line.strip_prefix("| ")?.split(' ').next()?.parse().ok();
     let listed: BTreeSet<u32> = page.lines().filter_map(number).collect();
     assert_eq!(listed, rows().iter().map(|row| row.0).collect());
+}
+
+/// Why a client that finds a promotion old stores no era record: if the address is switched to
+/// that server later, the record would hide the switch from the clients of the former server.
+#[test]
+fn record_of_an_old_promotion_would_hide_a_later_switch() {
+    let mut machine = SimulatedServer::new();
+    let script = load_current(&mut machine);
+    let pause = |state: State| state.run(&machine, script).0.parts()[1].int().unwrap();
+    let returning = || State::of("server").promoted().knew(PREVIOUS);
+    assert!(pause(returning()) > 0);
+    assert_eq!(pause(returning().record(THIS, 900, PRISTINE)), 0);
+    assert_eq!(pause(returning().record(THIS, 900, PAUSED)), 0);
 }
 
 fn generate(rng: &mut Rng) -> State {

@@ -273,6 +273,13 @@ impl FailoverChecks {
                     Err(fault) => NextStep::Reply(Err(fault), read),
                 }
             }
+            CheckPhase::Dating(dating, slot) => {
+                let (dated, confirmed) = (ready!(dating.poll(cx)), dating.confirmed.as_deref());
+                history::send_era_check(attempt, connection, *slot, confirmed, dated.as_ref())
+                    .map_or(NextStep::Write, |it| {
+                        NextStep::Wait(CheckPhase::CheckingEra(it, *slot))
+                    })
+            }
             CheckPhase::Confirming(check, slot) => {
                 self.on_confirmed(attempt, connection, *slot, ready!(check.poll(cx)))
             }

@@ -199,10 +199,14 @@ impl EraTracker {
         self.kind != ServerKind::Standalone || self.server.needs_gate()
     }
 
-    /// Whether the next handshake has to look for a promotion. A client that knows a `run_id`
-    /// notices another server by that, and the other kinds of server check every grant.
+    /// Whether the next handshake has to look for a promotion.
     pub(crate) fn dates_promotion(&self) -> bool {
-        self.kind == ServerKind::Standalone && !self.server.knows_run_id()
+        match self.kind {
+            // A client that knows a `run_id` notices another server by that.
+            ServerKind::Standalone => !self.server.knows_run_id(),
+            ServerKind::Replicated => true,
+            ServerKind::Cluster | ServerKind::Voter => false,
+        }
     }
 
     /// Takes the facts of a new connection. `outage`: the time since the first failed attempt.

@@ -3,9 +3,11 @@
 
 use crate::engine::Connection;
 use crate::engine::failover::attempt::RequestAttempt;
+use crate::engine::failover::dating::Dating;
 use crate::engine::failover::eras::{Era, EraTracker};
 use crate::engine::failover::phase::CheckPhase;
 use crate::engine::shared_reply::SharedReply;
+use crate::protocol::failover::promotion::SoleGranter;
 use crate::protocol::failover::proof::ProvableFailover;
 use crate::protocol::failover::{self, EraReport, EraScope, PauseLength};
 use crate::protocol::{Effect, Fault, Gate, Value, era_of};
@@ -67,7 +69,10 @@ pub(super) fn check_era(
         era.and_then(|era| era.report).is_some_and(|report| report.is_unconfirmed())
     };
     let slot = confirmed.and_then(|_| attempt.home_slot()).filter(waits).unwrap_or(slot);
-    Some(CheckPhase::CheckingEra(send_era_check(attempt, connection, slot, confirmed)?, slot))
+    if let Some(dating) = Dating::begin(attempt, connection, confirmed) {
+        return Some(CheckPhase::Dating(Box::new(dating), slot));
+    }
+    Some(CheckPhase::CheckingEra(send_era_check(attempt, connection, slot, confirmed, None)?, slot))
 }
 
 /// Sends `check_era.lua` for `slot`. `confirmed`: the replication id that enough replicas follow.
@@ -76,6 +81,7 @@ pub(super) fn send_era_check(
     connection: &impl Connection,
     slot: u16,
     confirmed: Option<&str>,
+    dated: Option<&SoleGranter>,
 ) -> Option<Arc<SharedReply>> {
     let (eras, lane) = (attempt.eras()?, attempt.lane());
     let home = attempt.home_slot().filter(|home| *home != slot);
@@ -91,7 +97,9 @@ pub(super) fn send_era_check(
             others = attempt.ranked_slots().take(FORMER_HOME_SLOTS).collect();
             (EraScope::Shard(&others), eras.last_history(Some(slot)))
         }
-        (None, None) => (eras.scope(), eras.last_history(Some(slot))),
+        (None, None) => {
+            (dated.map_or(eras.scope(), EraScope::DatedService), eras.last_history(Some(slot)))
+        }
     };
     let confirmed = eras.confirmed(confirmed);
     // A slot's pause is as long as its server's, which other clients may have lengthened.

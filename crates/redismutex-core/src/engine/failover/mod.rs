@@ -9,6 +9,7 @@ mod acknowledgements;
 pub(super) mod attempt;
 pub(super) mod checks;
 mod confirmation;
+mod dating;
 pub(super) mod eras;
 pub(super) mod history;
 pub(super) mod moving;

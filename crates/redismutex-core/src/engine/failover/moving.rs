@@ -30,7 +30,7 @@ pub(crate) fn verify(
     }
     let home = attempt.home_slot();
     let era_reply = match home {
-        Some(home) => history::send_era_check(attempt, connection, home, None),
+        Some(home) => history::send_era_check(attempt, connection, home, None, None),
         None => attempt.eras().and_then(|eras| {
             let command = eras.check_era_without_record(attempt.request());
             Some(SharedReply::new(connection.send(&[command]).pop()?, attempt.sent()))

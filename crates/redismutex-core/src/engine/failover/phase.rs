@@ -3,6 +3,7 @@
 use crate::Instant;
 use crate::engine::Reply;
 use crate::engine::failover::acknowledgements::ReplicaCheck;
+use crate::engine::failover::dating::Dating;
 use crate::engine::shared_reply::{SharedReply, SharedResult};
 use crate::machine::Response;
 use crate::protocol::{Fault, Value};
@@ -12,6 +13,8 @@ use std::sync::Arc;
 pub(crate) enum CheckPhase {
     /// `check_era.lua` reads the failover state of this slot, before the request is written.
     CheckingEra(Arc<SharedReply>, u16),
+    /// CLIENT LIST dates the server's promotion, for the `check_era.lua` that follows.
+    Dating(Box<Dating>, u16),
     /// WAIT checks that replicas follow the new replication id, so that the pause can begin.
     Confirming(Arc<ReplicaCheck>, u16),
     /// WAIT counts the replicas that have received the write, or INFO those that confirm the

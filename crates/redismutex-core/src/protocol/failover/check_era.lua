@@ -11,7 +11,9 @@
 -- ARGV[4] client   the client's name, stored if the client lengthens the pause
 -- ARGV[5] scope    what KEYS[1] describes:
 --                  'server'   a server that no replica replaces
---                  'service'  a primary that may have replaced another
+--                  'service'  a primary that may have replaced another. ARGV[6] and ARGV[7] may
+--                             be a replication id, and the ms for which no primary before that
+--                             id's can have granted a lock
 --                  'shard'    a cluster node, in its home slot. ARGV[6] lists the era keys of
 --                             possible former home slots, separated by spaces
 --                  'slot'     one slot of a cluster node. ARGV[6] to ARGV[10] are the node's

@@ -1,6 +1,11 @@
 -- decide.lua: the failover decision, without I/O. The numbers are the rows of the table in
 -- docs/protocol.md. The result is a pause, with a `cause` if lineage.lua cannot know it.
 
+-- `since`, or the start of `pause` if that is later: a pause under an older replication id goes on.
+local function not_before(pause, since)
+  return pause and pause.state == PAUSED and pause.since > since and pause.since or since
+end
+
 -- The record names the server's replication id, and has the pause `recorded`.
 local function decide_in_same_history(facts, lineage, recorded)
   local node, caller, now = facts.node, facts.caller, facts.now
@@ -18,7 +23,10 @@ local function decide_in_same_history(facts, lineage, recorded)
   if pause.state == UNCONFIRMED then
     -- Until enough replicas follow this server, the previous primary may get leases acknowledged.
     if facts.needs_replicas and not facts.is_followed then return pause end -- 3
-    return { since = now, state = PAUSED } -- 4
+    -- The lineage has kept the previous primary's pause, if the era record named that primary.
+    local since = lineage.former_run and facts.sole_since or now
+    local former = { since = lineage.former_since, state = lineage.former_state }
+    return { since = since < now and not_before(former, since) or now, state = PAUSED } -- 4
   end
   if facts.needs_replicas then -- 5
     return { since = pause.since, state = UNCONFIRMED, cause = 'replicas' }
@@ -32,11 +40,12 @@ end
 -- The latest time at which a server can have granted a lock that this one has forgotten.
 local function last_lost_grant(facts)
   local record = facts.record
-  local since = facts.is_restart and facts.started or facts.now
+  local since = facts.now
+  if facts.is_restart then since = facts.started end -- 13
+  if facts.sole_since and record and record.history == facts.previous then since = facts.sole_since end -- 14
   -- A slot came from a server in its pause, or data was lost without a restart.
   if facts.node or facts.caller.knew_this or (record and record.state == UNCONFIRMED) then since = facts.now end
-  -- Never start earlier than a pause that was recorded under an older replication id.
-  if record and record.state == PAUSED and record.since > since then since = record.since end
+  since = not_before(record, since)
   if facts.earlier_since and facts.earlier_since > since then since = facts.earlier_since end
   return since
 end
@@ -58,5 +67,5 @@ local function decide(facts, lineage, is_same_primary)
   -- replaced a primary. A slot has no `node` if the id has changed since its node was read.
   local is_slot = facts.scope == 'slot' or facts.scope == 'home'
   local may_forget = is_slot or facts.earlier_since or record or not facts.caller.is_new or facts.has_predecessor
-  return { since = last_lost_grant(facts), state = may_forget and PAUSED or PRISTINE } -- 12 to 15
+  return { since = last_lost_grant(facts), state = may_forget and PAUSED or PRISTINE } -- 12 and 15
 end

@@ -10,6 +10,7 @@
 --                    last. `longest` is set only if the client lengthens the pause
 --   needs_replicas   whether replicas must follow this server before its pause begins
 --   is_followed      whether they do
+--   sole_since       since when the previous primary cannot have granted, if the caller knows that
 --   node             in a cluster, the node's pause if another slot's record has it. If the caller
 --                    passed it, also { is_passed, ancestors, lifted }
 --   own_pause        the slot's own pause, if the one in `record` is inherited from `node`
@@ -63,6 +64,16 @@ local function is_restart(facts, replication)
   return true
 end
 
+-- A single server that loads a dump gets `master_replid2` and a backlog from it, like a promoted
+-- replica. But it has read no replication stream, which only untouched statistics can show.
+local function has_loaded_dump(facts, replication, commands)
+  if facts.scope ~= 'server' or not facts.has_predecessor or facts.bytes_read ~= '0' then return false end
+  for _, command in ipairs({ 'config|resetstat', 'replicaof', 'slaveof' }) do
+    if string.find(commands, 'cmdstat_' .. command, 1, true) then return false end
+  end
+  return string.find(commands, 'cmdstat_info:', 1, true) and string.find(replication, 'repl_backlog_active:1', 1, true)
+end
+
 -- `args` are those of check_era.lua, and `replication` is the reply to INFO replication.
 local function gather_facts(key, args, replication, now)
   local longest, known, followed, name, scope = args[1], args[2], args[3], args[4], args[5]
@@ -84,6 +95,8 @@ local function gather_facts(key, args, replication, now)
     name = name,
     longest = facts.longest > recorded and longest or nil,
   }
+
+  if scope == 'service' and args[6] == history then facts.sole_since = digits(now - args[7] * 1000) end
 
   local is_recorded = record and record.history == history
   if (scope == 'slot' or scope == 'home') and args[6] == history then
@@ -107,10 +120,11 @@ local function gather_facts(key, args, replication, now)
 
   facts.has_evicted = string.find(stats, 'evicted_keys:[1-9]')
   -- A flush deletes the records too, so a new client finds its only trace in the statistics.
-  facts.has_flushed = string.find(info_section('commandstats'), 'cmdstat_flush%a+:calls=[1-9]')
+  local commands = info_section('commandstats')
+  facts.has_flushed = string.find(commands, 'cmdstat_flush%a+:calls=[1-9]')
   -- The uptime may be rounded up.
   local seconds = string.match(server, 'uptime_in_seconds:(%d+)')
   facts.started = digits(now - math.max(0, (seconds or 0) - 1) * 1000000)
-  facts.is_restart = is_restart(facts, replication)
+  facts.is_restart = is_restart(facts, replication) or has_loaded_dump(facts, replication, commands)
   return facts
 end

@@ -5,6 +5,7 @@ pub mod confirmation;
 mod lineage;
 mod message;
 pub(crate) mod operator;
+pub mod promotion;
 pub mod proof;
 
 pub use lineage::{Lineage, PauseCause};
@@ -17,6 +18,7 @@ use super::kinds::share::{self, Share};
 use super::lua::{Gate, LuaFile};
 use super::{Fault, FaultKind, LockKeys, Value, era_of};
 use crate::Fence;
+use promotion::SoleGranter;
 use std::time::Duration;
 
 static CHECK_ERA: LuaFile = LuaFile::new(include_str!("check_era.lua"));
@@ -53,6 +55,8 @@ pub enum EraScope<'a> {
     /// The primary of a replicated service. Another server may have been the primary since this one
     /// started.
     Service,
+    /// As `Service`, with evidence that the last failover is old.
+    DatedService(&'a SoleGranter),
     /// A cluster node, with the slots in which it may have stored its own era record before.
     Shard(&'a [u16]),
     /// A cluster slot, with the state of its server.
@@ -108,6 +112,9 @@ pub fn check_era<'a>(
     args.extend(match scope {
         EraScope::Server => words(&[b"server"]),
         EraScope::Service => words(&[b"service"]),
+        EraScope::DatedService(SoleGranter { history, duration }) => {
+            words(&[b"service", history.as_bytes(), &millis(*duration)])
+        }
         EraScope::Shard(slots) => {
             let records: Vec<_> = slots.iter().copied().map(era_of).collect();
             words(&[b"shard", &records.join(&b' ')])

@@ -6,7 +6,7 @@ use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
 use crate::sys::clock;
 use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
-use redismutex_core::protocol::failover::{self, ERA, info_field};
+use redismutex_core::protocol::failover::{self, ERA, info_field, promotion};
 use redismutex_core::protocol::{Fault, FaultKind, Gate, Script, Value};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -134,8 +134,7 @@ async fn identify(
         let era = if facts.is_loading { None } else { unless_refused(era)? };
         let record = era.as_ref().and_then(Value::bytes).unwrap_or_default();
         let former = info_field(&replication, "master_replid2:").unwrap_or_default();
-        let is_promoted = former.contains(|digit| digit != '0');
-        if options.dates_promotion && is_promoted && !record.starts_with(history.as_bytes()) {
+        if options.dates_promotion && promotion::lacks_pause(record, history, former) {
             facts.promotion = Some(probe::promotion(connection, login).await?);
         }
         facts.has_unsettled_record = match (era, number("server_time_usec:").zip(uptime)) {

@@ -5,8 +5,8 @@ use super::replies::{field, sent, text};
 use crate::net::config::Login;
 use crate::net::connection::Connection;
 use redismutex_core::engine::{Promotion, Reply};
+use redismutex_core::protocol::failover::promotion::ages;
 use redismutex_core::protocol::{Fault, Value};
-use std::time::Duration;
 
 const READ_ONLY: &str = "slave-read-only";
 /// Returns 1 if this user may run the command in ARGV, and 0 if not. Redis 6 returns nil.
@@ -34,8 +34,7 @@ pub(super) async fn promotion(connection: &Connection, login: &Login) -> Result<
     let Some(replicas) = probe.reply(connection).await?.as_ref().and_then(text) else {
         return Ok(Promotion::Undated);
     };
-    let ages = replicas.split(' ').filter_map(|field| field.strip_prefix("age=")?.parse().ok());
-    Ok(Promotion::Before(Duration::from_secs(ages.max().unwrap_or(0))))
+    Ok(Promotion::Before(ages(&replicas).max().unwrap_or_default()))
 }
 
 /// The first request for a command that is sent only if the user may run it.

@@ -3,6 +3,7 @@
 
 use super::{Case, LONGEST, ScriptFixture};
 use crate::time::{MILLISECOND, SECOND, ms, nanos};
+use redismutex_core::protocol::failover::promotion::SoleGranter;
 use redismutex_core::protocol::failover::{
     ERA, EraReport, EraScope, ReplicaConfirmation, check_era,
 };
@@ -19,6 +20,7 @@ pub(super) const CASES: &[(&str, Case)] = &[
     ("a server forgets its pause when it gets a slot", pauses_in_new_home_slot),
     ("a longer lease does not lengthen the pause", lengthens_its_pause),
     ("old data with a shorter lease shortens the pause", pauses_for_declared_lease),
+    ("an old promotion ends the pause of the previous primary", keeps_the_previous_pause),
 ];
 
 fn uses_own_replication_id(fixture: &mut ScriptFixture) -> bool {
@@ -47,6 +49,17 @@ fn ignores_uptime_in_a_service(fixture: &mut ScriptFixture) -> bool {
     fixture.now += 10 * nanos(LONGEST);
     let known = "the old primary's";
     fixture.send(check_era(ERA, LONGEST, known, ReplicaConfirmation::NotNeeded, EraScope::Service));
+    fixture.acquires("next").is_none()
+}
+
+/// The previous primary began a pause just now, whatever the client believes of the promotion.
+fn keeps_the_previous_pause(fixture: &mut ScriptFixture) -> bool {
+    fixture.now += 10 * nanos(LONGEST);
+    let check = |scope| check_era(ERA, LONGEST, "older", ReplicaConfirmation::NotNeeded, scope);
+    fixture.send(check(EraScope::Service));
+    let dated = SoleGranter { history: "2".repeat(40), duration: 5 * LONGEST };
+    fixture.server.machine.change_replication(|it| it.promote(dated.history.clone()));
+    fixture.send(check(EraScope::DatedService(&dated)));
     fixture.acquires("next").is_none()
 }
 

@@ -1,0 +1,52 @@
+//! Dates the promotion of a Sentinel service's primary, before `check_era.lua` begins its pause.
+
+use crate::engine::failover::attempt::RequestAttempt;
+use crate::engine::shared_reply::SharedReply;
+use crate::engine::{Connection, Promotion};
+use crate::protocol::failover::promotion::{self, SoleGranter};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+/// The commands of [`SoleGranter::ask`] in flight.
+pub(crate) struct Dating {
+    replies: Vec<Arc<SharedReply>>,
+    named_for: Duration,
+    needed: u32,
+    /// The replication id that enough replicas follow, if WAIT has just shown that.
+    pub(super) confirmed: Option<String>,
+}
+
+impl Dating {
+    /// Sends the commands if the next `check_era.lua` may begin a pause for an old promotion.
+    pub(super) fn begin(
+        attempt: &impl RequestAttempt,
+        connection: &impl Connection,
+        confirmed: Option<&str>,
+    ) -> Option<Self> {
+        let eras = attempt.eras()?;
+        let begins_pause = match eras.replicas {
+            0 => !eras.has_asked_on(attempt.lane(), connection.id()),
+            _ => confirmed.is_some(),
+        };
+        // The handshake has found out whether the user may run CLIENT LIST.
+        if !begins_pause || !matches!(connection.facts().promotion, Some(Promotion::Before(_))) {
+            return None;
+        }
+        let named_for = promotion::named_for(&connection.sentinel_readings()?)?;
+        let replies = connection.send(&SoleGranter::ask()).into_iter();
+        let replies = replies.map(|reply| SharedReply::new(reply, attempt.now())).collect();
+        Some(Self {
+            replies,
+            named_for,
+            needed: eras.replicas,
+            confirmed: confirmed.map(Into::into),
+        })
+    }
+
+    pub(super) fn poll(&self, cx: &Context<'_>) -> Poll<Option<SoleGranter>> {
+        let [clients, info] = &*self.replies else { return Poll::Ready(None) };
+        let (clients, info) = (ready!(clients.poll(cx)).0.clone(), ready!(info.poll(cx)).0.clone());
+        Poll::Ready(SoleGranter::parse(clients, info, self.named_for, self.needed))
+    }
+}

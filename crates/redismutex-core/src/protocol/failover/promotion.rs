@@ -1,0 +1,65 @@
+//! How long a promoted server has been in charge, so that an old failover starts no pause.
+
+use super::confirmation::SentinelReading;
+use super::{EraState, WaitReply};
+use crate::protocol::arg::{RawCommand, words};
+use crate::protocol::{Fault, Value};
+use std::time::Duration;
+
+/// How long after a promotion the old primary may still grant. Sentinel leaves it writable for up
+/// to 11 s, and an age may be a second too long.
+const OLD_PRIMARY_GRANTS_FOR: Duration = Duration::from_secs(15);
+
+/// Whether the server has replaced a primary, and the era `record` has no pause for that yet.
+/// `history` and `previous` are `master_replid` and `master_replid2`.
+pub fn lacks_pause(record: &[u8], history: &str, previous: &str) -> bool {
+    let is_unconfirmed = record.last() == Some(&(EraState::Unconfirmed as u8));
+    previous.contains(|digit| digit != '0')
+        && (!record.starts_with(history.as_bytes()) || is_unconfirmed)
+}
+
+/// The age of each connection in a reply to `CLIENT LIST`.
+pub fn ages(clients: &str) -> impl Iterator<Item = Duration> {
+    let age = |field: &str| field.strip_prefix("age=")?.parse().ok().map(Duration::from_secs);
+    clients.split(' ').filter_map(age)
+}
+
+/// For how long all Sentinels have known the server as their primary. `None` if that is too short
+/// to move the pause, so that the many holders of a recent failover do not list the replicas.
+pub(crate) fn named_for(readings: &[SentinelReading]) -> Option<Duration> {
+    readings.iter().map(|it| it.primary_for).min().filter(|it| *it > OLD_PRIMARY_GRANTS_FOR)
+}
+
+/// Evidence that no earlier primary has granted a lock lately.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SoleGranter {
+    /// The replication id of the server that the evidence is about.
+    pub history: String,
+    /// For how long no earlier primary can have granted.
+    pub duration: Duration,
+}
+
+impl SoleGranter {
+    /// `CLIENT LIST` for the replicas, then `INFO replication`.
+    pub(crate) fn ask() -> [RawCommand; 2] {
+        [words(&[b"CLIENT", b"LIST", b"TYPE", b"replica"]), words(&[b"INFO", b"replication"])]
+    }
+
+    /// Reads the replies to [`ask`](Self::ask). `needed` replicas must be connected.
+    ///
+    /// A migration to a copy that was promoted early resets only the Sentinels' time `named_for`,
+    /// and a quick restart only the replicas' ages, so the smaller counts. So does the youngest
+    /// replica, which may have acknowledged the old primary's leases until it came.
+    pub(crate) fn parse(
+        clients: Result<Value, Fault>,
+        info: Result<Value, Fault>,
+        named_for: Duration,
+        needed: u32,
+    ) -> Option<Self> {
+        let ages: Vec<_> = ages(std::str::from_utf8(clients.ok()?.bytes()?).ok()?).collect();
+        let replica_age = *ages.iter().min().filter(|_| ages.len() >= needed as usize)?;
+        let in_charge = replica_age.min(named_for);
+        let history = WaitReply::parse_info(info).ok()?.history;
+        Some(Self { history, duration: in_charge.saturating_sub(OLD_PRIMARY_GRANTS_FOR) })
+    }
+}
