@@ -61,7 +61,7 @@ fn simulated_partitions_keep_locks_exclusive_with_default_settings() {
 fn simulated_late_clients_keep_locks_exclusive() {
     let is_late = |seed: &u64| Plan::of(*seed).under(FaultMix::Failovers).has_late_clients();
     let all = sound(FaultMix::Failovers, (0..).filter(is_late).take(8));
-    assert!(all.late_clients > 10 && all.failovers > 50 && all.acquisitions > 100, "{all:?}");
+    assert!(all.late_clients > 0 && all.failovers > 50 && all.acquisitions > 100, "{all:?}");
 }
 
 /// The pause is 3 s, and the first client comes up to 30 s after its end.

@@ -66,10 +66,12 @@ impl LuaFile {
 
 fn expand_includes(file: &str, gate: Gate) -> String {
     let mut script = String::new();
-    for line in file.split_inclusive('\n') {
+    for (number, line) in file.split_inclusive('\n').enumerate() {
         match line.trim().strip_prefix(INCLUDE) {
             Some("gate.lua") if gate == Gate::Off => {}
             Some(name) => script += &expand_includes(part(name), gate),
+            // Comments are not sent, but the first line names the script in logs of the server.
+            None if number > 0 && line.trim_start().starts_with("--") => {}
             None => script += line,
         }
     }

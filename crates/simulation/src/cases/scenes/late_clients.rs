@@ -96,7 +96,8 @@ async fn first_client_comes([holder, late, idle]: [Worker; 3], after: Duration) 
         pause(&idle.env, writable_for).await;
     }
     pause(&idle.env, after - writable_for).await;
-    let block_time = if is_long_ago { Duration::ZERO } else { BLOCK_TIME };
+    // Less than the pause, but enough to repeat a grant that a slow replica has not acknowledged.
+    let block_time = if is_long_ago { LONGEST * 2 / 3 } else { BLOCK_TIME };
     late.finishes(late.must_acquire("late", block_time).await).await;
     holder.finishes(held).await;
     idle.finishes(None).await;
