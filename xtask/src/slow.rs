@@ -114,7 +114,7 @@ pub(crate) fn share_failovers(seconds: u64) -> Result {
 }
 
 /// Cuts the link between network namespaces, and writes into `docs/reliability.md` what that did to
-/// redismutex and to a plain lock.
+/// redismutex and to a plain lock. The safety cases that run beside these are only printed.
 pub(crate) fn partitions() -> Result {
     let tools = [("ip", "iproute2"), ("nft", "nftables")].into_iter();
     let mut tools = tools.chain(["unshare", "nsenter", "setpriv"].map(|it| (it, "util-linux")));
@@ -124,8 +124,8 @@ pub(crate) fn partitions() -> Result {
     if let Some((tool, package)) = tools.find(|(tool, _)| run::on_path(tool).is_none()) {
         return Err(format!("needs `{tool}`: install the package {package}"));
     }
-    let head = "| cut | settings | lock | grants | two holders at once | lost locks \
-                | longest time without a free lock |\n|---|---|---|--:|---|--:|--:|\n";
+    let head = "| cut | servers | clients | lock | grants | two holders at once | lost locks \
+                | longest time without a free lock |\n|---|---|---|---|--:|---|--:|--:|\n";
     let rows = failover_rows("partitions::", 0)?;
     run::publish("reliability.md", "partitions", &format!("{head}{rows}"))
 }

@@ -1,41 +1,36 @@
 //! Network partitions that isolate a primary, with clients on both sides of the cut.
 
 mod network;
+mod scenario;
 mod servers;
 
-use crate::crowd::{DEFAULT_BLOCK_TIME, DEFAULT_LEASE, Ends, Load, Lock, Way, probe, work};
+use crate::crowd::{DEFAULT_BLOCK_TIME, Ends, Load, Lock, Way, probe, work};
 use crate::plain::Plain;
 use network::{Process, Side};
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::history::{Event, EventKind, Overlap, check, now_ns, read};
 use redismutex_testkit::{PATIENCE, random_key};
-use servers::{Servers, TAG, Topology};
+use scenario::Scenario;
+use servers::{Servers, TAG};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
-use std::thread::{scope, sleep};
+use std::thread::{scope, sleep, spawn};
 use std::time::{Duration, Instant};
 
 const TEST: &str = "partitions::primary_is_isolated_with_some_clients";
 /// Makes the test's process the clients of one side: `SCENARIO SIDE HISTORY`.
 const ROLE: &str = "PARTITION_CLIENTS";
 const WAYS: [Way; 2] = [Way::Ours, Way::Plain];
-const TOPOLOGIES: [Topology; 4] =
-    [Topology::Sentinel, Topology::SentinelWithReplica, Topology::Cluster, Topology::OneAddress];
 
 const BEFORE: Duration = Duration::from_secs(5);
-/// Outlasts the failover and the default pause, so that the majority grants free locks again.
-const CUT: Duration = Duration::from_secs(80);
 const AFTER: Duration = Duration::from_secs(30);
 /// The longest hold of each contended lock, in seconds. The long ones need renewals.
 const HOLDS: [u64; 6] = [1, 1, 1, 20, 20, 20];
-const RECOMMENDED_LEASE: Duration = Duration::from_secs(15);
+/// How many locks each side holds throughout a safety case. They are taken a second apart, so that
+/// the fault meets each part of the longest renewal interval.
+const STANDING_LOCKS: usize = 5;
 /// How often the probe takes a new key, and a plain lock's waiter asks again.
 const PACE: Duration = Duration::from_millis(100);
-
-/// The topology of a scenario, and whether it has the recommended settings.
-fn scenario(number: usize) -> (Topology, bool) {
-    (TOPOLOGIES[number / 2], number % 2 == 1)
-}
 
 #[test]
 #[ignore = "takes three minutes, and needs root: cargo xtask partitions"]
@@ -46,7 +41,7 @@ fn primary_is_isolated_with_some_clients() {
     }
     let results: Vec<_> = scope(|scope| {
         let start = |number| scope.spawn(move || measure(number));
-        let runs: Vec<_> = (0..TOPOLOGIES.len() * 2).map(start).collect();
+        let runs: Vec<_> = (0..Scenario::all().len()).map(start).collect();
         runs.into_iter().map(|run| run.join().ok()).collect()
     });
     println!();
@@ -54,12 +49,11 @@ fn primary_is_isolated_with_some_clients() {
     assert!(results.iter().all(|it| matches!(it, Some((_, true)))), "a scenario failed");
 }
 
-/// Returns a table row for each way to lock, and whether redismutex kept its promise.
+/// Returns a line for each way to lock, and whether redismutex kept its promise.
 fn measure(number: usize) -> (String, bool) {
-    let (topology, is_recommended) = scenario(number);
-    let settings = if is_recommended { "recommended" } else { "default" };
-    let name = format!("{} | {settings}", topology.name());
-    let (servers, history) = (Servers::start(topology), tempfile::NamedTempFile::new().unwrap());
+    let scenario = Scenario::all()[number];
+    let (name, history) = (scenario.name(), tempfile::NamedTempFile::new().unwrap());
+    let mut servers = Servers::start(scenario);
     let mut sides = Side::BOTH.map(|side| {
         let mut command = servers.network.command(side, std::env::current_exe().unwrap());
         command.env(ROLE, format!("{number} {} {}", side as u8, history.path().display()));
@@ -68,10 +62,11 @@ fn measure(number: usize) -> (String, bool) {
     sides.iter_mut().for_each(|side| drop(side.hear("working")));
     sleep(BEFORE);
     let cut_ns = now_ns();
-    servers.partition(CUT);
+    servers.partition();
     sleep(AFTER);
     sides.iter_mut().for_each(|side| drop(side.0.stdin.take()));
     let [_, gaps] = sides.each_mut().map(|side| side.hear("gaps "));
+    drop(sides);
 
     let (events, mut rows, mut is_sound) = (read(&history).unwrap(), String::new(), true);
     for (way, gap) in WAYS.into_iter().zip(gaps.split(' ')) {
@@ -84,10 +79,17 @@ fn measure(number: usize) -> (String, bool) {
             overlaps += &format!(", for up to {:.1} s", longest.as_secs_f64());
         }
         let (lock, grants, lost) = (way.name(), report.acquisitions, lost.count());
-        rows += &format!("| {name} | {lock} | {grants} | {overlaps} | {lost} | {gap} s |\n");
-        let has_sentinel = matches!(topology, Topology::Sentinel | Topology::SentinelWithReplica);
-        if way == Way::Ours && (is_recommended || has_sentinel) && !report.overlaps.is_empty() {
-            eprintln!("{name}: cut at {cut_ns} ns; attempts 1-N are isolated\n{report}");
+        if scenario.is_row {
+            rows += &format!("| {name} | {lock} | {grants} | {overlaps} | {lost} | {gap} s |\n");
+        } else {
+            rows += &format!("{name}: {grants} grants, {lost} lost, overlaps: {overlaps}\n");
+            assert!(lost > 0, "{name}: the isolated holders were not disturbed");
+        }
+        if way == Way::Ours && scenario.is_exclusive() && !report.overlaps.is_empty() {
+            let since_cut = |it: &Overlap| it.second.from_ns.saturating_sub(cut_ns) / 1_000_000;
+            let begins: Vec<_> = report.overlaps.iter().map(since_cut).collect();
+            eprintln!("{name}: overlaps begin {begins:?} ms after the cut");
+            eprintln!("attempts 1-N are isolated\n{report}");
             is_sound = false;
         }
     }
@@ -101,11 +103,11 @@ fn key(way: Way, name: &str) -> String {
 /// The clients of one side. They work until standard input ends, and then print for how long each
 /// way granted no free lock.
 fn clients(number: usize, side: usize, history: &Path) {
-    let (topology, is_recommended) = scenario(number);
-    let lease = if is_recommended { RECOMMENDED_LEASE } else { DEFAULT_LEASE };
-    let lock = |way| -> Box<dyn Lock> {
+    let scenario = Scenario::all()[number];
+    let (topology, lease) = (scenario.topology, scenario.lease());
+    let lock = move |way| -> Box<dyn Lock> {
         if way == Way::Ours {
-            let builder = RedisMutex::builder(topology.url(is_recommended));
+            let builder = RedisMutex::builder(scenario.url());
             return Box::new(builder.expiry(lease).build().unwrap());
         }
         let (find, block_time) = (topology.finder(), DEFAULT_BLOCK_TIME);
@@ -121,7 +123,7 @@ fn clients(number: usize, side: usize, history: &Path) {
     let wait_for_a_free_lock = || {
         let (mut lock, begun) = (lock(Way::Ours), Instant::now());
         while lock.acquire(&key(Way::Ours, &random_key())).is_none() {
-            assert!(begun.elapsed() < PATIENCE * 2, "{}: no free lock", topology.name());
+            assert!(begun.elapsed() < PATIENCE * 2, "{}: no free lock", scenario.name());
             sleep(PACE);
         }
     };
@@ -131,22 +133,39 @@ fn clients(number: usize, side: usize, history: &Path) {
     };
     // The first lock ever with `acknowledged_by` begins a pause, which is not the subject here.
     wait_for_a_free_lock();
+    if !scenario.is_row {
+        // Each side holds its locks for good and waits for those of the other, so that any wrong
+        // grant is an overlap. These threads end with the process.
+        for holder in [side, 3 - side] {
+            for at in 0..STANDING_LOCKS {
+                let (key, history) =
+                    (key(Way::Ours, &format!("{holder}-{at}")), history.to_owned());
+                let (load, never) = (load(1_000_000), AtomicBool::new(false));
+                spawn(move || work(lock(Way::Ours), &key, side, &load, &history, &never));
+                sleep(Duration::from_secs(1));
+            }
+        }
+    }
+    let ways = if scenario.is_row { &WAYS[..] } else { &[Way::Ours] };
+    let holds = if scenario.is_row { &HOLDS[..] } else { &[] };
     let is_over = &AtomicBool::new(false);
     let gaps = scope(|scope| {
         let over = Ends(is_over);
-        let probes = WAYS.map(|way| {
-            for (at, hold) in HOLDS.into_iter().enumerate() {
+        let start = |&way| {
+            for (at, &hold) in holds.iter().enumerate() {
                 let key = key(way, &at.to_string());
                 scope.spawn(move || work(lock(way), &key, side, &load(hold), history, is_over));
             }
             scope.spawn(move || probe(lock(way), || key(way, &random_key()), &load(0), is_over))
-        });
+        };
+        let probes: Vec<_> = ways.iter().map(start).collect();
         println!("working");
         std::io::stdin().read_line(&mut String::new()).unwrap();
         // Otherwise the end of the run would shorten a pause that still lasts.
         wait_for_a_free_lock();
         drop(over);
-        probes.map(|probe| format!("{:.1}", probe.join().unwrap().longest_gap.as_secs_f64()))
+        let gaps = probes.into_iter().map(|probe| probe.join().unwrap().longest_gap);
+        gaps.map(|gap| format!("{:.1}", gap.as_secs_f64())).collect::<Vec<_>>()
     });
     println!("gaps {}", gaps.join(" "));
 }

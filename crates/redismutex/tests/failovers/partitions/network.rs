@@ -8,6 +8,9 @@ use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Child, Command, Stdio};
 
+/// The port of the first of three Sentinels. Data servers have lower ones.
+pub(super) const SENTINEL_PORT: u16 = 26379;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     /// The side of the first primary.
@@ -23,6 +26,16 @@ impl Side {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cut {
+    /// Drops packets where they arrive, so that no sender gets an error.
+    DropPackets,
+    /// Senders get an error at once, and Sentinels flag their peers as disconnected.
+    LinkDown,
+    /// Drops only the packets to and from Sentinels.
+    HideSentinels,
+}
+
 /// A process with piped input and output, which is killed on drop.
 pub(super) struct Process(pub(super) Child);
 
@@ -30,6 +43,11 @@ impl Process {
     pub(super) fn start(command: &mut Command) -> Self {
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         Self(child.unwrap_or_else(|error| panic!("cannot run {command:?}: {error}")))
+    }
+
+    pub(super) fn kill(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 
     /// Waits for a line with `word`, and returns what follows it. Later lines may be dropped.
@@ -42,8 +60,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        self.kill();
     }
 }
 
@@ -94,16 +111,24 @@ impl Network {
         assert!(status.success(), "`{line}` failed");
     }
 
-    /// Drops packets where they arrive, so that no sender gets an error.
-    pub(super) fn cut(&self) {
-        for side in Side::BOTH {
-            self.run(side, "nft add rule ip cut input iifname wire drop");
+    pub(super) fn cut(&self, cut: Cut) {
+        let rule = "nft add rule ip cut input iifname wire";
+        for (side, port) in [(Side::Isolated, "sport"), (Side::Majority, "dport")] {
+            let line = match cut {
+                Cut::DropPackets => format!("{rule} drop"),
+                Cut::LinkDown => "ip link set wire down".to_owned(),
+                Cut::HideSentinels => {
+                    format!("{rule} tcp {port} {SENTINEL_PORT}-{} drop", SENTINEL_PORT + 2)
+                }
+            };
+            self.run(side, &line);
         }
     }
 
     pub(super) fn heal(&self) {
         for side in Side::BOTH {
             self.run(side, "nft flush chain ip cut input");
+            self.run(side, "ip link set wire up");
         }
     }
 }

@@ -1,13 +1,14 @@
 //! The servers of each topology, spread over the two sides of a network.
 
 use super::network::Side::{Isolated, Majority};
-use super::network::{Network, Process, Side};
+use super::network::{Network, Process, SENTINEL_PORT, Side};
+use super::scenario::{Action, Scenario, Timing};
 use crate::plain::{Finder, connect};
 use redismutex_testkit::{Admin, Flavor, Reply, Rng, eventually};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// A hash tag in the slots of the cluster's first primary.
@@ -15,58 +16,70 @@ pub(super) const TAG: &str = "{b}";
 /// `down-after-milliseconds`, `cluster-node-timeout`, and the time until the one address moves.
 const DOWN_AFTER_MS: u64 = 3000;
 const PORT: u16 = 6379;
-const SENTINELS: [(Side, u16); 3] = [(Isolated, 26379), (Majority, 26379), (Majority, 26380)];
 const FLOATING_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 100);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Topology {
     Sentinel,
     SentinelWithReplica,
+    /// All Sentinels and replicas are on the majority's side.
+    SentinelsApart {
+        replicas: u16,
+    },
     Cluster,
     OneAddress,
 }
 
 impl Topology {
-    pub(super) fn name(self) -> &'static str {
+    pub(super) fn name(self) -> String {
         match self {
-            Self::Sentinel => "Sentinel, primary alone",
-            Self::SentinelWithReplica => "Sentinel, primary and one replica",
-            Self::Cluster => "cluster",
-            Self::OneAddress => "one address",
+            Self::Sentinel => "Sentinel, primary alone".into(),
+            Self::SentinelWithReplica => "Sentinel, primary and one replica".into(),
+            Self::SentinelsApart { replicas } => format!("Sentinel, {replicas} replicas"),
+            Self::Cluster => "cluster".into(),
+            Self::OneAddress => "one address".into(),
         }
     }
 
-    /// Where each server listens. Each three are a primary and its replicas.
+    /// How many replicas each primary has.
+    pub(super) fn replicas(self) -> u16 {
+        if let Self::SentinelsApart { replicas } = self { replicas } else { 2 }
+    }
+
+    /// Where each server listens. Each primary is followed by its replicas.
     fn places(self) -> Vec<(Side, u16)> {
         let mut places = vec![(Isolated, PORT), (Majority, PORT)];
         let side = if self == Self::SentinelWithReplica { Isolated } else { Majority };
-        let count = if self == Self::Cluster { 7 } else { 1 };
+        let count = if self == Self::Cluster { 7 } else { self.replicas() - 1 };
         places.extend((1..=count).map(|number| (side, PORT + number)));
         places
+    }
+
+    pub(super) fn sentinels(self) -> Vec<(Side, u16)> {
+        let first = match self {
+            Self::Sentinel | Self::SentinelWithReplica => Isolated,
+            Self::SentinelsApart { .. } => Majority,
+            Self::Cluster | Self::OneAddress => return Vec::new(),
+        };
+        [first, Majority, Majority].into_iter().zip(SENTINEL_PORT..).collect()
     }
 
     /// The addresses that clients are given.
     fn seeds(self) -> Vec<SocketAddr> {
         let places = match self {
-            Self::Sentinel | Self::SentinelWithReplica => SENTINELS.to_vec(),
             Self::Cluster => self.places().into_iter().step_by(3).collect(),
             Self::OneAddress => return vec![(FLOATING_IP, PORT).into()],
+            _ => self.sentinels(),
         };
         places.into_iter().map(|(side, port)| side.at(port)).collect()
     }
 
-    /// The plain URL, or that of "Settings to copy" in docs/failover.md.
-    pub(super) fn url(self, is_recommended: bool) -> String {
+    pub(super) fn url(self) -> String {
         let hosts = self.seeds().iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let (url, longest) = match self {
-            Self::Cluster => (format!("redis+cluster://{hosts}"), 15),
-            Self::OneAddress => (format!("redis://{hosts}"), 15),
-            _ => (format!("redis+sentinel://{hosts}/service"), 27),
-        };
-        if is_recommended {
-            format!("{url}?longest_lease={longest}&acknowledged_by=1")
-        } else {
-            url
+        match self {
+            Self::Cluster => format!("redis+cluster://{hosts}"),
+            Self::OneAddress => format!("redis://{hosts}"),
+            _ => format!("redis+sentinel://{hosts}/service"),
         }
     }
 
@@ -87,23 +100,30 @@ impl Topology {
 
 /// A server that the test controls through its Unix socket, which no cut affects.
 struct Node {
-    _process: Process,
+    process: Process,
     dir: TempDir,
-    address: SocketAddr,
+    place: (Side, u16),
 }
 
 impl Node {
-    fn start(network: &Network, (side, port): (Side, u16), settings: &str) -> Self {
+    fn start(network: &Network, place: (Side, u16), settings: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let common = "protected-mode no\nunixsocket socket\nlogfile log";
-        std::fs::write(dir.path().join("conf"), format!("port {port}\n{common}\n{settings}\n"))
-            .unwrap();
+        let common = format!("port {}\nprotected-mode no\nunixsocket socket\nlogfile log", place.1);
+        std::fs::write(dir.path().join("conf"), format!("{common}\n{settings}\n")).unwrap();
+        Self { process: Self::launch(network, place, &dir), dir, place }
+    }
+
+    fn launch(network: &Network, (side, port): (Side, u16), dir: &TempDir) -> Process {
         let mut command = network.command(side, Flavor::Any.find().expect("cargo xtask servers"));
-        command.current_dir(&dir).arg("conf");
-        command.args(SENTINELS.contains(&(side, port)).then_some("--sentinel"));
-        let _process = Process::start(&mut command);
+        command.current_dir(dir).arg("conf").args((port >= SENTINEL_PORT).then_some("--sentinel"));
+        let process = Process::start(&mut command);
         eventually(|| Admin::connect_unix(dir.path().join("socket")).is_ok());
-        Self { _process, dir, address: side.at(port) }
+        process
+    }
+
+    fn restart(&mut self, network: &Network) {
+        self.process.kill();
+        self.process = Self::launch(network, self.place, &self.dir);
     }
 
     fn ask(&self, line: &str) -> Reply {
@@ -126,21 +146,24 @@ impl Node {
     }
 
     fn words(&self) -> String {
-        format!("{} {}", self.address.ip(), self.address.port())
+        let (side, port) = self.place;
+        format!("{} {port}", side.at(port).ip())
     }
 }
 
 pub(super) struct Servers {
-    topology: Topology,
+    scenario: Scenario,
     nodes: Vec<Node>,
-    _sentinels: Vec<Node>,
+    sentinels: Vec<Node>,
     pub(super) network: Network,
 }
 
 impl Servers {
-    pub(super) fn start(topology: Topology) -> Self {
-        let network = Network::new();
-        let mut settings = "save \"\"\nrepl-diskless-sync-delay 0".to_owned();
+    pub(super) fn start(scenario: Scenario) -> Self {
+        let (network, topology, mut settings) = (Network::new(), scenario.topology, String::new());
+        if scenario.timing != Timing::Defaults {
+            settings += "save \"\"\nrepl-diskless-sync-delay 0";
+        }
         if topology == Topology::Cluster {
             settings += &format!("\ncluster-enabled yes\ncluster-node-timeout {DOWN_AFTER_MS}");
             settings += "\ncluster-allow-replica-migration no";
@@ -151,32 +174,47 @@ impl Servers {
             Topology::Cluster => form_cluster(&nodes),
             _ => nodes[1..].iter().for_each(|it| follow(it, &nodes[0])),
         }
-        nodes.iter().step_by(3).for_each(|it| it.wait_for("INFO replication", "state=online", 2));
-        let mut _sentinels = Vec::new();
-        match topology {
-            Topology::Cluster => {}
-            Topology::OneAddress => float(&network, Isolated, "add"),
-            _ => _sentinels = monitor(&network, &nodes[0]),
+        let replicas = topology.replicas().into();
+        for primary in nodes.iter().step_by(replicas + 1) {
+            primary.wait_for("INFO replication", "state=online", replicas);
         }
-        Self { topology, nodes, _sentinels, network }
+        if topology == Topology::OneAddress {
+            float(&network, Isolated, "add");
+        }
+        let sentinels = monitor(&network, &nodes[0], scenario);
+        Self { scenario, nodes, sentinels, network }
     }
 
-    /// Cuts the link for `length`. Panics unless the majority has promoted a replica by then.
-    pub(super) fn partition(&self, length: Duration) {
+    /// Cuts the link and heals it. Panics unless the majority has promoted a replica by then.
+    pub(super) fn partition(&mut self) {
+        let (Scenario { topology, cut, action, .. }, begun) = (self.scenario, Instant::now());
+        let sleep_until = |time: Duration| sleep(time.saturating_sub(begun.elapsed()));
         let [old, next, other, ..] = &self.nodes[..] else { unreachable!() };
-        let down_after = Duration::from_millis(DOWN_AFTER_MS);
-        self.network.cut();
-        sleep(down_after);
-        if self.topology == Topology::OneAddress {
+        self.network.cut(cut);
+        match action {
+            Some(Action::ForceFailover) => drop(self.sentinels[1].ask("SENTINEL FAILOVER service")),
+            // Each restart gives the isolated clients only seconds, which they may miss.
+            Some(Action::RestartSentinel) => {
+                for seconds in [15, 26, 37, 48, 59] {
+                    sleep_until(Duration::from_secs(seconds));
+                    self.sentinels[0].restart(&self.network);
+                    self.sentinels[0].wait_for("INFO sentinel", "slaves=2,sentinels=3", 1);
+                }
+            }
+            None => {}
+        }
+        if topology == Topology::OneAddress {
+            sleep_until(Duration::from_millis(DOWN_AFTER_MS));
             next.ask("REPLICAOF NO ONE");
             follow(other, next);
             float(&self.network, Majority, "add");
         }
-        sleep(length.saturating_sub(down_after));
+        sleep_until(self.scenario.cut_length());
         let is_promoted = |node: &Node| node.count("INFO replication", "role:master") == 1;
-        assert!(is_promoted(next) || is_promoted(other), "{}: no failover", self.topology.name());
+        let replicas = &self.nodes[1..=topology.replicas().into()];
+        assert!(replicas.iter().any(is_promoted), "{}: no failover", self.scenario.name());
         self.network.heal();
-        if self.topology == Topology::OneAddress {
+        if topology == Topology::OneAddress {
             follow(old, next);
             old.ask("CLIENT KILL TYPE normal");
             float(&self.network, Isolated, "delete");
@@ -192,16 +230,22 @@ fn float(network: &Network, side: Side, change: &str) {
     network.run(side, &format!("ip address {change} {FLOATING_IP}/32 dev lo"));
 }
 
-fn monitor(network: &Network, primary: &Node) -> Vec<Node> {
-    // After a split vote, the next election waits for twice `failover-timeout`.
-    let settings = format!(
-        "sentinel monitor service {} 2\nsentinel down-after-milliseconds service {DOWN_AFTER_MS}\n\
-         sentinel failover-timeout service 10000",
-        primary.words()
-    );
-    let sentinels = SENTINELS.map(|place| Node::start(network, place, &settings));
-    sentinels.iter().for_each(|it| it.wait_for("INFO sentinel", "slaves=2,sentinels=3", 1));
-    sentinels.into()
+fn monitor(network: &Network, primary: &Node, scenario: Scenario) -> Vec<Node> {
+    let start = |place: (Side, u16)| {
+        let mut settings = format!("sentinel monitor service {} 2", primary.words());
+        if scenario.timing != Timing::Defaults {
+            let is_slow = scenario.timing == Timing::Uneven && place.0 == Isolated;
+            let down_after = if is_slow { 30_000 } else { DOWN_AFTER_MS };
+            settings += &format!("\nsentinel down-after-milliseconds service {down_after}");
+            // After a split vote, the next election waits for twice `failover-timeout`.
+            settings += "\nsentinel failover-timeout service 10000";
+        }
+        Node::start(network, place, &settings)
+    };
+    let sentinels: Vec<_> = scenario.topology.sentinels().into_iter().map(start).collect();
+    let known = format!("slaves={},sentinels=3", scenario.topology.replicas());
+    sentinels.iter().for_each(|it| it.wait_for("INFO sentinel", &known, 1));
+    sentinels
 }
 
 fn form_cluster(nodes: &[Node]) {
