@@ -33,17 +33,22 @@ const STANDING_LOCKS: usize = 5;
 const PACE: Duration = Duration::from_millis(100);
 
 #[test]
-#[ignore = "takes three minutes, and needs root: cargo xtask partitions"]
+#[ignore = "takes five minutes, and needs root: cargo xtask partitions"]
 fn primary_is_isolated_with_some_clients() {
     if let Ok(role) = std::env::var(ROLE) {
         let [number, side, history] = role.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!() };
         return clients(number.parse().unwrap(), side.parse().unwrap(), history.as_ref());
     }
-    let results: Vec<_> = scope(|scope| {
-        let start = |number| scope.spawn(move || measure(number));
-        let runs: Vec<_> = (0..Scenario::all().len()).map(start).collect();
-        runs.into_iter().map(|run| run.join().ok()).collect()
-    });
+    // All at once would starve a small host, and so lengthen the times in the table.
+    let measure_all = |is_row| {
+        scope(|scope| {
+            let all = Scenario::all().into_iter().enumerate().filter(|(_, it)| it.is_row == is_row);
+            let runs: Vec<_> =
+                all.map(|(number, _)| scope.spawn(move || measure(number))).collect();
+            runs.into_iter().map(|run| run.join().ok()).collect::<Vec<_>>()
+        })
+    };
+    let results = [true, false].map(measure_all).concat();
     println!();
     results.iter().flatten().for_each(|(rows, _)| print!("{rows}"));
     assert!(results.iter().all(|it| matches!(it, Some((_, true)))), "a scenario failed");
@@ -62,7 +67,7 @@ fn measure(number: usize) -> (String, bool) {
     sides.iter_mut().for_each(|side| drop(side.hear("working")));
     sleep(BEFORE);
     let cut_ns = now_ns();
-    servers.partition();
+    let healed_ns = servers.partition();
     sleep(AFTER);
     sides.iter_mut().for_each(|side| drop(side.0.stdin.take()));
     let [_, gaps] = sides.each_mut().map(|side| side.hear("gaps "));
@@ -79,16 +84,20 @@ fn measure(number: usize) -> (String, bool) {
             overlaps += &format!(", for up to {:.1} s", longest.as_secs_f64());
         }
         let (lock, grants, lost) = (way.name(), report.acquisitions, lost.count());
+        let in_cut = report.overlaps.iter().filter(|it| it.second.from_ns < healed_ns).count();
         if scenario.is_row {
             rows += &format!("| {name} | {lock} | {grants} | {overlaps} | {lost} | {gap} s |\n");
         } else {
-            rows += &format!("{name}: {grants} grants, {lost} lost, overlaps: {overlaps}\n");
+            rows += &format!("{name}: {grants} grants, {lost} lost, overlaps: {overlaps}");
+            rows += &format!(" ({in_cut} began during the cut)\n");
             assert!(lost > 0, "{name}: the isolated holders were not disturbed");
         }
-        if way == Way::Ours && scenario.is_exclusive() && !report.overlaps.is_empty() {
-            let since_cut = |it: &Overlap| it.second.from_ns.saturating_sub(cut_ns) / 1_000_000;
-            let begins: Vec<_> = report.overlaps.iter().map(since_cut).collect();
-            eprintln!("{name}: overlaps begin {begins:?} ms after the cut");
+        // Without `acknowledged_by`, the end of a partition can give two holders (docs/failover.md),
+        // which the waiters of a safety case often provoke.
+        let is_strict = scenario.is_row || scenario.is_recommended;
+        let forbidden = if is_strict { report.overlaps.len() } else { in_cut };
+        if way == Way::Ours && scenario.is_exclusive() && forbidden > 0 {
+            eprintln!("{name}: cut at {cut_ns} ns, healed at {healed_ns} ns");
             eprintln!("attempts 1-N are isolated\n{report}");
             is_sound = false;
         }

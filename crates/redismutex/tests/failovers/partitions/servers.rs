@@ -4,6 +4,7 @@ use super::network::Side::{Isolated, Majority};
 use super::network::{Network, Process, SENTINEL_PORT, Side};
 use super::scenario::{Action, Scenario, Timing};
 use crate::plain::{Finder, connect};
+use redismutex_testkit::history::now_ns;
 use redismutex_testkit::{Admin, Flavor, Reply, Rng, eventually};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -186,7 +187,8 @@ impl Servers {
     }
 
     /// Cuts the link and heals it. Panics unless the majority has promoted a replica by then.
-    pub(super) fn partition(&mut self) {
+    /// Returns the time at which the healing began.
+    pub(super) fn partition(&mut self) -> u64 {
         let (Scenario { topology, cut, action, .. }, begun) = (self.scenario, Instant::now());
         let sleep_until = |time: Duration| sleep(time.saturating_sub(begun.elapsed()));
         let [old, next, other, ..] = &self.nodes[..] else { unreachable!() };
@@ -213,12 +215,14 @@ impl Servers {
         let is_promoted = |node: &Node| node.count("INFO replication", "role:master") == 1;
         let replicas = &self.nodes[1..=topology.replicas().into()];
         assert!(replicas.iter().any(is_promoted), "{}: no failover", self.scenario.name());
+        let healed_ns = now_ns();
         self.network.heal();
         if topology == Topology::OneAddress {
             follow(old, next);
             old.ask("CLIENT KILL TYPE normal");
             float(&self.network, Isolated, "delete");
         }
+        healed_ns
     }
 }
 
