@@ -92,7 +92,7 @@ fn measure(number: usize) -> (String, bool) {
             rows += &format!(" ({in_cut} began during the cut)\n");
             assert!(lost > 0, "{name}: the isolated holders were not disturbed");
         }
-        // Without `acknowledged_by`, the end of a partition can give two holders (docs/failover.md),
+        // With the default URL, the end of a partition can give two holders (docs/failover.md),
         // which the waiters of a safety case often provoke.
         let is_strict = scenario.is_row || scenario.is_recommended;
         let forbidden = if is_strict { report.overlaps.len() } else { in_cut };
