@@ -12,6 +12,7 @@ use crate::run::{Outcome, play};
 use crate::time::{SECOND, ms};
 use crate::world::World;
 use redismutex_core::engine::HeldLock;
+use redismutex_core::protocol::failover::{self, ERA};
 use redismutex_testkit::SimulatedServer;
 use std::time::Duration;
 
@@ -96,9 +97,15 @@ async fn first_client_comes([holder, late, idle]: [Worker; 3], after: Duration) 
         pause(&idle.env, writable_for).await;
     }
     pause(&idle.env, after - writable_for).await;
-    // Less than the pause, but enough to repeat a grant that a slow replica has not acknowledged.
-    let block_time = if is_long_ago { LONGEST * 2 / 3 } else { BLOCK_TIME };
-    late.finishes(late.must_acquire("late", block_time).await).await;
+    let came_us = late.with(|world| world.servers[NEW].us(world.now));
+    let taken = late.must_acquire("late", BLOCK_TIME).await;
+    // The wait does not show a pause, because replicas may take as long to acknowledge the grant.
+    let (record, _) = late.with(|world| world.servers[NEW].machine.peek(ERA)).unwrap_or_default();
+    if is_long_ago && failover::left(&record, came_us).is_some() {
+        let text = "a promotion of long ago has started a pause";
+        late.env.judge(|judge, world| judge.report(world, NO_NEEDLESS_PAUSE, text));
+    }
+    late.finishes(taken).await;
     holder.finishes(held).await;
     idle.finishes(None).await;
 }
