@@ -123,5 +123,6 @@ fn lose_a_replica(world: &mut World) {
 
 /// The first process hears no Sentinel any more.
 pub(super) fn silence_the_sentinels(world: &mut World) {
-    world.begin_split(Split { deaf: Some(0), ..world.split_of(&[], LENGTH) });
+    // Longer than any scene: the end of a split makes the old primary a young replica.
+    world.begin_split(Split { deaf: Some(0), ..world.split_of(&[], 2 * LENGTH) });
 }
