@@ -5,7 +5,7 @@
 --   previous         master_replid2
 --   has_predecessor  whether `previous` is set, as it is after a promotion
 --   record           the era record, or nil
---   longest          the length of the pause in ms: the record's or the caller's, if that is greater
+--   longest          the length of the pause in ms: the greater of the record's and the caller's
 --   caller           { history, is_new, knew_this, knew_other, name, longest }: what the client saw
 --                    last. `longest` is set only if the client lengthens the pause
 --   needs_replicas   whether replicas must follow this server before its pause begins
@@ -14,8 +14,8 @@
 --   node             in a cluster, the node's pause if another slot's record has it. If the caller
 --                    passed it, also { is_passed, ancestors, lifted }
 --   own_pause        the slot's own pause, if the one in `record` is inherited from `node`
---   earlier_since    in a cluster, the latest start of a pause in other slots' records with an older
---                    replication id; '' if those have no pause
+--   earlier_since    in a cluster, the latest start of a pause in other slots' records with an
+--                    older replication id; '' if those have no pause
 --   is_plain_slot    whether the key is a slot's that stores nothing about its node
 --   lineage          the lineage record as stored
 --   run, bytes_read  run_id, and total_net_repl_input_bytes
