@@ -7,6 +7,10 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
+/// [`join_all`] begins this many futures between two writes. A request's time limit runs from its
+/// beginning, so it must not stay unsent while any number of others begin.
+const FUTURES_PER_WRITE: usize = 1024;
+
 /// The open connections of callers; none in a forked child, which must not touch its parent's.
 pub(crate) fn connections(client: &Client) -> Vec<Arc<Connection>> {
     let nodes = client.env().is_of_this_process().then(|| client.servers.nodes());
@@ -14,30 +18,56 @@ pub(crate) fn connections(client: &Client) -> Vec<Arc<Connection>> {
 }
 
 /// Awaits all `futures`, and returns their outputs in order. Their first requests to one server
-/// leave in a single write.
+/// leave in as few writes as [`FUTURES_PER_WRITE`] allows.
 pub(crate) async fn join_all<F: Future>(client: &Client, futures: Vec<F>) -> Vec<F::Output> {
     let mut running: Vec<_> = futures.into_iter().map(|future| Some(Box::pin(future))).collect();
     let mut outputs: Vec<_> = running.iter().map(|_| None).collect();
-    let mut is_first_poll = true;
+    let (count, mut has_written) = (running.len(), false);
+    // A blocked caller reads only one connection, whose server may not answer, so read all here.
+    let read = || connections(client).iter().for_each(|connection| connection.read_if_idle());
     poll_fn(|cx| {
-        let connections = connections(client);
-        // A blocked caller reads only one connection, whose server may not answer, so read the
-        // other connections here.
-        connections.iter().for_each(|connection| connection.read_if_idle());
-        let mut poll = || {
-            for (slot, output) in running.iter_mut().zip(&mut outputs) {
-                if let Some(Poll::Ready(value)) = slot.as_mut().map(|it| it.as_mut().poll(cx)) {
-                    (*slot, *output) = (None, Some(value));
-                }
+        // Returns whether the future has ended.
+        let mut poll = |index: usize| {
+            if let Some(Poll::Ready(value)) = running[index].as_mut().map(|it| it.as_mut().poll(cx))
+            {
+                (running[index], outputs[index]) = (None, Some(value));
             }
+            running[index].is_none()
         };
-        // Later polls report events, and a slow subscriber must not delay other callers' writes.
-        match connections.first().filter(|_| std::mem::take(&mut is_first_poll)) {
-            Some(connection) => connection.together(poll),
-            None => poll(),
+        read();
+        for index in 0..count {
+            // The poll of any future may complete the connection.
+            if !has_written && let Some(connection) = connections(client).first() {
+                has_written = true;
+                write_together(connection, count, poll, read);
+                break;
+            }
+            poll(index);
         }
         if running.iter().any(Option::is_some) { Poll::Pending } else { Poll::Ready(()) }
     })
     .await;
     outputs.into_iter().flatten().collect()
+}
+
+/// Polls `count` futures so that they write their first requests, a group at a time.
+fn write_together(
+    connection: &Connection,
+    count: usize,
+    mut poll: impl FnMut(usize) -> bool,
+    read: impl Fn(),
+) {
+    let mut ended = 0;
+    for start in (0..count).step_by(FUTURES_PER_WRITE) {
+        // Finish the answered futures, so that the renewal of their locks begins. They report
+        // events, and a slow subscriber must not delay other callers' writes, so do not cork here.
+        while ended < start && poll(ended) {
+            ended += 1;
+        }
+        let end = count.min(start + FUTURES_PER_WRITE);
+        connection.together(|| (start..end).for_each(|index| _ = poll(index)));
+        if end < count {
+            read();
+        }
+    }
 }

@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
 mod bursts;
+mod counts;
 mod credentials;
 mod edges;
 mod failover;

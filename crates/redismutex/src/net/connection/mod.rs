@@ -303,7 +303,7 @@ impl engine::Connection for Connection {
         }
         let (slot, reply) = Reply::new();
         let mut in_flight = lock(&self.expected);
-        let is_urgent = self.is_urgent(in_flight.is_empty());
+        let is_urgent = !outgoing.is_corked && self.is_urgent(in_flight.is_empty());
         let alone = match mode == CallMode::MayBatch && outgoing.takes_batches && !is_urgent {
             true => outgoing.add_to_batch((script, request), slot, &mut in_flight),
             false => Some(slot),

@@ -1,0 +1,33 @@
+//! The commands that the blocking API sends, as the server counts them.
+
+use redismutex::blocking::RedisMutex;
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server};
+
+fn connect(url: &str) -> RedisMutex {
+    RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE).connect().unwrap()
+}
+
+fn calls(admin: &Admin, command: &str) -> u64 {
+    admin.calls(command).unwrap_or(0)
+}
+
+/// The script calls for acquiring `count` keys together, and for releasing them.
+fn scripts_for_acquire_all(server: &Server, mutex: &RedisMutex, count: usize) -> u64 {
+    let admin = server.admin();
+    admin.cmd(&["CONFIG", "RESETSTAT"]);
+    let guard = mutex.acquire_all((0..count).map(|number| number.to_string())).unwrap();
+    assert!(admin.exists("0") && admin.exists(&(count - 1).to_string()));
+    guard.release().unwrap();
+    assert_eq!(admin.keys_matching("[0-9]*"), [""; 0]);
+    calls(&admin, "eval") + calls(&admin, "evalsha")
+}
+
+#[test]
+fn blocking_acquire_all_and_its_release_are_batched() {
+    let server = Server::start();
+    let unconnected = RedisMutex::builder(server.url()).expiry(LONG_LEASE).build().unwrap();
+    for mutex in [connect(&server.url()), unconnected] {
+        let scripts = scripts_for_acquire_all(&server, &mutex, 1000);
+        assert!(scripts < 100, "{scripts}");
+    }
+}
