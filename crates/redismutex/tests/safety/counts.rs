@@ -1,7 +1,7 @@
 //! The commands that the blocking API sends, as the server counts them.
 
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server};
+use redismutex_testkit::{Admin, LONG_LEASE, PATIENCE, Server, eventually};
 
 fn connect(url: &str) -> RedisMutex {
     RedisMutex::builder(url).expiry(LONG_LEASE).block_time(PATIENCE).connect().unwrap()
@@ -30,4 +30,22 @@ fn blocking_acquire_all_and_its_release_are_batched() {
         let scripts = scripts_for_acquire_all(&server, &mutex, 1000);
         assert!(scripts < 100, "{scripts}");
     }
+}
+
+#[test]
+fn release_follows_a_ping_once_the_process_has_waited() {
+    let server = Server::start();
+    let (mutex, admin) = (connect(&server.url()), server.admin());
+    let pings_of_release = |guard: redismutex::blocking::Guard| {
+        let before = calls(&admin, "ping");
+        guard.release().unwrap();
+        calls(&admin, "ping") - before
+    };
+    assert_eq!(pings_of_release(mutex.acquire("key").unwrap()), 0);
+    let held = connect(&server.url()).acquire("key").unwrap();
+    let waiter = mutex.clone();
+    let waiter = std::thread::spawn(move || waiter.acquire("key").unwrap());
+    eventually(|| admin.exists("redismutex:{key}:queue"));
+    held.release().unwrap();
+    assert_eq!(pings_of_release(waiter.join().unwrap()), 1);
 }

@@ -33,7 +33,7 @@ pub(super) fn call(
     };
     let ahead: &[u8] = match mode {
         CallMode::Asking => ASKING,
-        CallMode::ByDigest if may_hand_off => PING,
+        CallMode::ByDigest | CallMode::MayBatch if may_hand_off => PING,
         _ => b"",
     };
     out.extend_from_slice(ahead);
