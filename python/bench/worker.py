@@ -63,17 +63,26 @@ class Library:
     def __init__(self, url: str) -> None:
         self.client = redis.StrictRedis.from_url(url, **POOL)
 
-    async def acquire(self, key: str) -> Any:
+    def lock(self, key: str) -> Any:
+        """What the library's manual writes after `with`."""
         raise NotImplementedError
+
+    async def turn(self, key: str) -> int:
+        """Acquires and releases a lock, and returns the time at which it was held."""
+        with self.lock(key):
+            return now()
+
+    async def acquire(self, key: str) -> Any:
+        lock = self.lock(key)
+        assert lock.acquire()
+        return lock
 
     async def release(self, held: Any) -> None:
         held.release()
 
-    async def acquire_many(self, keys: list[str]) -> list[Any]:
-        return [await self.acquire(key) for key in keys]
-
-    async def release_many(self, locks: list[Any]) -> None:
-        for held in locks:
+    async def hold_all(self, keys: list[str]) -> None:
+        """Acquires all of `keys`, and then releases them."""
+        for held in [await self.acquire(key) for key in keys]:
             await self.release(held)
 
     async def sleep(self, seconds: float) -> None:
@@ -99,11 +108,12 @@ class AsyncLibrary(Library):
     def __init__(self, url: str) -> None:
         self.client = redis.asyncio.StrictRedis.from_url(url, **POOL)
 
-    async def acquire_many(self, keys: list[str]) -> list[Any]:
-        return await self.each(self.acquire, keys)
+    async def turn(self, key: str) -> int:
+        async with self.lock(key):
+            return now()
 
-    async def release_many(self, locks: list[Any]) -> None:
-        await self.each(self.release, locks)
+    async def hold_all(self, keys: list[str]) -> None:
+        await self.each(self.release, await self.each(self.acquire, keys))
 
     async def each(self, call: Callable[[Any], Coroutine[Any, Any, Any]], items: list[Any]) -> list[Any]:
         return await asyncio.gather(*map(call, items))
@@ -123,11 +133,15 @@ class Native(Library):
         server = self.client if self.settings["transport"] == "client" else url + BATCH
         self.mutex = redismutex.RedisMutex(server, expiry=EXPIRY, block_time=EXPIRY, **self.settings)
 
+    def lock(self, key: str) -> Any:
+        return self.mutex.acquire(key)
+
     async def acquire(self, key: str) -> Any:
         return self.mutex.acquire(key)
 
-    async def acquire_many(self, keys: list[str]) -> list[Any]:
-        return [self.mutex.acquire_all(keys)]
+    async def hold_all(self, keys: list[str]) -> None:
+        with self.mutex.acquire_all(keys):
+            pass
 
 
 class Client(Native):
@@ -144,6 +158,9 @@ class Asyncio(AsyncLibrary):
 
         self.mutex = aio.RedisMutex(url + BATCH, expiry=EXPIRY, block_time=EXPIRY)
 
+    def lock(self, key: str) -> Any:
+        return self.mutex.acquire(key)
+
     async def acquire(self, key: str) -> Any:
         return await self.mutex.acquire(key)
 
@@ -151,35 +168,39 @@ class Asyncio(AsyncLibrary):
         await held.release()
 
 
-@functools.lru_cache(maxsize=2000)
-def reused(make: Callable[[str], Any], key: str, thread: int) -> Any:
-    """A peer's lock object. Each thread keeps one for a key, as a careful user would."""
-    return make(key)
-
-
 class RedisPy(Library):
-    def make(self, key: str) -> Any:
+    def lock(self, key: str) -> Any:
         return self.client.lock(key, timeout=EXPIRY)
 
-    async def acquire(self, key: str) -> Any:
-        lock = reused(self.make, key, threading.get_ident())
-        assert lock.acquire()
-        return lock
+
+class Lock(Library):
+    timeout = EXPIRY
+
+    def lock(self, key: str) -> Any:
+        return self.client.lock(key, timeout=self.timeout, lock_class=redismutex.Lock)
 
 
-class Lock(RedisPy):
-    def make(self, key: str) -> Any:
-        return redismutex.Lock(self.client, key, timeout=EXPIRY)
+class ShortLock(Lock):
+    timeout = 5
 
 
-class PythonRedisLock(RedisPy):
-    def make(self, key: str) -> Any:
+class PythonRedisLock(Library):
+    def lock(self, key: str) -> Any:
         return redis_lock.Lock(self.client, key, expire=EXPIRY)
+
+
+@functools.lru_cache(maxsize=2000)
+def reused(make: Callable[[str], Any], key: str, thread: int) -> Any:
+    """The object of a peer whose manual keeps one. Each thread has its own for a key."""
+    return make(key)
 
 
 class RedisFifoLock(AsyncLibrary):
     def make(self, key: str) -> Any:
         return redis_fifo_lock.FifoLock(self.client, key, lease_ms=EXPIRY * 1000)
+
+    def lock(self, key: str) -> Any:
+        return reused(self.make, key, threading.get_ident()).hold()
 
     async def acquire(self, key: str) -> Any:
         lock = reused(self.make, key, threading.get_ident())
@@ -201,14 +222,27 @@ class Version1(Library):
     def make(self, key: str) -> Any:
         return redismutex.RedisMutex(self.client, expiry=EXPIRY, block_time=EXPIRY)
 
-    async def acquire(self, key: str) -> Any:
+    def lock(self, key: str) -> Any:
         return reused(self.make, key, threading.get_ident()).acquire_lock(key)
+
+    async def acquire(self, key: str) -> Any:
+        return self.lock(key)
 
     async def release(self, held: Any) -> None:
         held.release_lock()
 
 
-class SetNx(Library):
+class Floor(Library):
+    """Plain commands, without a lock object."""
+
+    async def turn(self, key: str) -> int:
+        held = await self.acquire(key)
+        acquired = now()
+        await self.release(held)
+        return acquired
+
+
+class SetNx(Floor):
     """The floor for free locks."""
 
     def __init__(self, url: str) -> None:
@@ -218,23 +252,20 @@ class SetNx(Library):
 
     async def acquire(self, key: str) -> Any:
         assert self.client.set(key, self.token, nx=True, px=EXPIRY * 1000)
-        return [key]
+        return key
 
-    async def acquire_many(self, keys: list[str]) -> list[Any]:
+    async def release(self, held: Any) -> None:
+        assert self.client.evalsha(self.digest, 1, held, self.token)
+
+    async def hold_all(self, keys: list[str]) -> None:
         pipeline = self.client.pipeline(transaction=False)
         for key in keys:
             pipeline.set(key, self.token, nx=True, px=EXPIRY * 1000)
         assert all(pipeline.execute())
-        return [keys]
-
-    async def release(self, held: Any) -> None:
-        if len(held) == 1:
-            assert self.client.evalsha(self.digest, 1, held[0], self.token)
-        else:
-            self.client.delete(*held)
+        self.client.delete(*keys)
 
 
-class Blpop(Library):
+class Blpop(Floor):
     """The floor for busy locks: the holder has the only element of a list."""
 
     async def acquire(self, key: str) -> Any:
@@ -251,6 +282,7 @@ LIBRARIES: dict[str, type[Library]] = {
     "wait_for_release=False": NotWaiting,
     "asyncio": Asyncio,
     "Lock": Lock,
+    "Lock, timeout=5": ShortLock,
     "redis-py": RedisPy,
     "python-redis-lock": PythonRedisLock,
     "redis-fifo-lock": RedisFifoLock,
@@ -261,10 +293,10 @@ LIBRARIES: dict[str, type[Library]] = {
 
 
 async def pairs(library: Library, key: str, length: int) -> list[int]:
-    await library.release(await library.acquire(key))
+    await library.turn(key)
     started, count = now(), 0
     while count == 0 or now() - started < length:
-        await library.release(await library.acquire(key))
+        await library.turn(key)
         count += 1
     return [(now() - started) // count]
 
@@ -273,10 +305,7 @@ async def wait(library: Library, key: str, clients: int, spread: int) -> list[in
     async def client(number: int) -> int:
         if spread:
             await library.sleep(spread * number / clients / 1e9)
-        held = await library.acquire(key)
-        acquired = now()
-        await library.release(held)
-        return acquired
+        return await library.turn(key)
 
     return await library.together([client(number) for number in range(clients)])
 
@@ -285,9 +314,7 @@ async def contend(library: Library, key: str, clients: int, start: int, end: int
     async def client() -> int:
         count = 0
         while now() < end:
-            held = await library.acquire(key)
-            count += start <= now() < end
-            await library.release(held)
+            count += start <= await library.turn(key) < end
         return count
 
     return await library.together([client() for _ in range(clients)])
@@ -296,22 +323,12 @@ async def contend(library: Library, key: str, clients: int, start: int, end: int
 async def many(library: Library, key: str, count: int) -> list[int]:
     keys = [f"{key}:{number}" for number in range(count)]
     started = now()
-    locks = await library.acquire_many(keys)
-    await library.release_many(locks)
+    await library.hold_all(keys)
     return [(now() - started) // count]
 
 
-async def fresh(library: Library, key: str, count: int) -> list[int]:
-    assert isinstance(library, RedisPy)
-    started = time.process_time_ns()
-    for _ in range(count):
-        with library.make(key):
-            pass
-    return [(time.process_time_ns() - started) // count]
-
-
 WORKLOADS: dict[str, Callable[..., Coroutine[Any, Any, list[int]]]] = {
-    work.__name__: work for work in (pairs, wait, contend, many, fresh)
+    work.__name__: work for work in (pairs, wait, contend, many)
 }
 
 

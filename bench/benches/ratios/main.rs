@@ -29,10 +29,10 @@ type Workload = (&'static str, fn(&BenchRun));
 const WORKLOADS: [Workload; 10] = [
     ("one-lock", peers::one_lock),
     ("hand-off", peers::hand_off),
-    ("contended-throughput", peers::contended),
+    (peers::CONTENDED, peers::contended),
     ("many-locks", peers::many_locks),
     ("idle-waiters", peers::idle_waiters),
-    ("new-lock", peers::new_lock),
+    ("tls", peers::tls),
     ("command-line", command_line::run),
     ("server-time", server_time::run),
     ("shares", shares::run),

@@ -12,6 +12,8 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 const PAIRS: u32 = 1000;
 /// How many waiters arrive together, and how many are timed as they take the lock.
 const WAVE: usize = 1000;
+/// Each waiter rechecks once, soon after it has queued. Turns are timed after those requests.
+const TIME_TO_RECHECK: Duration = Duration::from_secs(2);
 
 /// Only the first of `counts` in a quick run, otherwise all.
 fn wanted<'a>(run: &BenchRun, counts: &'a [usize]) -> &'a [usize] {
@@ -196,6 +198,7 @@ fn waiters(url: &str, count: usize) {
     }
     tell([resident().saturating_sub(before)]);
     told();
+    runtime.block_on(async { tokio::time::sleep(TIME_TO_RECHECK).await });
     let started = Instant::now();
     runtime.block_on(async {
         first.release().await.expect("still ours");

@@ -26,8 +26,6 @@ const ROOMY: usize = 100_000;
 #[derive(Clone, Copy)]
 enum Lock {
     Mutex,
-    /// The mutex with the scripts of the release dbbe4cf, which had no shares.
-    ReleasedMutex,
     /// A semaphore with this limit.
     Semaphore(usize),
     /// The baseline for a semaphore: see [`sorted_set_acquire`].
@@ -45,34 +43,36 @@ enum Work {
 }
 
 pub(crate) fn run(run: &BenchRun) {
-    use Lock::{Mutex, ReleasedMutex, Semaphore, SortedSet};
-    let server = Server::start();
-    subscribe(&server);
+    use Lock::{Mutex, Semaphore, SortedSet};
     let among = |holders| Work::Pair { holders };
     let (free, short, long) = (among(0), Work::HandOff { keys: BATCH }, Work::HandOff { keys: 1 });
     let (ten, roomy) = (Semaphore(10), Semaphore(ROOMY));
-    for (case, ours, name, baseline) in [
-        ("mutex", (Mutex, free), "before shares", (ReleasedMutex, free)),
-        ("mutex hand-off", (Mutex, short), "before shares", (ReleasedMutex, short)),
-        ("sole share", (ten, free), "mutex", (Mutex, free)),
-        ("hand-off, 1 waiter", (ten, short), "mutex", (Mutex, short)),
-        ("hand-off, 100 waiters", (ten, long), "mutex", (Mutex, long)),
-        ("among 10 holders", (roomy, among(10)), "sorted set", (SortedSet, among(10))),
-        ("among 1000 holders", (roomy, among(1000)), "among 10", (roomy, among(10))),
-        ("among 20000 holders", (roomy, among(20_000)), "among 10", (roomy, among(10))),
-    ] {
-        let mut ours = Subject::new(&server, "ours", ours);
-        let mut baseline = Subject::new(&server, "base", baseline);
-        // Rounds are short, so that both sides meet the same load. The first one warms up.
-        let rounds: Vec<_> =
-            (0..=run.rounds * 2).map(|_| (ours.round(), baseline.round())).collect();
-        let times: Vec<_> = rounds[1..].iter().map(|(ours, base)| (ours.us, base.us)).collect();
+    // Each case has the name of its baseline, unless it is only a baseline itself.
+    let cases = [
+        ("mutex", Mutex, free, None),
+        ("mutex hand-off", Mutex, short, None),
+        ("sorted set", SortedSet, among(10), None),
+        ("sole share", ten, free, Some("mutex")),
+        ("hand-off, 1 waiter", ten, short, Some("mutex hand-off")),
+        ("hand-off, 100 waiters", ten, long, Some("mutex hand-off")),
+        ("among 10 holders", roomy, among(10), Some("sorted set")),
+        ("among 1000 holders", roomy, among(1000), Some("among 10 holders")),
+        ("among 20000 holders", roomy, among(20_000), Some("among 10 holders")),
+    ];
+    let mut subjects = cases.map(|(_, lock, work, _)| Subject::new(lock, work));
+    // All cases share short rounds, so that they meet the same load. The first round warms up.
+    let rounds: Vec<_> =
+        (0..=run.rounds * 2).map(|_| subjects.each_mut().map(Subject::round)).collect();
+    drop(subjects);
+    for (ours, (case, _, _, baseline)) in cases.into_iter().enumerate() {
+        let Some(name) = baseline else { continue };
+        let base = cases.iter().position(|it| it.0 == name).expect("a listed baseline");
+        let times: Vec<_> = rounds[1..].iter().map(|it| (it[ours].us, it[base].us)).collect();
         run.compared(case, name, PairedTimes::of(&times));
-        let (ours, baseline) = rounds[1];
-        run.figure(case, ours.commands, 0, &format!("commands ({name}: {:.0})", baseline.commands));
-        server.admin().flush_all();
+        let unit = format!("commands ({name}: {:.0})", rounds[1][base].commands);
+        run.figure(case, rounds[1][ours].commands, 0, &unit);
     }
-    crate::runtime().block_on(idle_waiters(run, &server));
+    crate::runtime().block_on(idle_waiters(run, &Server::start()));
 }
 
 /// Measures the request rate of a full semaphore with a hundred waiters.
@@ -107,29 +107,30 @@ struct Usage {
     commands: f64,
 }
 
-/// One side of a comparison. Acquisitions are numbered, and released in that order.
+/// One case, on a server of its own. Acquisitions are numbered, and released in that order.
 struct Subject {
     connection: Connection,
     lock: Lock,
     work: Work,
     keys: Vec<Arc<LockKeys>>,
-    /// The digests of the baselines' scripts.
-    released_acquire: String,
-    released_release: String,
+    /// The digest of the baseline's script.
     sorted_set_acquire: String,
     /// The acquisitions that hold the locks.
     held: Range<usize>,
+    _server: Server,
 }
 
 impl Subject {
     /// Loads the scripts, and acquires the locks for the holders that `work` begins with.
-    fn new(server: &Server, name: &str, (lock, work): (Lock, Work)) -> Self {
+    fn new(lock: Lock, work: Work) -> Self {
+        let server = Server::start();
+        subscribe(&server);
         let (keys, holders) = match (work, lock) {
             (Work::Pair { holders }, _) => (1, holders),
             (Work::HandOff { keys }, Lock::Semaphore(limit)) => (keys, keys * limit),
             (Work::HandOff { keys }, _) => (keys, keys),
         };
-        let keys = (0..keys).map(|number| LockKeys::of(format!("{name}:{number}").as_bytes()));
+        let keys = (0..keys).map(|number| LockKeys::of(format!("lock:{number}").as_bytes()));
         let keys = keys.map(|keys| keys.expect("a key").into()).collect();
         let mut connection = connect(&*server.url());
         let mut load =
@@ -138,14 +139,13 @@ impl Subject {
             load(redis::Script::new(script.source()));
         }
         let mut subject = Self {
-            released_acquire: load(redis::Script::new(&released("acquire.lua"))),
-            released_release: load(redis::Script::new(&released("release.lua"))),
             sorted_set_acquire: load(sorted_set_acquire()),
             held: 0..holders,
             connection,
             lock,
             work,
             keys,
+            _server: server,
         };
         let mut pipeline = redis::pipe();
         (0..holders).for_each(|number| subject.acquire(&mut pipeline, number, false));
@@ -236,10 +236,6 @@ impl Subject {
         let (script, key) = (request.script(), request.keys.lock.as_bytes());
         match self.lock {
             Lock::Mutex | Lock::Semaphore(_) => call(pipeline, script.digest(), script, &request),
-            Lock::ReleasedMutex if is_release => {
-                call(pipeline, &self.released_release, script, &request);
-            }
-            Lock::ReleasedMutex => call(pipeline, &self.released_acquire, script, &request),
             Lock::SortedSet if is_release => {
                 pipeline.cmd("ZREM").arg(key).arg(&*token(number));
             }
@@ -249,16 +245,4 @@ impl Subject {
             }
         }
     }
-}
-
-/// A script of the release dbbe4cf, assembled for a server without failover.
-fn released(name: &str) -> String {
-    let path = format!("{}/../compat/dbbe4cf/lua/{name}", env!("CARGO_MANIFEST_DIR"));
-    let resolve = |line: &str| match line.trim().strip_prefix("--#include ") {
-        Some("gate.lua") => String::new(),
-        Some(part) => released(part),
-        None => line.to_owned(),
-    };
-    let file = std::fs::read_to_string(path).expect("a released script");
-    file.split_inclusive('\n').map(resolve).collect()
 }

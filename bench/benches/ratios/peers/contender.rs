@@ -1,5 +1,6 @@
 //! The libraries that are compared, and their worker processes.
 
+use super::CONTENDED;
 use redismutex_bench::results::{Language, Role};
 use redismutex_bench::worker::{self, Worker};
 use redismutex_testkit::{Server, random_key};
@@ -14,19 +15,30 @@ const PROCESSES: usize = 4;
 pub(super) const SET_NX: &str = "SET NX";
 pub(super) const BLPOP: &str = "BLPOP";
 
-/// Each library with its default poll interval in milliseconds, or 0 if the server wakes waiters.
+/// rslock pauses for a random whole number of milliseconds below its retry delay. A delay of 1 ms
+/// therefore retries at once, and one of 3 ms pauses for 1 ms on average.
+pub(super) const RSLOCK_1_MS: &str = "rslock, retry delay 1 ms";
+pub(super) const RSLOCK_3_MS: &str = "rslock, retry delay 3 ms";
+const SHORT_LOCK: &str = "Lock, timeout=5";
+/// The variants that differ from another library only while a lock is busy.
+const ONLY_CONTENDED: [&str; 3] = [RSLOCK_1_MS, RSLOCK_3_MS, SHORT_LOCK];
+
+/// Each library with its poll interval in milliseconds, or 0 if the server wakes waiters.
 /// The first of each language is the one in the page's leading table.
-const LIBRARIES: [(Language, &str, Role, u64); 19] = [
+const LIBRARIES: [(Language, &str, Role, u64); 22] = [
     (Language::Rust, "async", Role::Ours, 0),
     (Language::Rust, "async, drop", Role::Ours, 0),
     (Language::Rust, "blocking", Role::Ours, 0),
     (Language::Rust, "rslock", Role::Peer, 200),
+    (Language::Rust, RSLOCK_1_MS, Role::Peer, 1),
+    (Language::Rust, RSLOCK_3_MS, Role::Peer, 3),
     (Language::Rust, SET_NX, Role::Floor, 0),
     (Language::Rust, BLPOP, Role::Floor, 0),
     (Language::Python, "native", Role::Ours, 0),
     (Language::Python, "wait_for_release=False", Role::Ours, 0),
     (Language::Python, "asyncio", Role::Ours, 0),
     (Language::Python, "Lock", Role::Ours, 0),
+    (Language::Python, SHORT_LOCK, Role::Ours, 0),
     (Language::Python, "client", Role::Ours, 0),
     (Language::Python, "redis-py", Role::Peer, 100),
     (Language::Python, "python-redis-lock", Role::Peer, 0),
@@ -57,6 +69,14 @@ impl Contender {
             Self { language, name, role, poll, workers: Vec::new(), phases: 0 }
         };
         LIBRARIES.map(new).into()
+    }
+
+    /// Whether this library is measured in `workload`, whose floor is `floor`.
+    pub(super) fn enters(&self, workload: &str, floor: &str) -> bool {
+        match self.role {
+            Role::Floor => self.name == floor,
+            _ => workload == CONTENDED || !ONLY_CONTENDED.contains(&self.name),
+        }
     }
 
     /// Starts the workers unless they are running, and has each take a lock through every URL.

@@ -1,5 +1,6 @@
 //! The Rust libraries and floors, behind one interface.
 
+use super::contender::{RSLOCK_1_MS, RSLOCK_3_MS};
 use redis::Connection;
 use redismutex::{Guard, RedisMutex, blocking};
 use redismutex_bench::floor::{compare_and_delete, connect};
@@ -40,7 +41,7 @@ pub(super) enum Held {
 }
 
 pub(super) fn is_async(name: &str) -> bool {
-    matches!(name, "async" | "async, drop" | "rslock")
+    matches!(name, "async" | "async, drop" | "rslock" | RSLOCK_1_MS | RSLOCK_3_MS)
 }
 
 impl Library {
@@ -58,6 +59,13 @@ impl Library {
                 Self::Blocking(builder.connect().expect("a mutex"))
             }
             "rslock" => Self::Rslock(rslock::LockManager::new(vec![url])),
+            RSLOCK_1_MS | RSLOCK_3_MS => {
+                let mut manager = rslock::LockManager::new(vec![url]);
+                let delay = Duration::from_millis(if name == RSLOCK_1_MS { 1 } else { 3 });
+                // rslock does not pause after its last try, so the tries must not run out.
+                manager.set_retry(u32::MAX, delay);
+                Self::Rslock(manager)
+            }
             "SET NX" => Self::SetNx(connect(url).into(), compare_and_delete()),
             "BLPOP" => Self::Blpop { url: url.to_owned(), pool: Mutex::default() },
             other => panic!("no such library: {other}"),

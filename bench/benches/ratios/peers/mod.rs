@@ -4,17 +4,17 @@
 
 mod contender;
 mod library;
-mod new_lock;
+mod tls;
 mod worker;
 
 pub(crate) use contender::versions;
-pub(crate) use new_lock::new_lock;
+pub(crate) use tls::tls;
 pub(crate) use worker::serve;
 
 use crate::BenchRun;
 use contender::{BLPOP, Contender, SET_NX};
 use redismutex_bench::relay::Relay;
-use redismutex_bench::results::{Language, Measurement, Role, Series};
+use redismutex_bench::results::{Language, Measurement, Series};
 use redismutex_bench::rounds::median;
 use redismutex_bench::worker::now;
 use redismutex_testkit::Server;
@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+pub(crate) const CONTENDED: &str = "contended-throughput";
 const LOCKS: usize = 1000;
 const WAITERS: usize = 100;
 /// How long one waiter, and how long all of [`WAITERS`], may take to begin waiting.
@@ -49,7 +50,7 @@ impl Field {
 type Round = Result<(f64, Vec<(&'static str, f64)>), String>;
 
 pub(crate) fn one_lock(run: &BenchRun) {
-    compare(run, 15, SET_NX, |contender, url| {
+    compare(run, 11, SET_NX, |contender, url| {
         let key = contender.free_lock(&run.server);
         contender.workers[0].say(&format!("pairs {url} {key} 60000000"));
         Ok((contender.workers[0].number()? as f64 / 1e3, Vec::new()))
@@ -57,7 +58,7 @@ pub(crate) fn one_lock(run: &BenchRun) {
 }
 
 pub(crate) fn hand_off(run: &BenchRun) {
-    compare(run, 9, BLPOP, |contender, url| {
+    compare(run, 7, BLPOP, |contender, url| {
         let time = repeat(Duration::from_millis(100), || {
             let key = contender.free_lock(&run.server);
             queue(contender, url, &key, 1)?;
@@ -142,7 +143,7 @@ fn idle_loads(run: &BenchRun) -> BTreeMap<(Language, &'static str), Load> {
         Ok(vec![("idle commands/s", rate), ("connections", connections as f64)])
     };
     let loads = std::thread::scope(|scope| {
-        let contenders = field.contenders.iter_mut().filter(|it| it.name != SET_NX);
+        let contenders = field.contenders.iter_mut().filter(|it| it.enters(run.workload, BLPOP));
         let threads = contenders.map(|it| ((it.language, it.name), scope.spawn(|| watch(it))));
         let threads = Vec::from_iter(threads).into_iter();
         threads.map(|(name, thread)| (name, thread.join().expect("no panic"))).collect()
@@ -196,7 +197,7 @@ fn compare(
     let Field { relay, contenders } = &mut *run.field.borrow_mut();
     let urls = [run.server.url(), relay.url()];
     let mut entries = Vec::new();
-    for contender in contenders.iter_mut().filter(|it| it.role != Role::Floor || it.name == floor) {
+    for contender in contenders.iter_mut().filter(|it| it.enters(run.workload, floor)) {
         let started = contender.start(&run.server, &urls);
         entries.push((contender, started.map(|()| [Vec::new(), Vec::new()])));
     }

@@ -11,8 +11,6 @@
 //!   It prints the times of the acquisitions.
 //! - `contend CLIENTS START END` prints how often each client acquired between the two times.
 //! - `many COUNT` acquires that many locks, releases them, and prints the time for each.
-//! - `fresh COUNT`, only in Python, makes, acquires and releases that many lock objects, and prints
-//!   the process's CPU time for each.
 
 use super::library::{Library, finish, is_async};
 use redismutex_bench::worker::{now, tell};

@@ -1,5 +1,4 @@
-//! New lock: the client's CPU time for a lock object that is used once, on a `rediss://` client
-//! that trusts the system's authorities.
+//! TLS: one lock in Python, on a `rediss://` client that trusts the system's authorities.
 
 use super::contender::Contender;
 use crate::BenchRun;
@@ -11,9 +10,9 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-const LOCKS: u32 = 500;
+const ROUND: Duration = Duration::from_millis(100);
 
-pub(crate) fn new_lock(run: &BenchRun) {
+pub(crate) fn tls(run: &BenchRun) {
     let file = |name| run.server.dir().join(name).display().to_string();
     let (certificate, key, bundle) = (file("cert.pem"), file("key.pem"), file("bundle.pem"));
     let request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=bench \
@@ -37,19 +36,21 @@ pub(crate) fn new_lock(run: &BenchRun) {
         .arg("tls-key-file", key)
         .start();
 
-    let line = format!("fresh rediss://127.0.0.1:{} {} {LOCKS}", port.number(), random_key());
-    let [ours, baseline] = ["Lock", "redis-py"].map(|name| {
+    let url = format!("rediss://127.0.0.1:{}", port.number());
+    let start = |name| {
         let is_wanted = |it: &Contender| it.language == Language::Python && it.name == name;
         let mut command = Contender::all().into_iter().find(is_wanted).expect("listed").command();
         command.env("SSL_CERT_FILE", &bundle);
-        let (mut worker, line) = (Worker::start(command), &line);
+        let line = format!("pairs {url} {} {}", random_key(), ROUND.as_nanos());
+        let mut worker = Worker::start(command);
         worker.numbers().expect("the worker starts");
         move || {
-            worker.say(line);
+            worker.say(&line);
             Duration::from_nanos(worker.number().expect("the worker takes locks"))
         }
-    });
-    run.compared("Lock over TLS, CPU", "redis-py", alternate(run.rounds, ours, baseline));
+    };
+    let times = alternate(run.rounds, start("Lock"), start("redis-py"));
+    run.compared("one lock, Python Lock", "redis-py", times);
 }
 
 fn output(command: &mut Command) -> Vec<u8> {
