@@ -274,3 +274,17 @@ async def test_cancellation_leaves_none_held(awaited, conn, keys, other):
             await waiter
         await eventually_async(lambda: conn.exists(*keys) == 1)
         assert caught.traceback
+
+
+async def test_release_reports_a_loss_that_only_the_server_knows(mutex, awaited, conn, key, caplog):
+    mutex.prefix = awaited.prefix = f"{key}:"
+    first, second = mutex.acquire_all(["a", "b", "c"]), await awaited.acquire_all(["d", "e", "f"])
+    conn.mset({f"{key}:b": "other", f"{key}:e": "other"})
+    with pytest.raises(LockLost) as blocking:
+        first.release()
+    with pytest.raises(LockLost) as awaiting:
+        await second.release()
+    for error, name in (blocking.value, "b"), (awaiting.value, "e"):
+        assert error.key == f"{key}:{name}" and mutex.locked(error.key)
+        assert caplog.text.count(f"lost '{key}:{name}'") == 1
+    assert conn.exists(*first.keys, *second.keys) == 2

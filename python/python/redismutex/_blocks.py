@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import weakref
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from types import FrameType
@@ -39,12 +39,13 @@ def _is_with_statement(frame: FrameType) -> bool:
 _blocks: ContextVar[tuple[tuple[ControlFlow, weakref.ref[Any]], ...]] = ContextVar("redismutex_blocks", default=())
 
 
-def enter_block(guard: Any) -> None:
-    """Records that the running thread or task has entered a `with` block of `guard`."""
+def enter_block(*guards: Any) -> None:
+    """Records that the running thread or task has entered one `with` block of `guards`."""
     if not _is_with_statement(sys._getframe(1)):
         return
     unreleased = [block for block in _blocks.get() if not getattr(block[1](), "_done", True)]
-    _blocks.set((*unreleased, (ControlFlow(), weakref.ref(guard))))
+    flow = ControlFlow()
+    _blocks.set((*unreleased, *[(flow, weakref.ref(guard)) for guard in guards]))
 
 
 def enclosing_tokens(name: Name) -> list[str]:
@@ -57,6 +58,13 @@ def enclosing_tokens(name: Name) -> list[str]:
         if guard is not None and not guard._done and flow.is_here() and as_bytes(guard.key) == as_bytes(name):
             tokens.append(guard.value)
     return tokens
+
+
+def enclosed(names: Iterable[Name]) -> list[Name]:
+    """Those of `names` that may have `enclosing_tokens`, found in one pass over the blocks."""
+    guards = (reference() for _, reference in _blocks.get())
+    entered = {as_bytes(guard.key) for guard in guards if guard is not None and not guard._done}
+    return [name for name in names if as_bytes(name) in entered] if entered else []
 
 
 def is_held_under(holder: Optional[Record], tokens: list[str]) -> bool:

@@ -203,6 +203,9 @@ class Guard(_NativeGuard):
         """Records the exit code of the period's run on the server."""
 
     def release(self) -> None: ...
+    @staticmethod
+    def release_all(guards: list[Guard]) -> list[Exception | None]:
+        """Releases `guards` of one connection together, and returns the error of each."""
 
 # --- Native transport, asyncio
 
@@ -261,6 +264,8 @@ class AsyncGuard(_NativeGuard):
     def downgrade(self) -> Operation: ...
     def note_end(self, exit_code: int) -> Operation: ...
     def release(self) -> Operation: ...
+    def release_all(self, guards: list[AsyncGuard]) -> Operation:
+        """Like `Guard.release_all`, for `guards` of this guard's connection."""
 
 # --- State machines for the client transport
 

@@ -11,7 +11,7 @@ from types import TracebackType
 from typing import Any, Callable, Literal, Optional, TypeVar, Union, cast
 
 from . import _calls, _log
-from ._blocks import enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
+from ._blocks import enclosed, enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
 from ._calls import Call, Transport
 from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
 from ._compat.redis_py_lock import BaseLock, Token
@@ -390,7 +390,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         token, since, grants = self._token(), _log.now(), request.grants
         try:
             missing = request.reenter(Guard)
-            nested = {name for name in missing if await self._is_inside_block_of(name)}
+            nested = {name for name in enclosed(missing) if await self._is_inside_block_of(name)}
             for names, settings in request.batches(missing, nested):
                 grants.extend(await self._request_grant(_calls.AcquireAll(names, token), settings))
             for key, grant in zip(request.requested, grants):

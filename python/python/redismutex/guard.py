@@ -120,7 +120,12 @@ class Holding:
             lease_log().add(self)
 
     def _enter(self) -> None:
-        """Begins a `with` block. Raises if the block's body would run without the lock."""
+        """Begins a `with` block."""
+        self._claim_for_block()
+        enter_block(self)
+
+    def _claim_for_block(self) -> None:
+        """Raises if the body of a `with` block would run without the lock."""
         if self._done:
             self._raise_released()
         if self._entered:
@@ -131,7 +136,6 @@ class Holding:
             _log.lost(self)
             raise LockLost(f"{self.key!r} was lost before the block began", self.key)
         self._entered = True  # type: ignore[misc]  # a slot of the subclasses
-        enter_block(self)
 
     def _give_back(self) -> None:
         """Releases the lock in the background, as if the guard were dropped."""

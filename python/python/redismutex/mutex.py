@@ -11,7 +11,7 @@ from types import TracebackType
 from typing import Any, Callable, Optional, TypeVar, Union, cast, overload
 
 from . import _calls, _core, _log
-from ._blocks import enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
+from ._blocks import enclosed, enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
 from ._calls import Call, Transport
 from ._compat.held_mutex import BlockingLockMixin, HeldMutex
 from ._compat.stack import HeldLock, ThreadStacks
@@ -259,8 +259,8 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         Raises the errors of `acquire`, whose `key` is the key that failed, and `LockLost` if one
         key is lost during the wait for another.
 
-        Free keys on one server take one round trip. The client transport, and a subclass with its
-        own `generate_unique_id`, take one for each key. So do `extend` and `release`.
+        Free keys on one server take one round trip, and so does their release. `extend` and the
+        client transport take one for each key, as does acquiring with an own `generate_unique_id`.
         """
         share = self._call_share(limit, permits, shared)
         return self._acquire_all(
@@ -554,7 +554,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         token, since, grants = self._token(), _log.now(), request.grants
         try:
             missing = request.reenter(Guard)
-            nested = {name for name in missing if self._is_inside_block_of(name)}
+            nested = {name for name in enclosed(missing) if self._is_inside_block_of(name)}
             for names, settings in request.batches(missing, nested):
                 self._request_grant(_calls.AcquireAll(names, token), settings, grants.extend)
             for key, grant in zip(request.requested, grants):

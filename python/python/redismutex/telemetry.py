@@ -106,37 +106,37 @@ class _MeasuredGrant:
     """Wraps a grant to record its end, whether it is released, leaked or dropped."""
 
     def __init__(self, grant: Any, to: _Instruments, attributes: Attributes) -> None:
-        self._grant, self._to, self._attributes = grant, to, attributes
+        self.unmeasured, self._to, self._attributes = grant, to, attributes
         self._since: Optional[float] = _log.now()
         to.acquired.add(1, attributes)
         to.held.add(1, attributes)
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._grant, name)
+        return getattr(self.unmeasured, name)
 
     def release(self) -> Any:
         """For asyncio, returns a coroutine, and the hold ends when that completes."""
         with ExitStack() as ending:
             ending.enter_context(self._released())
-            released = self._grant.release()
+            released = self.unmeasured.release()
             return _awaited(released, ending.pop_all()) if inspect.iscoroutine(released) else released
 
     @contextmanager
     def _released(self) -> Iterator[None]:
-        is_lost = self._grant.is_lost()
+        is_lost = self.unmeasured.is_lost()
         try:
             yield
         except LockLost:
             is_lost = True
             raise
         finally:
-            self._end(is_lost)
+            self.end(is_lost)
 
     def leak(self) -> None:
-        self._end(self._grant.is_lost())
-        self._grant.leak()
+        self.end(self.unmeasured.is_lost())
+        self.unmeasured.leak()
 
-    def _end(self, is_lost: bool) -> None:
+    def end(self, is_lost: bool) -> None:
         since, self._since = self._since, None
         if since is not None:
             self._to.held.add(-1, self._attributes)
@@ -145,7 +145,7 @@ class _MeasuredGrant:
                 self._to.lost.add(1, self._attributes)
 
     def __del__(self) -> None:
-        self._end(self._grant.is_lost())
+        self.end(self.unmeasured.is_lost())
 
 
 async def _awaited(released: Coroutine[Any, Any, Any], ending: ExitStack) -> Any:

@@ -15,7 +15,7 @@
 mod flight;
 mod guard;
 mod leader;
-mod multi_guard;
+pub(crate) mod multi_guard;
 mod repeat;
 mod server;
 

@@ -3,7 +3,7 @@
 use super::{Guard, wait};
 use crate::guard::inner::GuardInner;
 use crate::guard::multi::multi_guard_getters;
-use crate::mutex::acquire_all::{extend_all, lease_of, release_all};
+use crate::mutex::acquire_all::{extend_all, lease_of, release_all, release_each};
 use crate::{Error, Fence, Lease};
 use std::fmt;
 use std::time::Duration;
@@ -57,6 +57,16 @@ impl MultiGuard {
         let client = self.guards[0].0.client.clone();
         wait(&client, release_all(self.guards.into_iter().map(|guard| guard.0).collect()))
     }
+}
+
+/// Releases `guards` of one connection together, and returns the result of each.
+///
+/// # Errors
+/// [`Error::Interrupted`], after which the releases continue in the background.
+pub fn release_all_blocking(guards: Vec<Guard>) -> Result<Vec<Result<(), Error>>, Error> {
+    let Some(client) = guards.first().map(|it| it.0.client.clone()) else { return Ok(Vec::new()) };
+    let guards = guards.into_iter().map(|guard| guard.0).collect();
+    wait(&client, async { Ok(release_each(guards).await) })
 }
 
 impl fmt::Debug for MultiGuard {

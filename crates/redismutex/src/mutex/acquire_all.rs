@@ -123,9 +123,13 @@ pub(crate) async fn extend_all(
 }
 
 pub(crate) async fn release_all(guards: Vec<GuardInner>) -> Result<(), Error> {
-    let Some(client) = guards.first().map(|guard| guard.client.clone()) else { return Ok(()) };
-    let releases = guards.into_iter().map(GuardInner::release).collect();
-    worst(join_all(&client, releases).await)
+    worst(release_each(guards).await)
+}
+
+/// Releases `guards` of one client together, and returns the result of each.
+pub(crate) async fn release_each(guards: Vec<GuardInner>) -> Vec<Result<(), Error>> {
+    let Some(client) = guards.first().map(|guard| guard.client.clone()) else { return Vec::new() };
+    join_all(&client, guards.into_iter().map(GuardInner::release).collect()).await
 }
 
 /// As [`release_all`], but a failed release is not an error if the work ended within the lease.

@@ -4,6 +4,8 @@
 use crate::net::config::Topology;
 use redismutex_core::Deployment;
 
+#[cfg(feature = "blocking")]
+pub use crate::blocking::multi_guard::release_all_blocking;
 pub use crate::mutex::detached::flush_releases;
 pub use crate::net::config::pem::Pem;
 pub use crate::net::config::text_file::{describe_file, read_text};
@@ -22,6 +24,11 @@ pub mod pause;
 /// makes it look for their replies.
 pub fn is_releasing(mutex: &crate::RedisMutex) -> bool {
     mutex.0.client.is_releasing()
+}
+
+/// Releases `guards` of one connection together, and returns the result of each.
+pub async fn release_all(guards: Vec<crate::Guard>) -> Vec<Result<(), crate::Error>> {
+    crate::mutex::acquire_all::release_each(guards.into_iter().map(|guard| guard.0).collect()).await
 }
 
 /// A parsed URL without its secrets.

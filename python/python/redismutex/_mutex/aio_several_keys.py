@@ -10,7 +10,7 @@ from .._blocks import handle_release_error
 from .._settings import OnLost, Seconds
 from ..errors import MutexError, MutexUnlockError
 from .aio_guard import Guard, Lost
-from .several_keys import AllGrants, KeyRequest, MultiHolding
+from .several_keys import AllGrants, KeyRequest, MultiHolding, ReleaseBatch
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -55,7 +55,9 @@ class MultiGuard(MultiHolding[Guard]):
         continues in the background."""
         with self._releasing() as failures:
             self._end()
-            for guard in reversed(self._guards):
+            if batch := ReleaseBatch(self._guards, self._requested):
+                batch.report(await batch.release(), failures)
+            for guard in batch.others:
                 try:
                     await guard.release()
                 except MutexUnlockError as failure:

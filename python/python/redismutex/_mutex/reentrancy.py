@@ -66,6 +66,16 @@ class CountedGrant:
     def release(self) -> Any:
         return self._grant.release() if self._end() else self._raise_if_lost()
 
+    def end_if_last(self) -> Any:
+        """If no other acquisition needs the lock, ends this one and returns the grant to release.
+        Otherwise `None`."""
+        lock = self._lock
+        if lock is None or lock.process != os.getpid():
+            return None
+        with lock.mutex:
+            is_last = len(lock.acquisitions) == 1 and lock.pending_leak is None
+            return self._grant if is_last and self._end() else None
+
     def give_back(self) -> None:
         self._end()
         self._grant.give_back()

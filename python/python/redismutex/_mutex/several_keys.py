@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Callable, Generic, NoReturn, Optional, TypeVar, cast
 
-from .. import _core
-from .._blocks import handle_release_error, refusal, self_wait_error
+from .. import _core, _log
+from .._blocks import enter_block, handle_release_error, refusal, self_wait_error
 from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_list, key_name, mark_key
 from .._settings import WHOLE_LOCK, OnLost, Seconds
 from .._types import NativeSettings, ShareOptions
@@ -122,6 +122,47 @@ class _ByKey(dict[Any, V]):
         return dict, (list(self.items()),)
 
 
+class ReleaseBatch(Generic[G]):
+    """Divides guards into those that one native call releases, and the `others`."""
+
+    def __init__(self, guards: list[G], requested: set[G]) -> None:
+        self.others: list[G] = []
+        self._grants: dict[G, Any] = {}
+        # The first key goes last, so that its next holder finds the other keys free.
+        for guard in reversed(guards):
+            grant: Any = guard._grant
+            fits = guard in requested and hasattr(grant, "release_all") and grant.is_valid()
+            if fits and isinstance(grant, reentrancy.CountedGrant):
+                grant = grant.end_if_last()
+            if fits and grant is not None:
+                guard._done = True
+                self._grants[guard] = grant
+            else:
+                self.others.append(guard)
+
+    def __bool__(self) -> bool:
+        return bool(self._grants)
+
+    def release(self) -> Any:
+        """The error of each release, or `None`. For asyncio, an awaitable of that list."""
+        grants = [getattr(grant, "unmeasured", grant) for grant in self._grants.values()]
+        return grants[0].release_all(grants)
+
+    def report(self, errors: list[Optional[MutexError]], failures: list[MutexUnlockError]) -> None:
+        """Adds the `errors` of lost or released locks to `failures`, and raises any other."""
+        for (guard, grant), error in zip(self._grants.items(), errors):
+            if hasattr(grant, "unmeasured"):
+                grant.end(is_lost=isinstance(error, LockLost))
+            if isinstance(error, LockLost):
+                mark_key(error, is_prefixed(guard.key))
+                _log.lost(guard)
+            if isinstance(error, MutexUnlockError):
+                failures.append(error)
+        for error in errors:
+            if error is not None and not isinstance(error, MutexUnlockError):
+                raise error
+
+
 class MultiHolding(Generic[G]):
     """The base class of the blocking and the asyncio `MultiGuard`."""
 
@@ -129,6 +170,8 @@ class MultiHolding(Generic[G]):
         self._guards: list[G] = [request.guards[name] for name in sorted(request.guards)]
         passed = sorted(request.names.items(), key=lambda item: item[1])
         self._by_key: dict[Any, G] = {key: request.guards[name] for key, name in passed}
+        # The guards that share a connection. A re-entered lock may come from another mutex.
+        self._requested = {request.guards[as_bytes(key)] for key in request.requested}
         self._on_lost: OnLost = on_lost
         self._done = False
         # `Lost` watches this attribute, as it does that of a single guard.
@@ -161,7 +204,8 @@ class MultiHolding(Generic[G]):
     def _enter(self) -> None:
         try:
             for guard in self._guards:
-                guard._enter()
+                guard._claim_for_block()
+            enter_block(*self._guards)
         except LockLost:
             # No `__exit__` follows, so release the locks that are left.
             self._give_back()
@@ -234,8 +278,9 @@ class MultiGuard(_core.Block, MultiHolding[Guard]):
         """Releases all locks. Then raises `LockLost` if one was lost, and `MutexUnlockError` if
         they were already released."""
         with self._releasing() as failures:
-            # The first key goes last, so that its next holder finds the other keys free.
-            for guard in reversed(self._guards):
+            if batch := ReleaseBatch(self._guards, self._requested):
+                batch.report(batch.release(), failures)
+            for guard in batch.others:
                 try:
                     guard.release()
                 except MutexUnlockError as failure:

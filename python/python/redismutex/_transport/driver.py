@@ -103,3 +103,6 @@ class DrivenGrant:
 
     def release(self) -> Any:
         return self._run(self._guard.release())
+
+    def release_all(self, grants: list[DrivenGrant]) -> Any:
+        return self._run(self._guard.release_all([grant._guard for grant in grants]))

@@ -120,6 +120,29 @@ guard_class!(AsyncGuard, Guard, {
         }))
     }
 
+    /// Releases `guards` of this guard's connection together. The result is the exception of each,
+    /// or `None`.
+    fn release_all(&self, py: Python<'_>, guards: Vec<Py<Self>>) -> PyResult<Operation> {
+        let mut cells = Vec::new();
+        for guard in guards {
+            guard.get().check_ownership(py)?;
+            cells.push((guard.get().cell.clone(), guard.get().key.clone()));
+        }
+        Ok(self.context.spawn(async move {
+            let (mut taken, mut keys) = (Vec::new(), Vec::new());
+            for (cell, key) in cells {
+                let guard = cell.take().await;
+                keys.push((key, guard.is_some()));
+                taken.extend(guard);
+            }
+            let mut results = redismutex::unstable::release_all(taken).await.into_iter();
+            let ends = keys.into_iter().map(move |(key, was_held)| {
+                unless_released(key, if was_held { results.next() } else { None })
+            });
+            outcome(Ok(ends), |py, ends| Ok(ends.map(|end| end(py).err()).collect::<Vec<_>>()))
+        }))
+    }
+
     fn leak(&self) {
         if self.context.owner.is_in_this_process() {
             self.cell.leak();

@@ -95,6 +95,15 @@ impl GuardCell {
     /// Runs `finish`, or queues it if a signal handler interrupted this thread's own call. Returns
     /// false if the guard was already released or leaked.
     pub(crate) fn finish(&self, finish: FinishFn) -> Result<bool, Error> {
+        self.finish_with(finish, finish)
+    }
+
+    /// Like [`finish`](Self::finish), but a guard that is available at once goes to `now`.
+    pub(crate) fn finish_with(
+        &self,
+        finish: FinishFn,
+        now: impl FnOnce(Guard) -> Result<(), Error>,
+    ) -> Result<bool, Error> {
         let mut usage = lock(&self.usage);
         if usage.is_by_this_thread() {
             let is_held = usage.finish.is_none();
@@ -104,7 +113,7 @@ impl GuardCell {
         drop(usage);
         self.finishing.store(true, Ordering::Relaxed);
         let guard = lock(&self.guard).take();
-        guard.map(finish).transpose().map(|ended| ended.is_some())
+        guard.map(now).transpose().map(|ended| ended.is_some())
     }
 
     /// Takes the guard without locking: in a forked child, the mutex may be locked forever.

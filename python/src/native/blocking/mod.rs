@@ -12,7 +12,7 @@ use crate::settings::ServerSettings;
 use crate::signals::{interruptible, interruptible_until};
 use guard_cell::{FinishFn, GuardCell};
 use pyo3::prelude::*;
-use redismutex::{Error, blocking};
+use redismutex::{Error, blocking, unstable};
 use std::sync::Arc;
 
 /// Keeps the connection open while a mutex, a configured copy of it or one of their guards lives.
@@ -88,6 +88,19 @@ guard_class!(Guard, blocking::Guard, {
         if was_held { Ok(()) } else { Err(already_released(py, &self.key)) }
     }
 
+    /// Releases `guards` of one connection together. Returns the exception of each, or `None`.
+    #[staticmethod]
+    fn release_all(py: Python<'_>, guards: Vec<Py<Self>>) -> PyResult<Vec<Option<PyErr>>> {
+        guards.iter().try_for_each(|guard| guard.get().check_ownership(py))?;
+        let were_held = interruptible(py, || release_together(&guards))?;
+        let failures = guards.into_iter().zip(were_held).map(|(guard, was_held)| match was_held {
+            Ok(true) => None,
+            Ok(false) => Some(already_released(py, &guard.get().key)),
+            Err(error) => Some(to_exception(py, &error)),
+        });
+        Ok(failures.collect())
+    }
+
     fn leak(&self, py: Python<'_>) {
         self.finish(py, |guard| {
             guard.leak();
@@ -131,6 +144,22 @@ impl Guard {
             let _ = py.detach(|| self.cell.finish(finish));
         }
     }
+}
+
+/// For each of `guards`, whether it was still held, or why its release failed.
+fn release_together(guards: &[Py<Guard>]) -> Result<Vec<Result<bool, Error>>, Error> {
+    let (mut places, mut taken, mut were_held) = (Vec::new(), Vec::new(), Vec::new());
+    for (place, guard) in guards.iter().enumerate() {
+        were_held.push(guard.get().cell.finish_with(blocking::Guard::release, |guard| {
+            places.push(place);
+            taken.push(guard);
+            Ok(())
+        }));
+    }
+    for (place, released) in places.into_iter().zip(unstable::release_all_blocking(taken)?) {
+        were_held[place] = released.map(|()| true);
+    }
+    Ok(were_held)
 }
 
 impl Drop for Guard {
