@@ -63,6 +63,9 @@ MUTEX_DEFAULT = MutexDefault.MUTEX_DEFAULT
 
 def seconds(name: str, value: Any, is_lease: bool = False) -> float:
     """Converts `value` to seconds, or raises an error that names the setting."""
+    if type(value) is float:
+        _core.check_seconds(name, value, is_lease)
+        return value
     if isinstance(value, timedelta):
         value = value.total_seconds()
     # `__float__` also admits `Decimal` and numpy numbers.
@@ -517,11 +520,12 @@ def takes(options: type) -> Callable[[C], C]:
         own = inspect.signature(init)
         added = (SETTINGS[name].replace(kind=inspect.Parameter.KEYWORD_ONLY) for name in options.__annotations__)
         signature = own.replace(parameters=[*list(own.parameters.values())[:-1], *added])
+        names = frozenset(signature.parameters)
 
         @wraps(init)
         def checked(*args: Any, **kwargs: Any) -> None:
             for name in kwargs:
-                if name not in signature.parameters:
+                if name not in names:
                     raise TypeError(f"{init.__qualname__}() got an unexpected keyword argument {name!r}")
             init(*args, **kwargs)
 

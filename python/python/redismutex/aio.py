@@ -58,6 +58,8 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
     `extend` that is still running.
     """
 
+    _is_async = True
+
     def _begin(self) -> None:
         self._stacks: weakref.WeakKeyDictionary[Any, HeldLockStack[Guard]] = weakref.WeakKeyDictionary()
         self._ready: Optional[tuple[event_loop.LoopConnections, Transport]] = None
@@ -442,11 +444,17 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         ready = self._ready
         if ready is not None and ready[0] is loop:
             return ready[1]
-        settings = self._native_settings()
-        if self._server is None:
-            transport: Transport = aio_native.through(self.redis, settings)
-        else:
-            transport = aio_native.to_server(loop, self._server, self.redis, settings)
+        template = self._template
+        transport: Optional[Transport] = template and template.transport and template.transport(loop)
+        if transport is None:
+            settings = self._native_settings()
+            if self._server is None:
+                transport = aio_native.through(self.redis, settings)
+            else:
+                transport = to_server = aio_native.to_server(loop, self._server, self.redis, settings)
+                # `to_server` has to see each use of a credential provider, to end idle connections.
+                if template is not None and self._server["credentials"] is None:
+                    template.transport = to_server.weakly(settings)
         self._ready = (loop, transport)
         return transport
 

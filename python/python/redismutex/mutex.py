@@ -609,6 +609,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         """Builds and caches the transport for the current settings and process."""
         if self._patch_state is not patches.state():
             self._select_transport()
+        template = self._template
         if self._server is None:
             ready: Transport = through_client(ClientTransport, self.redis, self._native_settings())
         else:
@@ -616,6 +617,8 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             self._base = native.mutex_for(self._server, native.owner_of(self.redis), settings)
             ready = self._base.configured(settings)
         self._ready = ready
+        if template is not None:
+            template.state["_ready"] = ready
         return ready
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from functools import cache
 from importlib import util
 from typing import Any
@@ -32,9 +31,13 @@ class DefaultScript:
 def replaced_script(lock: Any, action: str) -> str:
     """The name of the attribute that replaces the script for `action`; empty if there is none."""
     for name in f"lua_{action}", f"LUA_{action.upper()}_SCRIPT":
-        found = inspect.getattr_static(lock, name)
-        if found is not None and not isinstance(found, DefaultScript):
-            return name
+        # Not `getattr`, which would register the default script, nor the slow `getattr_static`.
+        for owner in lock, *type(lock).__mro__:
+            if name in owner.__dict__:
+                found = owner.__dict__[name]
+                if found is not None and type(found) is not DefaultScript:
+                    return name
+                break
     return ""
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Uni
 
 from .. import _calls, _core, _log
 from .._blocks import is_held_under, keeping_cancellation, self_wait_error
-from .._frameworks.common import renewing
+from .._frameworks.common import renewed_expiry
 from .._keys import KeyLike, Name, as_bytes, key_name
 from .._redis_py import detection, proxies
 from .._runtime.lease_log import kept_guards
@@ -32,6 +32,7 @@ from ..errors import (
 )
 from ..guard import Guard
 from . import redis_py_hooks as hooks
+from .prepared import mutex_for
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -92,8 +93,6 @@ class BaseLock:
 
         The other settings are those of `RedisMutex`. `expiry` is the lease of a lock without a
         `timeout`, 30 s by default. With a `timeout`, it is the longest that a waiter is handed."""
-        if self._module == "lock" and detection.is_async_client(redis):
-            raise TypeError("an asyncio client needs redismutex.aio.Lock, not redismutex.Lock")
         self.name = name
         self.timeout = timeout
         self.sleep = sleep
@@ -101,13 +100,12 @@ class BaseLock:
         self.blocking_timeout = blocking_timeout
         self.thread_local: bool = bool(thread_local)
         self.raise_on_release_error = raise_on_release_error
-        self._on_pause = choice(OnPause, "on_pause", on_pause)
+        self._on_pause = on_pause if on_pause == "return_false" else choice(OnPause, "on_pause", on_pause)
         # Not a subclass of `threading.local`, which gevent may replace after this import.
         self.local: Any = threading.local() if thread_local else SimpleNamespace()
         self.local.token = None
         delay = _duration("sleep", sleep)
-        self._mutex = self._mutex_class(redis, block_time=None, delay=delay, renew=not timeout, **settings)
-        self._mutex._notices_del = True
+        self._mutex = mutex_for(self._mutex_class, redis, delay, not timeout, settings)
         if self._is_overridden("register_scripts") and self._can_use("register_scripts"):
             self.register_scripts()
 
@@ -158,7 +156,7 @@ class BaseLock:
         expiry, timeout = seconds("expiry", mutex.expiry), self._timeout()
         if timeout is None and isinstance(mutex._expiry, UnsetInt):
             # redis-py's lock never ends here, so its users do not expect a stall to end it.
-            expiry = renewing({"longest_lease": mutex._longest_lease()})["expiry"]
+            expiry = renewed_expiry(mutex._longest_lease())
         lease = expiry if timeout is None else max(timeout, _SHORTEST_FIRST_LEASE_SECONDS)
         # A waiter is handed a short lease, so that a dead one does not cost a long timeout.
         request, is_exact = partial(mutex.try_acquire, self.name, expiry=lease), lease == timeout
@@ -319,8 +317,11 @@ class BaseLock:
         """Ends a `with` block by the public `release`, which a subclass may override. As in
         redis-py, its failure replaces the block's `error`, unless that is to stop the caller."""
         try:
-            with keeping_cancellation(error):
+            if error is None:
                 yield release
+            else:
+                with keeping_cancellation(error):
+                    yield release
         except self._errors().LockError as failure:
             if self.raise_on_release_error:
                 raise

@@ -7,7 +7,7 @@ from typing import Any, Optional
 
 from .._keys import Key
 from .._log import logger
-from .._settings import check_settings, seconds
+from .._settings import Seconds, check_settings, seconds
 from ..errors import MutexConfigError
 from ..guard import Holder
 
@@ -15,12 +15,16 @@ from ..guard import Holder
 _EXPIRY_SECONDS = 30.0
 
 
+def renewed_expiry(longest_lease: Optional[Seconds]) -> float:
+    """The default `expiry` of a renewed lock."""
+    if longest_lease is None:
+        return _EXPIRY_SECONDS
+    return min(_EXPIRY_SECONDS, seconds("longest_lease", longest_lease))
+
+
 def renewing(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Validates `RedisMutex` settings and adds the defaults for a renewed lock."""
-    expiry = _EXPIRY_SECONDS
-    if settings.get("longest_lease") is not None:
-        expiry = min(expiry, seconds("longest_lease", settings["longest_lease"]))
-    merged = {"renew": True, "expiry": expiry, **settings}
+    merged = {"renew": True, "expiry": renewed_expiry(settings.get("longest_lease")), **settings}
     check_settings(**merged)
     return merged
 

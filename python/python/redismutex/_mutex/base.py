@@ -35,6 +35,9 @@ class BaseMutex(Settings):
     _redis: Any
     _server: Optional[ServerConfig]
     _transport_name: str
+    _is_async: bool = False
+    # The `Template` that this mutex is a copy of, until a setting or the client changes.
+    _template: Any = None
 
     # `__setattr__` is hidden from type checkers, which would otherwise accept any attribute.
     if not TYPE_CHECKING:
@@ -93,16 +96,20 @@ class BaseMutex(Settings):
         self._check_client()
         if self._server is not None and self._server["others"]:
             _core.check_share(self._share, is_quorum=True)
+        urls = [] if self._server is None else [self._server["url"], *self._server["others"]]
+        self._url_lease = min(filter(None, map(_core.url_longest_lease, urls)), default=None)
         self._patch_state = sockets
         self._changed()
+
+    def _changed(self) -> None:
+        self._ready = self._template = None
 
     def _check_client(self) -> None:
         """Raises `MutexConfigError` if this kind of mutex cannot use the selected transport."""
 
     def _longest_lease(self) -> Optional[float]:
         """The `longest_lease` argument, or else the shortest one in the URLs."""
-        urls = [] if self._server is None else [self._server["url"], *self._server["others"]]
-        return super()._longest_lease() or min(filter(None, map(_core.url_longest_lease, urls)), default=None)
+        return self._failover["longest_lease"] or self._url_lease
 
     def generate_unique_id(self) -> str:
         """Returns a new owner token. An override must never return the same token twice."""
@@ -124,6 +131,8 @@ class BaseMutex(Settings):
         return token
 
     def _prefixed_name(self, key: KeyLike) -> Name:
+        if type(key) is str and not self._prefix:
+            return key
         name = key_name(key)
         warn_if_collection(key)
         if not self._prefix:
@@ -188,7 +197,9 @@ class BaseMutex(Settings):
         """The settings and the client, without held locks and native connections."""
         return {name: value for name, value in vars(self).items() if name not in self._NOT_COPIED}
 
-    _NOT_COPIED = frozenset({"_patch_state", "_server", "_transport_name", "_held", "_ready", "_base", "_stacks"})
+    _NOT_COPIED = frozenset(
+        {"_patch_state", "_server", "_transport_name", "_held", "_ready", "_base", "_stacks", "_template"}
+    )
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)

@@ -165,6 +165,50 @@ def _from_settings(client: Any) -> Union[ServerConfig, UnsupportedClient]:
     return _from_pool(pool) if endpoint is None else _from_endpoint(endpoint, type(pool).__module__)
 
 
+class ClientSnapshot:
+    """All that `from_client` reads of a client and its pool, to tell quickly that it is unchanged.
+    It leaves out the settings that have no effect, some of which refer to the pool."""
+
+    _READ = frozenset({"socket_timeout", "encoding", "encoding_errors", "parser_class"})
+
+    def __init__(self, client: Any) -> None:
+        pool = client.connection_pool
+        settings = pool.connection_kwargs
+        self._has_sentinels = hasattr(pool, "sentinel_manager")
+        self._has_roots = "SSL" in pool.connection_class.__name__ and bool(
+            settings.get("ssl_ca_data") or not settings.get("ssl_ca_certs")
+        )
+        self._names = tuple(settings.keys() - (_NEUTRAL_SETTINGS - self._READ) - {"connection_pool"})
+        self._seen = self._read(client)
+
+    @classmethod
+    def of(cls, client: Any) -> Optional[ClientSnapshot]:
+        """`None` for anything but a client with a pool and without overrides."""
+        try:
+            snapshot = cls(client) if overrides.is_plain(client) else None
+        except (AttributeError, OSError, TypeError, ValueError):
+            return None
+        return snapshot if snapshot is not None and snapshot._seen is not None else None
+
+    def fits(self, client: Any) -> bool:
+        try:
+            return bool(self._read(client) == self._seen)
+        except (AttributeError, OSError, TypeError, ValueError):
+            return False
+
+    def _read(self, client: Any) -> object:
+        pool = client.connection_pool
+        functions, settings = overrides.functions(client, pool), pool.connection_kwargs
+        if functions is None or overrides.single_connection_reason(client):
+            return None
+        sentinels = None
+        if self._has_sentinels:
+            endpoint = topology.from_sentinels(pool, _NEUTRAL_SETTINGS)
+            sentinels = pool.is_master, getattr(endpoint, "url", endpoint)
+        values = [*map(settings.get, self._names)]
+        return functions, [*settings], values, sentinels, self._has_roots and _roots(settings)
+
+
 # The results of `lock_place` by pool, because each acquisition of a reentrant lock asks for one.
 _places: weakref.WeakKeyDictionary[Any, object] = weakref.WeakKeyDictionary()
 

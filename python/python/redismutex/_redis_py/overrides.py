@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from operator import attrgetter
 from types import MethodType
 from typing import Any, Optional
 
@@ -92,6 +93,23 @@ def replaced(connection: Any) -> frozenset[str]:
     return frozenset(
         method for method in ("set", "get", "delete") if _overridden(client, (method,), _library(base))
     )
+
+
+_client_functions = attrgetter(*_CLIENT_METHODS)
+_pool_functions = attrgetter(*_POOL_METHODS)
+_connection_functions = attrgetter(*_CONNECTION_METHODS)
+
+
+def functions(client: Any, pool: Any) -> Optional[tuple[object, ...]]:
+    """A value that is equal until a method that `profile` inspects is replaced. `None` if the
+    client or the pool has such a method of its own. Runs for each `Lock`, so it must be fast."""
+    if not (client.__dict__.keys().isdisjoint(_CLIENT_METHODS) and pool.__dict__.keys().isdisjoint(_POOL_METHODS)):
+        return None
+    found = (
+        _client_functions(type(client)) + _pool_functions(type(pool)) + _connection_functions(pool.connection_class)
+    )
+    # The types count too, because a wrapper may compare equal to the wrapped function.
+    return type(pool), pool.connection_class, found, *map(type, found)
 
 
 def is_plain(client: Any) -> bool:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import weakref
 from functools import partial
-from typing import Any, Union
+from typing import Any, Callable, Optional, Union
 
 from .._calls import Call
 from .._redis_py import detection
@@ -28,6 +29,17 @@ class NativeTransport:
 
     def configured(self, settings: NativeSettings) -> NativeTransport:
         return NativeTransport(self._loop, self._shared, settings)
+
+    def weakly(self, settings: NativeSettings) -> Callable[[LoopConnections], Optional[NativeTransport]]:
+        """A function that makes a transport on this connection if it is given the same loop. It
+        keeps neither of them alive."""
+        own_loop, connection = weakref.ref(self._loop), weakref.ref(self._shared)
+
+        def make(loop: LoopConnections) -> Optional[NativeTransport]:
+            shared = connection() if loop is own_loop() else None
+            return None if shared is None else NativeTransport(loop, shared, settings)
+
+        return make
 
     async def call(self, call: Call) -> Any:
         return NativeGrant.wrap(self._loop, await self._loop.run(self._mutex.call(call)))

@@ -1,0 +1,81 @@
+"""Bounds on the Python calls and the script calls of `Lock` and `acquire_all`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+import redis.asyncio
+
+from conftest import PATIENT, requests
+from redismutex import Lock, RedisMutex, aio
+
+HOUR = 3600
+
+
+@contextmanager
+def python_calls() -> Iterator[list[str]]:
+    """The names of the package's functions that this thread calls or resumes."""
+    calls: list[str] = []
+
+    def record(frame, event, _):
+        if event == "call" and frame.f_globals.get("__name__", "").startswith("redismutex."):
+            calls.append(frame.f_code.co_name)
+
+    before = sys.getprofile()
+    sys.setprofile(record)
+    try:
+        yield calls
+    finally:
+        sys.setprofile(before)
+
+
+@pytest.mark.parametrize("timeout", [HOUR, None])
+def test_new_lock_makes_few_calls(conn, key, timeout):
+    for _ in range(2):
+        with python_calls() as making:
+            lock = conn.lock(key, timeout=timeout, lock_class=Lock)
+        with python_calls() as using, lock:
+            pass
+    assert len(making) <= 20, making
+    assert len(using) <= 110, using
+
+
+async def test_new_asyncio_lock_makes_few_calls(server, key):
+    async with redis.asyncio.from_url(server.url) as client:
+        for _ in range(2):
+            with python_calls() as making:
+                lock = client.lock(key, timeout=HOUR, lock_class=aio.Lock)
+            with python_calls() as using:
+                async with lock:
+                    pass
+    assert len(making) <= 20, making
+    assert "identity" not in using
+
+
+def test_calls_for_each_key_do_not_grow_with_the_keys(conn, key):
+    mutex, per_key = RedisMutex(conn, **PATIENT), []
+    for count in 50, 500:
+        outer, inner = ([f"{key}:{name}:{number}" for number in range(count)] for name in "ab")
+        with python_calls() as calls, mutex.acquire_all(outer), mutex.acquire_all(inner):
+            pass
+        per_key.append(len(calls) / count)
+    assert per_key[1] <= per_key[0]
+
+
+@pytest.mark.parametrize("reentrant", [False, True])
+def test_thread_locks_many_keys_by_few_scripts(quiet_conn, reentrant):
+    mutex, keys = RedisMutex(quiet_conn, reentrant=reentrant, **PATIENT), range(1000)
+    with mutex.acquire_all(keys):
+        assert quiet_conn.exists(*keys) == 1000
+    assert requests(quiet_conn) < 100
+    assert quiet_conn.exists(*keys) == 0
+
+
+async def test_task_locks_many_keys_by_few_scripts(quiet_server, quiet_conn):
+    async with aio.RedisMutex(quiet_server.url, **PATIENT).acquire_all(range(1000)):
+        assert quiet_conn.exists(*range(1000)) == 1000
+    assert requests(quiet_conn) < 100
+    assert quiet_conn.exists(*range(1000)) == 0

@@ -1,0 +1,127 @@
+"""Each `Lock` copies a prepared mutex, and still behaves as if it had inspected its client."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import weakref
+from unittest import mock
+
+import pytest
+import redis
+import redis.asyncio
+
+from conftest import eventually, free_port, run_script, unix_only
+from redismutex import Lock, MutexConfigError, aio
+
+HOUR = 3600
+
+
+def use(client, key, **settings):
+    with Lock(client, key, HOUR, **settings) as lock:
+        return lock._mutex.transport
+
+
+@pytest.mark.parametrize(
+    ("owner", "method"),
+    [
+        (lambda client: client, "evalsha"),
+        (type, "evalsha"),
+        (type, "execute_command"),
+        (lambda client: client.connection_pool, "get_connection"),
+        (lambda client: type(client.connection_pool), "get_connection"),
+        (lambda client: client.connection_pool.connection_class, "send_command"),
+    ],
+)
+def test_later_patch_is_noticed(conn, key, owner, method):
+    assert use(conn, key) == "native"
+    original = getattr(owner(conn), method)
+    with mock.patch.object(owner(conn), method, lambda *args, **options: original(*args, **options)):
+        assert use(conn, key) == "client"
+    assert use(conn, key) == "native"
+
+
+def test_later_change_of_the_pool_is_noticed(server, conn, key):
+    use(conn, key)
+    conn.connection_pool.connection_kwargs["db"] = 2
+    with Lock(conn, key, HOUR), redis.Redis("127.0.0.1", server.port, db=2) as other:
+        assert other.exists(key)
+    conn.connection_pool.connection_kwargs["unknown"] = True
+    assert Lock(conn, key, HOUR)._mutex.transport == "client"
+
+
+def test_single_connection_on_a_known_pool_is_noticed(conn, key):
+    use(conn, key)
+    with conn.client() as single:
+        assert use(single, key) == "client"
+
+
+def test_bad_arguments_are_reported_each_time(conn, key):
+    use(conn, key, limit=1)
+    for _ in range(2):
+        with pytest.raises(MutexConfigError, match="limit"):
+            Lock(conn, key, HOUR, limit=True)
+        with pytest.raises(TypeError, match="label"):
+            Lock(conn, key, HOUR, label=[])
+        with pytest.warns(UserWarning, match="shared"):
+            Lock(conn, key, HOUR, shared="no")
+
+
+def test_change_of_one_lock_leaves_the_others(server, conn, key):
+    moved = Lock(conn, key, HOUR)
+    moved.redis = redis.Redis("127.0.0.1", server.port, db=2)
+    with moved:
+        assert not conn.exists(key)
+        with Lock(conn, key, HOUR, blocking=False) as lock:
+            assert conn.exists(key) and lock.redis is conn
+
+
+def test_pool_and_connection_end_with_their_client(quiet_server, quiet_conn, key):
+    before, client = len(quiet_conn.client_list()), quiet_server.client()
+    use(client, key)
+    use(client, key)
+    pool = weakref.ref(client.connection_pool)
+    del client
+    gc.collect()
+    assert pool() is None
+    eventually(lambda: len(quiet_conn.client_list()) <= before)
+
+
+def test_one_client_serves_several_event_loops(server, conn, key):
+    client = redis.asyncio.from_url(server.url)
+
+    async def lock_twice():
+        for _ in range(2):
+            async with aio.Lock(client, key, HOUR):
+                assert conn.exists(key)
+
+    asyncio.run(lock_twice())
+    asyncio.run(lock_twice())
+
+
+@unix_only
+def test_forked_child_locks_under_its_own_label(server, key):
+    script = """
+import os, sys, redis, redismutex
+client, key = redis.from_url(sys.argv[1]), sys.argv[2]
+def label():
+    with redismutex.Lock(client, key, 3600):
+        return redismutex.RedisMutex(client).holder(key).label
+parent = label()
+import warnings; warnings.simplefilter("ignore", DeprecationWarning)
+if os.fork() == 0:
+    os._exit(0 if parent != label() == label() else 1)
+assert os.wait()[1] == 0 and label() == parent
+print("done")
+"""
+    assert run_script(script, server.url, key).stdout == "done\n"
+
+
+def test_later_change_of_the_sentinels_is_noticed(key):
+    """Makes no request, so the Sentinels need not exist."""
+    manager = redis.Sentinel([("127.0.0.1", free_port())])
+    client = manager.master_for("it")
+    first = Lock(client, key)._mutex._template
+    assert first is not None and Lock(client, key)._mutex._template is first
+    manager.sentinels[0] = redis.Redis("127.0.0.1", port := free_port())
+    assert f":{port}/" in Lock(client, key)._mutex._server["url"]
