@@ -49,3 +49,36 @@ fn release_follows_a_ping_once_the_process_has_waited() {
     held.release().unwrap();
     assert_eq!(pings_of_release(waiter.join().unwrap()), 1);
 }
+
+/// The calls of `SCRIPT EXISTS` and `SCRIPT LOAD` for a new connection and one lock.
+fn script_commands(server: &Server, url: &str) -> [u64; 2] {
+    let admin = server.admin();
+    admin.cmd(&["CONFIG", "RESETSTAT"]);
+    connect(url).acquire("key").unwrap().release().unwrap();
+    ["script|exists", "script|load"].map(|command| calls(&admin, command))
+}
+
+#[test]
+fn connection_loads_only_the_missing_scripts() {
+    let server = Server::start();
+    let (admin, as_app) = (server.admin(), server.url().replacen("://", "://app:any@", 1));
+    admin.acl_setuser("app", &["on", "nopass", "~*", "&*", "+@all"]);
+    for url in [server.url(), as_app] {
+        admin.script_flush();
+        admin.cmd(&["SCRIPT", "LOAD", redismutex_core::protocol::Script::Renew.source()]);
+        assert_eq!(script_commands(&server, &url), [1, 2], "{url}");
+        assert_eq!(script_commands(&server, &url), [1, 0], "{url}");
+    }
+}
+
+#[test]
+fn user_who_may_not_ask_for_scripts_loads_all() {
+    let server = Server::start();
+    let (admin, as_app) = (server.admin(), server.url().replacen("://", "://app:any@", 1));
+    for user in ["app", "default"] {
+        admin.acl_setuser(user, &["on", "nopass", "~*", "&*", "+@all", "-script|exists"]);
+    }
+    assert_eq!(script_commands(&server, &as_app), [0, 3]);
+    assert_eq!(admin.cmd(&["ACL", "LOG"]).parts().len(), 0);
+    assert_eq!(script_commands(&server, &server.url()), [0, 3]);
+}

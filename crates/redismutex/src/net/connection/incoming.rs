@@ -209,6 +209,9 @@ impl Connection {
     /// Must be called without locks held, because it runs wakers and callbacks.
     fn dispatch(&self, received: ReceivedFrame, now: Instant) {
         match received {
+            ReceivedFrame::Reply(ExpectedReply::ScriptsExist, reply) => {
+                self.load_scripts(reply.as_ref().ok());
+            }
             ReceivedFrame::Reply(expected, reply) => {
                 if let (ExpectedReply::Batch(_), Err(fault)) = (&expected, &reply) {
                     lock(&self.outgoing).batch_failed(fault);

@@ -5,6 +5,7 @@
 mod codec;
 mod incoming;
 mod outgoing;
+mod preload;
 mod read_turn;
 pub(super) mod stream;
 
@@ -143,10 +144,6 @@ impl Connection {
 
     pub(crate) fn socket(&self) -> BorrowedFd<'_> {
         self.stream.socket()
-    }
-
-    pub(super) fn send_unread<W: AsRef<[u8]>>(&self, words: &[W]) {
-        self.write(&codec::pack(words), [ExpectedReply::Ignored]);
     }
 
     pub(crate) fn command<W: AsRef<[u8]>>(&self, words: &[W]) -> Reply {

@@ -19,6 +19,8 @@ pub(super) enum ExpectedReply {
     /// The server confirms a subscription with a push, and refuses it with an error reply.
     Subscription(ReplySlot, Arc<str>),
     Batch(Vec<ReplySlot>),
+    /// The connection itself loads the scripts that `SCRIPT EXISTS` reports as missing.
+    ScriptsExist,
 }
 
 impl ExpectedReply {
@@ -26,7 +28,7 @@ impl ExpectedReply {
     /// the only evidence that replies and requests are still in step.
     pub(super) fn fits(&self, reply: &Value) -> bool {
         match self {
-            Self::Ignored | Self::One(_) => true,
+            Self::Ignored | Self::One(_) | Self::ScriptsExist => true,
             Self::Subscription(..) => false,
             Self::Batch(_) | Self::Script(_, Script::OnceBegin) => {
                 reply.list().is_some_and(|values| values.iter().any(|it| it.int().is_some()))
@@ -50,7 +52,7 @@ impl ExpectedReply {
 
     pub(super) fn fill(self, reply: Result<Value, Fault>, read: Instant) {
         match self {
-            Self::Ignored => {}
+            Self::Ignored | Self::ScriptsExist => {}
             Self::One(slot) | Self::Script(slot, _) | Self::Subscription(slot, _) => {
                 slot.fill(reply, read);
             }

@@ -1,13 +1,13 @@
 //! The handshake: log in, and find out which server this is and what it supports.
 
-use super::probe::{self, ReadOnlyProbe};
+use super::probe::{self, ReadOnlyProbe, ScriptsProbe};
 use super::replies::{field, optional, optional_text, sent, text, unless_refused};
 use crate::net::config::{Address, Endpoint, Login};
 use crate::net::connection::Connection;
 use crate::sys::clock;
 use redismutex_core::engine::{ConnectOptions, Connection as _, Lane, Reply, ServerFacts};
 use redismutex_core::protocol::failover::{self, ERA, info_field, promotion};
-use redismutex_core::protocol::{Fault, FaultKind, Gate, Script, Value};
+use redismutex_core::protocol::{Fault, FaultKind, Value};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -54,6 +54,7 @@ pub(crate) async fn run(
         }
         return Ok(Handshake { round_trip, answer: None });
     }
+    let scripts = (options.lane == Lane::Callers).then(|| ScriptsProbe::send(connection, login));
     let server = connection.command(&["INFO", "server"]);
     let may_be_replica = address.access.accepts_replica;
     let history = (!may_be_replica).then(|| {
@@ -66,12 +67,6 @@ pub(crate) async fn run(
     connection.set_takes_batches(batch == Some(true));
     let client = batch.is_none().then(|| connection.command(&["CLIENT", "INFO"]));
     let answer = question.map(|words| connection.command(words));
-    if options.lane == Lane::Callers {
-        // Preloading saves a `NOSCRIPT` round trip at first use. A refusal is harmless.
-        for script in [Script::Acquire(Gate::Off), Script::Renew, Script::Release(Gate::Off)] {
-            connection.send_unread(&["SCRIPT", "LOAD", script.source()]);
-        }
-    }
     let mut subscriptions = Vec::new();
     if connection.takes_messages() {
         subscriptions.extend(options.channels.iter().map(|channel| connection.subscribe(channel)));
@@ -81,6 +76,9 @@ pub(crate) async fn run(
     }
     let server = optional_text(server).await?.unwrap_or_default();
     let round_trip = round_trip.min(logged_in.until(clock::now()));
+    if let Some(scripts) = scripts {
+        scripts.load_missing(connection).await?;
+    }
     identify(connection, login, options, &server, history).await?;
     let asked_role = match asked_role {
         Some(reply) => optional(reply).await?.and_then(|reply| text(reply.list()?.first()?)),

@@ -37,23 +37,65 @@ pub(super) async fn promotion(connection: &Connection, login: &Login) -> Result<
     Ok(Promotion::Before(ages(&replicas).max().unwrap_or_default()))
 }
 
+/// Loads the scripts that the server lacks. The handshake never waits for `SCRIPT EXISTS`.
+pub(super) struct ScriptsProbe(Option<Permission>);
+
+impl ScriptsProbe {
+    pub(super) fn send(connection: &Connection, login: &Login) -> Self {
+        let permission = Permission::ask(connection, login, &["SCRIPT", "EXISTS", "digest"]);
+        if permission.is_none() {
+            connection.load_missing_scripts();
+        }
+        Self(permission)
+    }
+
+    /// Loads all scripts if the user may not ask which ones are missing.
+    pub(super) async fn load_missing(self, connection: &Connection) -> Result<(), Fault> {
+        let Some(permission) = self.0 else { return Ok(()) };
+        match permission.is_granted().await? {
+            true => connection.load_missing_scripts(),
+            false => connection.load_scripts(None),
+        }
+        Ok(())
+    }
+}
+
+/// The question whether the user may run a command.
+struct Permission {
+    /// The reply to [`IS_ALLOWED`].
+    reply: Reply,
+    is_default_user: bool,
+}
+
+impl Permission {
+    /// `None` for a client without a login, which saves the round trip for the permission.
+    fn ask(connection: &Connection, login: &Login, command: &[&str]) -> Option<Self> {
+        let (user, _) = login.auth()?;
+        Some(Self {
+            reply: connection.command(&[&["EVAL", IS_ALLOWED, "0"], command].concat()),
+            is_default_user: user.is_none_or(|user| user == "default"),
+        })
+    }
+
+    async fn is_granted(self) -> Result<bool, Fault> {
+        let is_allowed = answer(self.reply).await?.as_ref().and_then(Value::int);
+        // If the server cannot tell, only the default user is likely to be unrestricted.
+        Ok(is_allowed.map_or(self.is_default_user, |it| it == 1))
+    }
+}
+
 /// The first request for a command that is sent only if the user may run it.
 enum Probe {
-    /// The reply to the command. A client without a login saves the round trip for the permission.
+    /// The reply to the command.
     Command(Reply),
-    /// The reply to [`IS_ALLOWED`].
-    Permission { reply: Reply, command: &'static [&'static str], is_default_user: bool },
+    Permission(Permission, &'static [&'static str]),
 }
 
 impl Probe {
     fn send(connection: &Connection, login: &Login, command: &'static [&'static str]) -> Self {
-        let Some((user, _)) = login.auth() else {
-            return Self::Command(connection.command(command));
-        };
-        Self::Permission {
-            reply: connection.command(&[&["EVAL", IS_ALLOWED, "0"], command].concat()),
-            command,
-            is_default_user: user.is_none_or(|user| user == "default"),
+        match Permission::ask(connection, login, command) {
+            Some(permission) => Self::Permission(permission, command),
+            None => Self::Command(connection.command(command)),
         }
     }
 
@@ -61,14 +103,10 @@ impl Probe {
     async fn reply(self, connection: &Connection) -> Result<Option<Value>, Fault> {
         match self {
             Self::Command(reply) => answer(reply).await,
-            Self::Permission { reply, command, is_default_user } => {
-                let is_allowed = answer(reply).await?.as_ref().and_then(Value::int);
-                // If the server cannot tell, only the default user is likely to be unrestricted.
-                match is_allowed.map_or(is_default_user, |it| it == 1) {
-                    true => answer(connection.command(command)).await,
-                    false => Ok(None),
-                }
-            }
+            Self::Permission(permission, command) => match permission.is_granted().await? {
+                true => answer(connection.command(command)).await,
+                false => Ok(None),
+            },
         }
     }
 }
