@@ -82,3 +82,11 @@ fn user_who_may_not_ask_for_scripts_loads_all() {
     assert_eq!(admin.cmd(&["ACL", "LOG"]).parts().len(), 0);
     assert_eq!(script_commands(&server, &server.url()), [0, 3]);
 }
+
+/// Beginning so many requests takes longer than the reply timeout.
+#[test]
+fn acquire_all_of_very_many_keys_does_not_time_out() {
+    let server = Server::start();
+    let scripts = scripts_for_acquire_all(&server, &connect(&server.url()), 100_000);
+    assert!(scripts < 10_000, "{scripts}");
+}
