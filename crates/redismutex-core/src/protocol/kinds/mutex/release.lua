@@ -41,7 +41,9 @@ if is_ours and not pause_left then
     local waiter, ticket = head[1], head[2]
     -- `known` is the rest of the old lease, if the waiters behind may be sleeping until it ends.
     local known = waiting ~= 1 and now_us - ticket > SLOW_US and call('PTTL', lock)
-    if waiting ~= 1 and string.find(waiter, '$QUEUE_ENTRY~flight:') and type(pcall('ZCARD', queue)) == 'number' then
+    -- The plain search comes first, because the pattern backtracks on the entry of a mutex.
+    if waiting ~= 1 and string.find(waiter, '~flight:', 1, true)
+      and string.find(waiter, '$QUEUE_ENTRY~flight:') and type(pcall('ZCARD', queue)) == 'number' then
       call('ZADD', queue, ticket, waiter)
       --#include newest.lua
       call('ZREM', queue, waiter)
