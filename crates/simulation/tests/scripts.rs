@@ -5,6 +5,8 @@
 
 #[path = "scripts/decision.rs"]
 mod decision;
+#[path = "scripts/long_queues.rs"]
+mod long_queues;
 #[path = "scripts/overdue.rs"]
 mod overdue;
 

@@ -10,7 +10,7 @@ use crate::world::World;
 use crate::world::peers::is_era;
 use std::sync::Arc;
 
-/// Every key expires within this time: the queue after two minutes, and the last fence ten minutes
+/// Every key expires within this time: the queue after four minutes, and the last fence ten minutes
 /// after its lease.
 const LONGEST_TTL: Nanos = 12 * 60 * SECOND;
 /// How long an invalidation is remembered for a computation that it has overtaken.

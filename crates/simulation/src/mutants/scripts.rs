@@ -37,12 +37,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "if before >= 0 and before <= tonumber(ARGV[2]) then return 1 end",
         "if true then return 1 end",
     ),
-    script(
-        "first waiters are told nothing",
-        Deadly,
-        "  local told, from, size = nil, 0, 10\n",
-        "  local told, from, size = nil, 0, 10\n  if told == nil then return end\n",
-    ),
+    script("first waiters are told nothing", Deadly, "ipairs({ first, second })", "ipairs({})"),
     script(
         "waiters take turns to watch by rank, not by process (L1)",
         Deadly,

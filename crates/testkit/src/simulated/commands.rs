@@ -195,7 +195,17 @@ fn zadd(keys: &mut Keyspace, key: &[u8], args: &[&[u8]]) -> CommandResult {
     let (option, score, member) = match *args {
         [score, member] => (&b""[..], score, member),
         [option @ (b"NX" | b"GT"), score, member] => (option, score, member),
-        _ => panic!("the simulated server knows ZADD of one member only, with NX or GT"),
+        [b"XX", b"LT", score, member] => {
+            let score = float(score)?;
+            if let Some(set) = keys.sorted(key)?
+                && set.score(member).is_some_and(|before| score < before)
+            {
+                set.remove(member);
+                set.insert(score, member);
+            }
+            return Ok(Reply::Int(0));
+        }
+        _ => panic!("the simulated server knows ZADD of one member only, with NX, GT or XX LT"),
     };
     let score = float(score)?;
     let set = keys.sorted_or_new(key)?;
@@ -264,11 +274,12 @@ fn zrange(
         [b"BYSCORE", b"LIMIT", b"0", most] => by_score(integer(most)? as usize)?,
         _ => panic!("the simulated server does not know these options of ZRANGE"),
     };
-    let mut parts = Vec::new();
+    let (mut parts, read) = (Vec::new(), members.len());
     for (score, member) in members {
         parts.push(Reply::Bulk(member.to_vec()));
         parts.extend(with_scores.then(|| score_text(*score)));
     }
+    keys.members_read += read;
     Ok(Reply::Array(parts))
 }
 

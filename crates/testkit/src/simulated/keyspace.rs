@@ -41,6 +41,7 @@ pub(super) struct Keyspace {
     pub(super) refused: Option<(&'static [&'static str], &'static str)>,
     /// Whether the running script has called a write command.
     pub(super) has_written: bool,
+    pub(super) members_read: usize,
 }
 
 impl Keyspace {

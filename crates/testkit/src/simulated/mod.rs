@@ -93,6 +93,12 @@ impl SimulatedServer {
         std::mem::take(&mut self.state.borrow_mut().published)
     }
 
+    /// How many members `ZRANGE` has returned since the last call.
+    #[must_use]
+    pub fn members_read(&self) -> usize {
+        std::mem::take(&mut self.state.borrow_mut().members_read)
+    }
+
     pub fn subscribe(&self, channel: &[u8]) {
         self.state.borrow_mut().channels.subscribe(channel);
     }

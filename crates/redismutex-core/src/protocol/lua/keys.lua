@@ -3,6 +3,7 @@
 -- KEYS[1] lock    the lock record: a plain string, the owner token of the holder
 -- KEYS[2] queue   sorted set: waiter -> ticket (server time in us at first arrival)
 -- KEYS[3] seen    sorted set: waiter that polls -> server time in ms until which it counts as alive
+--                 (and "~bookmark": see watchers.lua)
 -- KEYS[4] grant   string: the last grant, "<fence> <length of token> <token><label>"
 --
 -- A queue entry is "<expiry ms> <fence retention ms> <length of token> <channel> <id>

@@ -80,6 +80,7 @@ fn expand_includes(file: &str, gate: Gate) -> String {
 
 fn part(name: &str) -> &'static str {
     match name {
+        "bookmark.lua" => include_str!("bookmark.lua"),
         "channel.lua" => include_str!("channel.lua"),
         "clock.lua" => include_str!("clock.lua"),
         "enqueue.lua" => include_str!("enqueue.lua"),
@@ -94,6 +95,7 @@ fn part(name: &str) -> &'static str {
         "score.lua" => include_str!("score.lua"),
         "stale_cut.lua" => include_str!("stale_cut.lua"),
         "waiters.lua" => include_str!("waiters.lua"),
+        "watchers.lua" => include_str!("watchers.lua"),
         "decide.lua" => include_str!("../failover/decide.lua"),
         "facts.lua" => include_str!("../failover/facts.lua"),
         "era.lua" => include_str!("../failover/era.lua"),

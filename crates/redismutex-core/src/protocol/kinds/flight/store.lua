@@ -25,7 +25,9 @@ local has_result = type(previous) == 'string' and string.sub(previous, 1, 1) ~= 
 
 local served = {}
 for _, waiter in ipairs(call('ZRANGE', queue, '0', '-1')) do
-  if string.find(waiter, '$QUEUE_ENTRY~flight:') then served[#served + 1] = waiter end
+  if string.find(waiter, '~flight:', 1, true) and string.find(waiter, '$QUEUE_ENTRY~flight:') then
+    served[#served + 1] = waiter
+  end
 end
 
 -- Every waiter asks again within this time, even if it misses the message.

@@ -87,18 +87,10 @@ end
 -- Returns whether `me` was to wake at the end of the holder's lease, in case the holder died. That
 -- is the job of the first waiter of each of the first two processes in the queue.
 local function has_watched()
-  local mine, first = channel_of(me), nil
-  local from, size = 0, 10
-  while from < rank do
-    local to = string.format('%.0f', math.min(from + size, rank) - 1)
-    for _, waiter in ipairs(call('ZRANGE', queue, string.format('%.0f', from), to)) do
-      local channel = channel_of(waiter)
-      first = first or channel
-      if channel == mine or channel ~= first then return false end
-    end
-    from, size = from + size, 500
-  end
-  return true
+  if rank == 0 then return true end
+  local mine = channel_of(me)
+  local first, second, second_rank = watchers(mine, math.min(rank, 10000))
+  return first and channel_of(first) ~= mine and (not second or second_rank >= rank)
 end
 
 -- If the waiter that left had that job, a message passes the job to the next waiter.

@@ -34,7 +34,9 @@ if not pause_left then
   -- A waiter that was taken for dead, or forgotten in a failover, returns to its old position.
   if has_queued and has_queue and not is_ours then
     --#include score.lua
-    call('ZADD', queue, 'NX', score, me)
+    if call('ZADD', queue, 'NX', score, me) == 1 then
+      --#include bookmark.lua
+    end
   end
   local is_first = is_ours or not has_queue or admit(me)
   -- If this request arrived after a later one of the same token, `admit` may have granted that.
@@ -57,7 +59,8 @@ if not pause_left then
   end
 end
 save()
--- `admit` may have emptied the queue, so enqueue.lua must set the queue's expiry again.
-has_queue = false
+-- `admit` may have emptied the queue, so enqueue.lua must set the queue's expiry again. A longer
+-- expiry stays, because it belongs to the bookmark (see watchers.lua).
+has_queue = has_queue and call('PTTL', queue) > 120000
 local holder_left = has_queued and first_lease_left()
 --#include enqueue.lua
