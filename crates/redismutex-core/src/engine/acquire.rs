@@ -349,6 +349,10 @@ async fn acquire_in_one_round<E: Env>(
                 claim.finish();
                 return Err(computed);
             }
+            Step::Failed(Failure::Busy) => {
+                claim.refused();
+                return Err(Failure::Busy);
+            }
             Step::Failed(failure) => return Err(failure),
         }
     }

@@ -84,6 +84,22 @@ fn two_thousand_leases_without_scripts_are_kept() {
     });
 }
 
+/// A connection runs its requests in order, so the last try also follows any earlier release.
+#[test]
+fn try_of_a_busy_lock_is_one_script_call() {
+    let server = Server::start();
+    let admin = server.admin();
+    let mutex = blocking::RedisMutex::connect(server.url()).unwrap();
+    mutex.acquire("warm").unwrap().release().unwrap();
+    admin.cmd(&["SET", "busy", "other"]);
+    admin.cmd(&["CONFIG", "RESETSTAT"]);
+    for _ in 0..10 {
+        assert!(mutex.try_acquire("busy").unwrap().is_none());
+    }
+    let scripts = admin.info("commandstats", "cmdstat_evalsha").unwrap();
+    assert!(scripts.starts_with("calls=10,"), "{scripts}");
+}
+
 /// The server's time for a release with so many waiters of one process, the least of five.
 fn release_time(waiters: usize) -> u64 {
     let (server, channel) = (Server::start(), "redismutex:many");

@@ -18,6 +18,8 @@ pub struct Claim<E: Env> {
     is_armed: bool,
     /// Whether any request was written. If not, there is nothing to release.
     was_written: bool,
+    /// Whether the last response is to the only request that was written, once and to one server.
+    is_only_response: bool,
     /// Whether the last request could access the lock's queue on the server.
     has_queue: bool,
     /// The request in flight. Boxed to keep guards small.
@@ -34,6 +36,7 @@ impl<E: Env> Claim<E> {
             pending: PendingRelease::new(keys, token, Instant(0)),
             is_armed: false,
             was_written: false,
+            is_only_response: false,
             has_queue: false,
             ask: None,
             restore: None,
@@ -121,6 +124,8 @@ impl<E: Env> Claim<E> {
     async fn response(&mut self, ask: Box<Dispatch<E>>) -> Response {
         let ask = self.ask.insert(ask);
         let response = (&mut **ask).await;
+        self.is_only_response = !self.was_written
+            && matches!(&**ask, Dispatch::One(exchange) if !exchange.is_repeated());
         self.was_written |= ask.was_written();
         self.has_queue = matches!(&**ask, Dispatch::One(exchange) if exchange.has_queue());
         let doubt = ask.doubt();
@@ -144,6 +149,12 @@ impl<E: Env> Claim<E> {
         if self.has_queue && self.pending.doubt == Doubt::None {
             self.pending.entry = None;
         }
+    }
+
+    /// Ends the claim after the reply "busy". If that answers its only request, which had no queue
+    /// entry, the server has nothing to release.
+    pub(crate) fn refused(mut self) {
+        self.is_armed &= !self.is_only_response || self.pending.entry.is_some();
     }
 
     /// Ends the claim after a confirmed release. The watchdog takes over if an unanswered request

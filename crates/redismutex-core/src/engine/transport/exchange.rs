@@ -32,6 +32,8 @@ pub struct Exchange<E: Env> {
     phase: Phase<E>,
     timer: SilenceTimer<E>,
     written_on: Option<ConnectionId>,
+    /// Whether the request was written again, as after a redirect or NOSCRIPT.
+    is_repeated: bool,
     digest_refused: Option<Fault>,
     /// Whether the request may have shared one script call with others.
     may_be_batched: bool,
@@ -85,6 +87,7 @@ impl<E: Env> Exchange<E> {
             failover: FailoverChecks::default(),
             timer: SilenceTimer::new(now, deadline),
             written_on: None,
+            is_repeated: false,
             digest_refused: None,
             may_be_batched: false,
             is_wanted: true,
@@ -104,6 +107,10 @@ impl<E: Env> Exchange<E> {
     /// The connection that the request was written to.
     pub fn written_on(&self) -> Option<ConnectionId> {
         self.written_on
+    }
+
+    pub(crate) fn is_repeated(&self) -> bool {
+        self.is_repeated
     }
 
     /// When the request was written.
@@ -303,6 +310,7 @@ impl<E: Env> Exchange<E> {
     fn write_request(&mut self, connection: Arc<E::Connection>, in_full: bool) -> Phase<E> {
         let (target, id) = (&mut self.target, connection.id());
         let is_first = self.written_on.replace(id).is_none();
+        self.is_repeated = !is_first;
         let Some(script) = target.dialect.script(&target.request) else {
             let mut commands = target.dialect.commands(&target.request);
             if target.asking {
