@@ -157,6 +157,8 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             share: share(item!(dict["share"] as ShareOptions)),
             wait_for_release: item!(dict["wait_for_release"] as bool),
             notices_del: item!(dict["notices_del"] as bool),
+            needs_first_reply: item!(dict["needs_first_reply"] as bool),
+            handed_expiry: item!(dict["handed_expiry"] as Option<Seconds>).map(|it| it.0),
             on_unavailable: match item!(dict["on_unavailable"] as String).as_str() {
                 "compute" => OnUnavailable::Compute,
                 _ => OnUnavailable::Fail,

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import inspect
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -14,7 +15,19 @@ import valkey
 from redis.exceptions import LockError, LockNotOwnedError
 
 import redismutex
-from conftest import LONG_LEASE, PATIENCE, SHORT_LEASE, eventually, leftovers, queued, run_script, unix_only
+from conftest import (
+    LONG_LEASE,
+    PATIENCE,
+    SHORT_LEASE,
+    eventually,
+    eventually_async,
+    has_lease,
+    leftovers,
+    queued,
+    requests,
+    run_script,
+    unix_only,
+)
 from redismutex import Lock, MutexConfigError, MutexLockError, RedisMutex, aio
 
 HOUR = 3600
@@ -290,3 +303,66 @@ async def test_tasks_take_turns_on_one_object(server, conn, key, transport, time
     assert await client.lock(key, HOUR, lock_class=aio.Lock).acquire(token="mine")
     assert not await lock.acquire(False)
     await client.aclose()
+
+
+@pytest.fixture(params=[Lock, aio.Lock])
+def call(request):
+    """Calls a method of a lock of the class `call.kind`, and returns an awaitable."""
+
+    def call(method, **options):
+        return method(**options) if request.param is aio.Lock else asyncio.to_thread(method, **options)
+
+    call.kind = request.param
+    return call
+
+
+@pytest.mark.parametrize(("timeout", "scripts"), [(5, 2), (60, 3)])
+async def test_script_calls_of_a_turn(quiet_server, quiet_conn, key, call, timeout, scripts):
+    async def turn():
+        guard = holder.acquire(key)
+        before = requests(quiet_conn)
+        waiting = asyncio.ensure_future(call(lock.acquire))
+        await eventually_async(lambda: queued(quiet_conn, key))
+        begin = time.monotonic()
+        guard.release()
+        assert await waiting and has_lease(quiet_conn, key, timeout, begin)
+        await call(lock.release)
+        return requests(quiet_conn) - before - 1
+
+    holder = RedisMutex(quiet_server.url, expiry=LONG_LEASE)
+    lock = call.kind(quiet_server.url, key, timeout, thread_local=False)
+    # The first turn subscribes, and a slow one asks again.
+    assert min([await turn() for _ in range(8)]) == scripts
+    before = requests(quiet_conn)
+    assert await call(lock.acquire) and not await call(lock.acquire, blocking=False)
+    await call(lock.release)
+    assert requests(quiet_conn) - before == 3, "a free lock needs no extension, and a try no release"
+
+
+async def test_grant_that_is_read_late_is_extended(server, conn, key):
+    guard = RedisMutex(conn, expiry=LONG_LEASE).acquire(key)
+    lock = aio.Lock(server.url, key, 7)
+    waiting = asyncio.ensure_future(lock.acquire())
+    await eventually_async(lambda: queued(conn, key))
+    await asyncio.sleep(0.05)
+    guard.release()
+    time.sleep(1)  # noqa: ASYNC251  # The blocked event loop reads the grant late.
+    begin = time.monotonic()
+    assert await waiting and has_lease(conn, key, 7, begin)
+    await lock.release()
+
+
+@pytest.mark.parametrize("timeout", [None, 5, 60])
+async def test_dead_server_fails_a_new_wait_but_not_a_queued_one(own_server, key, call, timeout):
+    server = own_server(patient=True)
+    conn, lock = server.client(), call.kind(server.url, key, timeout, thread_local=False, longest_lease=3)
+    conn.set(key, "other")
+    waiting = asyncio.ensure_future(call(lock.acquire, blocking_timeout=PATIENCE))
+    await eventually_async(lambda: queued(conn, key))
+    server.kill()
+    with pytest.raises(redis.ConnectionError):
+        await asyncio.wait_for(call(lock.acquire, blocking_timeout=PATIENCE), PATIENCE / 2)
+    assert not waiting.done()
+    server.start()
+    assert await waiting
+    await call(lock.release)

@@ -65,6 +65,12 @@ pub struct Settings {
     pub on_unavailable: OnUnavailable,
     /// Whether the first waiter polls, for programs that release a lock with `DEL`.
     pub notices_del: bool,
+    /// Whether faults are retried for the block time only once the server has replied. Until then
+    /// an acquisition fails as soon as a try does. A quorum ignores this.
+    pub needs_first_reply: bool,
+    /// The longest lease that a release hands to a waiter, so that a dead waiter does not cost a
+    /// long `expiry`. A grant in reply to a request still lasts for `expiry`.
+    pub handed_expiry: Option<Duration>,
 }
 
 impl Default for Settings {
@@ -82,6 +88,8 @@ impl Default for Settings {
             wait_for_release: true,
             on_unavailable: OnUnavailable::Fail,
             notices_del: false,
+            needs_first_reply: false,
+            handed_expiry: None,
         }
     }
 }
@@ -115,6 +123,9 @@ impl Settings {
     pub fn check_values(&self) -> Result<(), String> {
         check_range("block_time", self.block_time, Duration::ZERO)?;
         check_range("expiry", self.expiry, SHORTEST_EXPIRY)?;
+        if let Some(handed_expiry) = self.handed_expiry {
+            check_range("expiry", handed_expiry, SHORTEST_EXPIRY)?;
+        }
         if let Some(delay) = self.delay {
             check_range("delay", delay, SHORTEST_DELAY)?;
         }
@@ -145,9 +156,18 @@ impl Settings {
 
     /// The lease that an acquisition asks for. It covers `min_hold`, in case the holder is killed.
     pub fn first_lease(&self) -> Duration {
+        self.covering_min_hold(self.expiry)
+    }
+
+    /// The lease in a waiter's queue entry. Never longer than [`first_lease`](Self::first_lease).
+    pub(crate) fn handed_lease(&self) -> Duration {
+        self.covering_min_hold(self.handed_expiry.map_or(self.expiry, |it| it.min(self.expiry)))
+    }
+
+    fn covering_min_hold(&self, lease: Duration) -> Duration {
         match self.min_hold.is_zero() {
-            true => self.expiry,
-            false => self.expiry.max(self.min_hold + MIN_HOLD_MARGIN),
+            true => lease,
+            false => lease.max(self.min_hold + MIN_HOLD_MARGIN),
         }
     }
 

@@ -56,6 +56,8 @@ class NativeSettings(TypedDict):
     wait_for_release: bool
     on_unavailable: str
     notices_del: bool
+    needs_first_reply: bool
+    handed_expiry: Optional[float]
 
 
 class FailoverSettings(TypedDict):

@@ -63,6 +63,8 @@ struct LastBusyReply {
 pub struct Acquisition {
     requester: Requester,
     expiry: Duration,
+    /// The lease in the queue entry, which a release grants.
+    handed_lease: Duration,
     /// The longest time for which a holder relies on a grant, however long its lease is.
     reply_validity: Duration,
     delay: Duration,
@@ -112,10 +114,12 @@ impl Acquisition {
         let random = Jitter::new(&requester.token, requester.id.0);
         let is_flight = flight::is_token(&requester.token);
         let fails_fast = is_flight && settings.on_unavailable == OnUnavailable::Compute;
-        let retries_until = if fails_fast { now } else { now + settings.block_time };
+        let retries = !fails_fast && !settings.needs_first_reply;
+        let retries_until = if retries { now + settings.block_time } else { now };
         let mut this = Self {
             requester,
             expiry: settings.first_lease(),
+            handed_lease: settings.handed_lease(),
             reply_validity: LONGEST,
             delay: settings.delay(),
             block_time: settings.block_time,
@@ -352,7 +356,15 @@ impl Acquisition {
         }
     }
 
+    /// Ends the effect of [`Settings::needs_first_reply`].
+    fn retry_for_block_time(&mut self) {
+        if !self.fails_fast {
+            self.timer.retry_until(self.timeout_at);
+        }
+    }
+
     fn busy(&mut self, sent: Instant, now: Instant, busy: BusyReply) {
+        self.retry_for_block_time();
         self.timer.on_reply();
         self.last_fault = None;
         self.has_reported_caller = self.listens();
@@ -386,6 +398,9 @@ impl Acquisition {
     }
 
     fn fault(&mut self, sent: Instant, now: Instant, mut fault: Fault) {
+        if fault.pause_left().is_some() {
+            self.retry_for_block_time();
+        }
         self.is_in_doubt |= fault.may_have_run();
         if self.is_in_doubt && fault.kind == FaultKind::NotSent {
             // An earlier request was sent, and may still take the lock.
@@ -468,7 +483,8 @@ impl Acquisition {
         let Requester { keys, token, label, id, .. } = &self.requester;
         // A polling waiter needs no limit: it counts as dead once it misses its window.
         let id = if reached.is_ok() { entry_id(id.0, self.block_time) } else { id.0 };
-        entry_with_retention(keys.fence_retention, self.expiry, reached, id, token, label).into()
+        entry_with_retention(keys.fence_retention, self.handed_lease, reached, id, token, label)
+            .into()
     }
 }
 

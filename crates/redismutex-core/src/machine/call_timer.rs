@@ -33,6 +33,10 @@ impl CallTimer {
         self.retries_until
     }
 
+    pub(crate) fn retry_until(&mut self, until: Instant) {
+        self.retries_until = until;
+    }
+
     pub(crate) fn faults(&self) -> u32 {
         self.faults
     }

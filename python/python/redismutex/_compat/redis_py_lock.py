@@ -9,6 +9,7 @@ import threading
 from collections.abc import Generator
 from functools import partial
 from importlib import import_module
+from math import inf
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union
 
@@ -44,6 +45,8 @@ OnPause = Literal["return_false", "raise"]
 
 # A shorter lease could end before its reply is read, so a shorter `timeout` is set afterwards.
 _SHORTEST_FIRST_LEASE_SECONDS = 1.0
+# A grant with less than this part of `timeout` left was read late, and is extended.
+_FRESH_PART = 0.95
 _RETRY_SECONDS = 2.0
 _MILLISECOND = 0.001
 
@@ -158,13 +161,19 @@ class BaseLock:
             # redis-py's lock never ends here, so its users do not expect a stall to end it.
             expiry = renewed_expiry(mutex._longest_lease())
         lease = expiry if timeout is None else max(timeout, _SHORTEST_FIRST_LEASE_SECONDS)
-        # A waiter is handed a short lease, so that a dead one does not cost a long timeout.
-        request, is_exact = partial(mutex.try_acquire, self.name, expiry=lease), lease == timeout
+        # A waiter is handed at most `expiry`, so that a dead one does not cost a long timeout.
+        enough = max(lease * _FRESH_PART, expiry if expiry < lease else 0.0)
+        if blocking and wait > 0 and not (mutex._server and mutex._server["others"]):
+            request = partial(mutex.acquire, self.name, block_time=wait, expiry=lease)
+        else:
+            # On a quorum, only a try fails at once if the servers are down.
+            request, enough = partial(mutex.try_acquire, self.name, expiry=lease), 0.0
         while True:
             guard = pause = None
             try:
                 guard = yield request
                 if guard is not None:
+                    is_exact = lease == timeout and guard.remaining() >= enough
                     yield from self._hold(guard, None if is_exact else timeout)
                     return True
             except _SelfWaitError:
@@ -181,7 +190,7 @@ class BaseLock:
                 if pause is not None and self._on_pause == "raise":
                     raise pause
                 return False
-            request, is_exact = partial(mutex.acquire, self.name, block_time=left, expiry=min(lease, expiry)), False
+            request, enough = partial(mutex.acquire, self.name, block_time=left, expiry=min(lease, expiry)), inf
 
     def _hold(self, guard: Any, expiry: Optional[float]) -> Generator[Action, Any, None]:
         """Makes the lock of `guard` outlive this object, after setting its lease to `expiry`."""
