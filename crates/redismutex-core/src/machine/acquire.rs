@@ -68,7 +68,6 @@ pub struct Acquisition {
     /// The longest time for which a holder relies on a grant, however long its lease is.
     reply_validity: Duration,
     delay: Duration,
-    block_time: Duration,
     timeout_at: Instant,
     /// Knows until when faults and a failover pause are waited out.
     timer: CallTimer,
@@ -122,7 +121,6 @@ impl Acquisition {
             handed_lease: settings.handed_lease(),
             reply_validity: LONGEST,
             delay: settings.delay(),
-            block_time: settings.block_time,
             timeout_at: now + settings.block_time,
             timer: CallTimer::new(TimeLimits::default(), now, retries_until),
             fails_fast,
@@ -482,7 +480,8 @@ impl Acquisition {
     fn entry(&self, reached: Result<&str, Duration>) -> Arc<[u8]> {
         let Requester { keys, token, label, id, .. } = &self.requester;
         // A polling waiter needs no limit: it counts as dead once it misses its window.
-        let id = if reached.is_ok() { entry_id(id.0, self.block_time) } else { id.0 };
+        let block_time = self.timer.started().until(self.timeout_at);
+        let id = if reached.is_ok() { entry_id(id.0, block_time) } else { id.0 };
         entry_with_retention(keys.fence_retention, self.handed_lease, reached, id, token, label)
             .into()
     }
