@@ -183,7 +183,7 @@ def test_celery_once_refuses_duplicate_until_task_has_run(project: Project) -> N
     assert worker.count("report for Monday") == 2
 
 
-def test_celery_once_blocking_sender_notices_deletion(project: Project) -> None:
+def test_celery_once_blocking_sender_is_locketion(project: Project) -> None:
     """celery-once releases by `DEL`, which sends no message."""
     project.write(CELERY_ONCE)
     sender = project.call("settings['blocking'] = True; send('Monday'); send('Monday')")

@@ -241,9 +241,9 @@ class Settings:
     _wait_for_release: bool = True
     _min_hold: float = 0.0
     _on_unavailable: OnUnavailable = "raise"
-    # For `Lock`, since programs written for redis-py may release with `DEL`. It also selects the
-    # other ways in which a `Lock` waits: see `_native_settings`.
-    _notices_del: bool = False
+    # A `Lock` waits in its own way (see `_native_settings`). For example, programs written for
+    # redis-py may release with `DEL`.
+    _is_lock: bool = False
 
     def __init__(
         self,
@@ -481,7 +481,6 @@ class Settings:
         longest = waiting(self._block_time if isinstance(block_time, MutexDefault) else block_time)
         delay = max(seconds("delay", self._delay), _core.SHORTEST_DELAY)
         lasts = self._expiry if isinstance(expiry, MutexDefault) else expiry
-        is_lock = self._notices_del
         return {
             "block_time": longest,
             # Cap `delay` at `block_time`, because the last attempt is made at `block_time` anyway.
@@ -494,9 +493,9 @@ class Settings:
             "share": self._share if share is None else share,
             "wait_for_release": self._wait_for_release,
             "on_unavailable": self._on_unavailable,
-            "notices_del": is_lock,
-            "needs_first_reply": is_lock,
-            "handed_expiry": seconds("expiry", self.expiry) if is_lock and not self._renew else None,
+            "notices_del": self._is_lock,
+            "needs_first_reply": self._is_lock,
+            "handed_expiry": seconds("expiry", self.expiry) if self._is_lock and not self._renew else None,
         }
 
     def _longest_lease(self) -> Optional[float]:

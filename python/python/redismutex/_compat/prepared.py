@@ -49,7 +49,7 @@ def mutex_for(kind: Any, client: Any, delay: float, renew: bool, settings: Mappi
         # Taken first, so that it does not hide a change that another thread makes meanwhile.
         snapshot = detection.ClientSnapshot.of(client)
         mutex = kind(client, block_time=None, delay=delay, renew=renew, **settings)
-        mutex._notices_del = True
+        mutex._is_lock = True
         # Text for `shared` gives a warning, which a copy would not repeat.
         if snapshot is None or not _is_settled(mutex) or not isinstance(settings.get("shared", False), bool):
             return mutex
