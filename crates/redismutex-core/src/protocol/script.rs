@@ -128,8 +128,8 @@ mod tests {
     #[test]
     fn every_script_documents_keys_arguments_and_returns() {
         for script in Script::ALL {
-            let source = script.source();
-            let documents = ["KEYS", "ARGV[1]", "-- returns"].iter().all(|it| source.contains(it));
+            let text = script.file().0.text;
+            let documents = ["KEYS", "ARGV[1]", "-- returns"].iter().all(|it| text.contains(it));
             assert!(documents, "{script:?}");
         }
     }

@@ -34,7 +34,7 @@ pub enum Gate {
 
 /// A script file, assembled and hashed on first use.
 pub(crate) struct LuaFile {
-    text: &'static str,
+    pub(super) text: &'static str,
     /// Source and SHA-1 digest, without and with `gate.lua`.
     assembled: [OnceLock<(String, String)>; 2],
 }
