@@ -27,7 +27,12 @@ pub fn ages(clients: &str) -> impl Iterator<Item = Duration> {
 /// For how long all Sentinels have known the server as their primary. `None` if that is too short
 /// to move the pause, so that the many holders of a recent failover do not list the replicas.
 pub(crate) fn named_for(readings: &[SentinelReading]) -> Option<Duration> {
-    readings.iter().map(|it| it.primary_for).min().filter(|it| *it > OLD_PRIMARY_GRANTS_FOR)
+    readings.iter().map(|it| it.primary_for).min().filter(|it| !sole_for(*it).is_zero())
+}
+
+/// For how long a primary that has been `in_charge` has been the only one to grant.
+fn sole_for(in_charge: Duration) -> Duration {
+    in_charge.saturating_sub(OLD_PRIMARY_GRANTS_FOR)
 }
 
 /// Evidence that no earlier primary has granted a lock lately.
@@ -60,6 +65,6 @@ impl SoleGranter {
         let replica_age = *ages.iter().min().filter(|_| ages.len() >= needed as usize)?;
         let in_charge = replica_age.min(named_for);
         let history = WaitReply::parse_info(info).ok()?.history;
-        Some(Self { history, duration: in_charge.saturating_sub(OLD_PRIMARY_GRANTS_FOR) })
+        Some(Self { history, duration: sole_for(in_charge) })
     }
 }
