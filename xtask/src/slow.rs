@@ -11,6 +11,7 @@ pub(crate) fn chaos(seconds: u64) -> Result {
     run::run(for_seconds(&mut test_binary("chaos"), FOR_LONG, seconds))?;
     run::run(for_seconds(&mut test_binary("once"), "", seconds))?;
     run::run(test_binary("requests").args(IGNORED))?;
+    run::run(test_binary("safety").args(IGNORED).arg("very_many_keys"))?;
     run::run(test_binary("table").args(IGNORED))
 }
 
