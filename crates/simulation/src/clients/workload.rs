@@ -253,7 +253,7 @@ fn settings(rng: &mut Rng, plan: &Plan, process: usize) -> Settings {
         if plan.takes_shares(process) { share(rng, plan) } else { ShareSettings::default() };
     let delay = Some(delay);
     // As in Python's `Lock` with a long `timeout`.
-    let is_lock = !renew && plan.seed % 3 == 0;
+    let is_lock = !renew && plan.seed.is_multiple_of(3);
     let handed_expiry = is_lock.then(|| (expiry / 2).max(ms(10)));
     let base = Settings { needs_first_reply: is_lock, handed_expiry, ..Settings::default() };
     Settings { share, block_time, delay, expiry, renew, max_hold, label, ..base }

@@ -52,7 +52,7 @@ impl ScriptsProbe {
     /// Loads all scripts if the user may not ask which ones are missing.
     pub(super) async fn load_missing(self, connection: &Connection) -> Result<(), Fault> {
         let Some(permission) = self.0 else { return Ok(()) };
-        match permission.is_granted().await? {
+        match permission.granted().await? {
             true => connection.load_missing_scripts(),
             false => connection.load_scripts(None),
         }
@@ -77,7 +77,7 @@ impl Permission {
         })
     }
 
-    async fn is_granted(self) -> Result<bool, Fault> {
+    async fn granted(self) -> Result<bool, Fault> {
         let is_allowed = answer(self.reply).await?.as_ref().and_then(Value::int);
         // If the server cannot tell, only the default user is likely to be unrestricted.
         Ok(is_allowed.map_or(self.is_default_user, |it| it == 1))
@@ -103,7 +103,7 @@ impl Probe {
     async fn reply(self, connection: &Connection) -> Result<Option<Value>, Fault> {
         match self {
             Self::Command(reply) => answer(reply).await,
-            Self::Permission(permission, command) => match permission.is_granted().await? {
+            Self::Permission(permission, command) => match permission.granted().await? {
                 true => answer(connection.command(command)).await,
                 false => Ok(None),
             },
