@@ -143,6 +143,12 @@ fn primary_is_checked_by_its_run_id() {
     let sentinel = sentinel_of(announced.address()).start();
     eventually(|| field(&sentinel, "runid").len() > 1 && field(&sentinel, "flags") == "master");
     let url = url(&[sentinel.address()]);
+    // A link of the Sentinel that reached the foreign server would vouch for it. So both links must
+    // be through the proxy by now, and later ones must neither name themselves nor read a run id.
+    eventually(|| primary.admin().info("commandstats", "cmdstat_subscribe").is_some());
+    for command in ["INFO", "CLIENT"] {
+        sentinel.admin().cmd(&["SENTINEL", "SET", "locks", "rename-command", command, "NONE"]);
+    }
     announced.turn_to(foreign.address());
     let error = refusal(&url, "key");
     assert!(error.contains("another server") && error.contains("replica-announce-ip"), "{error}");
