@@ -39,8 +39,9 @@ def test_new_lock_makes_few_calls(conn, key, timeout):
             lock = conn.lock(key, timeout=timeout, lock_class=Lock)
         with python_calls() as using, lock:
             pass
-    assert len(making) <= 20, making
-    assert len(using) <= 110, using
+    assert len(making) <= 15, making
+    assert len(using) <= 75, using
+    assert "_native_settings" not in using
 
 
 async def test_new_asyncio_lock_makes_few_calls(server, key):
@@ -51,7 +52,7 @@ async def test_new_asyncio_lock_makes_few_calls(server, key):
             with python_calls() as using:
                 async with lock:
                     pass
-    assert len(making) <= 20, making
+    assert len(making) <= 15, making
     assert "identity" not in using
 
 

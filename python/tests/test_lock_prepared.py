@@ -76,6 +76,12 @@ def test_change_of_one_lock_leaves_the_others(server, conn, key):
             assert conn.exists(key) and lock.redis is conn
 
 
+def test_locks_of_one_pool_keep_their_own_timeouts(conn, key):
+    for timeout in HOUR, HOUR // 4, HOUR:
+        with Lock(conn, key, timeout):
+            assert timeout / 2 < conn.ttl(key) <= timeout
+
+
 def test_pool_and_connection_end_with_their_client(quiet_server, quiet_conn, key):
     before, client = len(quiet_conn.client_list()), quiet_server.client()
     use(client, key)

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import inspect
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Generator, Iterable
 from types import TracebackType
 from typing import Any, Callable, Literal, Optional, TypeVar, Union, cast
 
@@ -14,7 +14,7 @@ from . import _calls, _log
 from ._blocks import enclosed, enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
 from ._calls import Call, Transport
 from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
-from ._compat.redis_py_lock import BaseLock, Token
+from ._compat.redis_py_lock import BaseLock, Token, raise_translated
 from ._compat.stack import HeldLock, HeldLockStack
 from ._keys import Key, KeyLike, Name, mark_key
 from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn, run_until_lost
@@ -29,8 +29,9 @@ from ._runtime.flow import lock_owner
 from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Seconds, count
 from ._transport import aio_native, event_loop
 from ._transport.client.aio import TaskWaiter, drive
+from ._transport.client.commands import Action
 from ._types import AsyncGrant, NativeSettings, Record, ShareOptions
-from .errors import BlockTimeExceedError, LockLost, MutexError, _ForkError
+from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, _ForkError
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
 
@@ -501,7 +502,7 @@ class Lock(BaseLock):
         sleep: Optional[Seconds] = None,
     ) -> bool:
         """Returns whether the lock was acquired; see `redismutex.Lock.acquire`."""
-        return await drive(self._translated(self._acquire(sleep, blocking, blocking_timeout, token)))
+        return await _run(self._acquire(sleep, blocking, blocking_timeout, token))
 
     async def release(self) -> None:
         """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
@@ -520,11 +521,11 @@ class Lock(BaseLock):
 
     async def locked(self) -> bool:
         """Whether any client holds the lock."""
-        return await drive(self._translated(self._locked()))
+        return await _run(self._locked())
 
     async def owned(self) -> bool:
         """Whether the server has the lock under `local.token`."""
-        return await drive(self._translated(self._owned()))
+        return await _run(self._owned())
 
     async def do_acquire(self, token: Token) -> bool:
         """One plain `SET NX`. `acquire` polls an override of this method, as with `token`."""
@@ -532,15 +533,15 @@ class Lock(BaseLock):
 
     async def do_release(self, expected_token: Token) -> None:
         """Releases the lock of `expected_token`, which may come from another process."""
-        await drive(self._translated(self._do_release(expected_token)))
+        await _run(self._do_release(expected_token))
 
     async def do_extend(self, additional_time: Seconds, replace_ttl: bool) -> Literal[True]:
         """The step of `extend` that a subclass may override."""
-        return await drive(self._translated(self._extend("extend", additional_time, replace_ttl)))
+        return await _run(self._extend("extend", additional_time, replace_ttl))
 
     async def do_reacquire(self) -> Literal[True]:
         """The step of `reacquire` that a subclass may override."""
-        return await drive(self._translated(self._extend("reacquire", self.timeout, replaces=True)))
+        return await _run(self._extend("reacquire", self.timeout, replaces=True))
 
     async def __aenter__(self) -> Lock:
         if not await self.acquire():
@@ -550,7 +551,22 @@ class Lock(BaseLock):
     async def __aexit__(
         self, kind: object = None, error: Optional[BaseException] = None, trace: object = None
     ) -> None:
-        await drive(self._exit(self.release, error))
+        def release() -> Generator[Action, Any, None]:
+            yield self.release
+
+        try:
+            # `drive` restores a cancellation that an override of `release` swallows.
+            await drive(release())
+        except Exception as failure:
+            self._failed_exit(failure, error)
+
+
+async def _run(work: Generator[Action, Any, T]) -> T:
+    """Runs an operation of `Lock`."""
+    try:
+        return await drive(work)
+    except MutexConfigError as error:
+        raise_translated(error)
 
 
 def _task() -> Optional[asyncio.Task[Any]]:

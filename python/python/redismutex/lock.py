@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Literal, Optional
+from collections.abc import Generator
+from typing import Any, Literal, Optional, TypeVar
 
-from ._compat.redis_py_lock import BaseLock, Token
+from ._compat.redis_py_lock import BaseLock, Token, raise_translated
 from ._settings import Seconds
 from ._transport.client.blocking import drive
+from ._transport.client.commands import Action
+from .errors import MutexConfigError
 from .mutex import RedisMutex
 
 __all__ = ["Lock"]
+
+T = TypeVar("T")
 
 
 class Lock(BaseLock):
@@ -60,7 +65,7 @@ class Lock(BaseLock):
         if isinstance(sleep, bool):
             # `blocking` comes first in `threading.Lock` and in redis-py 3.
             sleep, blocking = None, sleep
-        return drive(self._translated(self._acquire(sleep, blocking, blocking_timeout, token)))
+        return _run(self._acquire(sleep, blocking, blocking_timeout, token))
 
     def release(self) -> None:
         """Releases the lock of `local.token`. Raises `LockNotOwnedError` if it has been lost."""
@@ -79,11 +84,11 @@ class Lock(BaseLock):
 
     def locked(self) -> bool:
         """Whether any client holds the lock."""
-        return drive(self._translated(self._locked()))
+        return _run(self._locked())
 
     def owned(self) -> bool:
         """Whether the server has the lock under `local.token`."""
-        return drive(self._translated(self._owned()))
+        return _run(self._owned())
 
     def do_acquire(self, token: Token) -> bool:
         """One plain `SET NX`. `acquire` polls an override of this method, as with `token`."""
@@ -91,15 +96,15 @@ class Lock(BaseLock):
 
     def do_release(self, expected_token: Token) -> None:
         """Releases the lock of `expected_token`, which may come from another process."""
-        drive(self._translated(self._do_release(expected_token)))
+        _run(self._do_release(expected_token))
 
     def do_extend(self, additional_time: Seconds, replace_ttl: bool) -> Literal[True]:
         """The step of `extend` that a subclass may override."""
-        return drive(self._translated(self._extend("extend", additional_time, replace_ttl)))
+        return _run(self._extend("extend", additional_time, replace_ttl))
 
     def do_reacquire(self) -> Literal[True]:
         """The step of `reacquire` that a subclass may override."""
-        return drive(self._translated(self._extend("reacquire", self.timeout, replaces=True)))
+        return _run(self._extend("reacquire", self.timeout, replaces=True))
 
     def __enter__(self) -> Lock:
         if not self.acquire():
@@ -107,4 +112,15 @@ class Lock(BaseLock):
         return self
 
     def __exit__(self, kind: object = None, error: Optional[BaseException] = None, trace: object = None) -> None:
-        drive(self._exit(self.release, error))
+        try:
+            self.release()
+        except Exception as failure:
+            self._failed_exit(failure, error)
+
+
+def _run(work: Generator[Action, Any, T]) -> T:
+    """Runs an operation of `Lock`."""
+    try:
+        return drive(work)
+    except MutexConfigError as error:
+        raise_translated(error)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, Optional
 
 from .._redis_py import detection, patches, tls_fallback
@@ -25,6 +26,14 @@ class Template:
         #: For asyncio, the result of `NativeTransport.weakly`. A blocking copy sets `_ready` in
         #: `state` instead.
         self.transport: Any = None
+        # Not one of the copies, whose settings another thread may change.
+        unchanged = object.__new__(type(mutex))
+        vars(unchanged).update(self.state)
+        #: The result of `_native_settings`, which the copies share and must not change. `process`
+        #: is part of the key, because the default label names it.
+        self.native_settings = lru_cache(maxsize=16, typed=True)(
+            lambda process, block_time, expiry, share: unchanged._native_settings(block_time, expiry, share)
+        )
 
 
 # By pool, and then by the class and the arguments of the mutex.

@@ -6,6 +6,8 @@ from functools import cache
 from importlib import util
 from typing import Any
 
+_SCRIPT_NAMES = {one: (f"lua_{one}", f"LUA_{one.upper()}_SCRIPT") for one in ("release", "extend", "reacquire")}
+
 
 @cache
 def original_lock(module: str) -> Any:
@@ -30,7 +32,7 @@ class DefaultScript:
 
 def replaced_script(lock: Any, action: str) -> str:
     """The name of the attribute that replaces the script for `action`; empty if there is none."""
-    for name in f"lua_{action}", f"LUA_{action.upper()}_SCRIPT":
+    for name in _SCRIPT_NAMES[action]:
         # Not `getattr`, which would register the default script, nor the slow `getattr_static`.
         for owner in lock, *type(lock).__mro__:
             if name in owner.__dict__:

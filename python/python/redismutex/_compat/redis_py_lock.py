@@ -11,7 +11,7 @@ from functools import partial
 from importlib import import_module
 from math import inf
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Callable, Literal, Optional, TypeVar, Union
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, Optional, Union
 
 from .. import _calls, _core, _log
 from .._blocks import is_held_under, keeping_cancellation, self_wait_error
@@ -38,7 +38,6 @@ from .prepared import mutex_for
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-T = TypeVar("T")
 Token = Union[str, bytes]
 #: What `acquire` does if a failover pause is why it does not get the lock.
 OnPause = Literal["return_false", "raise"]
@@ -199,7 +198,7 @@ class BaseLock:
             # Its token would be overwritten, so it would be renewed until the process ends.
             raise self._error("This object already holds a share of the lock: make a Lock for each holder")
         if expiry is not None:
-            yield from self._set_lease(token, expiry)
+            yield self._set_lease(token, expiry)
         if self.timeout:
             guard.leak()
         else:
@@ -231,7 +230,7 @@ class BaseLock:
             elif guard is not None and guard.is_valid() and isinstance(guard, Guard) == (self._module == "lock"):
                 yield kept_guards.pop(token, guard).release
             elif _core.is_generated_token(token):
-                yield from self._set_lease(token, self._min_hold_left(token) or None)
+                yield self._set_lease(token, self._min_hold_left(token) or None)
             else:
                 yield self._plain(token).release
         except (LockLost, self._errors().LockNotOwnedError):
@@ -275,7 +274,7 @@ class BaseLock:
                 if not (yield from self._owned()):
                     raise self._not_owned(action)
             elif _core.is_generated_token(token):
-                yield from self._set_lease(token, max(expiry, self._min_hold_left(token)))
+                yield self._set_lease(token, max(expiry, self._min_hold_left(token)))
             else:
                 yield partial(self._plain(token).extend, expiry, replace_ttl=True)
         except (LockLost, self._errors().LockNotOwnedError):
@@ -322,33 +321,22 @@ class BaseLock:
         remaining: Optional[float] = next(own, holder)["remaining"]
         return remaining
 
-    def _exit(self, release: Callable[[], Any], error: Optional[BaseException]) -> Generator[Action, Any, None]:
-        """Ends a `with` block by the public `release`, which a subclass may override. As in
-        redis-py, its failure replaces the block's `error`, unless that is to stop the caller."""
+    def _failed_exit(self, failure: Exception, error: Optional[BaseException]) -> None:
+        """Handles the `failure` of `release` at the end of a `with` block. As in redis-py, it
+        replaces the block's `error`, unless that is to stop the caller."""
         try:
-            if error is None:
-                yield release
-            else:
-                with keeping_cancellation(error):
-                    yield release
-        except self._errors().LockError as failure:
+            with keeping_cancellation(error):
+                raise failure
+        except self._errors().LockError:
             if self.raise_on_release_error:
                 raise
             _log.logger.warning("%r was not ours at the end of its block: %s", self.name, failure)
 
-    def _translated(self, work: Generator[Action, Any, T]) -> Generator[Action, Any, T]:
-        """Runs `work`, and makes its `MutexConfigError` an error of the client's library too."""
-        try:
-            return (yield from work)
-        except MutexConfigError as error:
-            refused = _refused(str(error), error.key, error._code)
-            raise refused.with_traceback(error.__traceback__) from error.__cause__
-
     def _inspect(self) -> Any:
         return self._mutex._call(_calls.Inspect(self._key()))
 
-    def _set_lease(self, token: bytes, expiry: Optional[float]) -> Generator[Action, Any, None]:
-        yield partial(
+    def _set_lease(self, token: bytes, expiry: Optional[float]) -> Action:
+        return partial(
             self._mutex._call, _calls.Write(self._key(), NewLease(token.decode(), expiry), _RETRY_SECONDS)
         )
 
@@ -405,6 +393,12 @@ class BaseLock:
         return self._error("Unable to acquire lock within the time specified")
 
 
+def raise_translated(error: MutexConfigError) -> NoReturn:
+    """Raises `error` as an error of the client's library too."""
+    refused = _refused(str(error), error.key, error._code)
+    raise refused.with_traceback(error.__traceback__) from error.__cause__
+
+
 def _as_bytes(token: Token) -> bytes:
     return token.encode() if isinstance(token, str) else bytes(token)
 
@@ -417,5 +411,9 @@ def _stop_renewal(token: bytes) -> None:
 
 def _duration(name: str, value: Any) -> float:
     """Like `seconds`, but clamps a number to the range, because redis-py accepts any."""
-    is_number = isinstance(value, (int, float))
-    return seconds(name, float(min(max(value, 0), _core.LONGEST)) if is_number else value)
+    if not isinstance(value, (int, float)):
+        return seconds(name, value)
+    if 0 <= value <= _core.LONGEST:
+        return float(value)
+    # `seconds` refuses NaN.
+    return seconds(name, float(min(max(value, 0), _core.LONGEST)))

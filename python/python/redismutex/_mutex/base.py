@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from typing import TYPE_CHECKING, Any, Optional, TypeVar, Union, cast
 
 from .. import _core, _log
@@ -171,8 +172,11 @@ class BaseMutex(Settings):
             waits = self._blocking or (not isinstance(block_time, MutexDefault) and block_time != 0)
         else:
             waits = switch("blocking", blocking)
-        own = block_time is not MUTEX_DEFAULT or expiry is not MUTEX_DEFAULT or share is not self._share
-        return waits, self._native_settings(block_time, expiry, share) if own else None
+        if block_time is MUTEX_DEFAULT and expiry is MUTEX_DEFAULT and share is self._share:
+            return waits, None
+        if (template := self._template) is not None:
+            return waits, template.native_settings(os.getpid(), block_time, expiry, share)
+        return waits, self._native_settings(block_time, expiry, share)
 
     def _track(self, guard: G, since: float, renews: bool = False, owner: object = None, keeps: bool = True) -> G:
         """Logs the acquisition that began at `since`, and the later events of a renewed lease.

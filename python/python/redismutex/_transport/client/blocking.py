@@ -31,7 +31,8 @@ def drive(work: Generator[commands.Action, Any, T], until_pause: bool = False) -
         try:
             action = work.send(result) if failure is None else work.throw(failure)
         except StopIteration as end:
-            return cast(T, end.value)
+            outcome: T = end.value
+            return outcome
         if until_pause and isinstance(action, float):
             return cast(T, action)
         result, failure = None, None
