@@ -129,7 +129,7 @@ fn is_immune_to_sigterm(shell: Process) -> bool {
 pub(super) fn caller() -> i32 {
     let line = |pid: i32| fs::read(format!("/proc/{pid}/cmdline")).ok();
     let output = |pid: i32| fs::read_link(format!("/proc/{pid}/fd/1")).ok();
-    let ours = output(std::process::id().cast_signed());
+    let ours = output(process::own_id());
     let mut shell = parent_id().cast_signed();
     while let Some(parent) = process::parent_id(shell).filter(|parent| *parent > 0) {
         if line(parent).is_none() || line(parent) != line(shell) || output(shell) != ours {

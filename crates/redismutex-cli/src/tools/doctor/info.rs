@@ -3,6 +3,7 @@
 use super::{Finding, string_of};
 use redismutex::Error;
 use redismutex::blocking::Server;
+use redismutex_core::protocol::failover::info_field;
 
 /// The warning for a check that could not run because `command` failed.
 pub(super) fn unchecked(check: &'static str, command: &str, error: &Error) -> Finding {
@@ -29,7 +30,7 @@ impl InfoReply {
     }
 
     pub(super) fn field(&self, name: &str) -> Option<&str> {
-        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
+        info_field(&self.0, &format!("{name}:"))
     }
 }
 
