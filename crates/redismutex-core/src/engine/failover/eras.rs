@@ -32,9 +32,7 @@ pub(crate) type ReplicationIds = Arc<Mutex<HashMap<u16, Arc<str>>>>;
 /// Tracks one server's replication id and failover pause, as last read on each connection.
 pub(crate) struct EraTracker {
     /// The mutex's `longest_lease`.
-    pub(crate) longest: Duration,
-    /// Whether `longest_lease` is set, instead of being the default.
-    is_longest_declared: bool,
+    pub(crate) longest: LongestLease,
     /// The shortest pause that a standalone server is asked to make.
     restart_pause: Duration,
     /// How many replicas must have a lease before it counts.
@@ -66,7 +64,7 @@ pub(crate) enum ServerKind {
     Voter,
 }
 
-/// What each of a server's two connections has read.
+/// The `ConnectionEras` of each of a server's two connections.
 #[derive(Default)]
 struct EraCache {
     lanes: [ConnectionEras; 2],
@@ -144,8 +142,10 @@ impl EraTracker {
         let confirms =
             kind == ServerKind::Replicated && deployment.replicas() == 0 && !grants_at_once;
         Self {
-            longest: deployment.longest(),
-            is_longest_declared: deployment.longest_lease.is_some(),
+            longest: LongestLease {
+                length: deployment.longest(),
+                is_declared: deployment.longest_lease.is_some(),
+            },
             restart_pause: deployment.restart_pause(),
             replicas: deployment.replicas(),
             acknowledgements: WaitCommands::default(),
@@ -211,8 +211,7 @@ impl EraTracker {
 
     /// Takes the facts of a new connection. `outage`: the time since the first failed attempt.
     pub(crate) fn on_handshake(&self, connection: &impl Connection, outage: Option<Duration>) {
-        let longest = LongestLease { length: self.longest, is_declared: self.is_longest_declared };
-        self.server.on_handshake(connection.server(), connection.facts(), outage, longest);
+        self.server.on_handshake(connection.server(), connection.facts(), outage, self.longest);
     }
 
     /// Returns true only once, so that the warning of an unknown replication id is not repeated.
@@ -253,10 +252,10 @@ impl EraTracker {
     /// holder relies on a reply for longer.
     pub(crate) fn longest(&self, request: &Request) -> Duration {
         if self.kind != ServerKind::Standalone {
-            return self.longest;
+            return self.longest.length;
         }
         let expiry = request.lease().map_or(Duration::ZERO, |(_, expiry)| expiry);
-        expiry.min(self.longest).max(self.restart_pause)
+        expiry.min(self.longest.length).max(self.restart_pause)
     }
 
     /// Whether `check_era.lua` has to run before this request. Releases, and most acquires in a
@@ -266,7 +265,9 @@ impl EraTracker {
             // In a cluster, an acquire needs `check_era.lua` only if WAIT needs the replication id,
             // or if the failover pause has to cover a longer lease than the default.
             Effect::Takes => {
-                !self.is_by_slot() || self.replicas > 0 || self.longest > DEFAULT_LONGEST_LEASE
+                !self.is_by_slot()
+                    || self.replicas > 0
+                    || self.longest.length > DEFAULT_LONGEST_LEASE
             }
             Effect::Lengthens | Effect::Replaces => true,
             Effect::Releases | Effect::Records | Effect::Reads => return false,

@@ -184,7 +184,7 @@ impl<E: Env> Route<E> {
     /// The length of the failover pause; `None` without failover protection.
     pub(crate) fn longest_lease(&self) -> Option<Duration> {
         match self {
-            Self::Server(node) => node.eras().map(|eras| eras.longest),
+            Self::Server(node) => node.eras().map(|eras| eras.longest.length),
             Self::Cluster(cluster) => Some(cluster.deployment.longest()),
         }
     }
