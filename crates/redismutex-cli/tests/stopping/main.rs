@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Long enough for a lock to be released, or a command to be started again, by mistake.
 const WHILE: Duration = Duration::from_secs(3);
 
-/// What redismutex can do about the job of a row.
+/// The outcome of redismutex's attempt to stop the job of a row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Outcome {
     /// The job has its signal before the next grant.

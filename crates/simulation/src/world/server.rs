@@ -215,7 +215,7 @@ impl Server {
         self.clock.when(Instant((ms * 1000 + self.set_back_us) * 1000))
     }
 
-    /// What a handshake finds out about the server's era record.
+    /// The `ServerFacts` that a handshake reads from this server.
     pub(crate) fn facts(&self, now: Nanos) -> ServerFacts {
         let (record, now_us) = (self.machine.peek(ERA), self.us(now));
         // Round as INFO does, and saturate because the clock may have been set back.

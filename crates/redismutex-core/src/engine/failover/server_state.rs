@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Servers subtract two times in whole seconds, so an uptime or an age may be wrong by this much.
 const UPTIME_ERROR: Duration = Duration::from_secs(1);
 
-/// What the last handshake, or the last reply of `check_era.lua`, has shown about a server.
+/// A server's state, according to the last handshake or the last reply of `check_era.lua`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ServerState {
     /// Nothing shows that it has forgotten a grant, or its pause is over.

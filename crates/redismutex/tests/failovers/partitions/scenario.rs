@@ -16,7 +16,7 @@ pub(super) enum Timing {
     Defaults,
 }
 
-/// What an operator does during the cut.
+/// An operator's action during the cut.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     /// `SENTINEL FAILOVER` on the majority's side, which waits for no timeout.
