@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::task::Poll;
 
 /// [`join_all`] begins this many futures between two writes. A request's time limit runs from its
-/// beginning, so it must not stay unsent while any number of others begin.
-const FUTURES_PER_WRITE: usize = 1024;
+/// beginning, so it must not stay unsent while any number of others begin. A small group
+/// also lets the server run one group while the client prepares the next. It is a multiple of the
+/// size of a `Batch`, so the groups cost no further script call.
+const FUTURES_PER_WRITE: usize = 128;
 
 /// The open connections of callers; none in a forked child, which must not touch its parent's.
 pub(crate) fn connections(client: &Client) -> Vec<Arc<Connection>> {
