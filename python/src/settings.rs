@@ -159,6 +159,7 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             notices_del: item!(dict["notices_del"] as bool),
             needs_first_reply: item!(dict["needs_first_reply"] as bool),
             handed_expiry: item!(dict["handed_expiry"] as Option<Seconds>).map(|it| it.0),
+            hands_expiry_at_first: item!(dict["hands_expiry_at_first"] as bool),
             on_unavailable: match item!(dict["on_unavailable"] as String).as_str() {
                 "compute" => OnUnavailable::Compute,
                 _ => OnUnavailable::Fail,

@@ -83,6 +83,28 @@ def test_waiters_are_served_in_order_and_handed_a_short_lease(make, conn, key):
     assert leftovers(conn, key) == []
 
 
+def test_waiter_of_a_minute_keeps_its_place_with_a_short_lease_after_its_recheck(make, conn, key):
+    def wait(number):
+        with make(timeout=60):
+            served.append((number, conn.ttl(key) > 7))
+
+    def leases():
+        return [entry.split()[0] for entry in conn.zrange(f"redismutex:{{{key}}}:queue", 0, -1)]
+
+    served, first = [], make()
+    first.acquire()
+    with ThreadPoolExecutor(3) as pool:
+        for number in range(3):
+            pool.submit(wait, number)
+            eventually(lambda number=number: queued(conn, key) == number + 1)
+        eventually(lambda: leases() == [b"7000"] * 3)
+        assert not make(timeout=60).acquire(blocking_timeout=0.05)
+        eventually(lambda: leases() == [b"7000"] * 3)
+        first.release()
+    assert served == [(0, True), (1, True), (2, True)]
+    assert leftovers(conn, key) == []
+
+
 @pytest.mark.parametrize("token", [None, "worker", b"\xff"])
 def test_extend_adds_unless_it_replaces_also_with_a_token_set_by_hand(make, conn, key, token):
     first, lock = make(), make(timeout=600)
@@ -316,7 +338,7 @@ def call(request):
     return call
 
 
-@pytest.mark.parametrize(("timeout", "scripts"), [(5, 2), (60, 3)])
+@pytest.mark.parametrize(("timeout", "scripts"), [(5, 2), (60, 2), (61, 3)])
 async def test_script_calls_of_a_turn(quiet_server, quiet_conn, key, call, timeout, scripts):
     async def turn():
         guard = holder.acquire(key)

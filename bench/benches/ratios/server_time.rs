@@ -130,6 +130,7 @@ impl ServerCpuBench {
             expiry: EXPIRY,
             label: "".into(),
             entry: queues.then(entry),
+            first_entry: None,
             window: Duration::ZERO,
             ticket: 0,
             giver: None,
@@ -143,7 +144,12 @@ impl ServerCpuBench {
             self.ask(pipeline, self.acquire(number, false));
             self.ask(
                 pipeline,
-                Command::Release { token: token(number), entry: None, cuts_record: false },
+                Command::Release {
+                    token: token(number),
+                    entry: None,
+                    first_entry: None,
+                    cuts_record: false,
+                },
             );
         })
     }
@@ -156,8 +162,12 @@ impl ServerCpuBench {
         settled.arg(&*check_era);
         settled.exec(&mut connect(&*self.url)).expect("a history");
         self.measure(10_000, |pipeline, number| {
-            let release =
-                Command::Release { token: token(number), entry: None, cuts_record: false };
+            let release = Command::Release {
+                token: token(number),
+                entry: None,
+                first_entry: None,
+                cuts_record: false,
+            };
             for (script, command) in [
                 (Script::Acquire(Gate::Server), self.acquire(number, false)),
                 (Script::Release(Gate::Server), release),
@@ -195,7 +205,12 @@ impl ServerCpuBench {
             if number > 0 {
                 self.ask(
                     pipeline,
-                    Command::Release { token: token(number - 1), entry: None, cuts_record: false },
+                    Command::Release {
+                        token: token(number - 1),
+                        entry: None,
+                        first_entry: None,
+                        cuts_record: false,
+                    },
                 );
             }
         })

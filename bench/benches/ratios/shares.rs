@@ -213,6 +213,7 @@ impl Subject {
             expiry: EXPIRY,
             label: "".into(),
             entry: queues.then(entry),
+            first_entry: None,
             window: Duration::ZERO,
             ticket: 0,
             giver: None,
@@ -226,7 +227,12 @@ impl Subject {
         self.send(
             pipeline,
             number,
-            Command::Release { token: self.token(number), entry: None, cuts_record: false },
+            Command::Release {
+                token: self.token(number),
+                entry: None,
+                first_entry: None,
+                cuts_record: false,
+            },
         );
     }
 

@@ -277,6 +277,7 @@ mod tests {
             expiry: std::time::Duration::ZERO,
             label: "".into(),
             entry: None,
+            first_entry: None,
             window: std::time::Duration::ZERO,
             ticket: 0,
             giver: giver.map(Into::into),

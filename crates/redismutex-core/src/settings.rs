@@ -71,6 +71,10 @@ pub struct Settings {
     /// The longest lease that a release hands to a waiter, so that a dead waiter does not cost a
     /// long `expiry`. A grant in reply to a request still lasts for `expiry`.
     pub handed_expiry: Option<Duration>,
+    /// Whether a waiter is handed the whole `expiry` until its first recheck, in spite of
+    /// `handed_expiry`. That saves an extension after a short wait. Only for a mutex with an
+    /// `expiry` of up to a minute.
+    pub hands_expiry_at_first: bool,
 }
 
 impl Default for Settings {
@@ -90,6 +94,7 @@ impl Default for Settings {
             notices_del: false,
             needs_first_reply: false,
             handed_expiry: None,
+            hands_expiry_at_first: false,
         }
     }
 }

@@ -46,6 +46,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             expiry,
             label: label(),
             entry,
+            first_entry: None,
             window,
             ticket,
             giver,
@@ -68,7 +69,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
         },
         Command::OnceEnd { token: token(), exit_code: None },
         Command::Inspect { most: 10 },
-        Command::Release { token: token(), entry: None, cuts_record: false },
+        Command::Release { token: token(), entry: None, first_entry: None, cuts_record: false },
     ];
     for fallback in [None, Some(Script::LockOnly)] {
         compare(commands.iter().map(|command| (command.clone(), fallback)).collect());
@@ -89,6 +90,7 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
             expiry,
             label,
             entry: None,
+            first_entry: None,
             window,
             ticket: 0,
             giver,
@@ -97,7 +99,7 @@ fn requests_of_shares_get_the_same_replies_as_in_lua_5_1() {
     };
     let (renew, release) = (
         Command::Renew { token: token("a"), expiry },
-        Command::Release { token: token("a"), entry: None, cuts_record: false },
+        Command::Release { token: token("a"), entry: None, first_entry: None, cuts_record: false },
     );
     compare(vec![
         (acquire("a", None), Some(Script::ShareOnly)),

@@ -74,6 +74,7 @@ impl Bench {
             expiry,
             label,
             entry,
+            first_entry: None,
             window,
             ticket,
             giver,
@@ -83,8 +84,12 @@ impl Bench {
     }
 
     fn releases(&mut self, token: &str) {
-        let released =
-            self.run(Command::Release { token: token.into(), entry: None, cuts_record: false });
+        let released = self.run(Command::Release {
+            token: token.into(),
+            entry: None,
+            first_entry: None,
+            cuts_record: false,
+        });
         assert_eq!(released, Value::Int(1), "{token} had it");
     }
 
@@ -146,6 +151,7 @@ fn late_request_of_the_next_waiter_is_not_told_that_another_has_the_lock() {
             expiry,
             label,
             entry: None,
+            first_entry: None,
             window,
             ticket: 0,
             giver: None,
@@ -179,6 +185,7 @@ fn watcher_that_gives_up_tells_the_next_process() {
         bench.run(Command::Release {
             token: token.into(),
             entry: Some(entry.into()),
+            first_entry: None,
             cuts_record: false,
         });
         bench.told()
@@ -198,6 +205,7 @@ fn demoted_server_tells_nobody_that_the_lock_is_theirs() {
         expiry,
         label: label.clone(),
         entry: None,
+        first_entry: None,
         window: Duration::ZERO,
         ticket: 0,
         giver: None,
@@ -210,7 +218,12 @@ fn demoted_server_tells_nobody_that_the_lock_is_theirs() {
         acquire(expiry),
         Command::Renew { token: token.clone(), expiry },
         Command::Extend { token: token.clone(), expiry, seen_end: None },
-        Command::Release { token: token.clone(), entry: None, cuts_record: false },
+        Command::Release {
+            token: token.clone(),
+            entry: None,
+            first_entry: None,
+            cuts_record: false,
+        },
     ] {
         for script in [None, Some(Script::LockOnly)] {
             let reply = bench.reply(command.clone(), script);
@@ -236,6 +249,7 @@ fn demoted_server_tells_nobody_that_a_share_is_theirs() {
                 expiry,
                 label,
                 entry: None,
+                first_entry: None,
                 window,
                 ticket: 0,
                 giver,
@@ -247,10 +261,16 @@ fn demoted_server_tells_nobody_that_a_share_is_theirs() {
             acquire(Some(token.clone())),
             Command::Renew { token: token.clone(), expiry },
             Command::Extend { token: token.clone(), expiry, seen_end: None },
-            Command::Release { token: token.clone(), entry: None, cuts_record: false },
+            Command::Release {
+                token: token.clone(),
+                entry: None,
+                first_entry: None,
+                cuts_record: false,
+            },
             Command::Release {
                 token: Share::READER.token("unknown"),
                 entry: None,
+                first_entry: None,
                 cuts_record: false,
             },
         ] {
@@ -363,6 +383,7 @@ fn batch_does_what_its_requests_do_one_by_one() {
                 expiry,
                 label,
                 entry,
+                first_entry: None,
                 window,
                 ticket: 0,
                 giver: None,

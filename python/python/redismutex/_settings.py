@@ -496,6 +496,7 @@ class Settings:
             "notices_del": self._is_lock,
             "needs_first_reply": self._is_lock,
             "handed_expiry": seconds("expiry", self.expiry) if self._is_lock and not self._renew else None,
+            "hands_expiry_at_first": isinstance(self._expiry, UnsetInt),
         }
 
     def _longest_lease(self) -> Optional[float]:

@@ -58,6 +58,7 @@ class NativeSettings(TypedDict):
     notices_del: bool
     needs_first_reply: bool
     handed_expiry: Optional[float]
+    hands_expiry_at_first: bool
 
 
 class FailoverSettings(TypedDict):

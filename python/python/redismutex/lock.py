@@ -33,7 +33,8 @@ class Lock(BaseLock):
     Beyond what the manual's page on migrating lists, these things differ from redis-py:
 
     - With a `timeout`, neither garbage collection nor exit releases the lock, as in redis-py. But a
-      waiter is handed a lease of at most 7 s, and sets `timeout` before `acquire` returns.
+      waiter is handed a lease of at most 7 s, and sets `timeout` before `acquire` returns. In the
+      first 400 ms of its wait it is handed a `timeout` of up to 60 s whole, unless `expiry` is set.
     - `acquire(token=...)` refuses a URL, `limit`, `shared` and `min_hold`.
     - In an outage, an `acquire` that already waits goes on until `blocking_timeout`, and a
       `release` that fails keeps `local.token`. A full server raises `ConnectionError`.

@@ -252,6 +252,7 @@ async fn acquire_in_one_round<E: Env>(
                 }
                 (call.requests, call.asked_at, call.is_asking) = (call.requests + 1, now, true);
                 claim.arm(entry, acquisition.longest_lease());
+                claim.set_first_entry(acquisition.first_entry());
                 let response = claim.ask(request, until).await;
                 call.is_asking = false;
                 let (connection, now) = (response.connection, env.now());

@@ -272,7 +272,8 @@ impl Acquisition {
             return None;
         }
         let pending = PendingRelease::new(keys, token, until);
-        Some(Cleanup::new(PendingRelease { entry, doubt, ..pending }))
+        let first_entry = self.machine.first_entry();
+        Some(Cleanup::new(PendingRelease { entry, first_entry, doubt, ..pending }))
     }
 
     fn grant(&self, granted: GrantedLease, now: Instant) -> Grant {

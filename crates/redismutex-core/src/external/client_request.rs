@@ -279,7 +279,12 @@ mod tests {
     use crate::protocol::{Gate, LockKeys};
 
     fn exchange(known: &Arc<KnownDialect>) -> ClientRequest {
-        let command = Command::Release { token: "me".into(), entry: None, cuts_record: false };
+        let command = Command::Release {
+            token: "me".into(),
+            entry: None,
+            first_entry: None,
+            cuts_record: false,
+        };
         let keys = Arc::new(LockKeys::of(b"key").unwrap());
         ClientRequest::new(Request { keys, command }, known.clone())
     }

@@ -36,9 +36,12 @@ impl ForcedRelease {
     pub fn step(&self) -> Result<Step<bool>, Error> {
         let command = match &self.state {
             ReleaseStage::Inspecting => Command::Inspect { most: 0 },
-            ReleaseStage::Releasing(token) => {
-                Command::Release { token: token.clone(), entry: None, cuts_record: true }
-            }
+            ReleaseStage::Releasing(token) => Command::Release {
+                token: token.clone(),
+                entry: None,
+                first_entry: None,
+                cuts_record: true,
+            },
             ReleaseStage::Finished(outcome) => return outcome.clone().map(Step::Done),
         };
         Ok(Step::Ask(Request { keys: self.keys.clone(), command }))

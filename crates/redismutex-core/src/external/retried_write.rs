@@ -79,7 +79,12 @@ impl RetriedWrite {
     ) -> Result<Self, Error> {
         let command = match expiry {
             Some(expiry) => Command::Extend { token: token.into(), expiry, seen_end: Some(0) },
-            None => Command::Release { token: token.into(), entry: None, cuts_record: true },
+            None => Command::Release {
+                token: token.into(),
+                entry: None,
+                first_entry: None,
+                cuts_record: true,
+            },
         };
         Ok(Self::new(Request { keys: keys_of(key)?, command }, timeout_at))
     }

@@ -32,6 +32,10 @@ const AFTER_EXPIRY: Duration = Duration::from_millis(2);
 const POLL_MARGIN: Duration = Duration::from_secs(1);
 /// A waiter checks its position again this long after it queued, to detect a stalled queue.
 const RECHECK_AFTER_ENQUEUE: Duration = Duration::from_millis(400);
+/// The longest lease in a first entry, which is what a host costs that vanishes before its recheck.
+const LONGEST_FIRST_ENTRY_LEASE: Duration = Duration::from_secs(60);
+/// The block time in a first entry. The server skips the entry a second later.
+const FIRST_ENTRY_BLOCK_TIME: Duration = Duration::from_secs(1);
 /// A waiter polls this long after a message that says "ask again" without giving a time.
 const RECHECK_AS_FIRST: Duration = Duration::from_millis(100);
 /// A waiter for a single flight tells the server of a caller that is this much newer than the last.
@@ -78,6 +82,11 @@ pub struct Acquisition {
     /// Whether the server knows that. Each report makes it look newer by the request's delay.
     has_reported_caller: bool,
     queued: WaitMode,
+    /// With [`Settings::hands_expiry_at_first`], the entry with the whole lease. The first request
+    /// that queues sends it, and each later one replaces it.
+    first_entry: Option<Arc<[u8]>>,
+    wants_first_entry: bool,
+    has_sent_entry: bool,
     needs_subscription: bool,
     /// The local time and the server's time of the first reply that confirmed the queue entry.
     queued_at: Option<(Instant, u64)>,
@@ -115,10 +124,16 @@ impl Acquisition {
         let fails_fast = is_flight && settings.on_unavailable == OnUnavailable::Compute;
         let retries = !fails_fast && !settings.needs_first_reply;
         let retries_until = if retries { now + settings.block_time } else { now };
+        let (expiry, handed_lease) = (settings.first_lease(), settings.handed_lease());
+        let wants_first_entry = settings.hands_expiry_at_first
+            && handed_lease < expiry
+            && expiry <= LONGEST_FIRST_ENTRY_LEASE
+            && !is_flight
+            && Share::of_token(&requester.token).is_none();
         let mut this = Self {
             requester,
-            expiry: settings.first_lease(),
-            handed_lease: settings.handed_lease(),
+            expiry,
+            handed_lease,
             reply_validity: LONGEST,
             delay: settings.delay(),
             timeout_at: now + settings.block_time,
@@ -127,6 +142,9 @@ impl Acquisition {
             newest_caller: is_flight.then_some(now),
             has_reported_caller: false,
             queued: WaitMode::NotQueued,
+            first_entry: None,
+            wants_first_entry,
+            has_sent_entry: false,
             needs_subscription: false,
             queued_at: None,
             send_at: now,
@@ -145,7 +163,7 @@ impl Acquisition {
         };
         this.set_limits(TimeLimits::default());
         if let Some(channel) = channel.filter(|_| waits) {
-            this.queued = WaitMode::Listens(this.entry(Ok(&channel)));
+            this.wait_as(Subscription::Stands(channel));
         }
         this
     }
@@ -190,7 +208,9 @@ impl Acquisition {
             None if self.needs_subscription => Step::Subscribe(self.timer.deadline(now)),
             None => {
                 self.requests += 1;
-                Step::Ask(self.request(now), self.timer.deadline(now))
+                let request = self.request(now);
+                self.has_sent_entry |= self.queue_entry().is_some();
+                Step::Ask(request, self.timer.deadline(now))
             }
         }
     }
@@ -236,6 +256,11 @@ impl Acquisition {
         }
     }
 
+    /// The entry that the server may have instead of [`queue_entry`](Self::queue_entry).
+    pub fn first_entry(&self) -> Option<Arc<[u8]>> {
+        self.first_entry.clone()
+    }
+
     /// How long the server may keep the lock for this acquisition. For a polling waiter the server
     /// keeps it until the next poll, which may be longer than the lease.
     pub fn longest_lease(&self) -> Duration {
@@ -279,9 +304,23 @@ impl Acquisition {
         };
         self.needs_subscription = false;
         self.send_at = now;
-        self.queued = match subscription {
-            Subscription::Stands(channel) => WaitMode::Listens(self.entry(Ok(&channel))),
-            Subscription::Impossible => WaitMode::Polls(Some(self.entry(Err(self.window())))),
+        self.wait_as(subscription);
+    }
+
+    fn wait_as(&mut self, subscription: Subscription) {
+        if self.wants_first_entry && !self.has_sent_entry {
+            self.first_entry = match &subscription {
+                Subscription::Stands(channel) => {
+                    Some(self.entry(Ok(channel), self.expiry, FIRST_ENTRY_BLOCK_TIME))
+                }
+                Subscription::Impossible | Subscription::NoQueue => None,
+            };
+        }
+        let block_time = self.timer.started().until(self.timeout_at);
+        let entry = |reached| self.entry(reached, self.handed_lease, block_time);
+        self.queued = match &subscription {
+            Subscription::Stands(channel) => WaitMode::Listens(entry(Ok(channel))),
+            Subscription::Impossible => WaitMode::Polls(Some(entry(Err(self.window())))),
             Subscription::NoQueue => WaitMode::Polls(None),
         };
     }
@@ -456,11 +495,16 @@ impl Acquisition {
         let Requester { keys, token, label, previous_token, .. } = &self.requester;
         let polls = matches!(self.queued, WaitMode::Polls(_));
         let window = if polls { self.window() } else { Duration::ZERO };
+        let (entry, first_entry) = match self.first_entry() {
+            Some(first) if !self.has_sent_entry => (Some(first), None),
+            first => (self.queue_entry(), first),
+        };
         let command = Command::Acquire {
             token: token.clone(),
             expiry: self.expiry,
             label: label.clone(),
-            entry: self.queue_entry(),
+            entry,
+            first_entry,
             window,
             ticket: self.queued_at.map_or(0, |(_, server_us)| server_us),
             giver: previous_token.clone(),
@@ -477,13 +521,16 @@ impl Acquisition {
         self.delay * 3 + POLL_MARGIN
     }
 
-    fn entry(&self, reached: Result<&str, Duration>) -> Arc<[u8]> {
+    fn entry(
+        &self,
+        reached: Result<&str, Duration>,
+        lease: Duration,
+        block_time: Duration,
+    ) -> Arc<[u8]> {
         let Requester { keys, token, label, id, .. } = &self.requester;
         // A polling waiter needs no limit: it counts as dead once it misses its window.
-        let block_time = self.timer.started().until(self.timeout_at);
         let id = if reached.is_ok() { entry_id(id.0, block_time) } else { id.0 };
-        entry_with_retention(keys.fence_retention, self.handed_lease, reached, id, token, label)
-            .into()
+        entry_with_retention(keys.fence_retention, lease, reached, id, token, label).into()
     }
 }
 

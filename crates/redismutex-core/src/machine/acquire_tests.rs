@@ -363,3 +363,23 @@ proptest! {
         prop_assert!(false, "still going on after 1000 steps");
     }
 }
+
+#[test]
+fn only_the_first_entry_of_a_mutex_has_the_whole_lease_of_up_to_a_minute() {
+    let leases = |token: &str, expiry, hands_expiry_at_first| {
+        let handed_expiry = Some(ms(7000));
+        let settings =
+            Settings { expiry, handed_expiry, hands_expiry_at_first, ..Settings::default() };
+        let requester = Requester { token: token.into(), ..requester() };
+        let mut acquisition = Acquisition::new(requester, &settings, START, Some("channel".into()));
+        [START, START + RECHECK_AFTER_ENQUEUE].map(|now| {
+            let entry = asks(acquisition.step(now)).unwrap();
+            answer(&mut acquisition, now, now, busy());
+            crate::protocol::Waiter::parse(&entry).unwrap().expiry.as_secs()
+        })
+    };
+    assert_eq!(leases("token", ms(60_000), true), [60, 7]);
+    assert_eq!(leases("token", ms(60_001), true), [7, 7]);
+    assert_eq!(leases("token", ms(60_000), false), [7, 7]);
+    assert_eq!(leases("~share:2:1:token", ms(60_000), true), [7, 7]);
+}

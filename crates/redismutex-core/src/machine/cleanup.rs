@@ -76,6 +76,8 @@ pub struct PendingRelease {
     pub token: Arc<str>,
     /// The queue entry, if the server may have one.
     pub entry: Option<Arc<[u8]>>,
+    /// The entry that the server may have instead of `entry`.
+    pub first_entry: Option<Arc<[u8]>>,
     /// When the lock and the queue entry have expired on the server.
     pub until: Instant,
     /// The longest lease that the lock was given.
@@ -104,6 +106,7 @@ impl PendingRelease {
             keys,
             token,
             entry,
+            first_entry: None,
             until,
             longest_lease,
             kept_until,
@@ -127,6 +130,7 @@ impl PendingRelease {
             false => Command::Release {
                 token,
                 entry: self.entry.clone(),
+                first_entry: self.first_entry.clone(),
                 cuts_record: self.keys.is_long_lease(self.longest_lease),
             },
         };

@@ -42,9 +42,16 @@ fn member(script: Script, request: &Request) -> Option<(BatchSettings<'_>, &str)
     let script = BatchScript::ALL.into_iter().find(|it| it.0 == script)?;
     let (token, terms) = match &request.command {
         Command::Acquire {
-            token, expiry, label, entry, window: Duration::ZERO, ticket: 0, ..
+            token,
+            expiry,
+            label,
+            entry,
+            first_entry: None,
+            window: Duration::ZERO,
+            ticket: 0,
+            ..
         } => (token, Terms::Acquire { expiry: *expiry, label, queues: entry.is_some() }),
-        Command::Release { token, entry: None, cuts_record } => {
+        Command::Release { token, entry: None, cuts_record, .. } => {
             (token, Terms::Release { cuts_record: *cuts_record })
         }
         Command::Renew { token, expiry } => (token, Terms::Renew { expiry: *expiry }),

@@ -197,6 +197,7 @@ mod tests {
             expiry,
             label: "".into(),
             entry: None,
+            first_entry: None,
             window,
             ticket: 0,
             giver: None,

@@ -36,6 +36,8 @@ pub enum Command {
         label: Arc<str>,
         /// The entry in the queue; `None`: do not queue.
         entry: Option<Arc<[u8]>>,
+        /// An earlier entry of this waiter, whose position `entry` takes.
+        first_entry: Option<Arc<[u8]>>,
         /// How long a polling waiter counts as alive; zero for a subscribed waiter.
         window: Duration,
         /// The server's time at which this waiter first queued; 0: it has not queued before.
@@ -68,6 +70,8 @@ pub enum Command {
         token: Arc<str>,
         /// The acquisition's queue entry, if it may have one.
         entry: Option<Arc<[u8]>>,
+        /// The entry that the server may have instead of `entry`.
+        first_entry: Option<Arc<[u8]>>,
         /// Whether to cut the life of the grant record to the fence retention.
         cuts_record: bool,
     },
@@ -298,10 +302,21 @@ impl Request {
 
     fn args(&self) -> Args<'_> {
         match &self.command {
-            Command::Acquire { token, expiry, label, entry, window, ticket, giver, caller_age } => {
+            Command::Acquire {
+                token,
+                expiry,
+                label,
+                entry,
+                first_entry,
+                window,
+                ticket,
+                giver,
+                caller_age,
+            } => {
                 // Trailing arguments that have their default values are left out.
                 let (giver_or_entry, count) = match (giver, entry.as_deref()) {
                     (Some(giver), _) => (giver.as_bytes(), 5),
+                    (None, Some(entry)) if first_entry.is_some() => (entry, 9),
                     (None, Some(entry)) if caller_age.is_some() => (entry, 8),
                     (None, Some(entry)) if window.is_zero() && *ticket == 0 => (entry, 5),
                     (None, Some(entry)) => (entry, 7),
@@ -316,6 +331,7 @@ impl Request {
                     Arg::Millis(*window),
                     Arg::Number(*ticket),
                     Arg::Millis(caller_age.unwrap_or_default()),
+                    Arg::Bytes(first_entry.as_deref().unwrap_or_default()),
                 ];
                 Args::new(&all[..count])
             }
@@ -329,10 +345,15 @@ impl Request {
                 self.seen_end().into_iter().for_each(|end| args.push(end));
                 args
             }
-            Command::Release { token, entry, cuts_record } => {
+            Command::Release { token, entry, first_entry, cuts_record } => {
                 let waiter = Arg::Bytes(entry.as_deref().unwrap_or(b"-"));
                 let all = [Arg::text(token), waiter, Arg::Millis(self.keys.fence_retention)];
-                Args::new(&all[..if *cuts_record { 3 } else { 1 + usize::from(entry.is_some()) }])
+                // A first entry has a long lease, so its record is cut in any case.
+                let has_kept = *cuts_record || first_entry.is_some();
+                let count = if has_kept { 3 } else { 1 + usize::from(entry.is_some()) };
+                let mut args = Args::new(&all[..count]);
+                first_entry.iter().for_each(|first| args.push(Arg::Bytes(first)));
+                args
             }
             Command::Inspect { most } => Args::new(&[Arg::Number(*most as u64)]),
             Command::OnceBegin { token, label, due, tries } => Args::new(&[

@@ -58,6 +58,7 @@ pub(crate) fn acquiring(token: &str) -> Vec<Vec<u8>> {
         expiry: LEASE,
         label: "".into(),
         entry,
+        first_entry: None,
         window,
         ticket: 0,
         giver: None,
@@ -67,7 +68,12 @@ pub(crate) fn acquiring(token: &str) -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn release(server: &Server, token: &str) -> Option<i64> {
-    let command = Command::Release { token: token.into(), entry: None, cuts_record: false };
+    let command = Command::Release {
+        token: token.into(),
+        entry: None,
+        first_entry: None,
+        cuts_record: false,
+    };
     server.admin().cmd(&words(Script::Release(Gate::Server), command)).int()
 }
 

@@ -255,6 +255,12 @@ fn settings(rng: &mut Rng, plan: &Plan, process: usize) -> Settings {
     // As in Python's `Lock` with a long `timeout`.
     let is_lock = !renew && plan.seed.is_multiple_of(3);
     let handed_expiry = is_lock.then(|| (expiry / 2).max(ms(10)));
-    let base = Settings { needs_first_reply: is_lock, handed_expiry, ..Settings::default() };
+    let hands_expiry_at_first = plan.release_of(process).is_none();
+    let base = Settings {
+        needs_first_reply: is_lock,
+        handed_expiry,
+        hands_expiry_at_first,
+        ..Settings::default()
+    };
     Settings { share, block_time, delay, expiry, renew, max_hold, label, ..base }
 }

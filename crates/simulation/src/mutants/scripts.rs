@@ -50,6 +50,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "queue, me)\n  call('ZREM', queue, me)",
         "queue, me)",
     ),
+    script("first entry stays beside its replacement", Rough, "call('ZREM', queue, ARGV[9])", ""),
+    script(
+        "waiter that gives up leaves its first entry",
+        Rough,
+        "call('ZREM', queue, ARGV[4])",
+        "",
+    ),
     script(
         "own lock counts as somebody else's",
         Rough,

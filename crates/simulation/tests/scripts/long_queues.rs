@@ -74,7 +74,12 @@ impl Queue {
 
     fn releases(&mut self, name: &str, channel: Option<&str>) -> (usize, Vec<String>) {
         let entry = channel.map(|channel| self.entry(name, channel).into());
-        self.run(Command::Release { token: self.token(name).into(), entry, cuts_record: false })
+        self.run(Command::Release {
+            token: self.token(name).into(),
+            entry,
+            first_entry: None,
+            cuts_record: false,
+        })
     }
 }
 

@@ -110,6 +110,11 @@ impl<E: Env> Claim<E> {
         self.pending.entry = entry.or(self.pending.entry.take());
     }
 
+    /// Makes the release remove the entry that the server may have instead of the armed one.
+    pub(crate) fn set_first_entry(&mut self, entry: Option<Arc<[u8]>>) {
+        self.pending.first_entry = entry;
+    }
+
     /// Sends a request. If the future is dropped, the claim keeps the request in flight.
     pub(crate) fn ask(
         &mut self,
@@ -147,7 +152,7 @@ impl<E: Env> Claim<E> {
     /// remove such an entry, or it would hand the lock to the entry.
     pub(crate) fn granted(&mut self) {
         if self.has_queue && self.pending.doubt == Doubt::None {
-            self.pending.entry = None;
+            (self.pending.entry, self.pending.first_entry) = (None, None);
         }
     }
 

@@ -125,6 +125,7 @@ impl ScriptFixture {
             expiry,
             label,
             entry,
+            first_entry: None,
             window,
             ticket: 0,
             giver,
@@ -139,7 +140,8 @@ impl ScriptFixture {
     fn releases(&mut self, token: &str) -> bool {
         // Set `entry`, as a client does while its request to restore this lock may be in flight.
         let entry = Some(Arc::default());
-        let command = Command::Release { token: token.into(), entry, cuts_record: false };
+        let command =
+            Command::Release { token: token.into(), entry, first_entry: None, cuts_record: false };
         self.run(Script::Release(Gate::Server), command) == Some(Value::Int(1))
     }
 

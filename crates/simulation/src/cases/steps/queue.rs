@@ -28,6 +28,7 @@ fn waits(
         token: token.into(),
         expiry: LONGEST,
         label: "".into(),
+        first_entry: None,
         window: Duration::ZERO,
         ticket,
         giver: None,

@@ -50,6 +50,7 @@ impl ScriptFixture {
             expiry,
             label,
             entry,
+            first_entry: None,
             window,
             ticket: 0,
             giver: None,
@@ -73,8 +74,12 @@ impl ScriptFixture {
     }
 
     fn leaves(&mut self, token: &str) -> bool {
-        self.runs(Command::Release { token: token.into(), entry: None, cuts_record: false })
-            == Some(Value::Int(1))
+        self.runs(Command::Release {
+            token: token.into(),
+            entry: None,
+            first_entry: None,
+            cuts_record: false,
+        }) == Some(Value::Int(1))
     }
 
     fn deletes(&mut self, key: &[u8]) {
@@ -193,6 +198,7 @@ fn shortens_reservation(fixture: &mut ScriptFixture) -> bool {
         expiry,
         label,
         entry,
+        first_entry: None,
         window,
         ticket: 0,
         giver: None,
@@ -219,6 +225,7 @@ fn admits_returning_share(fixture: &mut ScriptFixture) -> bool {
         expiry: LONGEST,
         label,
         entry,
+        first_entry: None,
         window,
         ticket,
         giver: None,

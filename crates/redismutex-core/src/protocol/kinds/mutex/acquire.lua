@@ -8,6 +8,7 @@
 -- ARGV[5] waiter  this acquisition's entry in the queue; absent: do not queue
 -- ARGV[6] window  ms for which a polling waiter counts as alive; 0 or absent: it is subscribed
 -- ARGV[7] ticket  server time in us at which this waiter first queued; 0 or absent: it has not yet
+-- ARGV[9] first   an earlier entry of this waiter, which `waiter` replaces at the same position
 -- returns fence                                granted: the lease lasts for expiry
 --         -server time us                      busy
 --         {server time us, left ms, place, foreign}
@@ -28,6 +29,13 @@ local found = call('EXISTS', lock, queue)
 local holder = found > 0 and pcall('GET', lock)
 if holder and type(holder) == 'table' then return holder end
 local has_queue, has_queued = found > (holder and 1 or 0), ticket ~= '0'
+
+local first_ticket = ARGV[9] and has_queue and pcall('ZSCORE', queue, ARGV[9])
+if type(first_ticket) == 'string' then
+  local added = pcall('ZADD', queue, 'NX', first_ticket, me)
+  if type(added) == 'table' then return added end
+  call('ZREM', queue, ARGV[9])
+end
 
 -- It is a grant if the lock is free, or if this token already has it (the reply was lost).
 local is_grant, pause_left = not holder or holder == token, nil

@@ -7,6 +7,7 @@
 --                 queued; empty: it never queued, but may be restoring its lock at this server
 -- ARGV[3] kept    ms to which the life of the grant record is cut if the lock becomes free; absent:
 --                 it keeps its life
+-- ARGV[4] first   the entry that the queue may have instead of `waiter`
 -- returns 1 it was ours and is released, 0 it was not ours (only the queue entry was removed)
 
 --#include keys.lua
@@ -29,6 +30,10 @@ if me and me ~= '' then
   rank = call('ZRANK', queue, me)
   call('ZREM', queue, me)
   call('ZREM', seen, me)
+  if ARGV[4] then
+    rank = rank or call('ZRANK', queue, ARGV[4])
+    call('ZREM', queue, ARGV[4])
+  end
 end
 
 if is_ours and not pause_left then
