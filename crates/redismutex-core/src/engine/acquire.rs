@@ -100,10 +100,10 @@ impl<'a, E: Env> AcquireCall<'a, E> {
     fn new(
         servers: &'a Arc<Servers<E>>,
         keys: &'a Arc<LockKeys>,
-        settings: &Settings,
+        settings: &'a Settings,
         started: Instant,
     ) -> Self {
-        let faults = FaultReporter::new(servers, keys.clone(), settings.label.clone());
+        let faults = FaultReporter::new(servers, keys.clone(), &settings.label);
         Self {
             previous_token: None,
             servers,
@@ -228,8 +228,7 @@ async fn acquire_in_one_round<E: Env>(
         Requester { keys: keys.clone(), token: token.clone(), label, id, previous_token };
     let channel = servers.subscribed_channel(keys);
     let mut acquisition = Acquisition::new(requester, settings, started, channel);
-    let reply_validity = servers.reply_validity();
-    acquisition.limit_reply_validity(reply_validity);
+    acquisition.limit_reply_validity(servers.reply_validity());
     if let [Route::Cluster(_)] = servers.voters() {
         acquisition.check_for_failovers();
     }
@@ -245,13 +244,12 @@ async fn acquire_in_one_round<E: Env>(
         acquisition.set_limits(env.limits());
         match acquisition.step(now) {
             Step::Ask(request, until) => {
-                let entry = acquisition.queue_entry();
-                if entry.is_some() {
+                if acquisition.queue_entry().is_some() {
                     mailbox
                         .get_or_insert_with(|| servers.inbox().mailboxes.register(id, &keys.lock));
                 }
                 (call.requests, call.asked_at, call.is_asking) = (call.requests + 1, now, true);
-                claim.arm(entry, acquisition.longest_lease());
+                claim.arm(acquisition.queue_entry(), acquisition.longest_lease());
                 claim.set_first_entry(acquisition.first_entry());
                 let response = claim.ask(request, until).await;
                 call.is_asking = false;
@@ -328,7 +326,7 @@ async fn acquire_in_one_round<E: Env>(
             Step::Granted(granted) => {
                 let hold_until = settings.max_hold.map(|longest| now + longest);
                 let mut state = LeaseState::new(granted.end, settings.expiry, hold_until)
-                    .with_reply_validity(reply_validity, granted.deadline);
+                    .with_reply_validity(servers.reply_validity(), granted.deadline);
                 if !settings.renew {
                     state = state.without_renewal();
                 }

@@ -10,14 +10,15 @@ use std::sync::Arc;
 pub(super) struct FaultReporter<'a, E: Env> {
     servers: &'a Servers<E>,
     keys: Arc<LockKeys>,
-    label: Arc<str>,
+    label: &'a Arc<str>,
     id: WaiterId,
     is_clear: bool,
-    last_reported: Option<Fault>,
+    /// Boxed, because every future that acquires contains this reporter.
+    last_reported: Option<Box<Fault>>,
 }
 
 impl<'a, E: Env> FaultReporter<'a, E> {
-    pub(super) fn new(servers: &'a Servers<E>, keys: Arc<LockKeys>, label: Arc<str>) -> Self {
+    pub(super) fn new(servers: &'a Servers<E>, keys: Arc<LockKeys>, label: &'a Arc<str>) -> Self {
         let id = servers.inbox().mailboxes.new_id();
         Self { servers, keys, label, id, is_clear: true, last_reported: None }
     }
@@ -43,7 +44,7 @@ impl<'a, E: Env> FaultReporter<'a, E> {
             })
         };
         if let Some(fault) = fault.filter(is_new) {
-            self.last_reported = Some(fault.clone());
+            self.last_reported = Some(Box::new(fault.clone()));
             let kind = EventKind::WaitFault(fault.clone());
             let event = Event { key: key.clone(), label: self.label.clone(), kind };
             self.servers.env().report(event);
