@@ -2,6 +2,7 @@
 
 import pickle
 import threading
+import time
 
 import pytest
 import redis.asyncio
@@ -56,6 +57,45 @@ async def test_asyncio_error_names_the_holder(server, held, transport, call, set
         with pytest.raises(kind) as raised:
             await CALLS[call](mutex, held)
     assert_describes_holder(raised.value)
+
+
+@pytest.fixture
+def crowded(conn, key):
+    """`key`, with eleven waiters that each hold it for 0.3 s."""
+    mutex = RedisMutex(conn, expiry=LONG_LEASE, block_time=PATIENCE)
+
+    def work():
+        with mutex.acquire(key):
+            time.sleep(0.3)
+
+    workers = [threading.Thread(target=work) for _ in range(11)]
+    with mutex.acquire(key):
+        for worker in workers:
+            worker.start()
+        eventually(lambda: conn.zcard(f"redismutex:{{{key}}}:queue") == 11)
+    yield key
+    for worker in workers:
+        worker.join()
+
+
+def test_error_tells_of_a_long_queue(conn, crowded, transport):
+    with pytest.raises(BlockTimeExceedError, match="changed hands during the wait"):
+        RedisMutex(conn, transport=transport, block_time=1.5).acquire(crowded)
+
+
+async def test_asyncio_error_tells_of_a_long_queue(server, crowded, transport):
+    async with redis.asyncio.from_url(server.url) as client:
+        with pytest.raises(BlockTimeExceedError, match="changed hands during the wait"):
+            await aio.RedisMutex(client, transport=transport, block_time=1.5).acquire(crowded)
+
+
+def test_error_tells_of_a_long_hold_only_if_it_knows(conn, held, transport):
+    mutex = RedisMutex(conn, transport=transport, block_time=0.3)
+    with pytest.raises(BlockTimeExceedError, match="held by someone else for the whole wait"):
+        mutex.acquire(held)
+    conn.set(held + ":plain", "foreign")
+    with pytest.raises(BlockTimeExceedError, match="was still busy after a wait"):
+        mutex.acquire(held + ":plain")
 
 
 def test_holder_of_another_library_has_no_label(conn, key, transport):

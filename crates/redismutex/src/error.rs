@@ -1,5 +1,6 @@
 //! The error types, grouped by what the caller can do about them.
 
+use crate::inspect::at;
 use crate::{Inspection, Key};
 use redismutex_core::engine::AcquireError;
 use redismutex_core::external;
@@ -8,7 +9,6 @@ use redismutex_core::protocol::{Fault, FaultKind, Share, flight};
 use std::fmt;
 use std::time::Duration;
 
-const WAS_COMPUTING: &str = "has no result: a computation was running";
 const WAIT_LONGER: &str = ". It is slow, or keeps failing: raise block_time to wait longer";
 
 /// Why a lock could not be acquired, kept or released.
@@ -30,13 +30,15 @@ const WAIT_LONGER: &str = ". It is slow, or keeps failing: raise block_time to w
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Another client held the lock for the whole of `block_time`. Try later, or wait longer.
+    /// The lock stayed busy for all of `block_time`. Try later, or wait longer. The message tells
+    /// one long hold from a long queue, if the server knows when it last granted the lock.
     ///
     /// The holder is read just after the wait. Its fields are `None` if it has gone by then, or if
     /// the server does not answer.
     #[error(
-        "{key:?} {} for the whole wait of {waited:.1?}{}{}",
-        if *is_computing { WAS_COMPUTING } else { "was held by someone else" },
+        "{key:?} {}{}{}",
+        self.describe_wait("someone else")
+            .unwrap_or_else(|| format!("was still busy after a wait of {waited:.1?}")),
         describe_holder(holder.as_deref(), *held_for, *waiting),
         if *is_computing { WAIT_LONGER } else { "" }
     )]
@@ -58,6 +60,10 @@ pub enum Error {
         /// With `min_hold`, the time until enough permits are free, at most `min_hold`; otherwise
         /// `None`. A holder that is still working, or another caller, may make the wait longer.
         free_in: Option<Duration>,
+        /// The age of the lock's latest grant, if that is known. A `Duration` would make the error
+        /// large enough for clippy's `result_large_err` in the caller's code.
+        #[doc(hidden)]
+        grant_age_ms: Option<u32>,
     },
 
     /// The lease expired or the key was removed. Work done since then was not protected.
@@ -253,7 +259,11 @@ fn describe_holder(
         (None, Some(time)) => format!("a client without a label has held it for {time:.1?}"),
         (_, None) => "its holder left no label".to_owned(),
     };
-    format!(": {holder}; {waiting} more waiting")
+    match waiting {
+        // Without scripts there is no queue, so a count of 0 does not prove that no client waits.
+        0 => format!(": {holder}"),
+        _ => format!(": {holder}; {waiting} more waiting"),
+    }
 }
 
 impl From<external::Error> for Error {
@@ -312,15 +322,24 @@ impl Error {
     /// assert!(matches!(error, Error::BlockTimeExceeded { .. }));
     /// ```
     pub fn of_busy(key: impl AsRef<[u8]>, waited: Duration) -> Self {
-        let key = Key::new(key.as_ref());
-        let (holder, held_for, waiting, is_computing, free_in) = Default::default();
-        Self::BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing, free_in }
+        Self::of_timeout(Key::new(key.as_ref()), waited, false)
     }
 
     pub(crate) fn of_computation(key: &Key, waited: Duration) -> Self {
-        let (key, is_computing) = (key.clone(), true);
-        let (holder, held_for, waiting, free_in) = Default::default();
-        Self::BlockTimeExceeded { key, waited, holder, held_for, waiting, is_computing, free_in }
+        Self::of_timeout(key.clone(), waited, true)
+    }
+
+    fn of_timeout(key: Key, waited: Duration, is_computing: bool) -> Self {
+        Self::BlockTimeExceeded {
+            key,
+            waited,
+            holder: None,
+            held_for: None,
+            waiting: None,
+            is_computing,
+            free_in: None,
+            grant_age_ms: None,
+        }
     }
 
     /// Fills in `free_in` of [`Error::BlockTimeExceeded`] for the share of the caller's owner
@@ -348,7 +367,9 @@ impl Error {
     #[doc(hidden)]
     #[must_use]
     pub fn with_holder(mut self, lock: Option<Inspection>, token: &str) -> Self {
-        let Self::BlockTimeExceeded { holder, held_for, waiting, is_computing, .. } = &mut self
+        let Self::BlockTimeExceeded {
+            holder, held_for, waiting, is_computing, grant_age_ms, ..
+        } = &mut self
         else {
             return self;
         };
@@ -363,10 +384,33 @@ impl Error {
             *holder = oldest.map_or(whole.label, |share| share.label);
             *held_for =
                 whole.since.map(|it| lock.server_time.duration_since(it).unwrap_or_default());
+            // A fence is the server's time of the grant in µs; among shares, that of the latest.
+            let age = whole.fence.and_then(|it| lock.server_time.duration_since(at(it.0)).ok());
+            *grant_age_ms = age.map(|it| it.as_micros().div_ceil(1000).try_into().unwrap_or(!0));
             let is_queued = lock.waiters.iter().any(|waiter| waiter.value == token);
             *waiting = Some(lock.waiting - u64::from(is_queued));
         }
         self
+    }
+
+    /// Why a wait timed out, as a predicate of the lock; `None` if that is unknown. `holder` is the
+    /// sentence's word for the holder. Public for the command line.
+    #[doc(hidden)]
+    pub fn describe_wait(&self, holder: &str) -> Option<String> {
+        let Self::BlockTimeExceeded { waited, is_computing, grant_age_ms, .. } = self else {
+            return None;
+        };
+        let wait = format!("wait of {waited:.1?}");
+        if *is_computing {
+            return Some(format!("has no result: a computation was running for the whole {wait}"));
+        }
+        Some(match Duration::from_millis((*grant_age_ms)?.into()) {
+            age if age >= *waited => format!("was held by {holder} for the whole {wait}"),
+            age if age >= *waited / 2 => format!("was held by {holder} for most of the {wait}"),
+            _ => {
+                format!("changed hands during the {wait}, but the queue did not reach this caller")
+            }
+        })
     }
 
     /// The message for a caller that did not wait. Public for the Python package.

@@ -75,7 +75,8 @@ class LockLost(MutexUnlockError):
 
 
 class BlockTimeExceedError(_BusyError, TimeoutError):
-    """Another client held the lock for all of `block_time`. Retry later, or wait longer."""
+    """The lock stayed busy for all of `block_time`. Retry later, or wait longer. The message tells
+    one long hold from a long queue, if the server knows when it last granted the lock."""
 
     # The core's message for a caller that did not wait.
     _without_wait = ""

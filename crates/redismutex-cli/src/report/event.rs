@@ -26,6 +26,8 @@ pub(crate) enum Event<'a> {
         holder: Option<String>,
         /// Why a share could not join the holders.
         obstacle: Option<String>,
+        /// Whether the wait met a long hold or a long queue.
+        cause: Option<String>,
         quiet: bool,
     },
     /// The run that is due has already been started, on this host or another.
@@ -100,11 +102,12 @@ impl Event<'_> {
     /// The message printed by default. Routine events have none.
     pub(super) fn sentence(&self) -> Option<String> {
         match self {
-            Self::Busy { key, holder, obstacle, quiet: false } => {
+            Self::Busy { key, holder, obstacle, cause, quiet: false } => {
                 let key = text::clean(&key.to_string_lossy());
                 let holder = holder.as_deref().unwrap_or("someone else");
                 let obstacle = obstacle.as_ref().map(|it| format!("{it}: ")).unwrap_or_default();
-                Some(format!("{key} is busy: {obstacle}held by {holder}"))
+                let cause = cause.as_ref().map(|it| format!(". It {it}")).unwrap_or_default();
+                Some(format!("{key} is busy: {obstacle}held by {holder}{cause}"))
             }
             Self::HadTurn { quiet: false, .. } => self.detail(),
             Self::Missed { key, due, next, quiet: false } => Some(format!(

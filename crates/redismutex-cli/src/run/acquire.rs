@@ -151,8 +151,14 @@ pub(crate) fn acquire(
             lock.decline();
             Ok(AcquireOutcome::Interrupted(number))
         }
-        (Err(Error::BlockTimeExceeded { key, .. }), _) => {
-            busy(args, OsStr::from_bytes(key.as_bytes()), mutex, report);
+        (Err(ref error @ Error::BlockTimeExceeded { ref key, waiting, .. }), _) => {
+            let cause =
+                error.describe_wait("that holder").filter(|_| !args.busy.timeout().is_zero());
+            let cause = cause.map(|cause| match waiting {
+                Some(others @ 1..) => format!("{cause}; {others} more waiting"),
+                _ => cause,
+            });
+            busy(args, OsStr::from_bytes(key.as_bytes()), cause, mutex, report);
             Ok(AcquireOutcome::Busy)
         }
         (Err(Error::Interrupted), Some(number)) => Ok(AcquireOutcome::Interrupted(number)),
@@ -189,7 +195,7 @@ fn record(
     before == Some(due)
 }
 
-fn busy(args: &RunArgs, key: &OsStr, mutex: &RedisMutex, report: &Reporter) {
+fn busy(args: &RunArgs, key: &OsStr, cause: Option<String>, mutex: &RedisMutex, report: &Reporter) {
     let quiet = args.quiet || args.quiet_busy;
     let asked = !quiet || args.json || args.status_fd.is_some();
     // The holder's name is optional, so errors are ignored.
@@ -197,5 +203,5 @@ fn busy(args: &RunArgs, key: &OsStr, mutex: &RedisMutex, report: &Reporter) {
     let holder = inspection.as_ref().and_then(held_by);
     let wanted = args.share.share().ok().flatten();
     let obstacle = wanted.zip(inspection).and_then(|(wanted, it)| obstacle(wanted, &it));
-    report.emit(&Event::Busy { key, holder, obstacle, quiet });
+    report.emit(&Event::Busy { key, holder, obstacle, cause, quiet });
 }

@@ -230,6 +230,6 @@ pub(crate) fn at_ms(server_ms: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_millis(server_ms)
 }
 
-fn at(server_us: u64) -> SystemTime {
+pub(crate) fn at(server_us: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_micros(server_us)
 }

@@ -108,7 +108,14 @@ impl MutexInner {
         let Error::BlockTimeExceeded { key, .. } = &error else { return error };
         let (env, inspection) = (self.client.env(), self.inspect(key.as_bytes()));
         let inspection = within(env, env.now() + env.limits().late_reply(), inspection).await;
-        let lock = inspection.and_then(Result::ok);
+        let mut lock = inspection.and_then(Result::ok);
+        // One server of a quorum may have recorded a later vote for a rival that did not win, so
+        // its fence does not date the last change of holder.
+        if self.client.servers.is_quorum()
+            && let Some(holder) = lock.as_mut().and_then(|lock| lock.holder.as_mut())
+        {
+            holder.fence = None;
+        }
         error.with_free_in(lock.as_ref(), token, self.settings.min_hold).with_holder(lock, token)
     }
 

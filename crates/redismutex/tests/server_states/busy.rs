@@ -2,7 +2,7 @@
 
 use redismutex::Error;
 use redismutex::blocking::RedisMutex;
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Server, eventually};
+use redismutex_testkit::{Flavor, LONG_LEASE, PATIENCE, Server, eventually};
 use std::time::Duration;
 
 #[test]
@@ -32,4 +32,106 @@ fn timeout_names_the_holder_and_counts_the_other_waiters() {
             guard.release().unwrap();
         });
     }
+}
+
+const WAIT: Duration = Duration::from_secs(2);
+const WHOLE_WAIT: &str = "\"k\" was held by someone else for the whole wait of ";
+const CHANGED_HANDS: &str = "\"k\" changed hands during the wait of ";
+const STILL_BUSY: &str = "\"k\" was still busy after a wait of ";
+
+fn patient_mutex(server: &Server) -> RedisMutex {
+    RedisMutex::connect(server.url()).unwrap().with_expiry(LONG_LEASE).with_block_time(PATIENCE)
+}
+
+fn timeout_message(mutex: &RedisMutex, block_time: Duration) -> String {
+    mutex.clone().with_block_time(block_time).acquire("k").unwrap_err().to_string()
+}
+
+/// The message of a wait behind eleven waiters that each hold the lock for 0.3 s.
+fn message_behind_a_queue(mutex: &RedisMutex) -> String {
+    let first = mutex.acquire("k").unwrap();
+    std::thread::scope(|scope| {
+        for _ in 0..11 {
+            scope.spawn(|| {
+                let _guard = mutex.acquire("k").unwrap();
+                std::thread::sleep(Duration::from_millis(300));
+            });
+        }
+        eventually(|| mutex.inspect("k").unwrap().waiting == 11);
+        let last = scope.spawn(|| timeout_message(mutex, WAIT));
+        eventually(|| last.is_finished() || mutex.inspect("k").unwrap().waiting == 12);
+        first.release().unwrap();
+        last.join().unwrap()
+    })
+}
+
+#[test]
+fn timeout_tells_a_long_queue_from_a_long_hold() {
+    let server = Server::start();
+    let mutex = patient_mutex(&server);
+    let message = message_behind_a_queue(&mutex);
+    assert!(message.starts_with(CHANGED_HANDS) && message.ends_with("more waiting"), "{message}");
+    let _guard = mutex.acquire("k").unwrap();
+    for block_time in [Duration::ZERO, Duration::from_millis(200)] {
+        let message = timeout_message(&mutex, block_time);
+        assert!(message.starts_with(WHOLE_WAIT), "{message}");
+    }
+}
+
+#[test]
+fn one_long_hold_does_not_hide_the_queue_of_a_semaphore() {
+    let server = Server::start();
+    let mutex = patient_mutex(&server).with_limit(2);
+    let _oldest = mutex.clone().with_label("oldest").acquire("k").unwrap();
+    let message = message_behind_a_queue(&mutex);
+    assert!(message.starts_with(CHANGED_HANDS) && message.contains("oldest"), "{message}");
+    let _second = mutex.acquire("k").unwrap();
+    let message = timeout_message(&mutex, Duration::from_millis(200));
+    assert!(message.starts_with(WHOLE_WAIT), "{message}");
+}
+
+#[test]
+fn a_long_hold_that_begins_early_in_the_wait_is_no_queue() {
+    let server = Server::start();
+    let mutex = patient_mutex(&server);
+    let first = mutex.acquire("k").unwrap();
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| mutex.acquire("k").unwrap());
+        eventually(|| mutex.inspect("k").unwrap().waiting == 1);
+        let third = scope.spawn(|| timeout_message(&mutex, 2 * WAIT));
+        eventually(|| mutex.inspect("k").unwrap().waiting == 2);
+        std::thread::sleep(Duration::from_millis(500));
+        first.release().unwrap();
+        let _second = second.join().unwrap();
+        let message = third.join().unwrap();
+        assert!(message.contains("for most of the wait"), "{message}");
+    });
+}
+
+#[test]
+fn timeout_names_no_cause_if_the_time_of_the_grant_is_unknown() {
+    let servers = [(); 3].map(|()| Server::start());
+    let [one, two, three] = servers.each_ref().map(Server::url);
+    let quorum = RedisMutex::builder(one).node(two).node(three).expiry(LONG_LEASE);
+    let quorum = quorum.block_time(PATIENCE).connect().unwrap();
+    let _guard = quorum.acquire("k").unwrap();
+    let foreign = Server::start();
+    foreign.admin().cmd(&["SET", "k", "token"]);
+    for mutex in [&quorum, &patient_mutex(&foreign)] {
+        let message = timeout_message(mutex, Duration::from_millis(500));
+        assert!(message.starts_with(STILL_BUSY) && !message.contains("0 more"), "{message}");
+    }
+}
+
+#[test]
+fn timeout_without_scripts_names_no_cause() {
+    if Flavor::Valkey91.find_or_say("timeout_without_scripts_names_no_cause").is_none() {
+        return;
+    }
+    let server = Server::builder().flavor(Flavor::Valkey91).start();
+    server.admin().acl_setuser("default", &["-@scripting"]);
+    let mutex = patient_mutex(&server);
+    let _guard = mutex.acquire("k").unwrap();
+    let message = timeout_message(&mutex, Duration::from_millis(500));
+    assert!(message.starts_with(STILL_BUSY) && !message.contains("0 more"), "{message}");
 }
