@@ -1,4 +1,5 @@
-# Alerts for `redismutex exporter`. Change the times to what your jobs take.
+# The first group reads `redismutex exporter`, and the second the metrics of your application.
+# Change the times to what your jobs take.
 groups:
   - name: redismutex
     rules:
@@ -11,13 +12,37 @@ groups:
           summary: The server of the locks does not answer.
           description: No lock can be taken. Holders lose theirs when their leases end.
 
+      # A wait that times out within seconds never becomes a long wait, but another one follows it.
+      # The upper limit leaves out standbys of `lead`, which wait without end.
+      - alert: RedismutexConstantWaiting
+        expr: |
+          quantile_over_time(0.5, redismutex_longest_wait_seconds[2m]) > 0.5
+          and max_over_time(redismutex_longest_wait_seconds[2m]) < 60
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Clients keep waiting for a lock of {{ $labels.prefix }}, and may time out.
+          description: "`redismutex ls` shows the lock. Its holder hangs, or too many clients want it."
+
+      - alert: RedismutexLockWithoutExpiry
+        expr: |
+          max_over_time(redismutex_locks_without_expiry[2m]) > 0
+          and max_over_time(redismutex_waiters[2m]) > 0
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: Clients wait for locks of {{ $labels.prefix }}, of which one never expires.
+          description: "Another library has set the key, and its holder may be dead. `redismutex ls` shows it."
+
       - alert: RedismutexLongWait
         expr: redismutex_longest_wait_seconds > 900
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: Somebody has waited for a lock of {{ $labels.prefix }} for {{ $value | humanizeDuration }}.
+          summary: A client has waited for a lock of {{ $labels.prefix }} for {{ $value | humanizeDuration }}.
           description: "`redismutex top` shows who holds it. A holder that hangs keeps it for as long as it lives."
 
       - alert: RedismutexLongHold
@@ -51,3 +76,30 @@ groups:
         annotations:
           summary: The job {{ $labels.key }} has not succeeded for {{ $value | humanizeDuration }}.
           description: It fails, hangs, or is started by no host. `redismutex ls` shows its last run.
+
+  ## In your application
+  - name: redismutex-application
+    rules:
+      # A try that does not wait counts as busy too, so the rule also asks for half a second of
+      # waiting for each such failure.
+      - alert: RedismutexTimeouts
+        expr: |
+          sum by (job, label) (increase(redismutex_busy_total[5m])) > 0
+          and sum by (job, label) (increase(redismutex_wait_seconds_sum[5m]))
+            > 0.5 * sum by (job, label) (increase(redismutex_busy_total[5m]))
+        labels:
+          severity: warning
+        annotations:
+          summary: Waits for a lock time out in {{ $labels.job }} {{ $labels.label }}.
+          description: "The error names the key and the holder. `redismutex ls` shows the queues."
+
+      # The series appears with the first loss of a process, which `increase` alone would miss.
+      - alert: RedismutexLockLost
+        expr: |
+          increase(redismutex_lost_total[5m]) > 0
+          or (redismutex_lost_total > 0 unless redismutex_lost_total offset 5m)
+        labels:
+          severity: critical
+        annotations:
+          summary: A lock was lost in {{ $labels.job }} {{ $labels.label }} on {{ $labels.instance }}.
+          description: Two holders may have worked at once. The log of the process has the key and the reason.

@@ -97,7 +97,7 @@ impl Command {
 pub(crate) struct LsArgs {
     /// List the keys that match this pattern (`*`, `?`, `[a-z]`). Every matching string key counts
     /// as a lock, so locks of other programs are included [default: the locks that redismutex
-    /// granted]
+    /// granted or waits for]
     pub(crate) pattern: Option<OsString>,
     /// One JSON object per line.
     #[arg(long)]

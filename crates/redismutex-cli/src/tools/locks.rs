@@ -74,7 +74,7 @@ pub(super) struct LockFinder {
     pub(super) mutex: RedisMutex,
     /// A counter of the keys that scans at full speed have examined.
     pub(super) examined: Arc<AtomicUsize>,
-    pattern: Option<Vec<u8>>,
+    pub(super) pattern: Option<Vec<u8>>,
     scanners: Vec<KeyScanner>,
     next_step: Instant,
     /// Redismutex's own keys in the last snapshot. They stay known if they move to another shard.
@@ -93,13 +93,13 @@ impl LockFinder {
         }
     }
 
-    /// The held locks that redismutex granted. With a pattern, all matching string keys instead,
-    /// which includes the locks of plain `SET NX` clients.
+    /// The held locks that redismutex granted, or for which its clients wait. With a pattern, all
+    /// matching string keys instead, which includes every lock of a plain `SET NX` client.
     pub(super) fn locks(&mut self) -> Result<Snapshot, Failure> {
         let (snapshot, failure) = self.refresh(|scanner, pattern| match pattern {
             None => {
-                let granted = scanner.granted()?;
-                Ok(scanner.held(granted)?)
+                let in_use = scanner.in_use()?;
+                Ok(scanner.held(in_use)?)
             }
             Some(pattern) => scanner.matching(pattern),
         })?;

@@ -12,7 +12,7 @@ use crate::report::last_run;
 use crate::report::wait_status::pause_text;
 use crate::server::connect;
 use crate::text;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 use terminal_size::{Width, terminal_size_of};
@@ -26,6 +26,8 @@ const SHORTEST_LABEL: usize = 12;
 const SHORTEST_KEY: usize = 10;
 /// Without a terminal, a lasting error is logged again at this interval.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+const PATTERN_HINT: &str = "another library's lock is listed only while a redismutex client waits \
+                            for it. To see all, give a pattern such as 'jobs:*'";
 
 pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     if let (Some(_), Some(time)) = (args.watch, args.pattern.as_ref().and_then(|it| it.to_str()))
@@ -43,8 +45,7 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
     let (snapshot, failure) =
         if args.json { scan() } else { with_progress(began, &examined, scan) }?;
     let in_place = args.watch.is_some() && !args.json && text::is_interactive(&io::stdout());
-    let mut list =
-        ListPrinter { out: Stdout::new(), json: args.json, in_place, last_warning: None };
+    let mut list = ListPrinter::new(&finder, args.json, in_place);
     list.show(&snapshot)?;
     if let Some(error) = failure {
         print_error("the list is incomplete");
@@ -60,8 +61,7 @@ pub(crate) fn run(args: &LsArgs) -> Result<u8, Failure> {
 #[cfg(feature = "top")]
 pub(super) fn watch_as_text(mut finder: LockFinder, pause: Duration) -> Result<u8, Failure> {
     let snapshot = finder.locks_and_runs()?;
-    let mut list =
-        ListPrinter { out: Stdout::new(), json: false, in_place: false, last_warning: None };
+    let mut list = ListPrinter::new(&finder, false, false);
     list.show(&snapshot)?;
     watch(finder, pause, list, snapshot)
 }
@@ -100,9 +100,20 @@ struct ListPrinter {
     in_place: bool,
     /// When a stale list was last logged.
     last_warning: Option<Instant>,
+    /// The server and its database, without a login.
+    address: String,
+    has_pattern: bool,
+    /// Whether the next list gets notes. A log needs them only once.
+    has_notes: bool,
 }
 
 impl ListPrinter {
+    fn new(finder: &LockFinder, json: bool, in_place: bool) -> Self {
+        let (address, has_pattern) = (finder.mutex.address().to_owned(), finder.pattern.is_some());
+        let (out, has_notes) = (Stdout::new(), !json);
+        Self { out, json, in_place, last_warning: None, address, has_pattern, has_notes }
+    }
+
     fn again(&mut self, snapshot: &Snapshot) -> io::Result<()> {
         self.last_warning = None;
         if !self.in_place && !self.json {
@@ -138,7 +149,23 @@ impl ListPrinter {
                 writeln!(out, "\n{PACED_NOTICE}")?;
             }
         }
-        self.out.flush()
+        self.out.flush()?;
+        if std::mem::replace(&mut self.has_notes, self.in_place) {
+            self.print_notes(snapshot);
+        }
+        Ok(())
+    }
+
+    /// Says why a lock may be missing. Programs read the table, so this goes to standard error.
+    fn print_notes(&self, Snapshot { locks, runs, .. }: &Snapshot) {
+        let is_empty = locks.is_empty() && runs.is_empty();
+        if is_empty {
+            print_error(&format!("found no lock in {}", self.address));
+        }
+        let has_foreign = locks.iter().any(|row| row.holder.fence.is_none());
+        if !self.has_pattern && (is_empty || has_foreign || io::stdout().is_terminal()) {
+            print_error(PATTERN_HINT);
+        }
     }
 
     /// Reports that the list is `age` old, and why.

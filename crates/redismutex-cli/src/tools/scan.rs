@@ -16,10 +16,11 @@ use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Matches the `:grant` key that redismutex writes beside each lock that it grants.
-const GRANTS: &[u8] = b"redismutex:{*:grant";
-/// Matches keys that end in `:grant` or in `:last` (the record of the last run of `once`).
-const GRANTS_AND_RUNS: &[u8] = b"redismutex:{*[ns]t";
+/// Matches the `:grant` key that redismutex writes beside each lock that it grants, and the
+/// `:queue` key, which also reveals another library's lock. SCAN takes only one pattern.
+const LOCK_RECORDS: &[u8] = b"redismutex:{*[nu][te]";
+/// Also matches `:last`, the record of the last run of `once`.
+const LOCK_AND_RUN_RECORDS: &[u8] = b"redismutex:{*[nus][te]";
 /// The prefix of the bookkeeping keys that redismutex keeps beside a lock.
 const COMPANION: &[u8] = b"redismutex:{";
 /// The size up to which a database is scanned in full at every refresh.
@@ -83,17 +84,17 @@ impl KeyScanner {
         result.map(drop)
     }
 
-    /// The keys of all locks that were granted within the last ten minutes, in order.
-    pub(super) fn granted(&mut self) -> Result<Vec<Vec<u8>>, Failure> {
-        Ok(keys_of_grants(&self.scan(&[b"MATCH", GRANTS])?))
+    /// The keys of all locks that have waiters or a recent grant, in order.
+    pub(super) fn in_use(&mut self) -> Result<Vec<Vec<u8>>, Failure> {
+        Ok(lock_keys(&self.scan(&[b"MATCH", LOCK_RECORDS])?))
     }
 
     /// The keys of held locks and of `once` keys with a recorded run, as far as the ACL allows.
     pub(super) fn held_or_ran(&mut self, pattern: Option<&[u8]>) -> Result<Vec<Vec<u8>>, Failure> {
         let (mut keys, records) = match pattern {
             None => {
-                let records = self.scan(&[b"MATCH", GRANTS_AND_RUNS])?;
-                (self.held(keys_of_grants(&records))?, records)
+                let records = self.scan(&[b"MATCH", LOCK_AND_RUN_RECORDS])?;
+                (self.held(lock_keys(&records))?, records)
             }
             Some(pattern) => {
                 // If a lock's key has a hash tag, the name of its `:last` key begins with that tag.
@@ -105,11 +106,7 @@ impl KeyScanner {
             }
         };
         let runs = self.held(records.into_iter().filter(|it| it.ends_with(b":last")).collect())?;
-        keys.extend(runs.iter().filter_map(|record| {
-            let stem = record.strip_suffix(b"last")?;
-            let key = LockKeys::key_of_grant_record(&[stem, b"grant"].concat())?;
-            Some(key.as_bytes().to_vec())
-        }));
+        keys.extend(runs.iter().filter_map(|record| key_of(record, b":last")));
         Ok(keys)
     }
 
@@ -198,9 +195,15 @@ impl KeyScanner {
     }
 }
 
-/// The lock keys that these `:grant` keys belong to, sorted.
-fn keys_of_grants(records: &BTreeSet<Vec<u8>>) -> Vec<Vec<u8>> {
-    let keys = records.iter().filter_map(|record| LockKeys::key_of_grant_record(record));
-    let keys: BTreeSet<Vec<u8>> = keys.map(|key| key.as_bytes().to_vec()).collect();
-    keys.into_iter().collect()
+/// The lock keys that the `:grant` and `:queue` keys among `records` belong to, sorted.
+fn lock_keys(records: &BTreeSet<Vec<u8>>) -> Vec<Vec<u8>> {
+    let keys =
+        records.iter().filter_map(|it| key_of(it, b":grant").or_else(|| key_of(it, b":queue")));
+    keys.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// The lock key that `record` belongs to, if it is a companion key with this `suffix`.
+fn key_of(record: &[u8], suffix: &[u8]) -> Option<Vec<u8>> {
+    let grant = [record.strip_suffix(suffix)?, b":grant"].concat();
+    Some(LockKeys::key_of_grant_record(&grant)?.as_bytes().to_vec())
 }

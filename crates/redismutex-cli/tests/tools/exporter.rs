@@ -92,6 +92,16 @@ fn exporter_tells_holders_waiters_and_hand_offs() {
 }
 
 #[test]
+fn exporter_counts_a_plain_key_on_which_a_client_waits() {
+    let server = Server::start();
+    let exporter = Exporter::start(&server.url());
+    crate::incident::behind_plain_key(&server, "legacy:1", || {
+        let line = "redismutex_locks_without_expiry{prefix=\"legacy\"} 1.0";
+        until("the key is counted", || exporter.tells(line));
+    });
+}
+
+#[test]
 fn exporter_tells_that_the_server_is_gone_and_back() {
     let server = Server::start();
     let mut exporter = Exporter::start(&server.url());
@@ -232,6 +242,17 @@ fn guide_names_the_numbers_that_the_library_counts() {
     let (_, promised) = guide.split_once(OF_THE_LIBRARY).unwrap();
     let counted = source.lines().filter(|line| line.contains("\"redismutex_"));
     assert_eq!(names(promised), names(&counted.collect::<String>()));
+}
+
+#[test]
+fn alerts_ask_for_the_timeouts_and_losses_that_the_library_counts() {
+    let [guide, alerts] = ["docs/monitoring.md", "docs/monitoring/alerts.yml"].map(read);
+    // A histogram has a series with this suffix.
+    let alerts = alerts.replace("_seconds_sum", "_seconds");
+    let [counted, asked] =
+        [&guide, &alerts].map(|it| names(it.split(OF_THE_LIBRARY).nth(1).unwrap_or_default()));
+    assert!(asked.contains("redismutex_busy_total") && asked.contains("redismutex_lost_total"));
+    assert!(asked.is_subset(&counted), "{asked:?}");
 }
 
 const OF_THE_LIBRARY: &str = "## In your application";

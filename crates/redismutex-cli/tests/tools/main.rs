@@ -9,6 +9,7 @@ mod doctor;
 mod doctor_failover;
 mod documents;
 mod exporter;
+mod incident;
 mod json;
 mod limits;
 mod look;

@@ -93,6 +93,15 @@ fn top_shows_the_locks_and_gives_the_terminal_back() {
 }
 
 #[test]
+fn top_shows_a_plain_key_on_which_a_client_waits() {
+    let server = Server::start();
+    crate::incident::behind_plain_key(&server, "legacy", || {
+        let screen = Screen::open(&server, &["top", "--delay", "0.05"]);
+        until("the key is shown", || screen.shows("legacy"));
+    });
+}
+
+#[test]
 fn slow_ls_shows_progress_only_on_a_terminal_and_erases_it() {
     let server = Server::start();
     make_large(&server);
@@ -146,7 +155,7 @@ fn top_gives_the_terminal_back_when_it_is_killed() {
     let server = Server::start();
     let mut screen = Screen::open(&server, &["top"]);
     // Blanks are not written: the screen is blank where nothing was.
-    until("it is drawn", || screen.shows("nobody"));
+    until("it is drawn", || screen.shows("found"));
     kill(Pid::from_raw(screen.child.id() as i32), Signal::SIGTERM).unwrap();
     until("it ends", || screen.child.try_wait().unwrap().is_some());
     until("the screen is as before", || screen.shows(BACK));
@@ -158,7 +167,7 @@ fn top_ends_by_the_signal_that_ended_it() {
     let server = Server::start();
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP] {
         let mut screen = Screen::open(&server, &["top"]);
-        until("it is drawn", || screen.shows("nobody"));
+        until("it is drawn", || screen.shows("found"));
         kill(Pid::from_raw(screen.child.id() as i32), signal).unwrap();
         until("it ends", || screen.child.try_wait().unwrap().is_some());
         // As a shell shows it.

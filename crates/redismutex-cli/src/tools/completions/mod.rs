@@ -65,7 +65,7 @@ pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
 fn granted(server: &ServerArgs) -> Result<Vec<Vec<u8>>, Failure> {
     let mut keys = Vec::new();
     for mut server in servers(&connect(server)?)? {
-        keys.extend(server.granted()?);
+        keys.extend(server.in_use()?);
     }
     Ok(keys)
 }

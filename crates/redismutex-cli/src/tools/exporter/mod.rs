@@ -36,7 +36,8 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     for signal in [SIGINT, SIGTERM] {
         register_conditional_shutdown(signal, 0, Arc::new(AtomicBool::new(true)))?;
     }
-    print_error(&format!("metrics are at http://{}/metrics", listener.local_addr()?));
+    let (server, own) = (mutex.address(), listener.local_addr()?);
+    print_error(&format!("{server}: metrics are at http://{own}/metrics"));
     let pattern = args.pattern.as_ref().map(|pattern| pattern.as_bytes().to_vec());
     let metrics = Arc::new(Mutex::new(Metrics::default()));
     let (shared, delay) = (metrics.clone(), args.delay);

@@ -12,6 +12,7 @@ use ratatui::style::{Color, Modifier, Style, Stylize as _};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Cell, Clear, HighlightSpacing, Paragraph, Row, Table};
 
+const NO_LOCK: &str = "found no lock; those of other libraries need a pattern or a waiter";
 const HELP: [(&str, &str); 10] = [
     ("↑ ↓ j k", "move"),
     ("PgUp PgDn", "move by ten"),
@@ -146,7 +147,7 @@ fn locks(frame: &mut Frame<'_>, state: &mut TopState, area: Rect) {
         .row_highlight_style(Style::new().fg(Color::Black).bg(Color::Cyan));
     frame.render_stateful_widget(table, area, &mut state.table);
     if empty && area.height > 2 {
-        let text = if state.filter.is_empty() { "nobody holds a lock" } else { "none matches" };
+        let text = if state.filter.is_empty() { NO_LOCK } else { "none matches" };
         let middle = Rect { y: area.y + area.height / 2, height: 1, ..area };
         frame.render_widget(Paragraph::new(text).alignment(Alignment::Center), middle);
     }

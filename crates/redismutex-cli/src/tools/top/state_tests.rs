@@ -136,7 +136,7 @@ fn what_is_paused_stays() {
     assert_eq!(keys(&state).len(), 2);
     press(&mut state, " ");
     state.update(Ok(Vec::new()), now);
-    assert!(drawn(&mut state).contains("nobody holds a lock"));
+    assert!(drawn(&mut state).contains("found no lock"));
 }
 
 #[test]

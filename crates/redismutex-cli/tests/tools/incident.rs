@@ -1,0 +1,77 @@
+//! What the commands tell about a lock on which waits time out.
+
+use crate::common::{call, client, held, until, url_of};
+use redismutex_testkit::{Server, patient};
+use std::thread;
+use std::time::Duration;
+
+/// Calls `check` while a client waits for `key`, which a plain SET holds without expiry.
+pub(crate) fn behind_plain_key(server: &Server, key: &str, check: impl FnOnce()) {
+    server.admin().cmd(&["SET", key, "token"]);
+    let mutex = client(server, "waiter");
+    thread::scope(|scope| {
+        scope.spawn(|| drop(mutex.acquire(key).unwrap()));
+        until("it waits", || mutex.inspect(key).unwrap().waiting == 1);
+        check();
+        server.admin().cmd(&["DEL", key]);
+    });
+}
+
+#[test]
+fn run_tells_a_long_queue_from_a_long_hold() {
+    let server = Server::start();
+    let (url, mutex) = (patient(server.url()), client(&server, "worker"));
+    let first = held(&server, "k", "hung");
+    let said = call(&url, &["run", "-w", "0.5", "k", "true"]).err;
+    assert!(said.contains("k is busy: held by hung. ") && said.contains("whole wait"), "{said}");
+    let said = call(&url, &["run", "-n", "k", "true"]).err;
+    assert_eq!(said, "redismutex: k is busy: held by hung\n");
+    thread::scope(|scope| {
+        for _ in 0..11 {
+            scope.spawn(|| {
+                let _guard = mutex.acquire("k").unwrap();
+                thread::sleep(Duration::from_millis(300));
+            });
+        }
+        until("all wait", || mutex.inspect("k").unwrap().waiting == 11);
+        let run = scope.spawn(|| call(&url, &["run", "-w", "2", "k", "true"]));
+        until("run waits", || mutex.inspect("k").unwrap().waiting == 12);
+        first.release().unwrap();
+        let said = run.join().unwrap().err;
+        assert!(said.contains("changed hands") && said.contains("more waiting"), "{said}");
+    });
+}
+
+#[test]
+fn ls_shows_a_plain_key_on_which_a_client_waits() {
+    let server = Server::start();
+    let url = patient(server.url());
+    server.admin().cmd(&["SET", "unwanted", "token"]);
+    for key in ["legacy", "{eu}legacy"] {
+        behind_plain_key(&server, key, || {
+            let came = call(&url, &["ls"]);
+            let rows: Vec<_> = came.out.lines().skip(1).collect();
+            assert!(matches!(rows[..], [row] if row.starts_with(key)), "{came:?}");
+            assert!(rows[0].contains("forever") && came.err.contains("pattern"), "{came:?}");
+            let came = call(&url, &["ls", "--json"]);
+            assert!(came.out.contains(key) && came.err.is_empty(), "{came:?}");
+        });
+    }
+}
+
+#[test]
+fn an_empty_list_names_the_database_and_no_password() {
+    let server = Server::start();
+    let _lock = held(&server, "build", "me");
+    let address = format!("{}/3", server.address());
+    url_of(&server, "viewer", &["~*", "&*", "+@all"]);
+    let url = patient(format!("redis://viewer:pw@{address}"));
+    for (args, has_hint) in [(&["ls"][..], true), (&["ls", "b*"], false)] {
+        let came = call(&url, args);
+        assert_eq!((came.code, came.out.lines().count()), (0, 1), "{came:?}");
+        assert!(came.err.contains(&address) && !came.err.contains("pw"), "{came:?}");
+        assert_eq!(came.err.contains("pattern"), has_hint, "{came:?}");
+    }
+    let came = call(&url, &["ls", "--json"]);
+    assert_eq!((&*came.out, &*came.err), ("", ""));
+}
