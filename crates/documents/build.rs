@@ -1,4 +1,5 @@
-//! Turns every document with a Rust example into a module of doc tests.
+//! Turns every document with a Rust example into a module of doc tests, and the tutorial's
+//! programs into modules of `examples/tutorial.rs`.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -7,6 +8,8 @@ use std::{env, fs};
 const SERVER: &str = "\"redis://localhost:6379";
 /// The markers of an example that needs several servers or TLS, and is only compiled.
 const OTHER_SERVERS: &[&str] = &["+sentinel://", "+cluster://", "rediss://", ".node("];
+/// The tutorial starts a server of its own, with this URL.
+const TUTORIAL_SERVER: &str = "\"redis://127.0.0.1:6390\"";
 
 fn main() {
     let root = Path::new("../..");
@@ -18,7 +21,9 @@ fn main() {
     for page in pages.filter(|page| page.is_file() && page.extension() == Some("md".as_ref())) {
         println!("cargo::rerun-if-changed={}", page.display());
         let text = fs::read_to_string(&page).expect("a document is text");
-        if text.contains("```rust") {
+        if page.ends_with("docs/tutorial.md") {
+            fs::write(out.join("tutorial.rs"), tutorial(&text)).expect("OUT_DIR is writable");
+        } else if text.contains("```rust") {
             let name = page.strip_prefix(root).expect("a page is below the root").to_string_lossy();
             let name = name.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
             let copy = out.join(&name);
@@ -32,6 +37,20 @@ fn main() {
 
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir).expect("the directory exists").flatten().map(|entry| entry.path())
+}
+
+/// A module for each program that the reader saves in `src/bin`, and the list `PROGRAMS`.
+fn tutorial(page: &str) -> String {
+    let (mut modules, mut list) = (String::new(), String::new());
+    for part in page.split("save this as `src/bin/").skip(1) {
+        let (name, rest) = part.split_once(".rs`:\n\n```rust\n").expect("a program follows");
+        let code = rest.split("```").next().unwrap_or_default();
+        let code = code.replace(TUTORIAL_SERVER, "crate::url()");
+        assert!(!code.contains("redis://"), "{name} must connect only to {TUTORIAL_SERVER}");
+        modules += &format!("mod {name} {{ {} }}\n", code.replace("fn main", "pub(super) fn main"));
+        list += &format!("({name:?}, {name}::main), ");
+    }
+    format!("{modules}const PROGRAMS: &[(&str, Main)] = &[{list}];\n")
 }
 
 /// The page with a private server in each example. Every line keeps its number.

@@ -15,6 +15,8 @@ from conftest import LONG_LEASE, ROOT, Server, run_script
 DOCUMENTS = [ROOT / "README.md", ROOT / "python/README.md", *sorted((ROOT / "docs").glob("*.md"))]
 # job_queues.py runs these examples, with packages that only `cargo xtask frameworks` installs.
 DOCUMENTS.remove(ROOT / "docs/job-queues.md")
+# test_tutorial.py runs these programs, which need terminals and each other.
+DOCUMENTS.remove(ROOT / "docs/tutorial.md")
 
 
 def example(page: str, heading: str) -> str:

@@ -12,8 +12,20 @@ use std::process::{Command, Stdio};
 use yaml_rust2::{Yaml, YamlLoader};
 
 /// What the documents call besides `redismutex`. Here these programs succeed and do nothing.
-const OTHER_PROGRAMS: &[&str] =
-    &["cargo", "kubectl", "pip", "psql", "python", "redis-cli", "redis-server", "report", "sudo"];
+const OTHER_PROGRAMS: &[&str] = &[
+    "cargo",
+    "kubectl",
+    "pip",
+    "pipx",
+    "psql",
+    "python",
+    "redis-cli",
+    "redis-server",
+    "report",
+    "rustup",
+    "sudo",
+    "uvx",
+];
 
 /// One fenced block.
 struct Block {
@@ -30,6 +42,8 @@ fn root() -> PathBuf {
 fn documents() -> Vec<PathBuf> {
     let pages = fs::read_dir(root().join("docs")).unwrap().map(|page| page.unwrap().path());
     let pages = pages.filter(|page| page.extension().is_some_and(|end| end == "md"));
+    // python/tests/test_tutorial.py types these commands into two terminals.
+    let pages = pages.filter(|page| !page.ends_with("tutorial.md"));
     let others = ["README.md", "CONTRIBUTING.md", "python/README.md"].map(|name| root().join(name));
     others.into_iter().chain(pages).collect()
 }
