@@ -144,7 +144,8 @@ def test_every_public_name_has_a_type(tmp_path: Path) -> None:
 def test_help_explains_each_setting() -> None:
     for kind in (RedisMutex, aio.RedisMutex):
         explained = inspect.getdoc(kind.__init__) or ""
-        assert all(f"`{name}`:" in explained for name in ("redis_conn", *SETTINGS)), explained
+        assert all(f"\n    {name}: " in explained for name in inspect.signature(kind).parameters), explained
+        assert f"{kind.__name__}.__init__)`" in (kind.__doc__ or "")
 
 
 @pytest.mark.parametrize("base", [RedisMutex, aio.RedisMutex])

@@ -273,109 +273,128 @@ class Settings:
         fence_retention: Optional[Seconds] = None,
         reply_timeout: Optional[Seconds] = None,
     ) -> None:
-        """Connects at the first acquisition. Durations are seconds (`int` or `float`) or
-        `timedelta`s.
+        """The mutex connects at its first acquisition.
 
-        `redis_conn`: a client of redis-py or valkey-py, or a URL such as
-        `"redis://localhost:6379/1"`, `"redis+sentinel://host1,host2/service/0"` or
-        `"redis+cluster://host1,host2"`. A list names independent servers, of which a majority must
-        grant the lock.
+        The server grants a lock for a limited time, called the lease. Each duration is a number of
+        seconds or a `timedelta`. The page docs/settings.md helps you to choose the values.
 
-        `blocking`: whether to wait for a busy lock. If `False`, raises `MutexLockError` at once.
+        Args:
+            redis_conn: The server. Pass a client of redis-py or valkey-py, or a URL such as
+                `"redis://localhost:6379/1"`, `"redis+sentinel://host1,host2/service/0"` or
+                `"redis+cluster://host1,host2"`. A list names independent servers, of which a
+                majority must grant the lock.
+            blocking: Whether to wait for a busy lock. The default is `True`. With `False`, a busy
+                lock raises `MutexLockError` at once.
+            block_time: The longest wait for a busy lock, in seconds, after which
+                `BlockTimeExceedError` is raised. The default is 5. With 0 the mutex tries once, and
+                with `None` it waits without limit. A longer wait fails less often, but occupies the
+                caller for longer.
+            delay: The seconds between two attempts of a waiter that the server cannot wake with a
+                message. The default is 0.5, or `block_time` if that is shorter. A shorter delay
+                notices a free lock sooner, but sends more requests. It must not exceed
+                `block_time`.
+            expiry: The length of the lease, in seconds. The default is 7, or `longest_lease` if
+                that is shorter. A holder that dies blocks the others for at most this long. But
+                without `renew`, work that takes longer loses its lock. If you set `block_time` and
+                leave `renew` off, `expiry` must be at least `block_time`.
+            renew: Whether to renew the lease in the background until the lock is released. The
+                default is `False`. With `True` the work may take any time, but work that hangs
+                keeps the lock too, unless you set `max_hold`.
+            max_hold: The longest time for which renewal keeps a lock, in seconds. The default,
+                `None`, is no limit. It frees the lock of a holder that hangs, but also of one that
+                is only slow.
+            transport: How requests reach the server. `"native"` opens a connection of the library's
+                own, with the address and login of your client. `"client"` sends them through your
+                client, which suits a mock or a customized client but has no protection against
+                failovers. The default, `"auto"`, is native if the client's settings can be
+                reproduced exactly.
+            prefix: Text that is put before each key, so that several applications can share a
+                server. The default is empty.
+            label: The holder's name, which others see when they inspect the lock. The default is
+                the host, the process id and the program.
+            on_lost: What happens at the end of a `with` block whose lock was lost. The default,
+                `"raise"`, raises `LockLost`. `"log"` only logs the loss, so the caller goes on
+                although some of its work was not protected.
+            longest_lease: The length of the failover pause, in seconds. After a failover or a
+                restart, a server may have forgotten locks that are still held. So it grants no free
+                lock for this long; see docs/two-holders.md. The default is 60. But unless you set
+                it, a single server pauses after a restart only for the longest `expiry` of the
+                returning clients, up to 60. A smaller value shortens the pause, but a holder loses
+                its lock if the server does not answer for about this long, even with a longer
+                `expiry`.
+            after_restart: Whether a single server begins a failover pause when it has restarted.
+                With the default, `"pause"`, it does, for the time that `longest_lease` describes.
+                With `"grant_at_once"` free locks are available immediately, although an earlier
+                holder may still be running. That value is refused with Sentinel, a cluster or
+                `acknowledged_by`.
+            acknowledged_by: How many replicas must confirm a lease before it counts. The default is
+                none. This keeps a primary that has been replaced from granting locks, if these
+                replicas and the primary are a majority of the servers. That is one of several
+                conditions for a single holder across failovers; docs/guarantees.md has them all.
+                Each acquisition and renewal takes one more request, and nothing is granted or
+                renewed while too few replicas are connected.
+            after_failover: Whether this mutex waits for the end of a failover pause. With the
+                default, `"pause"`, it does. With `"grant_at_once"` it takes free locks immediately,
+                so a lock may have two holders. Use that only for locks that merely save work. Other
+                clients keep their pause. That value is refused with `acknowledged_by`.
+            limit: Makes the lock a semaphore with this many permits, so that several callers can
+                hold it. The default, `None`, allows one holder. The server stores no limit of its
+                own, so the smallest limit among the holders and the newcomer counts.
+            permits: How many of the semaphore's permits each acquisition takes. The default is 1.
+            shared: Whether each acquisition takes a read lock. The default is `False`. Readers hold
+                the lock together, and a plain acquisition of the same key is the write lock.
+            reentrant: Whether the thread or task that holds a lock may acquire it again. The
+                default is `False`. With `True`, the nested acquisition shares the lease and the
+                fencing token, and the last guard releases the lock.
+            wait_for_release: Whether a release waits for the server's reply. The default is `True`.
+                With `False` a lock costs one round trip instead of two, but a loss that only the
+                reply would show is not raised.
+            min_hold: The shortest time for which the lock stays taken after the caller got it, in
+                seconds. The default is 0. An earlier release returns at once, and the next holder
+                waits for the rest. This makes a rate limit: with `limit=5, min_hold=1`, at most
+                five calls start in any second. `get_or_compute` ignores it.
+            on_unavailable: What `get_or_compute` does if the server is down, full or in a failover
+                pause. The default, `"raise"`, raises the error. `"compute"` computes without the
+                lock, so several processes may do the same work. No other method is affected.
+            fence_retention: For how many seconds the server keeps the record of a grant after its
+                lease has ended. The default is 600. The record keeps fencing tokens growing if the
+                server's clock is set back by less than this. Lower it to save memory if very many
+                keys are each locked once. It must be at least as long as the failover pause.
+            reply_timeout: For how many seconds a call waits for a server that says nothing. The
+                default is 3, and a `socket_timeout` above 5 in the client or the URL raises it. A
+                shorter time reports an outage sooner, but also fails calls during a short stall. A
+                call whose steps are being answered goes on for up to five times as long. Leases do
+                not depend on it.
 
-        `block_time`: longest time to wait, in seconds, then `BlockTimeExceedError`; 0 tries once,
-        `None` waits forever.
+        **Settings in the URL.** `longest_lease`, `after_restart`, `after_failover`,
+        `acknowledged_by`, `fence_retention` and `reply_timeout` need the native transport. They may
+        also be parameters of the URL, which an argument overrides. Give all clients the same
+        `longest_lease`, `after_restart` and `acknowledged_by`.
 
-        `delay`: poll interval in seconds, if the server cannot push messages; no more than
-        `block_time`.
+        **Who may re-enter a lock.** Both acquisitions need `reentrant=True`. They also need the
+        same URL, or clients with the same address, database and login. Clients that need the client
+        transport must share a connection pool, except under eventlet. Child tasks, other threads,
+        forked children and later calls in a thread pool wait like any other client. So does a call
+        through `asyncio.wait_for` before Python 3.12. Only `acquire_lock` acts for its calling task
+        through `wait_for`, `gather` or `shield`.
 
-        `expiry`: the length of the lease, in seconds. Must be at least `block_time` if that is set
-        and `renew` is off. The default is capped at `longest_lease`. A holder that dies blocks
-        other clients for at most this long.
+        The mutex recognizes the pools of `concurrent.futures`, `multiprocessing`, gevent and
+        eventlet, and any pool that runs each call in its own `contextvars` context. A worker loop
+        of your own counts as one thread.
 
-        `renew`: renew the lease until the lock is released.
+        **What a nested acquisition may ask for.** It may ask for the same `limit`, `permits` and
+        `shared`, which takes no further permits, or for a read lock inside a write lock. Anything
+        else raises `MutexLockError`, as does `downgrade()` while the lock has several guards. The
+        nested `expiry` and `renew` have no effect. Re-entering a lock that is not valid raises
+        `LockLost`.
 
-        `max_hold`: stop renewing after this many seconds; `None`: no limit.
-
-        `transport`: `"native"` opens a separate connection with the client's settings; `"client"`
-        sends commands through the client; `"auto"` is native if the client's settings can be
-        reproduced exactly.
-
-        `prefix`: prepended to each key.
-
-        `label`: shown when the lock is inspected. The default is host, process id and program.
-
-        `on_lost`: what to do at the end of a `with` block whose lock was lost: `"raise"` a
-        `LockLost`, or `"log"` it.
-
-        `limit`: makes the lock a semaphore with this many permits. No limit is stored: the smallest
-        one among the holders and the newcomer counts.
-
-        `permits`: how many of the semaphore's permits each acquisition takes.
-
-        `shared`: makes each acquisition a read lock. Readers hold the lock together, and a plain
-        acquisition is the write lock.
-
-        `reentrant`: lets the thread or task that holds a lock acquire it again, with the same fence
-        and lease. The last of its guards releases the lock.
-
-        Child tasks, other threads, forked children and later calls in a thread pool wait like any
-        other client. So does a call through `asyncio.wait_for` before Python 3.12; only
-        `acquire_lock` acts for its calling task through `wait_for`, `gather` or `shield`. The pools
-        that are recognized are those of `concurrent.futures`, `multiprocessing`, gevent and
-        eventlet, and any that runs each call in its own `contextvars` context. A worker loop of
-        your own counts as one thread.
-
-        Both acquisitions need `reentrant=True`, and the same URL or clients with the same address,
-        database and login. Clients that need the client transport, except for eventlet, must share
-        a connection pool. The nested `expiry` and `renew` have no effect. It may ask for the same
-        `limit`, `permits` and `shared`, which takes no further permits, or for a read lock inside a
-        write lock. Anything else raises `MutexLockError`, as does `downgrade()` while the lock has
-        several guards. Re-entering a lock that is no longer valid raises `LockLost`.
-
-        `wait_for_release`: if `False`, a release returns as soon as it is sent, so a lock costs one
-        round trip instead of two. A loss that only the server's reply would show is then not
-        raised. The client transport, `once` and `get_or_compute` always wait.
-
-        A mutex that overrides `generate_unique_id` waits too. A loss that the guard knows of still
-        raises `LockLost`. A release that fails is not reported, and is retried in the background
-        until the lease ends. On the native transport, a pending release does not fail this
-        process's next acquisition: `try_acquire` waits up to two seconds for it, and so does the
-        process at exit.
-
-        `min_hold`: the lock ends no sooner than this many seconds after the caller got it, although
-        an earlier release returns at once. With `limit=5, min_hold=1`, at most five calls start in
-        any second. `get_or_compute` ignores it.
-
-        `on_unavailable`: what `get_or_compute` does if the server is down, full or paused:
-        `"raise"`, or `"compute"` without the lock. No other method is affected.
-
-        `fence_retention`: for how many seconds the server keeps the record of a grant after its
-        lease has ended; 600 by default, or as the URL says. Lower it if very many keys are each
-        locked once. It must be at least as long as the pause after a failover or restart.
-
-        `reply_timeout`: for how many seconds a call waits for a server that says nothing; 3 by
-        default, or as the URL says. A `socket_timeout` above 5 in the client or the URL raises that
-        default. A call whose steps are being answered goes on for up to five times as long. Leases
-        do not depend on it.
-
-        The next four settings concern failovers and restarts of the server, and may also be given
-        in the URL. Use the same values in all clients, except for `after_failover`.
-
-        `longest_lease`: for how many seconds a server that may have lost its locks grants no free
-        lock; 60 by default. A longer `expiry` is confirmed in the background, and such a lock is
-        lost if the server does not answer for about this long.
-
-        `after_failover`: with `"pause"`, the default, this mutex waits for that time. With
-        `"grant_at_once"` it takes free locks immediately, although an earlier holder may still be
-        running. Use that for locks that only save work. Other clients keep their pause.
-
-        `after_restart`: with `"pause"`, the default, a restarted server waits for `longest_lease`.
-        With `"grant_at_once"`, a standalone server grants free locks immediately, although an
-        earlier holder may still be running.
-
-        `acknowledged_by`: how many replicas must acknowledge a lease before it is valid. If these
-        and the primary are a majority of the servers, no failover gives a lock two holders."""
+        **Releases that do not wait.** With `wait_for_release=False`, a loss that the guard already
+        knows of still raises `LockLost`. A release that fails is not reported, and is retried in
+        the background until the lease ends. A pending release does not fail this process's next
+        acquisition: `try_acquire` waits up to two seconds for it, and so does the process at exit.
+        The client transport, `once`, `get_or_compute` and a mutex that overrides
+        `generate_unique_id` always wait for the reply.
+        """
         if transport not in _TRANSPORTS:
             raise MutexConfigError(f"transport is one of {', '.join(_TRANSPORTS)}, not {transport!r}")
         self._wanted: TransportChoice = transport

@@ -44,19 +44,22 @@ _TASK = object()
 
 
 class RedisMutex(AsyncLockMixin, BaseMutex):
-    """A distributed mutex on one Redis or Valkey server, for asyncio.
-
-    `redis_conn` is an asyncio client, a URL, or a blocking client that the native transport
-    supports. Many tasks and loops may share one mutex: `key`, `value` and `release_lock()` refer to
-    the lock that the running task acquired last.
+    """Takes locks on Redis or Valkey from asyncio.
 
         mutex = aio.RedisMutex("redis://localhost:6379/1")
         async with mutex.acquire("report") as guard:
             print(guard.key, guard.fence)
 
-    The event loop reads the connection. One thread watches deadlines; another renews, releases and
-    opens connections; a third writes the log while locks are renewed. Releasing a guard ends an
-    `extend` that is still running.
+    It has the settings of `redismutex.RedisMutex`; in a terminal, read
+    `help(aio.RedisMutex.__init__)`. `redis_conn` is an asyncio client, a URL, or a blocking client
+    that the native transport supports.
+
+    Many tasks and loops may share one mutex. `key`, `value` and `release_lock()` refer to the lock
+    that the running task acquired last with `acquire_lock`.
+
+    The event loop reads the connection, and up to three threads do the rest. One watches deadlines.
+    Another renews, releases and opens connections. A third writes the log while locks are renewed.
+    Releasing a guard ends an `extend` that is still running.
     """
 
     _is_async = True
@@ -82,10 +85,20 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         permits: Union[int, MutexDefault] = MUTEX_DEFAULT,
         shared: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> Acquisition[HeldMutex]:
-        """Acquires the lock of `mutex_key` for this task: `async with mutex.acquire_lock(key):`.
+        """Acquires a lock for this task: `async with mutex.acquire_lock(key):`. See
+        `redismutex.RedisMutex.acquire_lock`.
 
-        The lock belongs to the calling task, even if another task awaits the result. The options
-        are those of `redismutex.RedisMutex.acquire_lock`."""
+        The lock belongs to the calling task, even if another task awaits the result.
+
+        Args:
+            mutex_key: The name of the lock.
+            block_time: The longest wait, in seconds. The default is that of the mutex.
+            expiry: The length of the lease, in seconds. The default is that of the mutex.
+            blocking: Whether to wait for a busy lock. The default is that of the mutex.
+            limit: The size of the semaphore, as in `acquire`.
+            permits: How many permits to take, as in `acquire`.
+            shared: Whether to take a read lock, as in `acquire`.
+        """
         # Look up the stack and the owner now: `asyncio.gather` awaits the result in a temporary
         # task, and the lock would end with that task.
         stack, share = self._task_stack(), self._call_share(limit, permits, shared)
@@ -152,10 +165,18 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         permits: Union[int, MutexDefault] = MUTEX_DEFAULT,
         shared: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> Acquisition[Guard]:
-        """Acquires the lock of `key`: `guard = await mutex.acquire(key)` or `async with
-        mutex.acquire(key):`.
+        """Acquires a lock: `guard = await mutex.acquire(key)` or `async with mutex.acquire(key):`.
+        See `redismutex.RedisMutex.acquire`.
 
-        The options are those of `redismutex.RedisMutex.acquire`.
+        Args:
+            key: The name of the lock.
+            block_time: The longest wait, in seconds. The default is that of the mutex.
+            expiry: The length of the lease, in seconds. The default is that of the mutex.
+            blocking: Whether to wait for a busy lock. The default is that of the mutex.
+            limit: Treats the lock as a semaphore with this many permits. The default is that of the
+                mutex.
+            permits: How many of those permits to take. The default is that of the mutex.
+            shared: Whether to take a read lock. The default is that of the mutex.
         """
         return Acquisition(
             self._acquire(key, block_time, expiry, blocking, self._call_share(limit, permits, shared))
@@ -170,8 +191,15 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         permits: Union[int, MutexDefault] = MUTEX_DEFAULT,
         shared: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> Optional[Guard]:
-        """Acquires the lock of `key` without waiting; `None` if it is busy. The options are those of
-        `acquire`."""
+        """Acquires a lock without waiting. Returns its guard, or `None` if the lock is busy.
+
+        Args:
+            key: The name of the lock.
+            expiry: The length of the lease, in seconds. The default is that of the mutex.
+            limit: The size of the semaphore, as in `acquire`.
+            permits: How many permits to take, as in `acquire`.
+            shared: Whether to take a read lock, as in `acquire`.
+        """
         name, token, since = self._prefixed_name(key), self._token(), _log.now()
         share = self._call_share(limit, permits, shared)
         _, settings = self._call_settings(MUTEX_DEFAULT, expiry, False, share)
@@ -192,7 +220,18 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         shared: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> Acquisition[MultiGuard]:
         """Acquires the locks of all `keys` or of none; see `redismutex.RedisMutex.acquire_all`. Use
-        the result with `await` or `async with`."""
+        the result with `await` or `async with`.
+
+        Args:
+            keys: The names of the locks.
+            block_time: The longest wait for all keys together, in seconds. The default is that of
+                the mutex.
+            expiry: The length of the lease, in seconds. The default is that of the mutex.
+            blocking: Whether to wait for a busy lock. The default is that of the mutex.
+            limit: The size of the semaphore, as in `acquire`.
+            permits: How many permits to take, as in `acquire`.
+            shared: Whether to take a read lock, as in `acquire`.
+        """
         share = self._call_share(limit, permits, shared)
         waits, settings = self._call_settings(block_time, expiry, blocking, share)
         return Acquisition(self._acquire_all(KeyRequest(self, keys, share, waits, settings)))
@@ -209,10 +248,19 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
     ) -> Union[Turn, Done]:
         """Claims this period's run, unless it is already done; see `redismutex.RedisMutex.once`.
 
-        turn = await mutex.once("report", 3600)
-        if turn:
-            async with turn:
-                await make_report()
+            turn = await mutex.once("report", 3600)
+            if turn:
+                async with turn:
+                    await make_report()
+
+        Args:
+            key: The name of the job and of its lock.
+            period: The length of a period, in seconds.
+            cron: A cron expression, instead of `period`.
+            tz: The time zone of `cron`. The default is UTC.
+            max_late: How many seconds after its due time a run may still start. The default is no
+                limit.
+            retries: How many more runs a period allows after a failure. The default is 0.
         """
         name, due = self._prefixed_name(key), when("period", period, cron, tz, max_late)
         call, shown = _calls.Once(name, due, count("retries", retries)), self._display_key(key, name)
@@ -236,15 +284,30 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             async for turn in mutex.repeat("report", 3600):
                 async with turn:
                     await make_report()
+
+        Args:
+            key: The name of the job and of its lock.
+            period: The length of a period, in seconds.
+            cron: A cron expression, instead of `period`.
+            tz: The time zone of `cron`. The default is UTC.
+            max_late: How many seconds after its due time a run may still start. The default is no
+                limit.
+            retries: How many more runs a period allows after a failure. The default is 0.
+            retry_delay: How many seconds this process waits before a retry. The default is at most
+                10.
         """
         return Turns(self, Job(self, key, when("period", period, cron, tz, max_late), retries, retry_delay))
 
     async def lead(self, key: KeyLike, work: Callable[[Guard], Awaitable[T]]) -> T:
-        """Runs `work(guard)` in one process at a time, and stands again whenever the lock is lost;
-        see `redismutex.RedisMutex.lead`.
+        """Runs `work(guard)` in one process at a time, while the other processes stand by; see
+        `redismutex.RedisMutex.lead`.
 
-        `work` runs as a task. If the lock is lost or `lead` is cancelled, that task is cancelled
-        and awaited before the lock is released. Tasks that it has started are not stopped."""
+        Args:
+            key: The name of the leader's lock.
+            work: The leader's async function, which gets the guard and runs as a task. If the lock
+                is lost or `lead` is cancelled, that task is cancelled and awaited before the lock
+                is released. Tasks that it has started are not stopped.
+        """
         check_work(work, is_async=True)
         candidate = Candidate(self, key)
         if await self._is_inside_block_of(candidate.name):
@@ -264,8 +327,13 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             candidate.give_back()
 
     async def next_holder(self, key: KeyLike, seen: Optional[Holder] = None) -> Optional[Holder]:
-        """Waits until the holder of `key` is another than `seen`, and returns it; see
-        `redismutex.RedisMutex.next_holder`."""
+        """Waits until the holder of a lock changes, and returns the new holder; see
+        `redismutex.RedisMutex.next_holder`.
+
+        Args:
+            key: The name of the lock.
+            seen: The holder that you saw last. The default, `None`, stands for a free lock.
+        """
         return await drive(watch_holder(self, self._call, key, seen))
 
     async def get_or_compute(
@@ -281,7 +349,19 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         """Returns the result that is stored for `key`, or that one caller among all processes
         computes with `await f()`; see `redismutex.RedisMutex.get_or_compute`.
 
-        If the computing task is cancelled, the newest waiter computes instead."""
+        If the computing task is cancelled, the newest waiter computes instead.
+
+        Args:
+            key: The name of the result and of its lock.
+            f: A plain or async function without arguments that returns at most 1 MiB of bytes.
+            ttl: For how many seconds the result is stored, or a function of the result that returns
+                this. The default is 5.
+            block_time: The longest wait for another caller's result, in seconds. The default is
+                that of the mutex if you have set it there, and otherwise `expiry` plus 5.
+            expiry: The length of the lease, in seconds. The default is that of the mutex.
+            on_unavailable: Whether to `"raise"` or to `"compute"` without the lock in an outage.
+                The default is that of the mutex.
+        """
         call = FlightCall(self, key, f, ttl, block_time, expiry, on_unavailable)
 
         async def compute() -> bytes:
@@ -311,27 +391,49 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         return result
 
     async def invalidate(self, key: KeyLike) -> None:
-        """Deletes the result that is stored for `key`; see `redismutex.RedisMutex.invalidate`."""
+        """Deletes the result that is stored for `key`; see `redismutex.RedisMutex.invalidate`.
+
+        Args:
+            key: The name of the result.
+        """
         await self._call(invalidation(self, key))
 
     def adopt(self, key: KeyLike, value: str) -> Acquisition[Guard]:
         """Takes over a held lock by its owner token; see `redismutex.RedisMutex.adopt`. Use the
-        result with `await` or `async with`."""
+        result with `await` or `async with`.
+
+        Args:
+            key: The name of the lock, with or without the `prefix`.
+            value: The holder's owner token, from `guard.value`.
+        """
         return Acquisition(self._adopt(key, checked_value(value)))
 
     async def locked(self, key: Optional[KeyLike] = None) -> bool:
-        """Whether any client holds the lock of `key`. Without a key: whether this task holds a
-        valid lock."""
+        """Whether any client holds a lock.
+
+        Args:
+            key: The name of the lock. Without it, the call says whether this task holds a valid
+                lock.
+        """
         return self.is_valid() if key is None else await self.holder(key) is not None
 
     async def holder(self, key: KeyLike) -> Optional[Holder]:
-        """The current holder of `key`, for diagnostics; `None` if the lock is free."""
+        """The current holder of a lock, for diagnostics, or `None` if the lock is free.
+
+        Args:
+            key: The name of the lock.
+        """
         record = await self._call(_calls.Inspect(self._lookup_name(key)))
         return None if record is None else Holder._of(record)
 
     async def release_by_force(self, key: KeyLike) -> bool:
-        """Releases the lock of `key` regardless of its holder, and returns whether it was held. For
-        emergencies."""
+        """Releases a lock regardless of its holder, and hands it to the next waiter. Returns
+        whether the lock was held. Use it only in an emergency, because the holder may still be
+        working.
+
+        Args:
+            key: The name of the lock.
+        """
         return bool(await self._call(_calls.ReleaseByForce(self._lookup_name(key))))
 
     # --- Internals
@@ -501,7 +603,14 @@ class Lock(BaseLock):
         *,
         sleep: Optional[Seconds] = None,
     ) -> bool:
-        """Returns whether the lock was acquired; see `redismutex.Lock.acquire`."""
+        """Acquires the lock, and returns whether it succeeded; see `redismutex.Lock.acquire`.
+
+        Args:
+            blocking: Whether to wait for a busy lock. The default is that of the constructor.
+            blocking_timeout: The longest wait, in seconds. The default is that of the constructor.
+            token: An owner token of your own. By default a new one is generated.
+            sleep: The seconds between two polls. The default is that of the constructor.
+        """
         return await _run(self._acquire(sleep, blocking, blocking_timeout, token))
 
     async def release(self) -> None:
@@ -509,8 +618,13 @@ class Lock(BaseLock):
         await drive(self._release())
 
     async def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
-        """Adds `additional_time` to the rest of the lease, or with `replace_ttl` replaces it. If no
-        time would be left, the lease stays as it is."""
+        """Makes the lease longer. If no time would be left, the lease stays as it is.
+
+        Args:
+            additional_time: The seconds to add to the rest of the lease.
+            replace_ttl: Whether `additional_time` replaces the rest of the lease instead. The
+                default is `False`.
+        """
         self._check_extension("extend")
         return await self.do_extend(additional_time, replace_ttl)
 
@@ -528,15 +642,28 @@ class Lock(BaseLock):
         return await _run(self._owned())
 
     async def do_acquire(self, token: Token) -> bool:
-        """One plain `SET NX`. `acquire` polls an override of this method, as with `token`."""
+        """One plain `SET NX`. `acquire` polls an override of this method, as with `token`.
+
+        Args:
+            token: The owner token to store under the key.
+        """
         return bool(await self._plain(None).do_acquire(token))
 
     async def do_release(self, expected_token: Token) -> None:
-        """Releases the lock of `expected_token`, which may come from another process."""
+        """Releases the lock if it is held under a given token.
+
+        Args:
+            expected_token: The holder's owner token, which may come from another process.
+        """
         await _run(self._do_release(expected_token))
 
     async def do_extend(self, additional_time: Seconds, replace_ttl: bool) -> Literal[True]:
-        """The step of `extend` that a subclass may override."""
+        """The step of `extend` that a subclass may override.
+
+        Args:
+            additional_time: The seconds that were passed to `extend`.
+            replace_ttl: Whether they replace the rest of the lease.
+        """
         return await _run(self._extend("extend", additional_time, replace_ttl))
 
     async def do_reacquire(self) -> Literal[True]:

@@ -1,7 +1,9 @@
 """Leader election for APScheduler 3: one process runs the jobs, and a standby takes over.
 
-scheduler = BackgroundScheduler()
-start_in_one_process(scheduler, "redis://localhost:6379/1")
+    scheduler = BackgroundScheduler()
+    start_in_one_process(scheduler, "redis://localhost:6379/1")
+
+The guide is docs/apscheduler.md.
 """
 
 from __future__ import annotations
@@ -56,23 +58,31 @@ _EXIT_TIMEOUT_SECONDS = 2.0
 
 
 def start_in_one_process(scheduler: Any, redis_conn: Any, key: str = "apscheduler", **settings: Any) -> None:
-    """Starts the scheduler, but runs jobs only while this process holds the lock of `key`.
+    """Starts the scheduler, but runs jobs only while this process holds a lock.
 
-    Call it in each worker instead of `scheduler.start()`, after any fork and monkey patching
-    (gunicorn: in `post_worker_init`). A standby takes over when the leader and its running jobs
-    have ended, or when the lease of a killed leader expires. No fire time runs twice. `settings`
-    are those of `RedisMutex`, except `blocking`, `block_time`, `limit`, `permits` and `shared`.
+    Call it in each worker instead of `scheduler.start()`, after any fork and monkey patching. In
+    gunicorn, that is in `post_worker_init`. A standby takes over when the leader and its running
+    jobs have ended, or when the lease of a killed leader expires. No fire time runs twice.
 
-    Jobs in memory: before the leader starts any, it writes the time to one of the keys
+    Args:
+        scheduler: A scheduler of APScheduler 3 that has not been started.
+        redis_conn: The server, as a URL or a client.
+        key: The name of the leader's lock. The default is `"apscheduler"`. Give each application on
+            a server its own key, or only one of them runs its jobs.
+        **settings: The settings of `RedisMutex.__init__`, except `blocking`, `block_time`, `limit`,
+            `permits` and `shared`. Here the lease is renewed by default, and the default `expiry`
+            is 30 seconds. A shorter `expiry` lets a standby replace a killed leader sooner.
+
+    **Jobs in memory.** Before the leader starts any job, it writes the time to one of the keys
     `<key>:fired:0` and `<key>:fired:1`, which takes two requests. Standbys read them every second
     and drop their fire times up to that time. With `jitter`, a takeover may drop a run that falls
     within the jitter. A process that could not reach the server for longer than a lease drops the
     fire times older than a lease, and logs a warning. A server that loses its data may forget the
     last second's claims. With no process left, nothing is remembered for longer than a lease.
 
-    A shared job store: any process may add jobs. The leader looks four times a second, and stores a
-    job's next fire time before it starts the job. A one-off job whose leader is killed at that
-    moment stays in the store, paused.
+    **A shared job store.** Any process may add jobs. The leader looks four times a second, and
+    stores a job's next fire time before it starts the job. A one-off job whose leader is killed at
+    that moment stays in the store, paused.
     """
     if scheduler.running:
         raise SchedulerAlreadyRunningError

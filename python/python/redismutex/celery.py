@@ -1,7 +1,9 @@
 """Celery tasks that run one at a time, N at a time or N a second.
 
-@app.task(base=MutexTask, mutex_conn=conn, mutex_on_busy="skip", acks_late=True)
-def import_feed(feed_id): ...
+    @app.task(base=MutexTask, mutex_conn=conn, mutex_on_busy="skip", acks_late=True)
+    def import_feed(feed_id): ...
+
+The guide is docs/celery.md.
 """
 
 from __future__ import annotations
@@ -61,51 +63,54 @@ celery_utils.HIDDEN_SETTINGS = re.compile(f"{celery_utils.HIDDEN_SETTINGS.patter
 
 
 class MutexTask(Task):  # type: ignore[misc]
-    """A task whose body runs under a lock, which is renewed until it ends.
+    """A Celery task whose body runs under a lock, which is renewed until the body ends.
 
-    A delivery waits while its predecessor holds the lock, instead of treating the lock as busy. The
-    predecessor of a retry is the previous attempt; of a sent task, its sender; and of a redelivery
-    (`acks_late`, `reject_on_worker_lost`), the killed worker. A duplicate of a running delivery
-    also waits, and is ignored if the first delivery finishes. With `"requeue"`, only a duplicate
-    and a redelivery wait.
+    Set the attributes as options of `@app.task(base=MutexTask, ...)`, or in a subclass. Wrong
+    settings fail when Celery binds the task.
 
-    `mutex_conn`: client or URL of the lock's server. Unless set, `app.conf.mutex_conn`.
+    Attributes:
+        mutex_conn: The lock's server, as a client or a URL. The default is `app.conf.mutex_conn`.
+        mutex_key: The name of the lock, or a function of the task's arguments that returns it. The
+            default is made of the task's name and arguments, so only equal calls exclude each
+            other.
+        mutex_on_busy: What the task does if the lock is busy. The default, `"raise"`, raises
+            `MutexLockError`. `"skip"` logs a warning and returns `None`. `"retry"` retries by the
+            task's `default_retry_delay` and `max_retries`, also if the server is unavailable. In a
+            failover pause, that retry comes when the pause ends. `"requeue"` is like `"retry"`, but
+            adds jitter and counts as no retry. `autoretry_for` applies only to the body.
+        mutex_settings: A dict of settings of `RedisMutex.__init__`, such as
+            `{"expiry": 60, "block_time": 5}`. Here the default `expiry` is 30 seconds, and the task
+            waits for a busy lock only if you set `block_time` or `blocking`. With `{"limit": 5}`,
+            five tasks of one key run at a time. With `{"limit": 5, "min_hold": 1}`, five start in a
+            second. Set `mutex_key` to count the tasks regardless of their arguments. A `limit`
+            without a `mutex_key` gives a warning, unless `mutex_settings` is a property.
 
-    `mutex_key`: the key, or a function of the task's arguments. Unless set, it is made of the
-    task's name and arguments.
+    **Requeued tasks.** A requeued task keeps its id, retry count, chain, chord, queue, priority,
+    headers and `argsrepr`, and is logged at level INFO. An eager call, a direct call and a call
+    from within a task raise the error instead. If the broker cannot be reached, a task with
+    `acks_late` is rejected, so that it is delivered again. Any other task then fails. With
+    `min_hold`, a task whose permit is further off than `block_time` is requeued at once, until that
+    permit is free but for at most five minutes.
 
-    `mutex_on_busy`: what to do if the lock is busy. `"raise"` raises a `MutexLockError`. `"skip"`
-    logs a warning and returns `None`. `"retry"` retries by the task's `default_retry_delay` and
-    `max_retries`, also if the server is unavailable; in a failover pause, the retry comes when the
-    pause ends. `"requeue"` is like `"retry"`, but adds jitter and counts as no retry; an eager or
-    direct call raises. `autoretry_for` applies only to the body.
+    **Waiting for a predecessor.** A task does not treat the lock as busy while its own predecessor
+    holds it, but waits. The predecessor of a retry is the previous attempt. That of a task which
+    another task has sent is the sender. That of a redelivery (`acks_late`, `reject_on_worker_lost`)
+    is the killed worker. With `"requeue"`, only a redelivery and a duplicate wait.
 
-    `mutex_settings`: settings of `RedisMutex`, such as `{"expiry": 60, "block_time": 5}`. The task
-    waits for a busy lock only if `block_time` or `blocking` is set. With `{"limit": 5}`, five tasks
-    of one key run at a time; set `mutex_key` to count them regardless of their arguments. With
-    `{"limit": 5, "min_hold": 1}`, five start in a second.
+    This wait lasts as long as it takes. With a `time_limit` or `soft_time_limit`, the task waits
+    for a tenth of that limit and is then requeued, which counts as no retry. If another task gets
+    the lock first, `mutex_on_busy` applies.
 
-    Wrong settings fail when Celery binds the task. A `limit` without a `mutex_key` gives a warning
-    then, unless `mutex_settings` is a property.
-
-    A requeued task keeps its id, retry count, chain, chord, queue, priority, headers and
-    `argsrepr`, and is logged at level INFO. An eager call, a direct call and a call from within a
-    task raise the error instead. If the broker cannot be reached, a task with `acks_late` is
-    rejected, so that it is delivered again; any other task fails. With `min_hold`, a task whose
-    permit is further off than `block_time` is requeued at once, until that permit is free but for
-    at most five minutes.
-
-    A delivery waits for its predecessor for as long as it takes. With a `time_limit` or
-    `soft_time_limit`, it waits for a tenth of that and is then requeued, which counts as no retry.
-    If another task gets the lock first, `mutex_on_busy` applies. Of two deliveries with the same id
-    and attempt that both wait for another task, one is ignored. An ignored duplicate keeps the
+    **Duplicates.** A broker may deliver a task again while its first delivery is running. The
+    duplicate waits, and is ignored if the first delivery finishes. Of two deliveries with the same
+    id and attempt that both wait for another task, one is ignored. An ignored duplicate keeps the
     first result, and does not count as a start.
 
-    To show that it was not killed, a task leaves a lock `redismutex-finished:…` for the rest of
-    `min_hold` and less than one lease, at the cost of one request. A duplicate that stalls, or
-    stays in the broker after a requeue, for longer than that runs again. With `limit` or `shared`,
-    each task also holds a lock `redismutex-running:…`, so that a duplicate waits even if a permit
-    is free.
+    To show that it was not killed, a task leaves a lock `redismutex-finished:…`, at the cost of one
+    request. That lock lasts for the rest of `min_hold` and less than one lease. A duplicate runs
+    again if it stalls, or stays in the broker after a requeue, for longer than that. With `limit`
+    or `shared`, each task also holds a lock `redismutex-running:…`, so that a duplicate waits even
+    if a permit is free.
     """
 
     abstract = True

@@ -81,21 +81,33 @@ _ON_BUSY = get_args(OnBusy)
 
 @takes(LockOptions)
 class with_redismutex(Generic[_Busy]):
-    """Runs the decorated function under the lock of `key`: plain functions, methods and `async
-    def`.
+    """Runs the decorated function under a lock. It works on functions, methods and `async def`.
 
-    `key` is a string, or a function of the decorated function's arguments. A subclass may override
-    `generate_key` instead. For several locks, as `acquire_all` takes them, pass `keys`: a list, or
-    a function that returns one. The other settings are those of `RedisMutex`.
+        @with_redismutex(conn, lambda order_id: f"order:{order_id}")
+        def ship(order_id): ...
 
-    `on_busy` is the action if the lock is busy. `"raise"` raises the error. `"skip"` logs a warning
-    and returns `None`. `"retry"` calls the `retry` of a Celery task with `bind=True`, also for
-    the end of a failover pause. `"requeue"` sends a Celery task back to the broker without counting
-    a retry, also if the server is unavailable; a call that no worker made raises the error.
+    Args:
+        conn: The server, as a URL or a client. See `redis_conn` of `RedisMutex`. It is not used
+            before the first call, so it may be a `LocalProxy`, or be assigned to the decorator's
+            `conn` later.
+        key: The name of the lock, or a function of the decorated function's arguments that returns
+            it. Leave it out if you pass `keys` or override `generate_key`.
+        blocking: Whether to wait for a busy lock. The default is `True`.
+        block_time: The longest wait, in seconds. The default is 5.
+        delay: The seconds between two attempts of a waiter that has to poll. The default is 0.5.
+        expiry: The length of the lease, in seconds. The default is 7. Pass `renew=True` if the
+            function may take longer.
+        on_busy: What a call does if it does not get the lock. The default, `"raise"`, raises the
+            error. `"skip"` logs a warning and returns `None`. `"retry"` calls the `retry` of a
+            Celery task with `bind=True`, also in a failover pause. `"requeue"` sends a Celery task
+            back to the broker without counting a retry, also if the server is unavailable. If no
+            worker made the call, `"requeue"` raises the error.
+        keys: Several locks instead of `key`, taken as by `RedisMutex.acquire_all`. Pass a list, or
+            a function of the decorated function's arguments that returns one.
+        **settings: Any other setting of `RedisMutex.__init__`, except `on_unavailable`.
 
-    With `"skip"`, type checkers see an optional result; a subclass gets that type by deriving from
-    `with_redismutex[Literal["skip"]]`. The connection is not used before the first call, so it may
-    be a `LocalProxy`, or be assigned to the decorator's `conn` later.
+    With `"skip"`, type checkers see an optional result. A subclass gets that type by deriving from
+    `with_redismutex[Literal["skip"]]`.
     """
 
     def __init__(
@@ -127,7 +139,12 @@ class with_redismutex(Generic[_Busy]):
         check_settings(**self._settings)
 
     def generate_key(self, *args: Any, **kwargs: Any) -> Optional[KeyLike]:
-        """Returns the key for a call with these arguments. For subclasses to override."""
+        """Returns the key for a call with these arguments. For subclasses to override.
+
+        Args:
+            *args: The positional arguments of the decorated function's call.
+            **kwargs: The keyword arguments of that call.
+        """
         return None
 
     @overload
@@ -267,11 +284,23 @@ class once(with_redismutex):
         @once(conn, "report", every=3600)
         def make_report(): ...
 
-    `every`: the length of the period in seconds, by the server's clock. `cron`: instead of `every`,
-    a cron expression whose times begin the periods, in UTC or in the time zone `tz`. `max_late`:
-    how many seconds after its due time a run may still start. `retries`: how many more runs a
-    period allows after an exception or the death of a host. `key` and the other settings are those
-    of `with_redismutex`; the lock is renewed while the function runs."""
+    The lock is renewed while the function runs. `RedisMutex.once` describes the schedule in full.
+
+    Args:
+        conn: The server, as a URL or a client. See `redis_conn` of `RedisMutex`.
+        key: The name of the job, or a function of the decorated function's arguments that returns
+            it.
+        every: The length of a period in seconds, by the server's clock.
+        cron: A cron expression, instead of `every`. Each of its times begins a period.
+        tz: The time zone of `cron`. The default is UTC.
+        max_late: How many seconds after its due time a run may still start. The default is no
+            limit.
+        retries: How many more runs a period allows after an exception or the death of a host. The
+            default is 0.
+        **settings: These settings of `RedisMutex.__init__`: `block_time`, `delay`, `expiry`,
+            `max_hold`, `on_lost`, `transport`, `prefix`, `label`, `longest_lease`, `after_restart`,
+            `after_failover`, `acknowledged_by`, `fence_retention` and `reply_timeout`.
+    """
 
     def __init__(
         self,
@@ -313,8 +342,19 @@ class once(with_redismutex):
 class Serializer(Protocol):
     """Converts the results of `single_flight`. The modules `json`, `orjson` and `msgpack` fit."""
 
-    def dumps(self, value: Any, /) -> Union[bytes, str]: ...
-    def loads(self, data: bytes, /) -> Any: ...
+    def dumps(self, value: Any, /) -> Union[bytes, str]:
+        """Converts a result to the form in which it is stored.
+
+        Args:
+            value: What the decorated function returned.
+        """
+
+    def loads(self, data: bytes, /) -> Any:
+        """Converts a stored result back.
+
+        Args:
+            data: What `dumps` returned, as bytes.
+        """
 
 
 if TYPE_CHECKING:
@@ -338,11 +378,23 @@ class single_flight(with_redismutex):
 
         profile.invalidate(user_id)
 
-    `key` must include every argument on which the result depends. `ttl` may be a function of the
-    result. `invalidate` takes the function's arguments, including `self`, and is awaited for an
-    `async def`. `serializer` has `dumps` and `loads`; the default is JSON. Every call returns the
-    deserialized result, even the call that ran the function. The other settings are those of
-    `RedisMutex`; see also `RedisMutex.get_or_compute`."""
+    The decorated function gets the method `invalidate`, which deletes a stored result. It takes the
+    function's arguments, including `self`, and is awaited for an `async def`.
+    `RedisMutex.get_or_compute` describes the waiting and the errors.
+
+    Args:
+        conn: The server, as a URL or a client. See `redis_conn` of `RedisMutex`.
+        key: The name of the result, or a function of the decorated function's arguments that
+            returns it. It must include every argument on which the result depends.
+        ttl: For how many seconds later calls get the stored result, or a function of the result
+            that returns this. The default is 5. A longer time saves more work, but serves older
+            results.
+        serializer: An object with `dumps` and `loads`, which converts the result for the server.
+            The default is the module `json`. Every call returns the deserialized result, even the
+            call that ran the function.
+        **settings: `on_unavailable`, and the settings of `RedisMutex.__init__` that the decorator
+            `once` takes.
+    """
 
     def __init__(
         self,

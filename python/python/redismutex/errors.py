@@ -21,7 +21,13 @@ Key = Union[str, bytes, int]
 
 
 class MutexError(Exception):
-    """The base class of all errors. `key` is the key of the affected lock, if any."""
+    """The base class of all errors. Each argument of an error, except for `message`, is also its
+    attribute.
+
+    Args:
+        message: The text of the error. The default is empty.
+        key: The key of the affected lock, or by default `None`.
+    """
 
     key: Optional[Key]
 
@@ -35,13 +41,7 @@ class MutexError(Exception):
 
 
 class _BusyError(MutexError):
-    """The base class of `MutexLockError` and `BlockTimeExceedError`.
-
-    `holder` is the holder's label, `held_for` the seconds since its grant, and `waiting` the number
-    of other waiters. They are read just after the last attempt, and are `None` if unknown.
-
-    With `min_hold`, `free_in` is the seconds until enough permits are free, at most `min_hold`. A
-    holder that is still working, or another caller, may make the wait longer."""
+    """The base class of `MutexLockError` and `BlockTimeExceedError`."""
 
     holder: Optional[str]
     held_for: Optional[float]
@@ -57,6 +57,18 @@ class _BusyError(MutexError):
         waiting: Optional[int] = None,
         free_in: Optional[float] = None,
     ) -> None:
+        """The details describe the lock just after the last attempt. Each is `None` if it is
+        unknown, which is also its default.
+
+        Args:
+            message: The text of the error. The default is empty.
+            key: The key of the affected lock, or by default `None`.
+            holder: The holder's label.
+            held_for: The seconds since the holder got the lock.
+            waiting: The number of other waiters.
+            free_in: With `min_hold`, the seconds until enough permits are free, at most `min_hold`.
+                A holder that is still working, or another caller, may make the wait longer.
+        """
         super().__init__(message, key)
         self.holder, self.held_for, self.waiting, self.free_in = holder, held_for, waiting, free_in
 
@@ -75,20 +87,31 @@ class LockLost(MutexUnlockError):
 
 
 class BlockTimeExceedError(_BusyError, TimeoutError):
-    """The lock stayed busy for all of `block_time`. Retry later, or wait longer. The message tells
-    one long hold from a long queue, if the server knows when it last granted the lock."""
+    """The lock stayed busy for all of `block_time`. Retry later, or wait longer.
+
+    The message tells one long hold from a long queue, if the server knows when it last granted the
+    lock. The error is also a `TimeoutError`."""
 
     # The core's message for a caller that did not wait.
     _without_wait = ""
 
 
 class MutexUnavailableError(MutexError, ConnectionError):
-    """The server was unreachable or did not execute the request. The lock's state is unknown."""
+    """The server was unreachable or did not execute the request. The lock's state is unknown.
+
+    It is also a `ConnectionError`."""
 
 
 class MutexPausedError(MutexUnavailableError):
-    """The server grants no free lock for a while after a failover or a restart. `retry_after` is
-    the rest of that pause in seconds; a proof or an operator may end it sooner."""
+    """The server is in a failover pause: after a failover or a restart, it grants no free lock for
+    a while.
+
+    Args:
+        message: The text of the error. The default is empty.
+        key: The key of the affected lock, or by default `None`.
+        retry_after: The rest of the pause, in seconds, or by default 0. The pause ends sooner if an
+            operator ends it, or if a client proves that the server has forgotten no lock.
+    """
 
     retry_after: float
 
@@ -98,7 +121,9 @@ class MutexPausedError(MutexUnavailableError):
 
 
 class MutexConfigError(MutexError, ValueError):
-    """Settings, the URL, the key or permissions are invalid: a retry does not help."""
+    """Settings, the URL, the key or permissions are invalid: a retry does not help.
+
+    It is also a `ValueError`."""
 
     # The first word of the server's error, if the server denied the request.
     _code: Optional[str] = None

@@ -28,26 +28,31 @@ _G = TypeVar("_G", bound="Holding")
 class Holder:
     """A snapshot of a lock's holder. It may already be stale, so use it only for diagnostics.
 
-    Several shares of a lock appear as one holder, whose `holders` describe each of them."""
+    Several shares of a lock appear as one holder, whose `holders` describe each of them.
 
-    #: The owner token. It is enough to release the lock, so `repr` omits it; do not log it.
+    Attributes:
+        value: The owner token. It is enough to release the lock, so `repr` omits it. Do not log it.
+        remaining: The seconds until the lease ends, or `None` if the key has no expiry.
+        fence: The fencing token, or `None` if the holder uses another library.
+        label: The `label` of the holder's mutex, or `None` if the holder uses another library.
+        since: When the lock was acquired, by the server's clock, or `None` if the holder uses
+            another library.
+        permits: The permits in use, where a reader counts as one. It is `None` if one holder has
+            the whole lock.
+        limit: The smallest limit among the holders of a semaphore, and otherwise `None`.
+        count: The number of holders.
+        holders: The first hundred shares, in the order in which their leases end. It is empty if
+            one holder has the whole lock.
+    """
+
     value: str = field(repr=False)
-    #: Seconds until the lease ends; `None` if the key has no expiry.
     remaining: Optional[float]
-    #: The fencing token. It is `None`, like `label` and `since`, if the holder uses another
-    #: library.
     fence: Optional[int]
-    #: The `label` of the holder's mutex.
     label: Optional[str]
-    #: When the lock was acquired, by the server's clock.
     since: Optional[datetime]
-    #: The permits in use, where a reader counts as one; `None` if a mutex holds the whole lock.
     permits: Optional[int] = None
-    #: The smallest limit among the holders; `None` for a mutex and for readers.
     limit: Optional[int] = None
-    #: The number of holders.
     count: int = 1
-    #: The first hundred shares, in the order in which their leases end; empty for a mutex.
     holders: tuple[Holder, ...] = ()
 
     @classmethod
@@ -63,7 +68,6 @@ class Holding:
     # The subclasses declare the slots, because Python forbids slots here next to `_core.Block`.
     __slots__ = ()
 
-    #: The key in Redis; without a prefix, the object that was passed to `acquire`.
     key: Key
     _grant: BaseGrant
     # Whether the lock was released or leaked.
@@ -176,10 +180,12 @@ class Lost(_BaseLostEvent["Guard"]):
     __slots__ = ()
 
     def wait(self, timeout: Optional[Seconds] = None) -> bool:
-        """Waits until the lock is lost, and returns whether it is.
+        """Waits until the lock is lost, and returns `True`. Returns `False` after the timeout, and
+        as soon as the lock is released.
 
-        `timeout`: longest time to wait, in seconds; `None`: no limit. Returns `False` on timeout,
-        and as soon as the lock is released."""
+        Args:
+            timeout: The longest wait, in seconds. The default, `None`, is no limit.
+        """
         guard = self._guard
         if guard is None:
             return False
@@ -198,7 +204,11 @@ class Lost(_BaseLostEvent["Guard"]):
 class Guard(_core.Block, Holding):
     """A held lock. As a context manager, it releases the lock on exit.
 
-    Any thread may use a guard. A guard that is dropped releases its lock in the background."""
+    Any thread may use a guard. A guard that is dropped releases its lock in the background.
+
+    Attributes:
+        key: The key in Redis. Without a `prefix`, it is the object that was passed to `acquire`.
+    """
 
     __slots__ = GUARD_SLOTS
 
@@ -215,9 +225,16 @@ class Guard(_core.Block, Holding):
         return Lost(self)
 
     def extend(self, expiry: Seconds) -> None:
-        """Makes the lease last for `expiry` seconds from now; this replaces the time that was left.
+        """Makes the lease last for `expiry` seconds from now.
 
-        Raises `LockLost` if the lock was lost, and `MutexUnlockError` if it was released."""
+        Args:
+            expiry: The new length of the lease, in seconds from now. It replaces the time that was
+                left, so it can also shorten the lease.
+
+        Raises:
+            LockLost: The lock was lost.
+            MutexUnlockError: The lock was already released.
+        """
         length = seconds("expiry", expiry)
         if self._done:
             self._raise_released()

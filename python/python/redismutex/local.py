@@ -47,8 +47,13 @@ def local_server() -> str:
 def stop_local_server(*, force: bool = False) -> bool:
     """Stops the private server. Returns whether it was running.
 
-    Raises `MutexError` if locks are held there, unless `force` is set. `force` also kills a server
-    that does not answer."""
+    Args:
+        force: Whether to stop the server although locks are held there, and to kill it if it does
+            not answer. The default is `False`.
+
+    Raises:
+        MutexError: Locks are held on the server, and `force` is off.
+    """
     return _server().stop(switch("force", force))
 
 

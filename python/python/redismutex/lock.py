@@ -26,11 +26,10 @@ class Lock(BaseLock):
     Waiters are served in order and woken by a message. Exceptions are those of valkey-py for its
     clients.
 
-    The constructor also takes a URL, and the settings of `RedisMutex` for shares, failovers,
-    `label`, `min_hold`, `max_hold`, `prefix` and `transport`. An object has one token for each
-    thread, so with `limit` or `shared` each task needs its own `Lock`.
+    An object has one token for each thread, so with `limit` or `shared` each task needs its own
+    `Lock`.
 
-    Beyond what the manual's page on migrating lists, these things differ from redis-py:
+    **Differences from redis-py.** The main ones are in docs/migrating.md. These are rarer:
 
     - With a `timeout`, neither garbage collection nor exit releases the lock, as in redis-py. But a
       waiter is handed a lease of at most 7 s, and sets `timeout` before `acquire` returns. In the
@@ -59,10 +58,16 @@ class Lock(BaseLock):
         blocking_timeout: Optional[Seconds] = None,
         token: Optional[Token] = None,
     ) -> bool:
-        """Returns whether the lock was acquired. The arguments override those of the constructor.
+        """Acquires the lock, and returns whether it succeeded.
 
-        With a `token`, which need not be unique, this is a plain `SET NX` with polling: it has no
-        order, no fence and no failover check."""
+        Args:
+            sleep: The seconds between two polls. The default is that of the constructor.
+            blocking: Whether to wait for a busy lock. The default is that of the constructor.
+            blocking_timeout: The longest wait, in seconds. The default is that of the constructor.
+            token: An owner token of your own, which need not be unique. By default a new one is
+                generated. With your own token the lock is a plain `SET NX` with polling, so it has
+                no queue, no fencing token and no protection against failovers.
+        """
         if isinstance(sleep, bool):
             # `blocking` comes first in `threading.Lock` and in redis-py 3.
             sleep, blocking = None, sleep
@@ -73,8 +78,13 @@ class Lock(BaseLock):
         drive(self._release())
 
     def extend(self, additional_time: Seconds, replace_ttl: bool = False) -> Literal[True]:
-        """Adds `additional_time` to the rest of the lease, or with `replace_ttl` replaces it. If no
-        time would be left, the lease stays as it is."""
+        """Makes the lease longer. If no time would be left, the lease stays as it is.
+
+        Args:
+            additional_time: The seconds to add to the rest of the lease.
+            replace_ttl: Whether `additional_time` replaces the rest of the lease instead. The
+                default is `False`.
+        """
         self._check_extension("extend")
         return self.do_extend(additional_time, replace_ttl)
 
@@ -92,15 +102,28 @@ class Lock(BaseLock):
         return _run(self._owned())
 
     def do_acquire(self, token: Token) -> bool:
-        """One plain `SET NX`. `acquire` polls an override of this method, as with `token`."""
+        """One plain `SET NX`. `acquire` polls an override of this method, as with `token`.
+
+        Args:
+            token: The owner token to store under the key.
+        """
         return bool(self._plain(None).do_acquire(token))
 
     def do_release(self, expected_token: Token) -> None:
-        """Releases the lock of `expected_token`, which may come from another process."""
+        """Releases the lock if it is held under a given token.
+
+        Args:
+            expected_token: The holder's owner token, which may come from another process.
+        """
         _run(self._do_release(expected_token))
 
     def do_extend(self, additional_time: Seconds, replace_ttl: bool) -> Literal[True]:
-        """The step of `extend` that a subclass may override."""
+        """The step of `extend` that a subclass may override.
+
+        Args:
+            additional_time: The seconds that were passed to `extend`.
+            replace_ttl: Whether they replace the rest of the lease.
+        """
         return _run(self._extend("extend", additional_time, replace_ttl))
 
     def do_reacquire(self) -> Literal[True]:

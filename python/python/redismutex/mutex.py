@@ -49,29 +49,31 @@ T = TypeVar("T")
 
 
 class RedisMutex(BlockingLockMixin, BaseMutex):
-    """A distributed mutex on one Redis or Valkey server.
-
-    `redis_conn` is a URL or a client of redis-py or valkey-py, including cluster and Sentinel
-    clients. Many threads may share one mutex: `key`, `value` and `release_lock()` refer to the lock
-    that the calling thread acquired last.
+    """Takes locks on Redis or Valkey, so that only one process at a time does a piece of work.
 
         mutex = RedisMutex(redis.StrictRedis(host="localhost", port=6379, db=1))
         with mutex.acquire("report") as guard:
             print(guard.key, guard.fence)
 
-    A key is a `str`, `bytes`, or an object whose `str()` is the same in every process. A list or
-    another collection is locked as one key, its text, with a `UserWarning`; a tuple of mixed types,
-    such as `("user", 7)`, gives no warning. `guard.key` and an error's `key` include the `prefix`.
-    `holder`, `locked` and `release_by_force` take these as they are, but add the prefix to a copy
-    that was serialized.
+    It works with a single server, Sentinel, a cluster, or several independent servers that vote.
+    The settings are the constructor's parameters, which `help(RedisMutex.__init__)` describes.
 
-    `blocking`, `block_time`, `delay`, `expiry`, `renew`, `max_hold`, `prefix`, `label` and
-    `on_lost` may be assigned later, and apply from the next acquisition. An assignment that looks
-    like a setting and has no effect gives a `UserWarning`.
+    Many threads may share one mutex. `key`, `value` and `release_lock()` refer to the lock that the
+    calling thread acquired last with `acquire_lock`.
 
-    A switch is `True` or `False`. Text such as `"false"`, `"no"`, `"off"` or `"0"`, or its
-    opposite, counts as what it says, with a `UserWarning`. Other values are refused, except that
-    `blocking` and `renew` warn and use `bool(value)`.
+    **Keys.** A key is a `str`, `bytes`, or an object whose `str()` is the same in every process. A
+    list or another collection is locked as one key, its text, with a `UserWarning`. A tuple of
+    mixed types, such as `("user", 7)`, gives no warning. `guard.key` and an error's `key` include
+    the `prefix`. `holder`, `locked` and `release_by_force` take these as they are, but add the
+    prefix to a copy that was serialized.
+
+    **Changing a setting.** You may assign `blocking`, `block_time`, `delay`, `expiry`, `renew`,
+    `max_hold`, `prefix`, `label` and `on_lost` later. They apply from the next acquisition. An
+    assignment that looks like a setting and has no effect gives a `UserWarning`.
+
+    **Switches.** A setting that is on or off takes `True` or `False`. Text such as `"false"`,
+    `"no"`, `"off"` or `"0"`, or its opposite, counts as what it says, with a `UserWarning`. Other
+    values are refused, except that `blocking` and `renew` warn and use `bool(value)`.
     """
 
     def _begin(self) -> None:
@@ -88,7 +90,11 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
 
     @classmethod
     def local(cls, **settings: Any) -> RedisMutex:
-        """A mutex on the private server of this user on this machine; see `local_server`."""
+        """A mutex on the private server of this user on this machine; see `local_server`.
+
+        Args:
+            **settings: Any setting of the constructor, `RedisMutex.__init__`.
+        """
         from .local import local_server
 
         return cls(local_server(), **settings)
@@ -106,16 +112,28 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         permits: Union[int, MutexDefault] = MUTEX_DEFAULT,
         shared: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> HeldMutex:
-        """Acquires the lock of `mutex_key`. Use it as `with mutex.acquire_lock(key):`.
+        """Acquires a lock for the calling thread. Use it as `with mutex.acquire_lock(key):`.
 
-        Returns this mutex bound to the new lock. Leaving its block releases the lock, in any
-        thread. Options for this call only: `block_time`, the longest time to wait in seconds (0
-        tries once, `None` waits forever); `expiry`, the lease in seconds; `blocking`, whether to
-        wait; `limit`, `permits` and `shared`, as in `acquire`.
+        Unlike `acquire`, this lets the mutex remember the lock, so that `mutex.release_lock()`
+        releases it.
 
-        Raises `BlockTimeExceedError` if the lock was busy for all of `block_time`. Raises
-        `MutexLockError` at once if the lock is busy and `blocking` is off, or if this thread
-        already holds the lock and `reentrant` is off."""
+        Args:
+            mutex_key: The name of the lock.
+            block_time: The longest wait, in seconds. The default is that of the mutex.
+            expiry: The length of the lease, in seconds. The default is that of the mutex.
+            blocking: Whether to wait for a busy lock. The default is that of the mutex.
+            limit: The size of the semaphore, as in `acquire`.
+            permits: How many permits to take, as in `acquire`.
+            shared: Whether to take a read lock, as in `acquire`.
+
+        Returns:
+            This mutex, bound to the new lock. Leaving its block releases the lock, in any thread.
+
+        Raises:
+            BlockTimeExceedError: The lock was busy for all of `block_time`.
+            MutexLockError: The lock is busy and `blocking` is off, or this thread already holds the
+                lock and `reentrant` is off.
+        """
         requested_at, call_has_ended = _core.now(), pool_call_end(sys._getframe().f_back)
 
         def held(guard: Guard) -> HeldMutex:
@@ -200,18 +218,27 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         permits: Union[int, MutexDefault] = MUTEX_DEFAULT,
         shared: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> Guard:
-        """Acquires the lock of `key` and returns a guard, which any thread may release.
+        """Acquires a lock and returns its guard, which any thread may release.
 
-        Options for this call only: `block_time`, the longest time to wait in seconds (0 tries once,
-        `None` waits forever); `expiry`, the lease in seconds, which may be less than `block_time`;
-        `blocking`, whether to wait.
+        Each option applies to this call only, and its default is the setting of the mutex.
 
-        `limit=5` takes one of five permits, or as many as `permits` says. `shared=True` takes a
-        read lock. Either replaces both of these settings of the mutex, so `limit=None` takes the
-        whole lock.
+        Args:
+            key: The name of the lock.
+            block_time: The longest wait, in seconds. With 0 the call tries once, and with `None` it
+                waits without limit. Any value but 0 also turns waiting on, unless you pass
+                `blocking`.
+            expiry: The length of the lease, in seconds. Here it may be shorter than `block_time`.
+            blocking: Whether to wait for a busy lock.
+            limit: Treats the lock as a semaphore with this many permits. Passing it replaces both
+                `limit` and `shared` of the mutex, so `limit=None` takes the whole lock.
+            permits: How many of the semaphore's permits to take.
+            shared: Whether to take a read lock. Passing it replaces both `limit` and `shared` of
+                the mutex.
 
-        Raises `BlockTimeExceedError` if the lock was busy for all of `block_time`, or
-        `MutexLockError` at once if `blocking` is off."""
+        Raises:
+            BlockTimeExceedError: The lock was busy for all of `block_time`.
+            MutexLockError: The lock is busy and `blocking` is off.
+        """
         name, share = self._prefixed_name(key), self._call_share(limit, permits, shared)
         return self._acquire(
             self._display_key(key, name), name, block_time, expiry, blocking, share, lambda guard: guard
@@ -226,8 +253,15 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         permits: Union[int, MutexDefault] = MUTEX_DEFAULT,
         shared: Union[bool, MutexDefault] = MUTEX_DEFAULT,
     ) -> Optional[Guard]:
-        """Acquires the lock of `key` without waiting; `None` if it is busy. The options are those of
-        `acquire`."""
+        """Acquires a lock without waiting. Returns its guard, or `None` if the lock is busy.
+
+        Args:
+            key: The name of the lock.
+            expiry: The length of the lease, in seconds. The default is that of the mutex.
+            limit: The size of the semaphore, as in `acquire`.
+            permits: How many permits to take, as in `acquire`.
+            shared: Whether to take a read lock, as in `acquire`.
+        """
         name, token, since = self._prefixed_name(key), self._token(), _log.now()
         share = self._call_share(limit, permits, shared)
         _, settings = self._call_settings(MUTEX_DEFAULT, expiry, False, share)
@@ -252,15 +286,25 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     ) -> MultiGuard:
         """Acquires the locks of all `keys` or of none, and returns one guard for them.
 
-        The keys are sorted and duplicates are dropped, so callers that list them in different
-        orders cannot deadlock. The options are those of `acquire` and apply to every key, but
-        `block_time` limits the whole call.
+        Args:
+            keys: The names of the locks. They are sorted and duplicates are dropped, so callers
+                that list them in different orders cannot deadlock.
+            block_time: The longest wait for all keys together, in seconds. The default is that of
+                the mutex.
+            expiry: The length of the lease, in seconds. The default is that of the mutex.
+            blocking: Whether to wait for a busy lock. The default is that of the mutex.
+            limit: The size of the semaphore, as in `acquire`.
+            permits: How many permits to take, as in `acquire`.
+            shared: Whether to take a read lock, as in `acquire`.
 
-        Raises the errors of `acquire`, whose `key` is the key that failed, and `LockLost` if one
-        key is lost during the wait for another.
+        Raises:
+            BlockTimeExceedError: A lock was still busy after `block_time`. The error's `key` names
+                it.
+            MutexLockError: A lock is busy and `blocking` is off. The error's `key` names it.
+            LockLost: One lock was lost during the wait for another.
 
         Free keys on one server take one round trip, and so does their release. `extend` and the
-        client transport take one for each key, as does acquiring with an own `generate_unique_id`.
+        client transport take one for each key, as does a mutex that overrides `generate_unique_id`.
         """
         share = self._call_share(limit, permits, shared)
         return self._acquire_all(
@@ -277,25 +321,37 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         max_late: Optional[Seconds] = None,
         retries: int = 0,
     ) -> Union[Turn, Done]:
-        """Claims this period's run, unless it is already done. There is one run per `period` across
-        all hosts, by the server's clock.
+        """Claims this period's run of a job, so that only one of all hosts runs it.
 
             turn = mutex.once("report", 3600)
             if turn:
                 with turn:
                     make_report()
 
-        `period`: the length in seconds, at least 0.01; an hour begins at each full hour, a day at
-        midnight UTC. `cron`: instead of `period`, a cron expression such as `"5 3 * * *"`, whose
-        times begin the periods, in UTC or in the time zone `tz`. `max_late`: how many seconds after
-        its due time a run may still start; a later run is `missed`. `retries`: how many more runs a
-        period allows after a failure or the death of a host; other callers wait up to `block_time`
-        for that outcome. The lock of `key` is renewed during the run, regardless of `renew`.
-        A run takes the whole lock, regardless of `limit` and `shared`.
+        The run takes the whole lock of `key` and renews it, whatever `limit`, `shared` and `renew`
+        say.
 
-        Returns a falsy `Done` if the period already had its run. Raises `BlockTimeExceedError` if
-        an earlier run lasts for all of `block_time`, and `MutexConfigError` on a server without
-        scripts or on a quorum of servers."""
+        Args:
+            key: The name of the job and of its lock.
+            period: The length of a period in seconds, at least 0.01. The server's clock decides
+                when a period begins: an hour at each full hour, and a day at midnight UTC. Pass
+                either this or `cron`.
+            cron: A cron expression such as `"5 3 * * *"`. Each of its times begins a period.
+            tz: The time zone of `cron`, as a name such as `"America/New_York"` or a `ZoneInfo`. The
+                default is UTC. All hosts must use the same zone.
+            max_late: How many seconds after its due time a run may still start. A later run is
+                skipped as `missed`. By default, a run may start until the next one is due.
+            retries: How many more runs a period allows after a failure or the death of a host. The
+                default is 0. With retries, the other callers wait up to `block_time` for the
+                outcome of a run, so that they can take over.
+
+        Returns:
+            A `Turn` if the caller is to run the job. Otherwise a `Done`, which is falsy.
+
+        Raises:
+            BlockTimeExceedError: An earlier run lasted for all of `block_time`.
+            MutexConfigError: The server refuses scripts, or the mutex uses a quorum of servers.
+        """
         name, due = self._prefixed_name(key), when("period", period, cron, tz, max_late)
         call, shown = _calls.Once(name, due, count("retries", retries)), self._display_key(key, name)
 
@@ -316,25 +372,35 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         retry_delay: Optional[Seconds] = None,
         stop: Optional[threading.Event] = None,
     ) -> Turns:
-        """The turns of a job that runs once in each period, on one of all the processes that call
-        this. It is `once` in a loop, with the same arguments.
+        """Yields the turns of a job that runs once in each period, on one of all the processes that
+        call this. It is `once` in a loop.
 
             for turn in mutex.repeat("report", 3600):
                 with turn:
                     make_report()
 
         The iterator sleeps until the next run is due by the server's clock. It waits out an outage,
-        and waits for an earlier run whatever `block_time` says. It ends only when the event `stop`
-        is set. An exception of the job is recorded as a failure and leaves the loop, unless you
-        catch it around the `with` block.
+        and waits for an earlier run whatever `block_time` says. An exception of the job is recorded
+        as a failure and leaves the loop, unless you catch it around the `with` block.
 
-        `retry_delay`: how many seconds this process waits before one of the `retries`; 10 by
-        default, or less so that the tries fit into the period. A `period` has its first run at
-        once. A `cron` schedule without `max_late` skips the times more than five seconds before
-        this call.
+        Args:
+            key: The name of the job and of its lock.
+            period: The length of a period in seconds, as in `once`. The first run is due at once.
+            cron: A cron expression, instead of `period`. Without `max_late`, a time more than five
+                seconds before this call is skipped.
+            tz: The time zone of `cron`. The default is UTC.
+            max_late: How many seconds after its due time a run may still start. The default is no
+                limit.
+            retries: How many more runs a period allows after a failure. The default is 0.
+            retry_delay: How many seconds this process waits before one of the `retries`. The
+                default is 10, or less so that the tries fit into the period.
+            stop: An event that ends the iteration when it is set. By default the iteration never
+                ends.
 
-        The iterator raises `MutexConfigError` for what waiting does not mend, and if the last turn
-        was neither entered nor finished."""
+        Raises:
+            MutexConfigError: The iterator met a fault that waiting does not mend, or the last turn
+                was neither entered nor finished.
+        """
         due = when("period", period, cron, tz, max_late)
         return Turns(self, Job(self, key, due, retries, retry_delay, stop))
 
@@ -343,7 +409,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     @overload
     def lead(self, key: KeyLike, work: Callable[[Guard], T], stop: threading.Event) -> Optional[T]: ...
     def lead(self, key: KeyLike, work: Callable[[Guard], T], stop: Optional[threading.Event] = None) -> Optional[T]:
-        """Runs `work(guard)` in one process at a time, and stands again whenever the lock is lost.
+        """Runs `work(guard)` in one process at a time, while the other processes stand by.
 
             def publish(guard):
                 while not stop.is_set() and not guard.lost.wait(0.2):
@@ -351,17 +417,23 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
 
             mutex.lead("outbox", publish, stop)
 
-        It waits without limit and renews the lock, whatever `blocking`, `block_time` and `renew`
-        say. With `limit`, that many processes lead at once. Nothing can stop a thread from outside,
-        so `work` has to return when its lock is lost. What it then returns or raises is discarded,
-        and it is called again in the next term.
+        `lead` waits without limit, also through an outage, and renews the lock. It ignores
+        `blocking`, `block_time` and `renew`. With `limit`, that many processes lead at once.
 
         If `work` returns or raises while it has the lock, `lead` releases the lock and does the
-        same. `KeyboardInterrupt` and `SystemExit` always end `lead`. If the event `stop` is set
-        while this process does not lead, `lead` leaves the queue and returns `None`. A `work` that
-        is running has to watch `stop` itself.
+        same. If the lock was lost, `lead` discards the outcome, waits for the lock and calls `work`
+        again. `KeyboardInterrupt` and `SystemExit` always end `lead`.
 
-        An outage is waited out. Raises `MutexConfigError` for what waiting does not mend."""
+        Args:
+            key: The name of the leader's lock.
+            work: The leader's function, which gets the guard. Nothing can stop a thread from
+                outside, so it has to watch `guard.lost` and return when the lock is lost.
+            stop: An event that makes a standby leave the queue and return `None`. A `work` that is
+                running has to watch it too. By default a standby never gives up.
+
+        Raises:
+            MutexConfigError: A fault occurred that waiting does not mend.
+        """
         check_work(work, is_async=False)
         candidate = Candidate(self, key, stop)
         if self._is_inside_block_of(candidate.name):
@@ -381,13 +453,22 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             candidate.give_back()
 
     def next_holder(self, key: KeyLike, seen: Optional[Holder] = None) -> Optional[Holder]:
-        """Waits until the holder of `key` is another than `seen`, and returns it; `None` means that
-        the lock is free. With the holder's `label`, this follows a leader.
+        """Waits until the holder of a lock changes, and returns the new holder, or `None` if the
+        lock is free. With the holder's `label`, this lets you follow a leader.
+
+        Args:
+            key: The name of the lock.
+            seen: The holder that you saw last. With the default, `None`, the call returns as soon
+                as the lock has any holder.
+
+        Raises:
+            MutexUnavailableError: The server does not answer.
 
         It asks the server every `delay`, so it may miss a short term. After a restart or a
         failover, the leader may still restore its lock. So a lock counts as free only if two polls
-        in a row find it so, outside a failover pause, which only the native transport knows.
-        Raises `MutexUnavailableError` in an outage."""
+        in a row find it free, outside a failover pause. Only the native transport knows of that
+        pause.
+        """
         return drive(watch_holder(self, self._call, key, seen))
 
     def get_or_compute(
@@ -405,18 +486,30 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
 
             page = mutex.get_or_compute("front-page", render, ttl=5)
 
-        `f` returns at most 1 MiB of bytes; the decorator `single_flight` serializes other values.
-        It runs under the whole lock of `key`, which is renewed, whatever `limit`, `shared` and
-        `renew` say. If it raises or its process dies, the newest waiter computes instead. `ttl`:
-        for how many seconds later callers get the result, or a function of the result that returns
-        this. `block_time` and `expiry` are those of `acquire`, but unless `block_time` is set, a
-        caller waits for `expiry` plus 5 s. `on_unavailable="compute"` runs `f` without the lock if
-        the server is down, full or paused.
+        `f` runs under the whole lock of `key`, which is renewed, whatever `limit`, `shared` and
+        `renew` say. If it raises or its process dies, the newest waiter computes instead.
 
-        Raises `BlockTimeExceedError` if another caller computes for all of `block_time`, and
-        `LockLost` if the lock was lost, in which case nothing is stored. With `on_lost="log"`, a
-        result that cannot be stored is returned. Raises `MutexConfigError` for a larger result, on
-        a server without scripts, and on a quorum of servers."""
+        Args:
+            key: The name of the result and of its lock.
+            f: The function that computes the result. It takes no arguments and returns at most 1
+                MiB of bytes. For other values, use the decorator `single_flight`.
+            ttl: For how many seconds later callers get the stored result, or a function of the
+                result that returns this. The default is 5. A longer time saves more work, but
+                serves older results.
+            block_time: The longest wait for another caller's result, in seconds. The default is
+                that of the mutex if you have set it there, and otherwise `expiry` plus 5.
+            expiry: The length of the lease, in seconds. The default is that of the mutex.
+            on_unavailable: With `"compute"`, `f` runs without the lock if the server is down, full
+                or in a failover pause. With `"raise"` the call fails. The default is that of the
+                mutex.
+
+        Raises:
+            BlockTimeExceedError: Another caller was computing for all of `block_time`.
+            LockLost: The lock was lost, so nothing was stored. With `on_lost="log"`, a result that
+                cannot be stored is returned instead.
+            MutexConfigError: The result is too large, the server refuses scripts, or the mutex uses
+                a quorum of servers.
+        """
         call = FlightCall(self, key, f, ttl, block_time, expiry, on_unavailable)
 
         def track(joined: Union[Grant, bytes]) -> Union[Guard, bytes]:
@@ -450,25 +543,37 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             del guard
 
     def invalidate(self, key: KeyLike) -> None:
-        """Deletes the result that `get_or_compute` has stored for `key`. A computation that is
-        running keeps its lock, and its caller gets the result, which is not stored.
+        """Deletes the result that `get_or_compute` has stored.
 
-        So a call that begins after this one has returned gets no result whose computation began
-        before. Raises `MutexUnavailableError` if the server does not answer within `block_time`."""
+        A call that begins after this one has returned gets no result whose computation began
+        before. A computation that is running keeps its lock and its caller gets the result, but
+        that result is not stored.
+
+        Args:
+            key: The name of the result.
+
+        Raises:
+            MutexUnavailableError: The server did not answer within `block_time`.
+        """
         self._call(invalidation(self, key))
 
     def adopt(self, key: KeyLike, value: str) -> Guard:
-        """Takes over a held lock by its owner token, so that one process can acquire a lock and
-        another can release it.
+        """Takes over a held lock, so that one process can acquire a lock and another can release
+        it.
 
-        The holder passes on `guard.key` and `guard.value` and calls `guard.leak()`. The returned
-        guard has a new fence, and renews the lock if `renew` is on. `key` may be given with or
-        without the `prefix`. A share stays the same share, and a whole lock stays whole.
+        The holder passes on `guard.key` and `guard.value`, and calls `guard.leak()`. The returned
+        guard has a new fencing token, and renews the lock if `renew` is on. A permit or a read lock
+        stays the same share, and a whole lock stays whole.
 
-        The lock gets a new owner token, so a value can be adopted only once. If a queue delivers a
-        job twice, the second worker gets `LockLost`, as does a previous holder that continues.
+        Args:
+            key: The name of the lock, with or without the `prefix`.
+            value: The holder's owner token, from `guard.value`. The lock gets a new token, so a
+                value can be adopted only once. If a queue delivers a job twice, the second worker
+                gets `LockLost`, as does a previous holder that continues.
 
-        Raises `LockLost` if the lock of `key` is no longer held under `value`."""
+        Raises:
+            LockLost: The lock is not held under `value`.
+        """
         token, since = checked_value(value), _log.now()
         settings = self._native_settings(share=WHOLE_LOCK)
 
@@ -485,18 +590,32 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         return adopt(last)
 
     def locked(self, key: Optional[KeyLike] = None) -> bool:
-        """Whether any client holds the lock of `key`. Without a key: whether this thread holds a
-        valid lock. The answer may already be stale; to acquire a free lock, use `try_acquire`."""
+        """Whether any client holds a lock. The answer may already be stale, so use `try_acquire` to
+        take a lock that is free.
+
+        Args:
+            key: The name of the lock. Without it, the call says whether this thread holds a valid
+                lock.
+        """
         return self.is_valid() if key is None else self.holder(key) is not None
 
     def holder(self, key: KeyLike) -> Optional[Holder]:
-        """The current holder of `key`, for diagnostics; `None` if the lock is free."""
+        """The current holder of a lock, for diagnostics, or `None` if the lock is free.
+
+        Args:
+            key: The name of the lock.
+        """
         record = self._call(_calls.Inspect(self._lookup_name(key)))
         return None if record is None else Holder._of(record)
 
     def release_by_force(self, key: KeyLike) -> bool:
-        """Releases the lock of `key` regardless of its holder, and hands it to the next waiter.
-        Returns whether the lock was held. For emergencies."""
+        """Releases a lock regardless of its holder, and hands it to the next waiter. Returns
+        whether the lock was held. Use it only in an emergency, because the holder may still be
+        working.
+
+        Args:
+            key: The name of the lock.
+        """
         return bool(self._call(_calls.ReleaseByForce(self._lookup_name(key))))
 
     # --- Internals

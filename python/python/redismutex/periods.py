@@ -23,31 +23,37 @@ Zone = Union[str, tzinfo]
 
 @dataclass(frozen=True)
 class LastRun:
-    """The server's record of a period's last run. All times are by the server's clock."""
+    """The server's record of a period's last run. All times are by the server's clock.
 
-    #: When the run was due.
+    Attributes:
+        due: When the run was due.
+        started: When the run began.
+        ended: When the run ended, or `None` if it is still running or its host died.
+        exit_code: 0 for success, 1 for an exception, or the code passed to `Turn.finish`.
+        tries: How many attempts have begun in this period.
+        label: The `label` of the mutex that made the last attempt.
+        is_running: Whether the run is still in progress.
+    """
+
     due: datetime
-    #: When the run began.
     started: datetime
-    #: When the run ended; `None` if it is still running or its host died.
     ended: Optional[datetime]
-    #: 0 for success, 1 for an exception, or the code passed to `Turn.finish`.
     exit_code: Optional[int]
-    #: How many attempts have begun in this period.
     tries: int
-    #: The `label` of the mutex that made the last attempt.
     label: Optional[str]
-    #: Whether the run is still in progress.
     is_running: bool
 
 
 @dataclass(frozen=True)
 class Done:
-    """The period already had its run, on any host, or the run was `missed`. Falsy."""
+    """The period already had its run, on any host, or the run was `missed`. Falsy.
 
-    #: The record of the period's run.
+    Attributes:
+        last: The record of the period's run, a `LastRun`.
+        next: When the next run is due, by the server's clock.
+    """
+
     last: LastRun
-    #: When the next run is due, by the server's clock.
     next: datetime
 
     @property
@@ -64,11 +70,15 @@ class Turn(Guard):
     """The guard of a period's run, which the caller must now perform. Truthy.
 
     Leaving its `with` block records the outcome on the server: failure if the block raised,
-    otherwise success. As with any guard, `turn.lost` signals the loss of the lock."""
+    otherwise success. As with any guard, `turn.lost` signals the loss of the lock.
+
+    Attributes:
+        due: The run's due time by the server's clock. It is equal on all hosts, so it identifies
+            the run.
+    """
 
     __slots__ = ("due",)
 
-    #: The run's due time by the server's clock. Equal on all hosts, so it identifies the run.
     due: datetime
 
     def __init__(self, key: Key, run: Grant, on_lost: OnLost) -> None:
@@ -79,13 +89,17 @@ class Turn(Guard):
         return True
 
     def finish(self, exit_code: int = 0) -> None:
-        """Records the exit code on the server and releases the lock.
+        """Records the outcome of the run on the server and releases the lock.
 
-        `exit_code`: 0 for success. A failure is 1 to 255, or a negative signal number as in
-        `subprocess`, and allows one of the `retries`.
+        Args:
+            exit_code: The default, 0, means success. A failure is 1 to 255, or a negative signal
+                number as in `subprocess`, and allows one of the `retries`.
 
-        Raises `LockLost` if the lock was lost. Raises `MutexUnavailableError` if the server did not
-        answer before the lease ended; the run is then treated as if its host had died."""
+        Raises:
+            LockLost: The lock was lost.
+            MutexUnavailableError: The server did not answer before the lease ended. The run is then
+                treated as if its host had died.
+        """
         if self._done:
             self._raise_released()
         code = checked_exit_code(exit_code)

@@ -1,8 +1,10 @@
 """A pytest fixture: a private server, empty for each test. pytest finds it by itself.
 
-def test_import(redismutex_url):
-    with RedisMutex(redismutex_url).acquire_lock("import"):
-        ...
+    def test_import(redismutex_url):
+        with RedisMutex(redismutex_url).acquire_lock("import"):
+            ...
+
+The guide is docs/testing.md.
 """
 
 from __future__ import annotations

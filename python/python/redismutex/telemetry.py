@@ -157,5 +157,10 @@ def measure(meter_provider: Optional[MeterProvider] = None) -> None:
     """Measures every lock that this process acquires from now on. Call it once at startup.
 
     Each metric has the attribute `label`, from the `label` of the mutex. Use few distinct labels,
-    because each creates a series; labels beyond the first 256 are counted as "others"."""
+    because each creates a series; labels beyond the first 256 are counted as "others".
+
+    Args:
+        meter_provider: The OpenTelemetry provider that receives the metrics. The default is the
+            global one.
+    """
     _log.meter = _Instruments(meter_provider).acquisition

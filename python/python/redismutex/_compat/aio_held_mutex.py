@@ -29,8 +29,11 @@ class AsyncLockMixin(CurrentLockMixin[Guard]):
         return Lost(self._current())
 
     async def extend(self, expiry: Seconds) -> Self:
-        """Makes the lease last for `expiry` seconds from now and returns `self`; see
-        `Guard.extend`."""
+        """Sets the rest of the current lock's lease and returns `self`; see `Guard.extend`.
+
+        Args:
+            expiry: The new length of the lease, in seconds from now.
+        """
         await self._required_guard().extend(expiry)
         return self
 
@@ -62,7 +65,12 @@ class HeldMutex(HeldMutexBase["RedisMutex", Guard], _Mutex):
     __slots__ = ("__weakref__", *HANDLE_SLOTS)
 
     def acquire_lock(self, mutex_key: Any, **options: Any) -> Acquisition[HeldMutex]:
-        """See `RedisMutex.acquire_lock`."""
+        """Acquires another lock with the same mutex.
+
+        Args:
+            mutex_key: The name of the lock.
+            **options: The options of `RedisMutex.acquire_lock`.
+        """
         return Acquisition(self._acquire_next(self._mutex.acquire_lock(mutex_key, **options)))
 
     async def _acquire_next(self, acquisition: Acquisition[HeldMutex]) -> HeldMutex:

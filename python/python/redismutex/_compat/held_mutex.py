@@ -146,8 +146,11 @@ class BlockingLockMixin(CurrentLockMixin[Guard]):
         return Lost(self._current())
 
     def extend(self, expiry: Seconds) -> Self:
-        """Makes the lease last for `expiry` seconds from now and returns `self`; see
-        `Guard.extend`."""
+        """Sets the rest of the current lock's lease and returns `self`; see `Guard.extend`.
+
+        Args:
+            expiry: The new length of the lease, in seconds from now.
+        """
         self._required_guard().extend(expiry)
         return self
 
@@ -180,7 +183,12 @@ class HeldMutex(_core.Block, HeldMutexBase["RedisMutex", Guard], _Mutex):
     __slots__ = HANDLE_SLOTS
 
     def acquire_lock(self, mutex_key: Any, **options: Any) -> HeldMutex:
-        """See `RedisMutex.acquire_lock`."""
+        """Acquires another lock with the same mutex.
+
+        Args:
+            mutex_key: The name of the lock.
+            **options: The options of `RedisMutex.acquire_lock`.
+        """
         held: HeldMutex = self._mutex.acquire_lock(mutex_key, **options)
         self._follow(held)
         return held

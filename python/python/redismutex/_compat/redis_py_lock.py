@@ -84,17 +84,32 @@ class BaseLock:
         on_pause: OnPause = "return_false",
         **settings: Unpack[NamedLockOptions],
     ) -> None:
-        """`redis`: a client or a URL. `name`: the key. `timeout`: the seconds after which the lock
-        ends; with `None`, it is renewed while the process lives. `sleep`: the poll interval, if the
-        holder uses another library. `blocking` and `blocking_timeout`: whether `acquire` waits, and
-        for how long. `thread_local`: whether each thread has its own `local.token`.
-        `raise_on_release_error`: whether the end of a `with` block raises for a lost lock.
+        """The constructor does not acquire the lock.
 
-        `on_pause`: with `"raise"`, `acquire` raises `MutexPausedError` instead of returning `False`
-        if a failover pause, and not a holder, kept it from the lock.
-
-        The other settings are those of `RedisMutex`. `expiry` is the lease of a lock without a
-        `timeout`, 30 s by default. With a `timeout`, it is the longest that a waiter is handed."""
+        Args:
+            redis: The server, as a client or a URL.
+            name: The key of the lock.
+            timeout: The seconds after which the lock ends, even if the work is not done. With the
+                default, `None`, the lock is renewed while the process lives.
+            sleep: The seconds between two polls while the holder uses another library, which sends
+                no message when it releases. The default is 0.1.
+            blocking: Whether `acquire` waits for a busy lock. The default is `True`.
+            blocking_timeout: The longest wait of `acquire`, in seconds. The default, `None`, is no
+                limit.
+            thread_local: Whether each thread has its own `local.token`. The default is `True`. Turn
+                it off if one thread acquires the lock and another releases it.
+            raise_on_release_error: Whether the end of a `with` block raises if the lock was lost.
+                The default is `True`. With `False` the loss is only logged.
+            on_pause: What `acquire` does if a failover pause, and not a holder, kept it from the
+                lock. With the default, `"return_false"`, the lock looks busy. `"raise"` raises
+                `MutexPausedError`, so that you can tell the two cases apart.
+            **settings: These settings of `RedisMutex.__init__`: `expiry`, `max_hold`, `min_hold`,
+                `limit`, `permits`, `shared`, `transport`, `prefix`, `label`, `longest_lease`,
+                `after_restart`, `after_failover`, `acknowledged_by`, `fence_retention` and
+                `reply_timeout`. Here `expiry` is the lease of a lock without a `timeout`, 30
+                seconds by default. With a `timeout`, it is the longest lease that a waiter is
+                handed.
+        """
         self.name = name
         self.timeout = timeout
         self.sleep = sleep

@@ -50,7 +50,11 @@ class Lost(_BaseLostEvent["Guard"]):
 
 
 class Guard(Holding):
-    """A held lock. As an `async with` context manager, it releases the lock on exit."""
+    """A held lock. As an `async with` context manager, it releases the lock on exit.
+
+    Attributes:
+        key: The key in Redis. Without a `prefix`, it is the object that was passed to `acquire`.
+    """
 
     __slots__ = ("__weakref__", "_waiters", *GUARD_SLOTS)
 
@@ -67,9 +71,16 @@ class Guard(Holding):
         return Lost(self)
 
     async def extend(self, expiry: Seconds) -> None:
-        """Makes the lease last for `expiry` seconds from now; this replaces the time that was left.
+        """Makes the lease last for `expiry` seconds from now.
 
-        Raises `LockLost` if the lock was lost, and `MutexUnlockError` if it was released."""
+        Args:
+            expiry: The new length of the lease, in seconds from now. It replaces the time that was
+                left, so it can also shorten the lease.
+
+        Raises:
+            LockLost: The lock was lost.
+            MutexUnlockError: The lock was already released.
+        """
         length = seconds("expiry", expiry)
         if self._done:
             self._raise_released()
@@ -200,11 +211,15 @@ class Acquisition(Coroutine[Any, Any, T]):
 
 
 class Turn(Guard):
-    """The guard of a period's run; see `redismutex.Turn`."""
+    """The guard of a period's run; see `redismutex.Turn`.
+
+    Attributes:
+        due: The run's due time by the server's clock. It is equal on all hosts, so it identifies
+            the run.
+    """
 
     __slots__ = ("due",)
 
-    #: The run's due time by the server's clock. Equal on all hosts, so it identifies the run.
     due: datetime
 
     def __init__(self, key: Key, run: AsyncGrant, on_lost: OnLost) -> None:
@@ -215,7 +230,11 @@ class Turn(Guard):
         return True
 
     async def finish(self, exit_code: int = 0) -> None:
-        """Records the exit code and releases the lock; see `redismutex.Turn.finish`."""
+        """Records the exit code and releases the lock; see `redismutex.Turn.finish`.
+
+        Args:
+            exit_code: The default, 0, means success, and any other code a failure.
+        """
         if self._done:
             self._raise_released()
         code = checked_exit_code(exit_code)

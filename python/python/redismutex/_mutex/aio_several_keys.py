@@ -46,7 +46,11 @@ class MultiGuard(MultiHolding[Guard]):
         return Lost(cast(Guard, self))
 
     async def extend(self, expiry: Seconds) -> None:
-        """Makes every lease last for `expiry` seconds from now; see `Guard.extend`."""
+        """Makes every lease last for `expiry` seconds from now; see `Guard.extend`.
+
+        Args:
+            expiry: The new length of each lease, in seconds from now.
+        """
         for guard in self._guards:
             await guard.extend(expiry)
 

@@ -270,7 +270,11 @@ class MultiGuard(_core.Block, MultiHolding[Guard]):
         return Lost(cast(Guard, self))
 
     def extend(self, expiry: Seconds) -> None:
-        """Makes every lease last for `expiry` seconds from now; see `Guard.extend`."""
+        """Makes every lease last for `expiry` seconds from now; see `Guard.extend`.
+
+        Args:
+            expiry: The new length of each lease, in seconds from now.
+        """
         for guard in self._guards:
             guard.extend(expiry)
 

@@ -31,10 +31,16 @@ __all__ = ["cache_client", "cache_lock", "with_cache_lock"]
 
 
 def cache_lock(key: KeyLike, *, using: str = "default", version: Optional[int] = None, **settings: Any) -> Guard:
-    """Acquires the lock of `key` in the cache `using`: `with cache_lock(key):`.
+    """Acquires a lock on the server of a cache: `with cache_lock(key):`.
 
-    The lock excludes django-redis's `cache.lock(key)`. `settings` are those of `RedisMutex`. To
-    decorate a function, use `with_cache_lock`. `cache.clear()` deletes the locks in its database.
+    The lock excludes django-redis's `cache.lock(key)`. To decorate a function, use
+    `with_cache_lock`. `cache.clear()` deletes the locks in its database.
+
+    Args:
+        key: The name of the lock. The cache adds its key prefix and version.
+        using: The name of the cache in Django's `CACHES`. The default is `"default"`.
+        version: The cache version that becomes part of the key. The default is that of the cache.
+        **settings: Any setting of `RedisMutex.__init__`.
     """
     # Django's error page leaves out this frame: the repr of a client may show its password.
     __traceback_hide__ = True
@@ -49,7 +55,15 @@ def cache_lock(key: KeyLike, *, using: str = "default", version: Optional[int] =
 class with_cache_lock(with_redismutex[_Busy]):
     """Runs the decorated function under the lock that `cache_lock(key)` takes.
 
-    `key`, `keys`, `on_busy` and `settings` are those of `with_redismutex`.
+    Args:
+        key: The name of the lock, or a function of the decorated function's arguments that returns
+            it.
+        using: The name of the cache in Django's `CACHES`. The default is `"default"`.
+        version: The cache version that becomes part of the key. The default is that of the cache.
+        on_busy: What a call does if it does not get the lock, as in `with_redismutex`. The default
+            is `"raise"`.
+        keys: Several locks instead of `key`, as in `with_redismutex`.
+        **settings: Any setting of `RedisMutex.__init__`, except `on_unavailable`.
     """
 
     def __init__(
@@ -69,7 +83,13 @@ def cache_client(using: str = "default", *, raw_keys: bool = False) -> Any:
     """A lazy proxy of a cache's client, for `RedisMutex` and `with_redismutex`.
 
     Its keys lack the cache's prefix and version, so its locks do not exclude those of `cache_lock`.
-    A warning is logged once, unless `raw_keys=True`."""
+    A warning says so once.
+
+    Args:
+        using: The name of the cache in Django's `CACHES`. The default is `"default"`.
+        raw_keys: Pass `True` to confirm that the keys are meant to differ, which turns the warning
+            off. The default is `False`.
+    """
     return _LazyClient(using, switch("raw_keys", raw_keys))
 
 
