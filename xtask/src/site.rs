@@ -9,11 +9,8 @@ use std::path::Path;
 use crate::check::tree;
 use crate::run::{self, Result, WORKSPACE, cargo, program, read, root, write};
 
-/// The static site generator, and its plugin for the Python reference, which reads the sources
-/// without importing them. griffe-sphinx reads the `#:` comments of attributes, and ruff formats
-/// the signatures. All have wheels, and install in seconds.
-const GENERATOR: &str = "zensical==0.1.6 mkdocstrings==1.0.8 mkdocstrings-python==2.0.12 \
-    griffe-sphinx==0.3.1 ruff==0.17.6";
+/// The static site generator. It has wheels, and installs in seconds.
+const GENERATOR: &str = "zensical==0.1.6";
 
 /// Builds the site. A broken link or anchor fails the build.
 pub(crate) fn command() -> Result {
@@ -82,7 +79,7 @@ fn generator() -> Result<std::path::PathBuf> {
     run::quietly(program("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;
     let mut pip = program(venv.join("bin/pip"));
     pip.args(["install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
-    run::quietly(pip.args(GENERATOR.split(' ')))?;
+    run::quietly(pip.arg(GENERATOR))?;
     write(&stamp, GENERATOR)?;
     Ok(venv.join("bin/zensical"))
 }

@@ -21,8 +21,15 @@ const FROM_OUTSIDE: &[(&str, &str)] = &[
     ("LICENSE-MIT", "LICENSE-MIT.txt"),
 ];
 
-/// The place of rustdoc's pages in the site. Documents link to them as if they were in `docs/`.
+/// The place of rustdoc's pages in the site.
 pub(super) const RUSTDOC: &str = "rustdoc/";
+
+/// Added below the title of `rust-api.md`. In the repository these links would be dead.
+const TO_RUSTDOC: &str = "\n\nThis site includes the full reference of \
+    [`redismutex`](rustdoc/redismutex/index.html), \
+    [`redismutex_tower`](rustdoc/redismutex_tower/index.html), \
+    [`redismutex_macros`](rustdoc/redismutex_macros/index.html) and \
+    [`redismutex_core`](rustdoc/redismutex_core/index.html).\n\n";
 
 pub(super) struct Page {
     /// The path in the site.
@@ -30,30 +37,32 @@ pub(super) struct Page {
     pub(super) content: Vec<u8>,
 }
 
-/// All pages and their images, with rewritten links. The error lists every broken link.
+/// All pages and their images, with rewritten links. The error lists every link that is dead in
+/// the repository, also in documents that are not part of the site.
 pub(super) fn all(root: &Path) -> Result<Vec<Page>> {
     let files: Vec<String> =
         tree::files(root).iter().map(|file| file.to_string_lossy().into_owned()).collect();
     let mut documents = BTreeMap::new();
     let mut pages = Vec::new();
     for file in &files {
-        let Some(place) = place(file) else { continue };
-        let content = read(&root.join(file))?;
-        match String::from_utf8(content) {
-            Ok(text) if file.ends_with(".md") => drop(documents.insert(file.clone(), text)),
-            Ok(text) => pages.push(Page { place, content: text.into_bytes() }),
-            Err(binary) => pages.push(Page { place, content: binary.into_bytes() }),
+        if file.ends_with(".md") {
+            documents.insert(file.clone(), run::read_text(&root.join(file))?);
+        } else if let Some(place) = place(file) {
+            pages.push(Page { place, content: read(&root.join(file))? });
         }
     }
     let mut dead = Vec::new();
     for (file, text) in &documents {
-        let text = map_links(text, |target| {
+        let mut text = map_links(text, |target| {
             rewrite_link(file, target, &files, &documents).unwrap_or_else(|why| {
                 dead.push(format!("{file}: {target}: {why}"));
                 target.to_owned()
             })
         });
-        let place = place(file).unwrap_or_default();
+        let Some(place) = place(file) else { continue };
+        if place == "rust-api.md" {
+            text = text.replacen("\n\n", TO_RUSTDOC, 1);
+        }
         pages.push(Page { place, content: for_readers(&unlink_empty(&text)).into_bytes() });
     }
     dead.extend(missing_in_menu(root, &pages)?);
@@ -101,7 +110,7 @@ fn rewrite_link(
     let is_file = files.contains(&path);
     let is_folder = || files.iter().any(|file| file.starts_with(&format!("{path}/")));
     match place(&path) {
-        Some(place) if is_file || place.starts_with(RUSTDOC) => {
+        Some(place) if is_file => {
             let up = "../".repeat(self::place(file).unwrap_or_default().matches('/').count());
             let anchor = anchor.map(|anchor| format!("#{anchor}")).unwrap_or_default();
             Ok(format!("{up}{place}{anchor}"))
@@ -164,6 +173,7 @@ mod tests {
     #[test]
     fn dead_links_and_anchors_are_errors() {
         led("docs/cli.md", "gone.md").unwrap_err();
+        led("docs/cli.md", "rustdoc/redismutex/index.html").unwrap_err();
         led("README.md", "docs/cli.md#gone").unwrap_err();
     }
 }

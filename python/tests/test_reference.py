@@ -1,0 +1,24 @@
+"""The Python reference in docs/ matches the docstrings, which describe every public parameter."""
+
+from __future__ import annotations
+
+import ast
+import runpy
+
+import pytest
+
+from conftest import ROOT
+
+GENERATOR = runpy.run_path(str(ROOT / "xtask/src/site/python_api.py"))
+
+
+def test_reference_is_complete_and_current() -> None:
+    stale = [page.name for page, text in GENERATOR["pages"]().items() if page.read_text(encoding="utf-8") != text]
+    assert not stale, f"out of date: run `{GENERATOR['COMMAND']}`"
+
+
+@pytest.mark.parametrize("parameters", ["key, new", "key, *, new=1", "key, **new", ""])
+def test_entries_must_match_the_parameters(parameters: str) -> None:
+    source = f'def f({parameters}):\n    """Locks.\n\n    Args:\n        key: The name.\n    """'
+    with pytest.raises(ValueError, match="the docstring of f needs the entries"):
+        list(GENERATOR["Reference"]().function(2, "f", ast.parse(source).body[0]))

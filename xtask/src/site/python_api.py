@@ -1,0 +1,277 @@
+"""Writes the Python reference in docs/ from the docstrings: `python3 xtask/src/site/python_api.py`.
+
+It parses the sources instead of importing them, so it needs neither a build nor any package.
+Docstrings are Markdown with Google's sections, and each entry of a section is one paragraph.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+import textwrap
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+from typing import Union
+
+ROOT = Path(__file__).resolve().parents[3]
+PACKAGE = ROOT / "python/python/redismutex"
+COMMAND = "python3 xtask/src/site/python_api.py"
+WIDTH = 100
+
+# The title and the modules of each page. A module contributes the names in its `__all__`.
+PAGES = {
+    "python-api.md": ("Python API", ["", "decorators"]),
+    "python-api-asyncio.md": ("Python API for asyncio", ["aio"]),
+    "python-api-integrations.md": (
+        "Python API for frameworks",
+        ["celery", "django", "apscheduler", "telemetry", "pytest_plugin"],
+    ),
+}
+# Names are in the order of their files here, and then in the order of their definitions.
+FIRST_FILES = "mutex aio guard aio_guard several_keys aio_several_keys held_mutex periods decorators lock"
+# The library creates these objects, so their constructors are not public.
+RETURNED = {"Acquisition", "Guard", "HeldMutex", "Lost", "MultiGuard", "Turn", "Turns"}
+# asyncio and Celery call these methods.
+HOOKS = {"close", "on_bound", "send", "throw"}
+
+Function = Union[ast.FunctionDef, ast.AsyncFunctionDef]
+Definition = Union[ast.ClassDef, Function]
+FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+
+
+@cache
+def parse(file: Path) -> ast.Module:
+    return ast.parse(file.read_text(encoding="utf-8"))
+
+
+def module_file(path: Path) -> Path:
+    return path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
+
+
+def find(file: Path, name: str) -> tuple[Path, Definition] | None:
+    """Follows relative imports to the class or function that `name` means in `file`."""
+    if file.stem == "_core":
+        # The native module has no Python source, and no public member.
+        return None
+    for node in parse(file).body:
+        if isinstance(node, (ast.ClassDef, *FUNCTIONS)) and node.name == name:
+            return file, node
+    for part in ast.walk(parse(file)):
+        if (
+            isinstance(part, ast.ImportFrom)
+            and part.level
+            and part.module
+            and name in [it.name for it in part.names]
+        ):
+            return find(module_file(file.parents[part.level - 1].joinpath(*part.module.split("."))), name)
+    return None
+
+
+def exports(file: Path) -> list[tuple[Path, Definition]]:
+    names = [node.name for node in parse(file).body if isinstance(node, FUNCTIONS) and node.name[0] != "_"]
+    for node in parse(file).body:
+        if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "__all__":
+            names = ast.literal_eval(node.value)
+    order = FIRST_FILES.split()
+    found = [it for name in names if (it := find(file, name))]
+    return sorted(found, key=lambda it: ([*order, it[0].stem].index(it[0].stem), it[0].stem, it[1].lineno))
+
+
+def members(file: Path, cls: ast.ClassDef) -> dict[str, Function]:
+    """The methods and properties of a class by name, with its aliases and the inherited ones."""
+    found: dict[str, Function] = {}
+    for node in cls.body:
+        # The last definition of a name counts, which is the one after the overloads.
+        if isinstance(node, FUNCTIONS) and not has_decorator(node, f"{node.name}.setter"):
+            found[node.name] = node
+        elif isinstance(node, ast.Assign) and ast.unparse(node.value) in found:
+            found[ast.unparse(node.targets[0])] = found[ast.unparse(node.value)]
+    for base in cls.bases:
+        parent = find(file, ast.unparse(base).partition("[")[0])
+        if parent and isinstance(parent[1], ast.ClassDef):
+            found |= {name: it for name, it in members(parent[0], parent[1]).items() if name not in found}
+    return found
+
+
+def has_decorator(node: Definition, name: str) -> bool:
+    return any(ast.unparse(it).partition("(")[0] == name for it in node.decorator_list)
+
+
+def parameters(function: Function) -> list[str]:
+    """Each public parameter with its default, and the `*` before those that need a keyword."""
+
+    def show(parameter: ast.arg, default: ast.expr | None) -> str:
+        value = ast.unparse(default).replace("'", '"') if default else ""
+        # The name of a constant tells a reader nothing, and the entry states the default.
+        return f"{parameter.arg}={'...' if value.isupper() else value}" if value else parameter.arg
+
+    args = function.args
+    positional = [*args.posonlyargs, *args.args]
+    required = [None] * (len(positional) - len(args.defaults))
+    shown = list(map(show, positional, [*required, *args.defaults]))
+    shown += [f"*{args.vararg.arg}"] if args.vararg else ["*"] if args.kwonlyargs else []
+    shown += map(show, args.kwonlyargs, args.kw_defaults)
+    shown += [f"**{args.kwarg.arg}"] if args.kwarg else []
+    return [it for it in shown if it not in ("self", "cls") and it[0] != "_"]
+
+
+def signature(name: str, function: Function) -> str:
+    start = f"{'async ' if isinstance(function, ast.AsyncFunctionDef) else ''}{name}("
+    returns = ast.unparse(function.returns) if function.returns else "None"
+    end = ")" if returns == "None" else f") -> {returns}"
+    inside = ", ".join(parameters(function))
+    if len(start + inside + end) > WIDTH:
+        inside = f"\n{textwrap.indent(textwrap.fill(inside, WIDTH - 4), '    ')}\n"
+    # Not `python`, because the tests run the blocks of that language.
+    return f"```py\n{start}{inside}{end}\n```"
+
+
+def entries(doc: str, section: str) -> list[tuple[str, str]]:
+    block = re.search(rf"(?m)^{section}:\n((?: .*\n?)+)", doc)
+    return re.findall(r"(?m)^    ([*\w]+): (.*(?:\n     .*)*)", block[1] if block else "")
+
+
+def fill(text: str, indent: str = "") -> str:
+    """Wraps a paragraph, without breaking a span of code."""
+    text = re.sub("`[^`]*`", lambda code: code[0].replace(" ", "\0"), " ".join(text.split()))
+    lines = textwrap.wrap(text, WIDTH, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+    return "\n".join(lines).replace("\0", " ")
+
+
+class Reference:
+    """Renders each definition once. Where it appears again, a link leads to that place."""
+
+    def __init__(self) -> None:
+        #: The page of each heading.
+        self.pages: dict[str, str] = {}
+        #: The heading under which each definition is described.
+        self.shown: dict[Definition, str] = {}
+        self.page = self.prefix = ""
+
+    def link(self, heading: str, text: str = "") -> str:
+        page, anchor = self.pages[heading], heading.lower().replace(".", "")
+        return f"[`{text or heading}`]({'' if page == self.page else page}#{anchor})"
+
+    def heading(self, level: int, name: str) -> str:
+        self.pages[name] = self.page
+        return f"{'#' * level} `{name}`"
+
+    def linked(self, text: str) -> str:
+        """Links the paths of documents, and the dotted names that have a heading further up."""
+
+        def name(match: re.Match[str]) -> str:
+            target = match[1].removesuffix(".__init__")
+            known = [it for it in (self.prefix + target, target.removeprefix("redismutex.")) if it in self.pages]
+            return self.link(known[0], target) if known else match[0]
+
+        return re.sub(r"\bdocs/([\w/-]+\.md)", r"[\1](\1)", re.sub(r"`(\w+(?:\.\w+)+)`", name, text))
+
+    def prose(self, doc: str) -> Iterator[str]:
+        # A blank line between two indented lines is inside an example.
+        for block in re.split(r"\n\n(?! )", doc) if doc else []:
+            text, _, example = block.partition("\n\n")
+            section, _, rest = text.partition(":\n")
+            if section in ("Args", "Attributes", "Raises"):
+                yield "Parameters:" if section == "Args" else f"{section}:"
+                yield "\n".join(fill(f"- `{name}`: {self.linked(it)}", "  ") for name, it in entries(text, section))
+            elif section == "Returns":
+                yield fill(f"Returns: {self.linked(rest)}")
+            elif text.startswith("- "):
+                yield "\n".join(fill(self.linked(item), "  ") for item in re.split(r"\n(?=- )", text))
+            else:
+                yield fill(self.linked(text))
+            if example:
+                yield f"```py\n{textwrap.dedent(example)}\n```"
+
+    def described(self, name: str, doc: str, section: str, names: list[str]) -> Iterator[str]:
+        """Renders `doc`, whose `section` must have an entry for each of `names` and no other."""
+        wanted = [it.partition("=")[0] for it in names if it != "*"]
+        found = [it for it, _ in entries(doc, section)]
+        if not doc:
+            raise ValueError(f"{name} has no docstring")
+        if found != wanted:
+            raise ValueError(f"the docstring of {name} needs the entries {wanted} under {section}, but has {found}")
+        yield from self.prose(doc)
+
+    def function(self, level: int, name: str, node: Function) -> Iterator[str]:
+        self.shown[node] = name
+        yield self.heading(level, name)
+        if not has_decorator(node, "property") and not has_decorator(node, "pytest.fixture"):
+            yield signature(node.name, node)
+        yield from self.described(name, ast.get_docstring(node) or "", "Args", parameters(node))
+
+    def cls(self, name: str, file: Path, node: ast.ClassDef) -> Iterator[str]:
+        self.shown[node] = name
+        yield self.heading(2, name)
+        doc, found = ast.get_docstring(node) or "", members(file, node)
+        init = None if node.name in RETURNED else found.get("__init__")
+        if init and init not in self.shown:
+            self.shown[init] = name
+            yield signature(node.name, init)
+            # The parameters come before the details, whose paragraphs begin in bold.
+            summary, bold, details = doc.partition("\n\n**")
+            doc = f"{summary}\n\n{ast.get_docstring(init) or ''}".strip() + bold + details
+            yield from self.described(name, doc, "Args", parameters(init))
+        elif fields := [ast.unparse(it.target) for it in node.body if isinstance(it, ast.AnnAssign)]:
+            public = [it for it in fields if it[0] != "_"]
+            yield from self.described(name, doc, "Attributes", public)
+        else:
+            yield from self.described(name, doc, "Args", [])
+        bases = [it[1] for base in node.bases if (it := find(file, ast.unparse(base).partition("[")[0]))]
+        notes = [f"It is a subclass of {self.link(self.shown[it])}." for it in bases if it in self.shown]
+        is_subclass = bool(notes)
+        if init and self.shown[init] != name and not is_subclass:
+            notes.append(f"It takes the parameters of {self.link(self.shown[init])}.")
+        found = {key: it for key, it in found.items() if key[0] != "_" and key not in HOOKS}
+        notes += [f"`{key}` is another name for `{it.name}`." for key, it in found.items() if key != it.name]
+        own = [it for key, it in found.items() if key == it.name and it not in self.shown]
+        shared = [it for key, it in found.items() if key == it.name and it in self.shown]
+        if shared and not is_subclass:
+            notes.append(f"It also has {', '.join(self.link(self.shown[it], it.name) for it in shared)}.")
+        if notes:
+            yield fill(" ".join(notes))
+        sections = [block for it in own for block in self.function(3, f"{name}.{it.name}", it)]
+        if len(own) > 10:
+            yield fill(f"Its members are {', '.join(self.link(self.shown[it], it.name) for it in own)}.")
+        yield from sections
+
+    def render(self, page: str) -> str:
+        title, modules = PAGES[page]
+        self.page, body, contents = page, [], []
+        for module in modules:
+            file = module_file(PACKAGE / module)
+            self.prefix = f"{module}." if module else ""
+            new = [it for it in exports(file) if it[1] not in self.shown]
+            if len(modules) > 2:
+                body += [self.heading(2, f"redismutex.{module}"), *self.prose(ast.get_docstring(parse(file)) or "")]
+            for source, node in new:
+                name = self.prefix + node.name
+                body += (
+                    self.cls(name, source, node) if isinstance(node, ast.ClassDef) else self.function(2, name, node)
+                )
+            links = ", ".join(self.link(self.shown[node], node.name) for _, node in new)
+            contents.append(fill(f"- In `{f'redismutex.{module}'.rstrip('.')}`: {links}", "  "))
+        others = " and ".join(f"[{it}]({other})" for other, (it, _) in PAGES.items() if other != page)
+        head = [
+            f"# {title}",
+            f"<!-- Do not edit. `{COMMAND}` writes this page from the docstrings. -->",
+            fill(
+                f"This page describes each class, function and parameter. The other parts are {others}. "
+                "A default shown as `...` is explained in the parameter's entry. A member without a "
+                "signature is a property."
+            ),
+            "\n".join(contents),
+        ]
+        return "\n\n".join([*head, *body]) + "\n"
+
+
+def pages() -> dict[Path, str]:
+    """Raises `ValueError` if a public definition or parameter is not documented."""
+    reference = Reference()
+    return {ROOT / "docs" / page: reference.render(page) for page in PAGES}
+
+
+if __name__ == "__main__":
+    for path, content in pages().items():
+        path.write_bytes(content.encode())
