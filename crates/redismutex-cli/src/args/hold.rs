@@ -19,7 +19,8 @@ use std::time::Duration;
 /// When the shell exits or is killed, its foreground step keeps the lock, and jobs started with `&`
 /// do not. A step with `</dev/null`, an empty environment, its own session or another user is
 /// recognized only if it has run for 250 ms and is last in its pipeline. The release comes shortly
-/// afterwards, so release the lock in the script if the next command must find it free.
+/// afterwards, so release the lock in the script if the next command must find it free. Do the same
+/// if the shell is PID 1 of a container: its exit kills the process that would release the lock.
 ///
 /// On a loss, an interactive shell survives and only its jobs end. A process of another user cannot
 /// be stopped, and is named on the shell's standard error. With --pid, nothing is written to a
