@@ -180,7 +180,9 @@ macro_rules! builder_settings {
         }
 
         /// How long a server that may have forgotten grants, after a failover or a restart, grants
-        /// no free lock; 60 s unless set. Choose the same everywhere.
+        /// no free lock; 60 s unless set. Choose the same everywhere. If it is not set, a single
+        /// server pauses after a restart only for the longest `expiry` of the returning clients, up
+        /// to a minute.
         ///
         /// A holder relies on one reply for at most this long. A longer `expiry` keeps its full
         /// time on the server and is confirmed in the background, so such a lock is lost if the
@@ -211,7 +213,7 @@ macro_rules! builder_settings {
 
         /// How many replicas must acknowledge a lease before it counts (`WAIT`); none unless set.
         /// If they and the primary are a majority of a fixed set of servers (1 of two replicas, 2
-        /// of four), no failover lets two guards of one key be valid at once. Choose the same
+        /// of four), a primary that has been replaced cannot go on granting locks. Choose the same
         /// everywhere. Each acquire and each renewal takes one more request, and nothing is granted
         /// or renewed while fewer replicas follow the primary.
         pub fn acknowledged_by(mut self, replicas: u32) -> Self {

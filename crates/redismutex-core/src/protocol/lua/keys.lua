@@ -6,7 +6,7 @@
 --                 (and "~bookmark": see watchers.lua)
 -- KEYS[4] grant   string: the last grant, "<fence> <length of token> <token><label>"
 --
--- A queue entry is "<expiry ms> <fence retention ms> <length of token> <channel> <id>
+-- A queue entry is "<expiry ms> <expiry + fence retention ms> <length of token> <channel> <id>
 -- <token><label>". A polling waiter has "-<window ms>" as its channel. The digits of <id> before
 -- its last 14 are the waiter's block time in seconds; without them it has no limit.
 --
