@@ -87,8 +87,8 @@ fn script(block: &Block) -> Option<String> {
             documents.iter().flat_map(steps).collect()
         }
         "dockerfile" => vec![container(&block.text)],
-        // Run by other tests, or nothing to run.
-        "rust" | "rust,no_run" | "python" | "toml" | "text" | "" => return None,
+        // Run by other tests, or nothing to run; "py" marks the signatures of the reference.
+        "rust" | "rust,no_run" | "python" | "py" | "toml" | "text" | "" => return None,
         other => panic!("{}: nothing runs blocks of {other:?}", block.place),
     };
     (!lines.is_empty()).then(|| lines.join("\n"))
