@@ -100,7 +100,7 @@ def test_error_tells_of_a_long_hold_only_if_it_knows(conn, held, transport):
 
 def test_holder_of_another_library_has_no_label(conn, key, transport):
     conn.set(key, "foreign")
-    with pytest.raises(MutexLockError, match="is held by someone else: its holder left no label") as raised:
+    with pytest.raises(MutexLockError, match=r"is held by someone else: .* has no expiry") as raised:
         RedisMutex(conn, blocking=False, transport=transport).acquire(key)
     assert (raised.value.holder, raised.value.held_for, raised.value.waiting) == (None, None, 0)
 

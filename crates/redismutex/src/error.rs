@@ -39,7 +39,7 @@ pub enum Error {
         "{key:?} {}{}{}",
         self.describe_wait("someone else")
             .unwrap_or_else(|| format!("was still busy after a wait of {waited:.1?}")),
-        describe_holder(holder.as_deref(), *held_for, *waiting),
+        describe_holder(holder.as_deref(), *held_for, *waiting, *never_expires),
         if *is_computing { WAIT_LONGER } else { "" }
     )]
     #[non_exhaustive]
@@ -64,6 +64,9 @@ pub enum Error {
         /// large enough for clippy's `result_large_err` in the caller's code.
         #[doc(hidden)]
         grant_age_ms: Option<u32>,
+        /// Whether the lock's key has no expiry.
+        #[doc(hidden)]
+        never_expires: bool,
     },
 
     /// The lease expired or the key was removed. Work done since then was not protected.
@@ -252,12 +255,15 @@ fn describe_holder(
     label: Option<&str>,
     held_for: Option<Duration>,
     waiting: Option<u64>,
+    never_expires: bool,
 ) -> String {
     let Some(waiting) = waiting else { return String::new() };
     let holder = match (label, held_for) {
         (Some(label), Some(time)) => format!("{label:?} has held it for {time:.1?}"),
         (None, Some(time)) => format!("a client without a label has held it for {time:.1?}"),
-        (_, None) => "its holder left no label".to_owned(),
+        _ if never_expires => "the key was not granted by redismutex and has no expiry".to_owned(),
+        // The key may still be ours, because a grant without scripts leaves no record either.
+        _ => "redismutex has no record of its holder".to_owned(),
     };
     match waiting {
         // Without scripts there is no queue, so a count of 0 does not prove that no client waits.
@@ -339,6 +345,7 @@ impl Error {
             is_computing,
             free_in: None,
             grant_age_ms: None,
+            never_expires: false,
         }
     }
 
@@ -368,7 +375,13 @@ impl Error {
     #[must_use]
     pub fn with_holder(mut self, lock: Option<Inspection>, token: &str) -> Self {
         let Self::BlockTimeExceeded {
-            holder, held_for, waiting, is_computing, grant_age_ms, ..
+            holder,
+            held_for,
+            waiting,
+            is_computing,
+            grant_age_ms,
+            never_expires,
+            ..
         } = &mut self
         else {
             return self;
@@ -387,6 +400,7 @@ impl Error {
             // A fence is the server's time of the grant in µs; among shares, that of the latest.
             let age = whole.fence.and_then(|it| lock.server_time.duration_since(at(it.0)).ok());
             *grant_age_ms = age.map(|it| it.as_micros().div_ceil(1000).try_into().unwrap_or(!0));
+            *never_expires = whole.remaining.is_none();
             let is_queued = lock.waiters.iter().any(|waiter| waiter.value == token);
             *waiting = Some(lock.waiting - u64::from(is_queued));
         }
@@ -416,12 +430,19 @@ impl Error {
     /// The message for a caller that did not wait. Public for the Python package.
     #[doc(hidden)]
     pub fn describe_without_wait(&self) -> String {
-        let Self::BlockTimeExceeded { key, holder, held_for, waiting, is_computing: false, .. } =
-            self
+        let Self::BlockTimeExceeded {
+            key,
+            holder,
+            held_for,
+            waiting,
+            is_computing: false,
+            never_expires,
+            ..
+        } = self
         else {
             return self.to_string();
         };
-        let holder = describe_holder(holder.as_deref(), *held_for, *waiting);
+        let holder = describe_holder(holder.as_deref(), *held_for, *waiting, *never_expires);
         format!("{key:?} is held by someone else{holder}")
     }
 

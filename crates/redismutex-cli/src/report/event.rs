@@ -26,7 +26,7 @@ pub(crate) enum Event<'a> {
         holder: Option<String>,
         /// Why a share could not join the holders.
         obstacle: Option<String>,
-        /// Whether the wait met a long hold or a long queue.
+        /// Whether the wait met a long hold, a long queue or a key without expiry.
         cause: Option<String>,
         quiet: bool,
     },

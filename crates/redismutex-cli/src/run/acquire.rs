@@ -201,6 +201,8 @@ fn busy(args: &RunArgs, key: &OsStr, cause: Option<String>, mutex: &RedisMutex, 
     // The holder's name is optional, so errors are ignored.
     let inspection = asked.then(|| mutex.inspect(key.as_bytes()).ok()).flatten();
     let holder = inspection.as_ref().and_then(held_by);
+    let lease = inspection.as_ref().and_then(|it| it.holder.as_ref()).map(|it| it.remaining);
+    let cause = if lease == Some(None) { Some("has no expiry".to_owned()) } else { cause };
     let wanted = args.share.share().ok().flatten();
     let obstacle = wanted.zip(inspection).and_then(|(wanted, it)| obstacle(wanted, &it));
     report.emit(&Event::Busy { key, holder, obstacle, cause, quiet });

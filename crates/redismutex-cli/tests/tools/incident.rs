@@ -43,6 +43,16 @@ fn run_tells_a_long_queue_from_a_long_hold() {
 }
 
 #[test]
+fn run_says_if_a_plain_key_has_no_expiry() {
+    let server = Server::start();
+    let run = || call(&patient(server.url()), &["run", "-w", "0.2", "k", "true"]).err;
+    server.admin().cmd(&["SET", "k", "token"]);
+    assert_eq!(run(), "redismutex: k is busy: held by another program. It has no expiry\n");
+    server.admin().cmd(&["EXPIRE", "k", "600"]);
+    assert_eq!(run(), "redismutex: k is busy: held by another program\n");
+}
+
+#[test]
 fn ls_shows_a_plain_key_on_which_a_client_waits() {
     let server = Server::start();
     let url = patient(server.url());

@@ -38,6 +38,7 @@ const WAIT: Duration = Duration::from_secs(2);
 const WHOLE_WAIT: &str = "\"k\" was held by someone else for the whole wait of ";
 const CHANGED_HANDS: &str = "\"k\" changed hands during the wait of ";
 const STILL_BUSY: &str = "\"k\" was still busy after a wait of ";
+const NO_RECORD: &str = ": redismutex has no record of its holder";
 
 fn patient_mutex(server: &Server) -> RedisMutex {
     RedisMutex::connect(server.url()).unwrap().with_expiry(LONG_LEASE).with_block_time(PATIENCE)
@@ -124,6 +125,19 @@ fn timeout_names_no_cause_if_the_time_of_the_grant_is_unknown() {
 }
 
 #[test]
+fn timeout_says_if_a_plain_key_has_no_expiry() {
+    let server = Server::start();
+    let mutex = patient_mutex(&server);
+    server.admin().cmd(&["SET", "k", "token"]);
+    let message = timeout_message(&mutex, Duration::ZERO);
+    assert!(message.ends_with("not granted by redismutex and has no expiry"), "{message}");
+    server.admin().cmd(&["EXPIRE", "k", "600"]);
+    let message = timeout_message(&mutex, Duration::ZERO);
+    assert!(message.ends_with(NO_RECORD), "{message}");
+    assert!(size_of::<Error>() < 128, "clippy's result_large_err would warn callers");
+}
+
+#[test]
 fn timeout_without_scripts_names_no_cause() {
     if Flavor::Valkey91.find_or_say("timeout_without_scripts_names_no_cause").is_none() {
         return;
@@ -133,5 +147,16 @@ fn timeout_without_scripts_names_no_cause() {
     let mutex = patient_mutex(&server);
     let _guard = mutex.acquire("k").unwrap();
     let message = timeout_message(&mutex, Duration::from_millis(500));
-    assert!(message.starts_with(STILL_BUSY) && !message.contains("0 more"), "{message}");
+    assert!(message.starts_with(STILL_BUSY) && message.ends_with(NO_RECORD), "{message}");
+}
+
+#[test]
+fn a_key_that_is_released_between_get_and_pttl_is_free_and_not_without_expiry() {
+    use redismutex_core::protocol::{Inspection, Value};
+    let token_with = |pttl| {
+        let (zero, token) = (Value::Int(0), Value::Bytes(b"token"[..].into()));
+        let reply = [zero.clone(), token, Value::Int(pttl), Value::Nil, zero, Value::List(vec![])];
+        Inspection::parse(&Value::List(reply.into())).unwrap().token
+    };
+    assert!(token_with(-1).is_some() && token_with(-2).is_none());
 }

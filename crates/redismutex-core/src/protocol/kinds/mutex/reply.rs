@@ -155,7 +155,8 @@ impl Inspection {
         let [time, token, left, grant, waiting, waiters, rest @ ..] = value.list()? else {
             return None;
         };
-        let token = token.bytes().map(<[u8]>::to_vec);
+        // Without scripts, the key can vanish between GET and PTTL, which then answers -2.
+        let token = token.bytes().filter(|_| left.int() != Some(-2)).map(<[u8]>::to_vec);
         let grant = GrantRecord::parse(grant).filter(|grant| Some(&grant.token) == token.as_ref());
         let waiters = waiters
             .list()?
