@@ -146,8 +146,8 @@ pub(crate) struct WaitArgs {
 /// Without options, releases the lock on KEY that `hold` took for this shell.
 ///
 /// With --force, the holder keeps working until its next renewal. Prefer to terminate the process
-/// that `inspect` shows, which then releases the lock itself. On a semaphore or a read lock,
-/// --force releases all holders.
+/// that `inspect` shows, which frees the lock at the latest when its lease ends. On a semaphore or
+/// a read lock, --force releases all holders.
 #[derive(Args)]
 #[command(group = ArgGroup::new("whose").args(["value", "force"]))]
 pub(crate) struct ReleaseArgs {

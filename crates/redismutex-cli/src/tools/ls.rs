@@ -12,7 +12,7 @@ use crate::report::last_run;
 use crate::report::wait_status::pause_text;
 use crate::server::connect;
 use crate::text;
-use std::io::{self, IsTerminal as _, Write};
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, Instant};
 use terminal_size::{Width, terminal_size_of};
@@ -163,7 +163,7 @@ impl ListPrinter {
             print_error(&format!("found no lock in {}", self.address));
         }
         let has_foreign = locks.iter().any(|row| row.holder.fence.is_none());
-        if !self.has_pattern && (is_empty || has_foreign || io::stdout().is_terminal()) {
+        if !self.has_pattern && (is_empty || has_foreign) {
             print_error(PATTERN_HINT);
         }
     }

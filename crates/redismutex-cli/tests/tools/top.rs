@@ -102,6 +102,26 @@ fn top_shows_a_plain_key_on_which_a_client_waits() {
 }
 
 #[test]
+fn top_shows_no_negative_rate_for_an_empty_database() {
+    let server = Server::start();
+    let screen = Screen::open(&server, &["top"]);
+    until("the summary is shown", || screen.shows("redis://"));
+    assert!(screen.shows("0.0") && !screen.shows("-0.0"));
+}
+
+#[test]
+fn ls_of_our_own_locks_suggests_no_pattern_on_a_terminal() {
+    let server = Server::start();
+    let _lock = held(&server, "build", "me");
+    let mut screen = Screen::open(&server, &["ls"]);
+    assert!(screen.child.wait().unwrap().success());
+    // The terminal echoes this after all output of `ls`.
+    screen.press("END");
+    until("all output is read", || screen.shows("END"));
+    assert!(screen.shows("build") && !screen.shows("pattern"));
+}
+
+#[test]
 fn slow_ls_shows_progress_only_on_a_terminal_and_erases_it() {
     let server = Server::start();
     make_large(&server);

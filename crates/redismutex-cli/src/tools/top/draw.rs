@@ -95,7 +95,8 @@ pub(crate) fn draw(frame: &mut Frame<'_>, state: &mut TopState) {
 fn summary(state: &TopState) -> Vec<Line<'static>> {
     let bold = |text: String| Span::styled(text, Style::new().add_modifier(Modifier::BOLD));
     let waiting: u64 = state.shown.iter().map(|it| it.row.waiting).sum();
-    let rate: f64 = state.shown.iter().map(|it| it.hand_offs).sum();
+    // The `sum` of no floats is -0.0, which would be printed with its sign.
+    let rate = state.shown.iter().fold(0.0, |sum, it| sum + it.hand_offs);
     let mut first = vec![
         bold("redismutex".into()),
         "  locks ".into(),
