@@ -220,9 +220,7 @@ fn describe(out: &mut dyn Write, address: &str, status: &PauseStatus) -> io::Res
     let left = span(status.left);
     let state = match status {
         _ if status.left.is_zero() => "no pause".into(),
-        PauseStatus { waits_for_replicas: true, .. } => {
-            format!("a pause of {left} begins at the next acquire that finds enough replicas")
-        }
+        PauseStatus { waits_for_replicas: true, .. } => waits_for_replicas(status.left),
         PauseStatus { is_pending: true, .. } => {
             format!("the next acquire meets a pause of {left}: the replication id is new")
         }
@@ -245,4 +243,9 @@ fn describe(out: &mut dyn Write, address: &str, status: &PauseStatus) -> io::Res
         0 => Ok(()),
         more => writeln!(out, "  slot    {more} more do: --json lists all"),
     }
+}
+
+/// The message for a pause of `length` that has not begun, because the primary lacks replicas.
+pub(super) fn waits_for_replicas(length: Duration) -> String {
+    format!("a pause of {} begins at the next acquire that finds enough replicas", span(length))
 }

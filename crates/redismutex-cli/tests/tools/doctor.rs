@@ -199,7 +199,7 @@ fn doctor_tries_a_key_that_this_user_may_use() {
 
 #[test]
 fn doctor_asks_for_replicas_that_a_primary_has_to_reach() {
-    let sentinels = Sentinels::start();
+    let sentinels = Sentinels::builder().replicas(2).start();
     let came = call(&sentinels.url(), &["doctor"]);
     assert_eq!(level(&came, "replication"), "warning", "{came:?}");
     assert!(came.out.contains("min-replicas-to-write 1"), "{came:?}");

@@ -35,7 +35,8 @@ fn doctor_recommends_the_settings_to_copy() {
 
     let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.url());
     let came = call(&own, &["doctor"]);
-    assert!(row(&came, "url").contains(&format!("{own} ")), "{came:?}");
+    let advice = format!("{own} for all clients of this database");
+    assert!(row(&came, "url").contains(&advice), "{came:?}");
     assert!(row(&came, "url").contains("`--expiry 8`"), "{came:?}");
 }
 
@@ -147,6 +148,44 @@ fn doctor_advises_acknowledged_by_behind_one_address() {
     // A replaced primary that keeps a replica passes this check.
     primary.admin().config_set("min-replicas-to-write", "1");
     assert!(advises(&primary.url()));
+}
+
+#[test]
+fn doctor_advises_min_replicas_only_with_a_spare_replica_and_without_grant_at_once() {
+    let primary = Server::start();
+    let _first = Server::replica_of(&primary);
+    let sentinel = ManualSentinel::start(primary.address());
+    let at_once = format!("{}?after_failover=grant_at_once", primary.url());
+    let advises = |url: &str| {
+        let came = call(url, &["doctor"]);
+        assert!(row(&came, "replication").starts_with("warning"), "{came:?}");
+        came.out.contains("min-replicas-to-write")
+    };
+    assert_eq!((advises(&sentinel.url()), advises(&at_once)), (false, false));
+    let _second = Server::replica_of(&primary);
+    assert_eq!((advises(&sentinel.url()), advises(&at_once)), (true, false));
+}
+
+#[test]
+fn doctor_says_that_a_crash_without_a_spare_replica_waits_for_a_new_one() {
+    let primary = Server::start();
+    let url = format!("{}?longest_lease=15&acknowledged_by=1", primary.url());
+    let unplanned = || row(&call(&url, &["doctor"]), "unplanned").to_owned();
+    let _first = Server::replica_of(&primary);
+    assert!(unplanned().ends_with("wait for a new replica, and then for 15s"), "{}", unplanned());
+    let _second = Server::replica_of(&primary);
+    assert!(unplanned().ends_with("free locks wait for 15s"), "{}", unplanned());
+}
+
+#[test]
+fn doctor_says_that_a_pause_without_replicas_has_not_begun() {
+    let primary = Server::start();
+    let url = format!("{}?longest_lease=15&acknowledged_by=1", primary.url());
+    assert_ne!(call(&url, &["run", "-n", "key", "true"]).code, 0);
+    let came = call(&url, &["doctor"]);
+    let pause = row(&came, "pause");
+    assert!(pause.starts_with("warning") && came.code == 1, "{came:?}");
+    assert!(pause.contains("15s begins at the next acquire that finds enough"), "{came:?}");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use crate::exit::Failure;
 use crate::report::wait_status::pause_text;
 use crate::server::{deployment, summaries};
 use crate::text::span;
+use crate::tools::pause::waits_for_replicas;
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::{PauseStatus, Primary, ReplicaSurvey};
 use redismutex_core::protocol::failover::proof::MAX_CLOCK_LEAD;
@@ -23,6 +24,7 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
     let primaries = Primary::all(mutex, settings.longest_lease)?;
     let is_quorum = urls.len() > 1;
     let skips_pause = skips_pause(&settings);
+    let needed = settings.acknowledged_by.unwrap_or(0) as usize;
     // These are in the order of `primaries`, except in a quorum, where they are those of one voter.
     let servers = if is_quorum { Vec::new() } else { mutex.servers()? };
     let examine = |(at, primary): (usize, &Primary)| {
@@ -31,7 +33,7 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
                 UNPLANNED,
                 "grant_at_once: no pause, so a failover or a restart may grant a lock twice",
             )],
-            Ok(status) => costs(primary, &status, servers.get(at), is_quorum),
+            Ok(status) => costs(primary, &status, servers.get(at), is_quorum, needed),
             Err(error) => {
                 vec![Finding::warning(UNPLANNED, format!("could not be checked: {error}"))]
             }
@@ -60,16 +62,25 @@ fn acknowledging_majority(primaries: &[Server]) -> Option<u32> {
     counts.iter().all(|count| majority < *count).then_some(majority)
 }
 
+/// `needed` is the number of replicas that `acknowledged_by` asks for.
 fn costs(
     primary: &Primary,
     status: &PauseStatus,
     server: Option<&Server>,
     is_quorum: bool,
+    needed: usize,
 ) -> Vec<Finding> {
     let length = status.length.unwrap_or_default().max(primary.declared());
     let pause = span(length);
+    let survey = primary.fails_over().then(|| primary.survey_replicas());
+    // A failover promotes one of the replicas, so the new primary has one fewer.
+    let lacks_spare = matches!(&survey, Some(Ok(it)) if needed > 0 && it.connected <= needed);
     let mut text = match (is_quorum, primary.fails_over()) {
         (true, _) => format!("a server that loses data has no vote for {pause}"),
+        (false, true) if lacks_spare => format!(
+            "after a crash and its failover, free locks wait for a new replica, and then for \
+             {pause}"
+        ),
         (false, true) => format!("after a crash and its failover, free locks wait for {pause}"),
         (false, false) => format!(
             "after a restart, free locks wait for {pause}, or longer if a client has a longer expiry"
@@ -90,9 +101,8 @@ fn costs(
                     records of `once` too: CONFIG SET maxmemory-policy noeviction";
         findings.push(Finding::warning(PAUSE, text));
     }
-    if primary.fails_over() {
+    if let Some(survey) = survey {
         let backlog_ttl = server.and_then(|server| configured(server, "repl-backlog-ttl"));
-        let survey = primary.survey_replicas();
         findings.extend(survey.iter().filter_map(partition));
         findings.extend(match survey {
             Ok(survey) => planned(&survey, backlog_ttl.and_then(|it| it.parse().ok()), length),
@@ -119,25 +129,33 @@ fn partition(survey: &ReplicaSurvey) -> Option<Finding> {
     Some(Finding::warning(CHECK, text))
 }
 
-/// The warning for a server that grants no locks for `left`, after a restart or a failover.
-pub(super) fn pause(left: Duration) -> Finding {
-    let remedy = "`redismutex pause` shows why, and `redismutex pause --end` ends it";
-    Finding::warning(PAUSE, format!("{}; {remedy}", pause_text(left)))
-}
-
-/// The longest pause that runs or is about to begin, unless the servers are a quorum.
-pub(super) fn time_left(
+/// The warning for a server that grants no locks after a restart or a failover. `inspected` is the
+/// rest of the pause as the inspection of a lock shows it, which is all that is known of a quorum.
+pub(super) fn pause(
     args: &ServerArgs,
     mutex: &RedisMutex,
-) -> Result<Option<Duration>, Failure> {
+    inspected: Option<Duration>,
+) -> Option<Finding> {
+    let (waiting, running): (Vec<_>, Vec<_>) =
+        pauses(args, mutex).unwrap_or_default().into_iter().partition(|it| it.waits_for_replicas);
+    let left = running.into_iter().map(|it| it.slots.into_values().fold(it.left, Ord::max)).max();
+    let text = match left {
+        // A pause that waits for replicas counts only if a client has recorded it.
+        None if !waiting.is_empty() => waits_for_replicas(inspected?),
+        _ => pause_text(left.or(inspected)?),
+    };
+    let remedy = "`redismutex pause` shows why, and `redismutex pause --end` ends it";
+    Some(Finding::warning(PAUSE, format!("{text}; {remedy}")))
+}
+
+/// The pauses that run or are about to begin, unless the servers are a quorum.
+fn pauses(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<PauseStatus>, Failure> {
     if summaries(args)?.len() > 1 {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let primaries = Primary::all(mutex, deployment(args)?.longest_lease)?;
     let statuses = primaries.iter().filter_map(|primary| primary.status().ok());
-    // A pause that waits for replicas may never have begun. The replication check covers it.
-    let running = statuses.filter(|status| status.pauses() && !status.waits_for_replicas);
-    Ok(running.map(|status| status.slots.into_values().fold(status.left, Ord::max)).max())
+    Ok(statuses.filter(PauseStatus::pauses).collect())
 }
 
 /// Checks what the proof of a lossless failover needs. `backlog_ttl` is in seconds.

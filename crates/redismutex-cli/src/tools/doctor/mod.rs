@@ -92,9 +92,9 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<u8, Failure> {
     let mut findings = vec![voters::answering(&args.server, &mutex)?];
     let pause_left =
         LockFinder::new(mutex.clone(), None).locks().ok().and_then(|seen| seen.pause_left);
-    match failover::time_left(&args.server, &mutex).unwrap_or_default().or(pause_left) {
+    match failover::pause(&args.server, &mutex, pause_left) {
         // During the pause after a restart or failover no lock is granted, so none is tried.
-        Some(left) => findings.push(failover::pause(left)),
+        Some(warning) => findings.push(warning),
         None => {
             // An ordinary acquire would store this client's pause length, and might begin a pause.
             let tester = connect(&args.server)?;

@@ -13,18 +13,19 @@ use std::time::{Duration, SystemTime};
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// Checks each named server. A finding that is equal on all servers is reported once.
-/// `is_one_address`: the URL names a single server, and asks for no `grant_at_once`.
+/// `is_one_address`: the URL names a single server. `skips_pause`: it asks for `grant_at_once`.
 pub(super) fn examine(
     servers: &[(String, Server)],
     acknowledged_by: u32,
     is_one_address: bool,
+    skips_pause: bool,
 ) -> Vec<Finding> {
     type Check<'a> = &'a dyn Fn(&Server) -> Vec<Finding>;
     let checks: [Check<'_>; 7] = [
         &commands::examine,
         &|server| vec![eviction(server)],
         &|server| records::examine(server).into_iter().collect(),
-        &|server| vec![replication(server, acknowledged_by, is_one_address)],
+        &|server| vec![replication(server, acknowledged_by, is_one_address, skips_pause)],
         &|server| vec![read_only(server)],
         &|server| vec![persistence(server)],
         &|server| vec![clock(server)],
@@ -114,8 +115,15 @@ pub(super) fn configured(server: &Server, name: &str) -> Option<String> {
     string_of(pair.get(1)?)
 }
 
-fn replication(server: &Server, acknowledged_by: u32, is_one_address: bool) -> Finding {
+fn replication(
+    server: &Server,
+    acknowledged_by: u32,
+    is_one_address: bool,
+    skips_pause: bool,
+) -> Finding {
     const CHECK: &str = "replication";
+    const RISK: &str = "there are replicas, and a primary that is cut off from them goes on \
+                        granting locks while its successor does";
     let info = match InfoReply::section(server, "replication", CHECK) {
         Ok(info) => info,
         Err(warning) => return warning,
@@ -126,11 +134,12 @@ fn replication(server: &Server, acknowledged_by: u32, is_one_address: bool) -> F
             acknowledgement(CHECK, count.parse().unwrap_or(0), acknowledged_by)
         }
         (_, Some("0")) => Finding::ok(CHECK, "no replicas: there is no failover"),
-        (_, Some(count)) if is_one_address => Finding::warning(
+        (_, Some(count)) if is_one_address && !skips_pause => Finding::warning(
             CHECK,
             format!(
                 "there are replicas, and if one takes over this address, clients that still reach \
-                 the old primary get the same locks: set acknowledged_by={} in all clients{}",
+                 the old primary get the same locks: set acknowledged_by={} in all clients of \
+                 this database{}",
                 majority_of(count.parse().unwrap_or(1)),
                 if count == "1" { ", after adding a second replica" } else { "" }
             ),
@@ -140,12 +149,17 @@ fn replication(server: &Server, acknowledged_by: u32, is_one_address: bool) -> F
             CHECK,
             "there are replicas, and a primary that is cut off from them grants no locks",
         ),
-        (_, Some(_)) => Finding::warning(
-            CHECK,
-            "there are replicas, and a primary that is cut off from them goes on granting locks \
-             while its successor does: CONFIG SET min-replicas-to-write 1, and \
-             min-replicas-max-lag 1",
-        ),
+        (_, Some(count)) => {
+            let advice = match count {
+                _ if skips_pause => "grant_at_once accepts that risk",
+                "1" => {
+                    "add a second replica, because with one, any protection against that stops \
+                        locks while either server is down"
+                }
+                _ => "CONFIG SET min-replicas-to-write 1, and min-replicas-max-lag 1",
+            };
+            Finding::warning(CHECK, format!("{RISK}: {advice}"))
+        }
         (_, None) => Finding::warning(CHECK, "the server does not report whether it has replicas"),
     }
 }

@@ -43,8 +43,8 @@ pub(super) fn recommended(urls: &[UrlSummary], majority: Option<u32>) -> Vec<Fin
         format!("{}{separator}{query}", url.address)
     };
     let mut text = urls.iter().map(with_settings).collect::<Vec<_>>().join(" ");
-    text += " for all clients, with your login and TLS parameters; longest_lease should be their \
-             longest expiry";
+    text += " for all clients of this database, with your login and TLS parameters; longest_lease \
+             should be their longest expiry";
     if needs_slack {
         text += &format!(", plus {} s with Sentinel", slack.as_secs());
     }

@@ -26,10 +26,10 @@ pub(super) fn answering(args: &ServerArgs, mutex: &RedisMutex) -> Result<Finding
 
 pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Finding>, Failure> {
     let voters = voters(args)?;
+    let (replicas, skips_pause) = (acknowledged_by(args)?, skips_pause(&deployment(args)?));
     if voters.len() == 1 {
-        let is_plain = !Primary::all(mutex, None)?.iter().any(Primary::fails_over);
-        let is_one_address = is_plain && !skips_pause(&deployment(args)?);
-        return Ok(examine_each(&named(mutex)?, acknowledged_by(args)?, is_one_address));
+        let is_one_address = !Primary::all(mutex, None)?.iter().any(Primary::fails_over);
+        return Ok(examine_each(&named(mutex)?, replicas, is_one_address, skips_pause));
     }
     let (mut servers, mut findings, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
     for voter in voters {
@@ -53,7 +53,7 @@ pub(super) fn examine(args: &ServerArgs, mutex: &RedisMutex) -> Result<Vec<Findi
         }
     }
     findings.push(quorum(&addresses));
-    findings.extend(examine_each(&servers, acknowledged_by(args)?, false));
+    findings.extend(examine_each(&servers, replicas, false, skips_pause));
     Ok(findings)
 }
 
