@@ -321,7 +321,7 @@ class Settings:
                 it, a single server pauses after a restart only for the longest `expiry` of the
                 returning clients, up to 60. A smaller value shortens the pause, but a holder loses
                 its lock if the server does not answer for about this long, even with a longer
-                `expiry`.
+                `expiry`. Give all clients of a database the same value.
             after_restart: Whether a single server begins a failover pause when it has restarted.
                 With the default, `"pause"`, it does, for the time that `longest_lease` describes.
                 With `"grant_at_once"` free locks are available immediately, although an earlier
@@ -332,11 +332,14 @@ class Settings:
                 replicas and the primary are a majority of the servers. That is one of several
                 conditions for a single holder across failovers; docs/guarantees.md has them all.
                 Each acquisition and renewal takes one more request, and nothing is granted or
-                renewed while too few replicas are connected.
+                renewed while too few replicas are connected. Give all clients of a database the
+                same value, even if they lock different keys. They share one failover pause, and a
+                client without this setting begins it too early.
             after_failover: Whether this mutex waits for the end of a failover pause. With the
                 default, `"pause"`, it does. With `"grant_at_once"` it takes free locks immediately,
-                so a lock may have two holders. Use that only for locks that merely save work. Other
-                clients keep their pause. That value is refused with `acknowledged_by`.
+                so a lock may have two holders. Use that only for locks that merely save work. That
+                value is refused with `acknowledged_by`. Do not use it in a database where another
+                client sets that, because that client's locks could then have two holders too.
             limit: Makes the lock a semaphore with this many permits, so that several callers can
                 hold it. The default, `None`, allows one holder. The server stores no limit of its
                 own, so the smallest limit among the holders and the newcomer counts.

@@ -180,9 +180,9 @@ macro_rules! builder_settings {
         }
 
         /// How long a server that may have forgotten grants, after a failover or a restart, grants
-        /// no free lock; 60 s unless set. Choose the same everywhere. If it is not set, a single
-        /// server pauses after a restart only for the longest `expiry` of the returning clients, up
-        /// to a minute.
+        /// no free lock; 60 s unless set. Choose the same in all clients of a database. If it is
+        /// not set, a single server pauses after a restart only for the longest `expiry` of the
+        /// returning clients, up to a minute.
         ///
         /// A holder relies on one reply for at most this long. A longer `expiry` keeps its full
         /// time on the server and is confirmed in the background, so such a lock is lost if the
@@ -204,8 +204,9 @@ macro_rules! builder_settings {
 
         /// Whether this mutex waits for the pause after a failover or a restart; it does unless
         /// set. With [`GrantAtOnce`](crate::AfterFailover::GrantAtOnce) it takes free locks at
-        /// once, so a lock may then have two holders. Use that for locks that only save work. Other
-        /// clients keep their pause. Not allowed with `acknowledged_by`.
+        /// once, so a lock may then have two holders. Use that for locks that only save work. Not
+        /// allowed with `acknowledged_by`. Do not use it in a database where another client sets
+        /// that, because that client's locks could then have two holders too.
         pub fn after_failover(mut self, after: $crate::AfterFailover) -> Self {
             self.0.deployment.after_failover = Some(after);
             self
@@ -213,9 +214,12 @@ macro_rules! builder_settings {
 
         /// How many replicas must acknowledge a lease before it counts (`WAIT`); none unless set.
         /// If they and the primary are a majority of a fixed set of servers (1 of two replicas, 2
-        /// of four), a primary that has been replaced cannot go on granting locks. Choose the same
-        /// everywhere. Each acquire and each renewal takes one more request, and nothing is granted
-        /// or renewed while fewer replicas follow the primary.
+        /// of four), a primary that has been replaced cannot go on granting locks. Each acquire and
+        /// each renewal takes one more request, and nothing is granted or renewed while fewer
+        /// replicas follow the primary.
+        ///
+        /// Choose the same in all clients of a database, even if they lock different keys. They
+        /// share one failover pause, and a client without this setting begins it too early.
         pub fn acknowledged_by(mut self, replicas: u32) -> Self {
             self.0.deployment.acknowledged_by = Some(replicas);
             self
