@@ -55,6 +55,9 @@ fn tutorial(page: &str) -> String {
 
 /// The page with a private server in each example. Every line keeps its number.
 fn for_tests(page: &str) -> String {
+    // Rustdoc's hidden lines would show in Markdown, so an example's test is a comment after it.
+    let page = page.replace("```\n<!-- the test of this example:\n", "\n\n");
+    let page = page.replace("\nend of the test -->", "\n```");
     let parts = page.split("```").enumerate().map(|(at, part)| match part.split_once('\n') {
         Some((kind, code)) if at % 2 == 1 && kind.starts_with("rust") => {
             let runs = kind == "rust";
@@ -83,7 +86,8 @@ fn with_private_server(code: &str, runs: bool) -> Result<String, &'static str> {
     for part in parts {
         changed += &format!("redismutex_documents::url(\"{}", part.replacen('"', "\")", 1));
     }
-    match changed != code && !changed.contains("redis://") {
+    let connects = changed != code || code.contains("TestServer::start");
+    match connects && !changed.contains("redis://") {
         true => Ok(changed),
         false => Err("an example must connect, and only to \"redis://localhost:6379/1\""),
     }

@@ -2,12 +2,9 @@
 
 /// Maps each link's target through `to`. Code is unchanged.
 pub(super) fn map_links(text: &str, mut to: impl FnMut(&str) -> String) -> String {
-    map_lines(text, |line, fence| {
-        if fence.is_some() {
-            return Some(line.to_owned());
-        }
+    let mut map = |line: &str| {
         if let Some((name, target)) = line.split_once("]: ").filter(|_| line.starts_with('[')) {
-            return Some(format!("{name}]: {}", to(target)));
+            return format!("{name}]: {}", to(target));
         }
         let mut parts = line.split("](");
         let mut mapped = parts.next().unwrap_or_default().to_owned();
@@ -15,8 +12,11 @@ pub(super) fn map_links(text: &str, mut to: impl FnMut(&str) -> String) -> Strin
             let (target, rest) = part.split_once(')').unwrap_or((part, ""));
             mapped.push_str(&format!("]({}){rest}", to(target)));
         }
-        Some(mapped)
-    })
+        mapped
+    };
+    lines(text)
+        .map(|(line, is_code)| if is_code { line.to_owned() } else { map(line) } + "\n")
+        .collect()
 }
 
 /// Replaces each link whose target is empty with its text. Code is unchanged.
@@ -36,46 +36,25 @@ pub(super) fn unlink_empty(text: &str) -> String {
 
 /// The anchors of the headings, as GitHub makes them.
 pub(super) fn anchors(text: &str) -> Vec<String> {
-    let mut anchors: Vec<String> = Vec::new();
-    map_lines(text, |line, fence| {
-        let heading = line.trim_start_matches('#').strip_prefix(' ');
-        if let Some(heading) = heading.filter(|_| fence.is_none() && line.starts_with('#')) {
-            let kept = |c: &char| c.is_alphanumeric() || " -_".contains(*c);
-            let anchor: String = heading.trim().to_lowercase().chars().filter(kept).collect();
-            anchors.push(anchor.replace(' ', "-"));
-        }
-        None
-    });
-    anchors
+    let headings = lines(text).filter(|(line, is_code)| !is_code && line.starts_with('#'));
+    let headings = headings.filter_map(|(line, _)| line.trim_start_matches('#').strip_prefix(' '));
+    let kept = |c: &char| c.is_alphanumeric() || " -_".contains(*c);
+    let anchor = |it: &str| it.trim().to_lowercase().chars().filter(kept).collect::<String>();
+    headings.map(|heading| anchor(heading).replace(' ', "-")).collect()
 }
 
-/// Removes rustdoc's hidden lines and attributes from the examples.
+/// Removes rustdoc's attribute from the examples, because the generator does not know it.
 pub(super) fn for_readers(text: &str) -> String {
-    map_lines(text, |line, fence| match fence {
-        Some("rust") if line == "#" || line.starts_with("# ") => None,
-        _ if line.starts_with("```rust,") => Some("```rust".to_owned()),
-        _ => Some(line.to_owned()),
-    })
+    text.replace("```rust,no_run\n", "```rust\n")
 }
 
-/// Calls `map` with each line and the language of its code fence, if any. A line is dropped if
-/// `map` returns `None`.
-fn map_lines(text: &str, mut map: impl FnMut(&str, Option<&str>) -> Option<String>) -> String {
-    let mut fence = None;
-    let mut mapped = String::with_capacity(text.len());
-    for line in text.lines() {
-        let marker = line.trim_start().strip_prefix("```");
-        let inside = if marker.is_some() { Some("") } else { fence };
-        if let Some(line) = map(line, inside) {
-            mapped.push_str(&line);
-            mapped.push('\n');
-        }
-        if let Some(language) = marker {
-            let language = language.split(',').next().unwrap_or_default();
-            fence = if fence.is_some() { None } else { Some(language) };
-        }
-    }
-    mapped
+/// Each line, and whether it belongs to a fenced block.
+fn lines(text: &str) -> impl Iterator<Item = (&str, bool)> {
+    text.lines().scan(false, |is_open, line| {
+        let is_marker = line.trim_start().starts_with("```");
+        *is_open ^= is_marker;
+        Some((line, is_marker || *is_open))
+    })
 }
 
 #[cfg(test)]
@@ -102,8 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn hidden_lines_of_examples_are_left_out() {
-        let text = "```rust,no_run\n# use a::B;\n#[attribute]\nb();\n```\n# Heading\n";
-        assert_eq!(for_readers(text), "```rust\n#[attribute]\nb();\n```\n# Heading\n");
+    fn attribute_of_an_example_is_left_out() {
+        assert_eq!(for_readers("```rust,no_run\nb();\n```\n"), "```rust\nb();\n```\n");
     }
 }
