@@ -317,11 +317,11 @@ class Settings:
                 although some of its work was not protected.
             longest_lease: The length of the failover pause, in seconds. After a failover or a
                 restart, a server may have forgotten locks that are still held. So it grants no free
-                lock for this long; see docs/two-holders.md. The default is 60. But unless you set
-                it, a single server pauses after a restart only for the longest `expiry` of the
-                returning clients, up to 60. A smaller value shortens the pause, but a holder loses
-                its lock if the server does not answer for about this long, even with a longer
-                `expiry`. Give all clients of a database the same value.
+                lock for this long; see docs/two-holders.md. The default is 60. If you do not set
+                it, a restarted single server pauses for less: for the longest `expiry` among the
+                clients that reconnect, and 60 at most. A smaller value shortens the pause, but a
+                holder loses its lock if the server does not answer for about this long, even with a
+                longer `expiry`. Give all clients of a database the same value.
             after_restart: Whether a single server begins a failover pause when it has restarted.
                 With the default, `"pause"`, it does, for the time that `longest_lease` describes.
                 With `"grant_at_once"` free locks are available immediately, although an earlier

@@ -64,8 +64,8 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     **Keys.** A key is a `str`, `bytes`, or an object whose `str()` is the same in every process. A
     list or another collection is locked as one key, its text, with a `UserWarning`. A tuple of
     mixed types, such as `("user", 7)`, gives no warning. `guard.key` and an error's `key` include
-    the `prefix`. `holder`, `locked` and `release_by_force` take these as they are, but add the
-    prefix to a copy that was serialized.
+    the `prefix`. You can pass them straight to `holder`, `locked` and `release_by_force`. If such
+    a key has been through JSON or a queue, remove the prefix first, or it is added again.
 
     **Changing a setting.** You may assign `blocking`, `block_time`, `delay`, `expiry`, `renew`,
     `max_hold`, `prefix`, `label` and `on_lost` later. They apply from the next acquisition. An
