@@ -136,10 +136,11 @@ def test_loss_by_the_clock(conn: redis.StrictRedis, key: str, transport: str) ->
     with mutex.acquire(key) as guard:
         assert not guard.lost.is_set()
         assert guard.lost.wait(0.05) is False
-    begin = time.monotonic()
+    # On Windows, `time.monotonic` has steps of 16 ms.
+    begin = time.perf_counter()
     guard = mutex.acquire(key, expiry=0.3)
     assert guard.lost.wait(PATIENCE) is True
-    assert time.monotonic() - begin > 0.29
+    assert time.perf_counter() - begin > 0.29
     assert not guard.is_valid()
     assert guard.remaining() == 0
     with pytest.raises(LockLost):
