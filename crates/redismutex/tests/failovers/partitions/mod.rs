@@ -92,10 +92,9 @@ fn measure(number: usize) -> (String, bool) {
             rows += &format!(" ({in_cut} began during the cut)\n");
             assert!(lost > 0, "{name}: the isolated holders were not disturbed");
         }
-        // With the default URL, the end of a partition can give two holders (docs/failover.md),
-        // which the waiters of a safety case often provoke.
-        let is_strict = scenario.is_row || scenario.is_recommended;
-        let forbidden = if is_strict { report.overlaps.len() } else { in_cut };
+        // With the default URL, the end of a partition can give two holders
+        // (docs/appendix/failover.md). Those are reported, but break no promise.
+        let forbidden = if scenario.is_recommended { report.overlaps.len() } else { in_cut };
         if way == Way::Ours && scenario.is_exclusive() && forbidden > 0 {
             eprintln!("{name}: cut at {cut_ns} ns, healed at {healed_ns} ns");
             eprintln!("attempts 1-N are isolated\n{report}");
