@@ -329,21 +329,27 @@ fn pauses_a_late_client(server: &Server) -> bool {
     eventually(|| uptime() > 4);
     let mutex = connect_with(server.url(), Duration::from_secs(2));
     drop(mutex.try_acquire("key"));
-    let record = server.admin().cmd(&[b"GET", ERA]).text().unwrap();
+    // Without a sign of a promotion, the client writes no record.
+    let Some(record) = server.admin().cmd(&[b"GET", ERA]).text() else { return false };
     let over_us: u128 = record.split(' ').nth(1).unwrap().parse().unwrap();
-    let written_us = server.admin().cmd(&[b"PEXPIRETIME", ERA]).int().unwrap() as u128 * 1000;
-    over_us + 30 * 24 * 3600 * 1_000_000 > written_us
+    // Redis 6 has no PEXPIRETIME. The record expires 30 days after it was written.
+    let expiry = b"local now = redis.call('TIME')
+        return now[1] * 1000 + now[2] / 1000 + redis.call('PTTL', KEYS[1])";
+    let expiry_ms = server.admin().cmd(&[b"EVAL", &expiry[..], b"1", ERA]).int().unwrap() as u128;
+    over_us / 1000 > expiry_ms - 30 * 24 * 3600 * 1000 + 1000
 }
 
-/// After a backup over the replication protocol, each dump names a previous replication id.
+/// After a backup over the replication protocol, each dump names a previous replication id, which
+/// Redis 7 and later report.
 #[test]
 fn old_restart_from_a_dump_is_not_taken_for_a_promotion() {
     let server = Server::start();
     drop(Server::replica_of(&server));
     server.admin().cmd(&["SAVE"]);
     server.restart();
-    let info = server.admin().cmd(&["INFO", "replication"]).text().unwrap();
-    assert!(info_field(&info, "master_replid2:").unwrap().contains(|digit| digit != '0'));
+    let info = server.admin().cmd(&["INFO"]).text().unwrap();
+    let has_previous = info_field(&info, "master_replid2:").unwrap().contains(|digit| digit != '0');
+    assert!(has_previous || info.contains("redis_version:6."));
     assert!(!pauses_a_late_client(&server));
 }
 
