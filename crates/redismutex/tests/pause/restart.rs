@@ -345,7 +345,8 @@ fn pauses_a_late_client(server: &Server) -> bool {
 fn old_restart_from_a_dump_is_not_taken_for_a_promotion() {
     let server = Server::start();
     drop(Server::replica_of(&server));
-    server.admin().cmd(&["SAVE"]);
+    // SAVE is refused until the server has seen the end of the replica's background save.
+    eventually(|| server.admin().cmd(&["SAVE"]).text().as_deref() == Some("OK"));
     server.restart();
     let info = server.admin().cmd(&["INFO"]).text().unwrap();
     let has_previous = info_field(&info, "master_replid2:").unwrap().contains(|digit| digit != '0');
