@@ -351,14 +351,18 @@ async def test_script_calls_of_a_turn(quiet_server, quiet_conn, key, call, timeo
         await call(lock.release)
         return requests(quiet_conn) - before - 1
 
+    async def free_turn():
+        before = requests(quiet_conn)
+        assert await call(lock.acquire) and not await call(lock.acquire, blocking=False)
+        await call(lock.release)
+        return requests(quiet_conn) - before
+
     holder = RedisMutex(quiet_server.url, expiry=LONG_LEASE)
     lock = call.kind(quiet_server.url, key, timeout, thread_local=False)
     # The first turn subscribes, and a slow one asks again.
     assert min([await turn() for _ in range(8)]) == scripts
-    before = requests(quiet_conn)
-    assert await call(lock.acquire) and not await call(lock.acquire, blocking=False)
-    await call(lock.release)
-    assert requests(quiet_conn) - before == 3, "a free lock needs no extension, and a try no release"
+    # A grant that is read late is extended.
+    assert min([await free_turn() for _ in range(8)]) == 3, "a free lock needs no extension, and a try no release"
 
 
 async def test_grant_that_is_read_late_is_extended(server, conn, key):
