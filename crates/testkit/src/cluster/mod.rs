@@ -16,6 +16,8 @@ use crate::wait::until;
 use crate::{Server, random_key};
 
 const SLOTS: u16 = 16384;
+/// The slots in which the three primaries of a new cluster get their era records.
+const HOME_SLOTS: [u16; 3] = [4337, 8675, 13013];
 
 /// The mode of `CLUSTER FAILOVER`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,13 +78,15 @@ impl Cluster {
         self.owner(self.slot(key))
     }
 
-    /// A unique key in a slot of this primary.
+    /// A unique key in a slot of this primary. It is in none of the `HOME_SLOTS`, because no lock
+    /// is granted while one of those moves.
     #[must_use]
     pub fn key_at(&self, primary: &Server) -> String {
         let slots = self.slots_of(primary);
-        let ours = |key: &String| slots.iter().any(|slots| slots.contains(&self.slot(key)));
+        let fits = |slot| !HOME_SLOTS.contains(&slot) && slots.iter().any(|it| it.contains(&slot));
         let mut keys = std::iter::repeat_with(random_key).take(10_000);
-        keys.find(ours).unwrap_or_else(|| panic!("{primary:?} has too few slots: {slots:?}"))
+        let key = keys.find(|key| fits(self.slot(key)));
+        key.unwrap_or_else(|| panic!("{primary:?} has too few slots: {slots:?}"))
     }
 
     /// All nodes of `member`'s shard, the primary first.
