@@ -1,4 +1,4 @@
-//! What the commands tell about a lock on which waits time out.
+//! The output of `run` and `ls` for a lock on which waits time out.
 
 use crate::common::{call, client, held, until, url_of};
 use redismutex_testkit::{Server, patient};
