@@ -1,0 +1,57 @@
+-- acquire.lua: take the lock, or wait for it in the queue. Idempotent by owner token.
+--
+-- KEYS    lock, queue, seen, grant (see keys.lua)
+-- ARGV[1] token   owner token of this acquisition
+-- ARGV[2] expiry  ms that the lease lasts
+-- ARGV[3] owner   the grant record after the fence: " <length of token> <token><label>"
+-- ARGV[4] kept    ms for which the grant record is kept
+-- ARGV[5] waiter  this acquisition's entry in the queue; absent: do not queue
+-- ARGV[6] window  ms for which a polling waiter counts as alive; 0 or absent: it is subscribed
+-- ARGV[7] ticket  server time in us at which this waiter first queued; 0 or absent: it has not yet
+-- ARGV[9] first   an earlier entry of this waiter, which `waiter` replaces at the same position
+-- returns fence                                granted: the lease lasts for expiry
+--         -server time us                      busy
+--         {server time us, left ms, place, foreign}
+--         busy, to a waiter that has queued before. left: -1 if the record has no expiry; place:
+--         how many waiters would notice the holder's death before this one; foreign: 1 if no script
+--         granted the lock, so its release wakes no waiter, and 2 if scripts cannot publish
+--         {server time us, left ms, place, 0, ms}  the failover pause lasts for another ms
+--
+-- The common cases come first, with the smallest replies: formatting a reply element costs about as
+-- much as a command.
+
+--#include keys.lua
+--#include clock.lua
+local token, expiry, owner, kept = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+local me, window, ticket = ARGV[5], ARGV[6] or '0', ARGV[7] or '0'
+
+local found = call('EXISTS', lock, queue)
+local holder = found > 0 and pcall('GET', lock)
+if holder and type(holder) == 'table' then return holder end
+local has_queue, has_queued = found > (holder and 1 or 0), ticket ~= '0'
+
+local first_ticket = ARGV[9] and has_queue and pcall('ZSCORE', queue, ARGV[9])
+if type(first_ticket) == 'string' then
+  local added = pcall('ZADD', queue, 'NX', first_ticket, me)
+  if type(added) == 'table' then return added end
+  call('ZREM', queue, ARGV[9])
+end
+
+-- It is a grant if the lock is free, or if this token already has it (the reply was lost).
+local is_grant, pause_left = not holder or holder == token, nil
+if is_grant then
+  --#include gate.lua
+end
+if is_grant and not pause_left then
+  if not (holder or has_queue or has_queued) then
+    local taken = pcall('SET', lock, token, 'PX', expiry)
+    if taken.err then return taken end
+    local record = now_us .. owner
+    --#include fence.lua
+    return fence
+  end
+  --#include take_over.lua
+end
+
+local holder_left = nil
+--#include enqueue.lua
