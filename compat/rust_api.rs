@@ -74,6 +74,12 @@ mod blocking_builder {
     fn on_unavailable(it: It, a: redismutex::OnUnavailable) -> It {
         It::on_unavailable(it, a)
     }
+    fn prefix(it: It, a: impl AsRef<[u8]>) -> It {
+        It::prefix(it, a)
+    }
+    fn reply_timeout(it: It, a: Duration) -> It {
+        It::reply_timeout(it, a)
+    }
 }
 
 mod blocking_guard {
@@ -284,6 +290,33 @@ mod blocking_redis_mutex {
     fn with_on_unavailable(it: It, a: redismutex::OnUnavailable) -> It {
         It::with_on_unavailable(it, a)
     }
+    fn flush(it: &It) -> bool {
+        It::flush(it)
+    }
+    fn next_holder(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: Option<&redismutex::Holder>,
+    ) -> Result<Option<redismutex::Holder>, Error> {
+        It::next_holder(it, a, b)
+    }
+    fn repeat(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: impl Into<redismutex::Schedule>,
+    ) -> redismutex::blocking::Turns {
+        It::repeat(it, a, b)
+    }
+    fn with_prefix(it: It, a: impl AsRef<[u8]>) -> It {
+        It::with_prefix(it, a)
+    }
+    fn lead<T>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: impl FnMut(&redismutex::blocking::Guard) -> T,
+    ) -> Result<T, Error> {
+        It::lead(it, a, b)
+    }
 }
 
 mod blocking_server {
@@ -321,6 +354,12 @@ mod blocking_turn {
     }
     fn into_guard(it: It) -> redismutex::blocking::Guard {
         It::into_guard(it)
+    }
+    fn try_run<T, E: From<Error>>(
+        it: It,
+        a: impl FnOnce(&redismutex::blocking::Guard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        It::try_run(it, a)
     }
 }
 
@@ -379,6 +418,11 @@ mod error {
     }
     fn retry_after(it: &It) -> Option<Duration> {
         It::retry_after(it)
+    }
+    fn free_in(it: It) {
+        if let It::BlockTimeExceeded { free_in, .. } = it {
+            is::<Option<Duration>>(free_in);
+        }
     }
 }
 
@@ -450,6 +494,12 @@ mod builder {
     fn on_unavailable(it: It, a: redismutex::OnUnavailable) -> It {
         It::on_unavailable(it, a)
     }
+    fn prefix(it: It, a: impl AsRef<[u8]>) -> It {
+        It::prefix(it, a)
+    }
+    fn reply_timeout(it: It, a: Duration) -> It {
+        It::reply_timeout(it, a)
+    }
 }
 
 mod cause {
@@ -512,6 +562,21 @@ mod guard {
     }
     async fn downgrade(it: It) -> Result<It, redismutex::DowngradeError<It>> {
         It::downgrade(it).await
+    }
+    async fn run<F: Future>(
+        it: It,
+        a: impl FnOnce(redismutex::Lease) -> F,
+    ) -> Result<F::Output, Error> {
+        It::run(it, a).await
+    }
+    async fn try_run<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
+        it: It,
+        a: impl FnOnce(redismutex::Lease) -> F,
+    ) -> Result<T, E> {
+        It::try_run(it, a).await
+    }
+    fn lost_without_borrow(it: &It) -> impl Future<Output = ()> + Send + use<> {
+        It::lost(it)
     }
 }
 
@@ -630,6 +695,9 @@ mod lease {
     }
     fn valid_for(it: &It) -> Duration {
         It::valid_for(it)
+    }
+    fn fence(it: &It) -> Option<redismutex::Fence> {
+        It::fence(it)
     }
 }
 
@@ -782,6 +850,33 @@ mod redis_mutex {
     fn with_on_unavailable(it: It, a: redismutex::OnUnavailable) -> It {
         It::with_on_unavailable(it, a)
     }
+    async fn flush(it: &It) -> bool {
+        It::flush(it).await
+    }
+    async fn next_holder(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: Option<&redismutex::Holder>,
+    ) -> Result<Option<redismutex::Holder>, Error> {
+        It::next_holder(it, a, b).await
+    }
+    fn repeat(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: impl Into<redismutex::Schedule>,
+    ) -> redismutex::Turns {
+        It::repeat(it, a, b)
+    }
+    fn with_prefix(it: It, a: impl AsRef<[u8]>) -> It {
+        It::with_prefix(it, a)
+    }
+    async fn lead<F: Future>(
+        it: &It,
+        a: impl AsRef<[u8]>,
+        b: impl FnOnce(redismutex::Lease) -> F + Clone,
+    ) -> Result<F::Output, Error> {
+        It::lead(it, a, b).await
+    }
 }
 
 mod schedule {
@@ -804,6 +899,9 @@ mod schedule {
     fn tz(it: It, a: &str) -> Result<It, Error> {
         It::tz(it, a)
     }
+    fn retry_delay(it: It, a: Duration) -> It {
+        It::retry_delay(it, a)
+    }
 }
 
 mod turn {
@@ -825,6 +923,12 @@ mod turn {
     }
     fn into_guard(it: It) -> redismutex::Guard {
         It::into_guard(it)
+    }
+    async fn try_run<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
+        it: It,
+        a: impl FnOnce(redismutex::Lease) -> F,
+    ) -> Result<T, E> {
+        It::try_run(it, a).await
     }
 }
 
@@ -928,6 +1032,18 @@ mod multi_guard {
     fn remaining(it: &It) -> Duration {
         It::remaining(it)
     }
+    async fn run<F: Future>(
+        it: It,
+        a: impl FnOnce(redismutex::Lease) -> F,
+    ) -> Result<F::Output, Error> {
+        It::run(it, a).await
+    }
+    async fn try_run<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
+        it: It,
+        a: impl FnOnce(redismutex::Lease) -> F,
+    ) -> Result<T, E> {
+        It::try_run(it, a).await
+    }
 }
 
 mod downgrade_error {
@@ -963,6 +1079,29 @@ mod shares {
     }
     fn permits(it: It) -> u64 {
         it.permits
+    }
+}
+
+mod turns {
+    use super::*;
+    use redismutex::{Turn, Turns, blocking};
+
+    fn next(it: &mut Turns) -> impl Future<Output = Result<Turn, Error>> + Send {
+        Turns::next(it)
+    }
+    fn iterator(it: blocking::Turns) -> impl Iterator<Item = Result<blocking::Turn, Error>> {
+        it
+    }
+}
+
+mod test_server {
+    type It = redismutex::TestServer;
+
+    fn start() -> std::io::Result<It> {
+        It::start()
+    }
+    fn url(it: &It) -> &str {
+        It::url(it)
     }
 }
 
@@ -1054,6 +1193,9 @@ mod values {
     fn waiting(it: redismutex::Waiting) -> redismutex::Waiter {
         it
     }
+    fn fence_with_serde(it: Fence) -> impl serde::Serialize + serde::de::DeserializeOwned {
+        it
+    }
 }
 
 mod traits {
@@ -1099,6 +1241,8 @@ mod traits {
         error::<DowngradeError<blocking::Guard>>();
         threads::<(RedisMutex, Builder, Guard, MultiGuard, Turn, Lease, Schedule, Error)>();
         threads::<(blocking::RedisMutex, blocking::Guard, blocking::MultiGuard, blocking::Turn)>();
+        debug::<(Turns, blocking::Turns, TestServer)>();
+        threads::<(Turns, blocking::Turns, TestServer)>();
         descriptor::<event_loop::Connection>();
     }
 }
@@ -1148,6 +1292,11 @@ mod attribute {
             Ok(())
         }
     }
+
+    #[redismutex::with_redismutex(mutex, key = "report", lease = held)]
+    async fn lease(mutex: &redismutex::RedisMutex) -> Result<redismutex::Lease, Error> {
+        Ok(held)
+    }
 }
 
 mod tower {
@@ -1180,6 +1329,27 @@ mod tower {
         it
     }
     fn service(it: MutexService<(), ()>) -> impl Clone + std::fmt::Debug {
+        it
+    }
+    fn busy_status<K>(it: MutexLayer<K>, a: axum::http::StatusCode) -> MutexLayer<K> {
+        it.busy_status(a)
+    }
+    fn configure<K: LockKey>(a: RedisMutex) -> RedisMutex {
+        K::configure(a)
+    }
+    fn of<K: LockKey, S>(a: S) -> MutexLayer<redismutex_tower::ExtractedKey<K, S>>
+    where
+        RedisMutex: axum::extract::FromRef<S>,
+        K::Parts: axum::extract::FromRequestParts<S>,
+    {
+        MutexLayer::of::<K, S>(a)
+    }
+    fn route_layer(router: Router, mutex: RedisMutex) -> Router {
+        router.route_layer(MutexLayer::of::<Account, _>(mutex))
+    }
+    fn extracted_key<K, S: Clone>(
+        it: redismutex_tower::ExtractedKey<K, S>,
+    ) -> impl Clone + std::fmt::Debug {
         it
     }
 }

@@ -7,6 +7,8 @@
 mod api;
 #[path = "released/block_time.rs"]
 mod block_time;
+#[path = "released/bookmark.rs"]
+mod bookmark;
 #[path = "released/client.rs"]
 mod client;
 #[path = "released/flight.rs"]

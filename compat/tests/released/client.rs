@@ -21,12 +21,16 @@ pub(crate) enum Release {
     V1fc203ca,
     /// 2.1.0, the first release with block times in the queue, invalidation and byte counts.
     V0588b954,
+    /// 2.2.0, the first release with a bookmark in the queue.
+    V835ba92d,
 }
 
 impl Release {
     /// `first` and all later releases. Prints each, so that a failure shows which one it was.
     pub(crate) fn since(first: Self) -> impl Iterator<Item = Self> {
-        let all = [Self::V91ccbe9, Self::Vdbbe4cf, Self::V1fc203ca, Self::V0588b954].into_iter();
+        let all =
+            [Self::V91ccbe9, Self::Vdbbe4cf, Self::V1fc203ca, Self::V0588b954, Self::V835ba92d]
+                .into_iter();
         all.filter(move |release| *release >= first).inspect(|release| println!("{release:?}"))
     }
 
@@ -124,11 +128,12 @@ impl ReleasedClient {
         format!(" {} {}released", self.token.len(), self.token)
     }
 
-    fn send_acquire(&self, entry: Option<&str>) -> Reply {
+    /// `waiter` has the arguments from the queue entry on.
+    fn send_acquire(&self, waiter: &[&str]) -> Reply {
         let (owner, [lease, kept]) = (self.owner(), lease_and_retention());
         let mut args = vec![self.token, &lease, &owner, &kept];
-        args.extend(entry);
-        if entry.is_some() && self.release == Release::V91ccbe9 {
+        args.extend(waiter);
+        if waiter.len() == 1 && self.release == Release::V91ccbe9 {
             // The waiter is subscribed, and has not queued before.
             args.extend(["0", "0"]);
         }
@@ -143,20 +148,38 @@ impl ReleasedClient {
 
     /// Returns the fence of a grant. With an `entry`, a refused client queues.
     pub(crate) fn acquire(&self, entry: Option<&str>) -> Option<u64> {
-        self.send_acquire(entry).text()?.parse().ok()
+        self.send_acquire(entry.as_slice()).text()?.parse().ok()
+    }
+
+    /// Returns the connection that gets this client's grants and hints.
+    pub(crate) fn subscribe(&self, server: &Server) -> Admin {
+        let subscriber = server.admin();
+        subscriber.cmd(&["SUBSCRIBE", &format!("redismutex:{}", self.token)]);
+        subscriber
+    }
+
+    fn entry(&self, id: u64) -> String {
+        let (token, [lease, kept]) = (self.token, lease_and_retention());
+        format!("{lease} {kept} {} redismutex:{token} {id} {token}released", token.len())
     }
 
     /// Subscribes and queues. Returns the connection that gets the grant.
     pub(crate) fn enqueue(&self, server: &Server) -> Admin {
-        let (subscriber, token, [lease, kept]) =
-            (server.admin(), self.token, lease_and_retention());
-        subscriber.cmd(&["SUBSCRIBE", &format!("redismutex:{token}")]);
+        let subscriber = self.subscribe(server);
         // The digits before the last 14 are a block time, here of an hour.
-        let id = if self.release >= Release::V0588b954 { "360000000000000001" } else { "1" };
-        let length = token.len();
-        let entry = format!("{lease} {kept} {length} redismutex:{token} {id} {token}released");
-        assert_eq!(self.acquire(Some(&entry)), None);
+        let id = if self.release >= Release::V0588b954 { 360_000_000_000_000_001 } else { 1 };
+        assert_eq!(self.acquire(Some(&self.entry(id))), None);
         subscriber
+    }
+
+    /// Queues a subscribed waiter that already has a ticket, as after a failover.
+    pub(crate) fn requeue(&self, id: u64, ticket: u64) {
+        self.send_acquire(&[&self.entry(id), "0", &ticket.to_string()]);
+    }
+
+    pub(crate) fn extend(&self, lease: Duration) {
+        let (lease, [_, kept]) = (lease.as_millis().to_string(), lease_and_retention());
+        self.eval("extend.lua", &queue_keys(), &[self.token, &lease, &kept]);
     }
 
     pub(crate) fn renew(&self) -> bool {
@@ -190,7 +213,7 @@ impl ReleasedClient {
 
     /// The result of a single flight. Panics if there is none.
     pub(crate) fn result(&self) -> String {
-        self.send_acquire(None).parts()[1].text().unwrap()
+        self.send_acquire(&[]).parts()[1].text().unwrap()
     }
 
     /// Returns `run`, `done` or `wait` for the present period.
