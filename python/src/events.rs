@@ -33,7 +33,8 @@ impl EventQueue {
         Self(Box::leak(Box::new((sender, Mutex::new(receiver)))))
     }
 
-    /// The next event; `None` if there is none within `timeout`.
+    /// The next event; `None` if there is none within `timeout`. Only a thread that this process
+    /// has started may wait here, because on macOS a thread's parker does not survive a fork.
     fn next(&self, py: Python<'_>, timeout: Seconds) -> Option<EventRecord> {
         py.detach(|| lock(&self.0.1).recv_timeout(timeout.0).ok())
     }

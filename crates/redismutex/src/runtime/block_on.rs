@@ -4,6 +4,7 @@
 
 use super::client::{Client, read_by_waiters};
 use crate::sys::clock;
+use crate::sys::process::OwnerProcess;
 use crate::sys::sleep::poll_with_deadline;
 use crate::sys::thread_waker::ThreadWaker;
 use redismutex_core::Instant;
@@ -19,10 +20,8 @@ const INTERRUPT_INTERVAL: Duration = Duration::from_millis(50);
 type InterruptCheck = Box<dyn FnMut() -> bool>;
 
 thread_local! {
-    static WAKER: (Arc<ThreadWaker>, Waker) = {
-        let thread = ThreadWaker::new();
-        (thread.clone(), Waker::from(thread))
-    };
+    static WAKER: RefCell<(OwnerProcess, Arc<ThreadWaker>)> =
+        RefCell::new((OwnerProcess::here(), ThreadWaker::new()));
     static INTERRUPT: RefCell<Option<InterruptCheck>> = const { RefCell::new(None) };
 }
 
@@ -53,11 +52,12 @@ pub(crate) fn block_on<T>(client: &Client, future: impl Future<Output = T>) -> O
         let until = if can_end { until.min(clock::now() + INTERRUPT_INTERVAL) } else { until };
         match read_by_waiters(client) {
             Some(connection) => connection.wait(me, until),
-            None => park(me, until),
+            None => me.park(clock::now().until(until)),
         }
         can_end && is_interrupted()
     };
-    poll_between(sleep, future)
+    // The client's origin saves a `getpid`. An inherited client fails without waiting.
+    poll_between(client.env().origin(), sleep, future)
 }
 
 /// Runs a future that needs no connection. `None` if `until` passes first.
@@ -69,18 +69,20 @@ pub(crate) fn park_until<T>(until: Instant, future: impl Future<Output = T>) -> 
         Poll::Pending => Poll::Pending,
     });
     let sleep = |me: &Arc<ThreadWaker>, next: Instant| {
-        park(me, next.min(until));
+        me.park(clock::now().until(next.min(until)));
         false
     };
-    poll_between(sleep, limited).flatten()
+    poll_between(OwnerProcess::here(), sleep, limited).flatten()
 }
 
 /// Polls the future, and calls `sleep` between polls. `sleep` returns whether to give up.
 fn poll_between<T>(
+    process: OwnerProcess,
     sleep: impl Fn(&Arc<ThreadWaker>, Instant) -> bool,
     future: impl Future<Output = T>,
 ) -> Option<T> {
-    let (me, waker) = WAKER.with(|(me, waker)| (me.clone(), waker.clone()));
+    let me = thread_waker(process);
+    let waker = Waker::from(me.clone());
     let mut future = pin!(future);
     loop {
         me.reset();
@@ -95,8 +97,40 @@ fn poll_between<T>(
     }
 }
 
-fn park(me: &Arc<ThreadWaker>, until: Instant) {
-    if !me.is_woken() {
-        std::thread::park_timeout(clock::now().until(until));
+/// This thread's waker for a wait in `process`. A forked child makes its own, and leaks the
+/// inherited one, whose mutex may be locked forever.
+fn thread_waker(process: OwnerProcess) -> Arc<ThreadWaker> {
+    WAKER.with_borrow_mut(|(owner, waker)| {
+        if *owner != process && !owner.is_here() {
+            *owner = OwnerProcess::here();
+            std::mem::forget(std::mem::replace(waker, ThreadWaker::new()));
+        }
+        waker.clone()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use redismutex_testkit::PATIENCE;
+
+    #[test]
+    fn forked_child_makes_one_waker_of_its_own() {
+        let inherited = ThreadWaker::new();
+        WAKER.set((OwnerProcess::parent(), inherited.clone()));
+        let own = thread_waker(OwnerProcess::here());
+        assert!(!Arc::ptr_eq(&own, &inherited));
+        for process in [OwnerProcess::parent(), OwnerProcess::here()] {
+            assert!(Arc::ptr_eq(&own, &thread_waker(process)));
+        }
+    }
+
+    #[test]
+    fn wait_leaves_the_parker_of_std_alone() {
+        std::thread::current().unpark();
+        park_until(clock::now() + Duration::from_millis(20), std::future::pending::<()>());
+        let began = std::time::Instant::now();
+        std::thread::park_timeout(PATIENCE);
+        assert!(began.elapsed() < PATIENCE, "the wait has consumed the token of `unpark`");
     }
 }

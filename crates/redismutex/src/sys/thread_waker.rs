@@ -1,4 +1,8 @@
 //! Waking a thread that polls a future.
+//!
+//! It does not use `std::thread::park`. On macOS that waits on a semaphore of the thread, which a
+//! forked child can neither use nor replace. `mpsc` and `thread::scope` park too, so the library
+//! must not wait in them on a caller's thread.
 
 use super::socket;
 use super::wake_pipe::WakePipe;
@@ -6,22 +10,32 @@ use redismutex_core::engine::lock;
 use rustix::event::{PollFd, PollFlags};
 use rustix::fd::BorrowedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::Wake;
-use std::thread::Thread;
+use std::thread::ThreadId;
 use std::time::Duration;
 
 pub(crate) struct ThreadWaker {
     is_woken: AtomicBool,
-    thread: Thread,
+    thread: ThreadId,
+    sleep: Mutex<SleepState>,
+    unparked: Condvar,
+}
+
+#[derive(Default)]
+struct SleepState {
+    /// Whether the thread waits for `unparked`. Notifying costs a system call even if it does not.
+    is_parked: bool,
+    /// Ends the current `park`, or else the next one.
+    is_unparked: bool,
     /// Set while the thread sleeps in `poll`, which `unpark` does not end.
-    pipe: Mutex<Option<Arc<WakePipe>>>,
+    pipe: Option<Arc<WakePipe>>,
 }
 
 impl ThreadWaker {
     pub(crate) fn new() -> Arc<Self> {
-        let (is_woken, pipe) = (AtomicBool::new(false), Mutex::default());
-        Arc::new(Self { is_woken, thread: std::thread::current(), pipe })
+        let (is_woken, thread) = (AtomicBool::new(false), std::thread::current().id());
+        Arc::new(Self { is_woken, thread, sleep: Mutex::default(), unparked: Condvar::new() })
     }
 
     pub(crate) fn is_woken(&self) -> bool {
@@ -41,20 +55,41 @@ impl ThreadWaker {
         timeout: Duration,
     ) -> bool {
         let mut sockets = [PollFd::from_borrowed_fd(socket, PollFlags::IN), pipe.poll_fd()];
-        *lock(&self.pipe) = Some(pipe.clone());
+        lock(&self.sleep).pipe = Some(pipe.clone());
         if !self.is_woken() {
             socket::poll(&mut sockets, timeout);
         }
-        *lock(&self.pipe) = None;
+        lock(&self.sleep).pipe = None;
         if !sockets[1].revents().is_empty() {
             pipe.drain();
         }
         !sockets[0].revents().is_empty()
     }
 
+    /// Sleeps until the thread is woken or unparked, or `timeout` passes. It may return early.
+    pub(crate) fn park(&self, timeout: Duration) {
+        let mut sleep = lock(&self.sleep);
+        if !sleep.is_unparked && !self.is_woken() {
+            sleep.is_parked = true;
+            let woken = self.unparked.wait_timeout(sleep, timeout);
+            sleep = woken.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        (sleep.is_parked, sleep.is_unparked) = (false, false);
+    }
+
     /// Unparks the thread without setting `is_woken`, so that it takes over reading the connection.
     pub(crate) fn unpark(&self) {
-        self.thread.unpark();
+        let mut sleep = lock(&self.sleep);
+        sleep.is_unparked = true;
+        self.notify(sleep);
+    }
+
+    fn notify(&self, mut sleep: MutexGuard<'_, SleepState>) {
+        if std::mem::take(&mut sleep.is_parked) {
+            // Unlock first, or the thread would wake only to wait for the mutex.
+            drop(sleep);
+            self.unparked.notify_one();
+        }
     }
 }
 
@@ -66,9 +101,10 @@ impl Wake for ThreadWaker {
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, Ordering::Release);
         // A thread that wakes itself, by reading its own reply, is not parked.
-        if self.thread.id() != std::thread::current().id() {
-            self.thread.unpark();
-            lock(&self.pipe).iter().for_each(|pipe| pipe.wake());
+        if self.thread != std::thread::current().id() {
+            let sleep = lock(&self.sleep);
+            sleep.pipe.iter().for_each(|pipe| pipe.wake());
+            self.notify(sleep);
         }
     }
 }

@@ -75,7 +75,7 @@ impl Connection {
                 if left.is_zero() {
                     break;
                 }
-                std::thread::park_timeout(left);
+                me.park(left);
             }
         }
         self.turn.leave(me);
