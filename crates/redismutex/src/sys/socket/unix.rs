@@ -25,6 +25,10 @@ const NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 #[cfg(target_vendor = "apple")]
 const NO_SIGNAL: SendFlags = SendFlags::empty();
 
+/// macOS ignores `MSG_DONTWAIT` when the send buffer is full, so `SO_SNDTIMEO` ends that wait. A
+/// non-blocking socket would instead cost a `poll` before each read.
+const SEND_TIMEOUT: Duration = Duration::from_micros(100);
+
 /// Returns two sockets that are connected to each other.
 pub(crate) fn pair() -> io::Result<(LocalStream, LocalStream)> {
     LocalStream::pair()
@@ -48,6 +52,8 @@ impl Socket {
     pub(crate) fn new(socket: OwnedFd) -> Self {
         #[cfg(target_vendor = "apple")]
         let _ = rustix::net::sockopt::set_socket_nosigpipe(&socket, true);
+        // This fails only for a broken socket, on which writes fail too.
+        let _ = set_socket_timeout(&socket, Timeout::Send, Some(SEND_TIMEOUT));
         Self(socket)
     }
 
@@ -65,7 +71,7 @@ impl Socket {
         Ok(recv(&self.0, buffer, flags)?.1)
     }
 
-    /// Never blocks.
+    /// Waits for room no longer than [`SEND_TIMEOUT`], and on Linux not at all.
     pub(crate) fn send(&self, bytes: &[u8]) -> io::Result<usize> {
         Ok(send(&self.0, bytes, SendFlags::DONTWAIT | NO_SIGNAL)?)
     }
@@ -73,5 +79,23 @@ impl Socket {
     /// Ignores errors, which mean that the socket is already closed.
     pub(crate) fn shut_down(&self) {
         let _ = shutdown(&self.0, Shutdown::Both);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use redismutex_testkit::PATIENCE;
+
+    #[test]
+    fn send_to_a_frozen_peer_ends_if_dontwait_is_ignored() {
+        let (ours, _frozen) = pair().unwrap();
+        let (socket, bytes) = (Socket::new(ours.into()), vec![0; 1 << 20]);
+        let (report, reported) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            let mut sends = std::iter::repeat_with(|| send(socket.as_fd(), &bytes, NO_SIGNAL));
+            report.send(sends.find_map(Result::err))
+        });
+        assert_eq!(reported.recv_timeout(PATIENCE), Ok(Some(rustix::io::Errno::WOULDBLOCK)));
     }
 }
