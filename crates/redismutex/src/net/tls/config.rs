@@ -5,6 +5,7 @@ use super::verify::Verifier;
 use crate::net::config::pem::{MAX_PEM_BYTES, Pem};
 use crate::net::config::text_file::{describe_file, read_text};
 use crate::net::config::{ClientCertificate, TlsSettings, Verification};
+use crate::sys::process::OwnerProcess;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -12,7 +13,7 @@ use rustls::{ClientConfig, RootCertStore};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
 /// Validates the settings without connecting, so that the builder reports a wrong file at once.
@@ -76,7 +77,7 @@ fn verifier(settings: &TlsSettings, provider: &CryptoProvider) -> Result<Verifie
             added.map_err(|_| pem.error("a certificate is damaged"))?;
         }
     } else if settings.checks != Verification::Nothing {
-        roots = SYSTEM_ROOTS.get(Instant::now())?;
+        roots = SYSTEM_ROOTS.get(Instant::now(), ROOT_VARIABLES.map(variable))?;
     }
     let names = settings.names.iter().filter_map(|name| ServerName::try_from(name.clone()).ok());
     let algorithms = provider.signature_verification_algorithms;
@@ -85,27 +86,42 @@ fn verifier(settings: &TlsSettings, provider: &CryptoProvider) -> Result<Verifie
 
 /// How long the system's authorities are reused, and so how late a change to them is noticed.
 const ROOTS_LIFETIME: Duration = Duration::from_secs(5);
-static SYSTEM_ROOTS: RootsCache = RootsCache(Mutex::new(None));
+static SYSTEM_ROOTS: RootsCache = RootsCache::new(cfg!(target_os = "macos"));
 
-/// The last result of [`system_roots`], which reads hundreds of files. It uses only `try_lock`,
-/// because a forked child may find the mutex locked forever.
-struct RootsCache(Mutex<Option<CachedRoots>>);
+/// The last result of [`system_roots`], which reads hundreds of files.
+struct RootsCache {
+    /// Never waited for, because a forked child may find it locked forever.
+    last: RwLock<Option<CachedRoots>>,
+    /// Whether the system's authorities come from Apple's Security framework, which can crash a
+    /// forked child. Such a child keeps the authorities that its parent has loaded.
+    has_keychain: bool,
+}
 
-/// When the authorities expire, the values of [`ROOT_VARIABLES`], and the authorities.
-type CachedRoots = (Instant, [Option<PathBuf>; 2], Arc<RootCertStore>);
+struct CachedRoots {
+    roots: Arc<RootCertStore>,
+    until: Instant,
+    /// The values of [`ROOT_VARIABLES`].
+    paths: [Option<PathBuf>; 2],
+    loaded_by: OwnerProcess,
+}
 
 impl RootsCache {
-    fn get(&self, now: Instant) -> Result<Arc<RootCertStore>, String> {
-        let paths = ROOT_VARIABLES.map(variable);
-        if let Ok(Some((until, read_from, roots))) = self.0.try_lock().as_deref()
-            && now < *until
-            && *read_from == paths
+    const fn new(has_keychain: bool) -> Self {
+        Self { last: RwLock::new(None), has_keychain }
+    }
+
+    fn get(&self, now: Instant, paths: [Option<PathBuf>; 2]) -> Result<Arc<RootCertStore>, String> {
+        let reads_keychain = self.has_keychain && paths == [None, None];
+        if let Ok(Some(last)) = self.last.try_read().as_deref()
+            && last.paths == paths
+            && (now < last.until || (reads_keychain && !last.loaded_by.is_here()))
         {
-            return Ok(roots.clone());
+            return Ok(last.roots.clone());
         }
         let roots = Arc::new(system_roots()?);
-        if let Ok(mut last) = self.0.try_lock() {
-            *last = Some((now + ROOTS_LIFETIME, paths, roots.clone()));
+        if let Ok(mut last) = self.last.try_write() {
+            let (until, loaded_by) = (now + ROOTS_LIFETIME, OwnerProcess::here());
+            *last = Some(CachedRoots { roots: roots.clone(), until, paths, loaded_by });
         }
         Ok(roots)
     }

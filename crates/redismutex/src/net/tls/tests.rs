@@ -153,12 +153,26 @@ fn garbage_in_place_of_certificates_is_refused() {
 
 #[test]
 fn system_authorities_are_read_once_in_their_lifetime() {
-    let (cache, now) = (RootsCache(Mutex::new(None)), Instant::now());
-    let first = cache.get(now).unwrap();
-    assert!(Arc::ptr_eq(&first, &cache.get(now + ROOTS_LIFETIME / 2).unwrap()));
-    assert!(!Arc::ptr_eq(&first, &cache.get(now + ROOTS_LIFETIME).unwrap()));
-    let _as_after_a_fork = cache.0.lock();
-    assert_eq!(cache.get(now).unwrap().len(), first.len());
+    let (cache, now) = (RootsCache::new(true), Instant::now());
+    let get = |now| cache.get(now, [None, None]).unwrap();
+    let first = get(now);
+    assert!(Arc::ptr_eq(&first, &get(now + ROOTS_LIFETIME / 2)));
+    assert!(!Arc::ptr_eq(&first, &get(now + ROOTS_LIFETIME)));
+    let _as_after_a_fork = cache.last.write();
+    assert_eq!(get(now).len(), first.len());
+}
+
+#[test]
+fn forked_child_reads_files_again_but_not_the_keychain() {
+    let cases = [(true, None, true), (true, Some("ca.pem"), false), (false, None, false)];
+    for (has_keychain, file, is_reused) in cases {
+        let (cache, now) = (RootsCache::new(has_keychain), Instant::now());
+        let get = |now| cache.get(now, [file.map(PathBuf::from), None]).unwrap();
+        let inherited = get(now);
+        cache.last.write().unwrap().as_mut().unwrap().loaded_by = OwnerProcess::parent();
+        let _another_connection = cache.last.read();
+        assert_eq!(Arc::ptr_eq(&inherited, &get(now + ROOTS_LIFETIME)), is_reused);
+    }
 }
 
 #[test]
