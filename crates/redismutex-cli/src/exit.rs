@@ -1,6 +1,7 @@
 //! Exit codes and failures. `--help` and the man page print the same table of codes.
 
 use nix::sys::signal::SigSet;
+use redismutex::unstable::{names_limit, with_remedy};
 use signal_hook::low_level::{emulate_default_handler, raise};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -92,11 +93,7 @@ impl Failure {
 
     /// The failure to start a process or a thread, which `what` names.
     pub(crate) fn cannot_start(what: &str, error: &io::Error) -> Self {
-        let remedy = match error.kind() {
-            io::ErrorKind::WouldBlock => ": raise `ulimit -u`, or the cgroup's limit on tasks",
-            _ => "",
-        };
-        Self::new(OTHER, format!("cannot start {what}: {error}{remedy}"))
+        Self::new(OTHER, format!("cannot start {what}: {}", with_remedy(error)))
     }
 
     pub(crate) fn no_thread(error: &io::Error) -> Self {
@@ -117,6 +114,7 @@ impl From<redismutex::Error> for Failure {
             // A `Config` error that names no key is about an option.
             Error::Config { key: None, .. } => USAGE,
             Error::Config { .. } | Error::Denied { .. } | Error::Forked => OTHER,
+            Error::Unavailable { cause, .. } if names_limit(&cause.to_string()) => OTHER,
             _ => UNAVAILABLE,
         };
         let message = match &error {

@@ -133,5 +133,5 @@ fn spawn(program: &Path, directory: &Path) -> io::Result<(Child, File)> {
     shell.args(["-c", SUPERVISOR]).args([directory, program]).args(OPTIONS).current_dir(directory);
     shell.stdin(Stdio::piped()).stdout(output.try_clone()?).stderr(output);
     // In the test's process group, Ctrl-C would end the shell before it has cleaned up.
-    Ok((shell.process_group(0).spawn()?, log))
+    Ok((shell.process_group(0).spawn().map_err(local::with_path(Path::new("/bin/sh")))?, log))
 }

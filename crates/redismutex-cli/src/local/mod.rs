@@ -2,9 +2,7 @@
 
 mod start;
 
-#[cfg(target_os = "linux")]
-pub(crate) use start::close_inherited;
-pub(crate) use start::step;
+pub(crate) use start::{close_inherited, step};
 
 use crate::args::{LocalAction, LocalArgs};
 use crate::exit::{BUSY, Failure, OTHER, UNAVAILABLE};

@@ -40,7 +40,9 @@ impl<'a> RunAttempt<'a> {
         // Find the program before taking the lock, so that a missing program delays no waiter.
         let program = match Program::find(args) {
             Ok(program) => program,
-            Err(failure) => return Hooks::not_found(args, failure, caught).map(RunOutcome::Exit),
+            Err(failure) => {
+                return Hooks::not_found(args, report, failure, caught).map(RunOutcome::Exit);
+            }
         };
         let began = Instant::now();
         let (hooks, guardian, mutex) = self.start_up(&program)?;
@@ -108,7 +110,8 @@ impl<'a> RunAttempt<'a> {
             true => args.busy.wait.unwrap_or(SERVER_RESTART_TIMEOUT),
             false => Duration::ZERO,
         };
-        let (hooks, output) = Hooks::new(args).map_err(|error| Failure::no_thread(&error))?;
+        let (hooks, output) =
+            Hooks::new(args, report).map_err(|error| Failure::no_thread(&error))?;
         let (guardian, mutex) = std::thread::scope(|scope| {
             let connecting = std::thread::Builder::new().spawn_scoped(scope, || {
                 block_uncommon();

@@ -6,7 +6,7 @@ use super::output::OutputCapture;
 use crate::args::RunArgs;
 use crate::exit::{self, Failure};
 use crate::process::{Handle, Orphans, ProcessTree};
-use crate::report::refusal_sentence;
+use crate::report::{Event, Reporter, refusal_sentence};
 use crate::signals::Signals;
 use nix::libc::{SIGCONT, SIGKILL, SIGSTOP};
 use nix::sys::signal::SigSet;
@@ -23,6 +23,7 @@ const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The hooks of one run. No hook runs unless the lock was acquired or the command is missing.
 pub(super) struct Hooks<'a> {
     args: &'a RunArgs,
+    report: &'a Reporter,
     has_started: Cell<bool>,
     /// The tail of the command's output; `None` without `--hook-output`.
     captured: Option<OutputCapture>,
@@ -30,9 +31,12 @@ pub(super) struct Hooks<'a> {
 
 impl<'a> Hooks<'a> {
     /// With `--hook-output`, also returns the pipes that the command must write to.
-    pub(super) fn new(args: &'a RunArgs) -> io::Result<(Self, Option<OutputPipes>)> {
+    pub(super) fn new(
+        args: &'a RunArgs,
+        report: &'a Reporter,
+    ) -> io::Result<(Self, Option<OutputPipes>)> {
         let (captured, output) = args.hook_output.then(OutputCapture::start).transpose()?.unzip();
-        Ok((Self { args, has_started: Cell::new(false), captured }, output))
+        Ok((Self { args, report, has_started: Cell::new(false), captured }, output))
     }
 
     pub(super) fn at_start(&self) {
@@ -61,6 +65,7 @@ impl<'a> Hooks<'a> {
     /// for a signal that ended the hook.
     pub(super) fn not_found(
         args: &'a RunArgs,
+        report: &'a Reporter,
         failure: Failure,
         caught: Option<&Rc<Signals>>,
     ) -> Result<u8, Failure> {
@@ -72,7 +77,7 @@ impl<'a> Hooks<'a> {
             None => &Rc::new(Signals::catch_all()?),
         };
         let input = if args.hook_output { format!("{}\n", failure.message) } else { String::new() };
-        let hooks = Self { args, has_started: Cell::new(false), captured: None };
+        let hooks = Self { args, report, has_started: Cell::new(false), captured: None };
         hooks.run(line, failure.code, input.as_bytes(), signals).map(exit::of_signal).ok_or(failure)
     }
 
@@ -110,12 +115,25 @@ impl<'a> Hooks<'a> {
         // The hook must not inherit this thread's blocked signals.
         let ours = SigSet::thread_get_mask();
         let _ = SigSet::empty().thread_set_mask();
-        let mut hook = command.spawn().ok();
+        let hook = command.spawn();
         let _ = ours.map(|mask| mask.thread_set_mask());
+        let mut hook = hook.inspect_err(|error| self.warn_not_started(code, error)).ok()?;
         // A write error is ignored, because the hook need not read its input.
-        let stdin = hook.as_mut().and_then(|hook| hook.stdin.take());
-        let _ = stdin.map(|mut stdin| stdin.write_all(input));
-        hook
+        let _ = hook.stdin.take().map(|mut stdin| stdin.write_all(input));
+        Some(hook)
+    }
+
+    fn warn_not_started(&self, code: Option<u8>, error: &io::Error) {
+        let option = match code {
+            None => "--on-start",
+            Some(0) => "--on-success",
+            Some(_) => "--on-failure",
+        };
+        let mut message = Failure::cannot_start(&format!("/bin/sh for {option}"), error).message;
+        if error.kind() == io::ErrorKind::NotFound {
+            message += ": install a shell there";
+        }
+        self.report.emit(&Event::Warning { message: &message });
     }
 }
 

@@ -20,6 +20,7 @@ mod hold_shells;
 mod hooks;
 mod hosts;
 mod keys;
+mod local_failures;
 mod longer;
 mod looks;
 mod lost;

@@ -8,6 +8,7 @@ use crate::net::config::{ClientCertificate, Credentials, Topology};
 use crate::runtime::client::Client;
 use crate::runtime::os::ReaderChoice;
 use crate::sys::label::default_label;
+use crate::sys::limits::with_remedy;
 use redismutex_core::protocol::Fault;
 use redismutex_core::{DEFAULT_EXPIRY, Deployment, Settings};
 use std::fmt;
@@ -86,7 +87,7 @@ impl BuilderConfig {
             return Err(Error::config(why));
         }
         let client = Client::new(voters, reader)
-            .map_err(|error| Error::of_fault(None, Fault::not_sent(error.to_string())))?;
+            .map_err(|error| Error::of_fault(None, Fault::not_sent(with_remedy(&error))))?;
         Ok(MutexInner::new(Arc::new(client), settings, default_expiry).with_prefix(&self.prefix))
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use crate::runtime::client::Client;
+use crate::sys::limits::with_remedy;
 use redismutex_core::engine::{Env as _, Lane};
 use redismutex_core::machine::CallTimer;
 use redismutex_core::protocol::{Command, Fault, LockKeys, Request, Value};
@@ -14,7 +15,8 @@ impl Client {
             return Err(Error::Forked);
         }
         self.start().map_err(|error| {
-            Error::of_fault(None, Fault::not_sent(format!("cannot start a thread: {error}")))
+            let why = format!("cannot start a thread: {}", with_remedy(&error));
+            Error::of_fault(None, Fault::not_sent(why))
         })
     }
 

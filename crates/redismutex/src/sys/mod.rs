@@ -6,6 +6,7 @@
 pub mod clock;
 pub(crate) mod host;
 pub(crate) mod label;
+pub(crate) mod limits;
 pub(crate) mod pacing;
 pub(crate) mod process;
 pub(crate) mod reactor;

@@ -14,6 +14,7 @@ pub use crate::runtime::telemetry::pauses::take_pause_warnings;
 pub use crate::runtime::telemetry::refusals::take_refusal_warnings;
 pub use crate::runtime::token::{is_generated_token, new_token};
 pub use crate::sys::label::holder_label;
+pub use crate::sys::limits::{names_limit, with_remedy};
 
 #[cfg(all(unix, feature = "unstable-local"))]
 pub mod local;

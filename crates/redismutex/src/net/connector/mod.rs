@@ -17,6 +17,7 @@ use super::connection::stream::Stream;
 use super::link::Link;
 use super::oneshot::Oneshot;
 use crate::sys::clock;
+use crate::sys::limits::with_remedy;
 use crate::sys::pacing::ReconnectLimiter;
 use crate::sys::reactor::Reactor;
 use crate::sys::sleep::Sleep;
@@ -149,8 +150,9 @@ impl Connector {
         let limit = self.limits().system_step();
         let run =
             || catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("it panicked".into()));
-        let outcome = spawn_helper(run)
-            .map_err(|error| unreachable(address, format!("no thread for {what}: {error}")))?;
+        let outcome = spawn_helper(run).map_err(|error| {
+            unreachable(address, format!("no thread for {what}: {}", with_remedy(&error)))
+        })?;
         match self.within(limit, outcome).await.inspect(|_| self.answered(clock::now())) {
             Some(outcome) => outcome.map_err(|why| unreachable(address, format!("{what}: {why}"))),
             None => Err(unreachable(address, format!("{what} took longer than {limit:?}"))),
@@ -182,7 +184,9 @@ impl Connector {
         let name = format!("looking up the name {host}");
         let look_up = move || match (&*host, port).to_socket_addrs() {
             Ok(socket_addrs) => Ok(in_dialing_order(socket_addrs)),
-            Err(error) => Err(error.to_string()),
+            // The resolver's `EAGAIN` is not about threads.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(error.to_string()),
+            Err(error) => Err(with_remedy(&error)),
         };
         self.run_blocking(address, &name, look_up).await
     }

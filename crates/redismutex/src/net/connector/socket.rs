@@ -7,6 +7,7 @@ mod windows;
 
 use super::{Connector, unreachable};
 use crate::net::config::Address;
+use crate::sys::limits::with_remedy;
 use crate::sys::socket::detect_dead_peer;
 use redismutex_core::protocol::Fault;
 use rustix::fd::OwnedFd;
@@ -25,7 +26,8 @@ impl Connector {
         let limit = self.limits().one_address();
         let opened = self.within(limit, self.open_socket(socket_addr)).await;
         let slow = || unreachable(address, format!("no answer within {limit:?}"));
-        let socket = opened.ok_or_else(slow)?.map_err(|error| unreachable(address, error))?;
+        let socket =
+            opened.ok_or_else(slow)?.map_err(|error| unreachable(address, with_remedy(&error)))?;
         if socket_addr.domain() != Domain::UNIX {
             let _ = socket.set_tcp_nodelay(true);
             detect_dead_peer(&socket, KEEP_ALIVE, self.limits().system_step());
