@@ -19,7 +19,7 @@ pub(crate) fn token() -> Option<String> {
 /// The path of the running executable. On Linux it stays valid after an upgrade replaces the file.
 pub(crate) fn current_exe() -> Result<PathBuf, Failure> {
     let running = Path::new("/proc/self/exe");
-    if cfg!(target_os = "linux") && running.exists() {
+    if running.exists() {
         return Ok(running.into());
     }
     let found = std::env::current_exe().ok().or_else(|| {

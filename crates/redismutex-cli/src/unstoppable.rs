@@ -1,7 +1,7 @@
 //! Warns at the start of a job that redismutex could not stop after a loss.
 
 use crate::args::{Command, OnLost, RunArgs};
-use crate::process::{check_signal, has_procfs, has_terminal};
+use crate::process::{can_list_children, check_signal, has_terminal, ps};
 use crate::report::refusal_target;
 use crate::signals::was_ignored;
 use nix::libc::SIGTERM;
@@ -16,7 +16,7 @@ pub(crate) fn warning(command: &Command) -> Option<String> {
         Command::Run(args) | Command::Lead(args) => of_run(args),
         Command::Once(args) => of_run(&args.run),
         Command::Hold(args) => match args.pid {
-            Some(1..) if lacks_procfs() => Some(without_procfs("the steps of the script")),
+            Some(1..) if !can_list_children() => Some(without_procfs("the steps of the script")),
             Some(pid) => of_shell(pid),
             None => was_ignored(SIGTERM).then(|| ignores_term("the script", "remove the trap")),
         },
@@ -39,20 +39,18 @@ fn of_run(args: &RunArgs) -> Option<String> {
             Some(ignores_term("the command", "use --on-lost kill"))
         }
         // Without a terminal, the command gets a process group that can be signalled as a whole.
-        _ if lacks_procfs() && has_terminal() => Some(without_procfs("the command's children")),
+        _ if has_terminal() && !can_list_children() => {
+            Some(without_procfs("the command's children"))
+        }
         _ => None,
     }
 }
 
-/// Other systems never have /proc, and `--help` says what that means.
-fn lacks_procfs() -> bool {
-    cfg!(target_os = "linux") && !has_procfs()
-}
-
 fn without_procfs(processes: &str) -> String {
     format!(
-        "without a /proc of this PID namespace, redismutex cannot stop {processes} if the lock is \
-         lost: mount it"
+        "without a /proc of this PID namespace or a working {}, redismutex cannot stop \
+         {processes} if the lock is lost: mount /proc, or allow `ps` to run",
+        ps::PROGRAM
     )
 }
 

@@ -27,9 +27,9 @@ use std::time::Duration;
 /// gets TERM when its parent has exited, and KILL in any case, so a handler for TERM must wait for
 /// the cleanup that it starts. On a Linux kernel without `CONFIG_PROC_CHILDREN`, all of /proc is
 /// read after the command has had its signal. A descendant of a process that /proc hides is found
-/// when its parent has exited. Without a /proc of this PID namespace, the signal goes to the
-/// command's process group, or on a terminal only to the command. Linux then finds each other
-/// descendant when its parent has exited; macOS does not.
+/// when its parent has exited. Without a /proc of this PID namespace, as on macOS, /bin/ps lists
+/// the descendants. If that fails too, the signal goes to the command's process group, or on a
+/// terminal only to the command. Linux then finds each other descendant when its parent has exited.
 ///
 /// A process of another user, such as one behind `sudo`, cannot be signalled, and is named in a
 /// message: write `sudo redismutex run` instead. After TERM the lock is kept until that process has

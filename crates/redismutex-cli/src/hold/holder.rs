@@ -7,7 +7,7 @@ use super::shell::{SHELL_POLL_INTERVAL, Shell, is_running, terminate_all};
 use super::{END_MARK, HOLDER, RELEASE_SIGNAL, script};
 use crate::env::{self, VALUE};
 use crate::exit::Failure;
-use crate::process::has_procfs;
+use crate::process::{has_procfs, linux, ps};
 use crate::signals::Signals;
 use nix::libc::SIGTERM;
 use redismutex_core::engine::lock;
@@ -33,8 +33,7 @@ pub(crate) fn step() -> Option<u8> {
         backup::run()
     } else if subcommand == HOLDER {
         let shell: i32 = args.next()?.to_str()?.parse().ok()?;
-        #[cfg(target_os = "linux")]
-        let _ = nix::sys::prctl::set_name(super::HOLDER_NAME);
+        linux::set_name(super::HOLDER_NAME);
         let watched = Arc::default();
         let outcome = hold(shell, args.next().is_some_and(|arg| arg == ATTACH), &watched);
         // Drop the backup explicitly, because the accepting thread keeps `watched` alive.
@@ -54,6 +53,10 @@ fn hold(shell: i32, may_attach: bool, watched: &Arc<Mutex<WatchedShells>>) -> Re
     let backup = (shell > 0).then(BackupProcess::start).transpose()?;
     *lock(watched) = WatchedShells { shells, backup, ..WatchedShells::default() };
     lock(watched).back_up();
+    if shell > 0 {
+        // The first listing shows `hold` itself, so no older `&` job is taken for a step.
+        ps::watch().map_err(|error| Failure::no_thread(&error))?;
+    }
     let mut code = Vec::new();
     for name in VARIABLES {
         code.extend(script::export(name, std::env::var_os(name).unwrap_or_default().as_bytes()));
@@ -75,15 +78,14 @@ fn hold(shell: i32, may_attach: bool, watched: &Arc<Mutex<WatchedShells>>) -> Re
         let is_awaited = may_attach && !watched.is_attached && began.elapsed() < ATTACH_TIMEOUT;
         let is_released = pending.contains(&(RELEASE_SIGNAL as i32));
         let is_lost = pending.contains(&SIGTERM) && !is_released;
-        // `is_running` may search /proc, so a loss does not wait for it.
+        // `is_lost` is tested first: `is_running` may search /proc, which would delay the signals.
         watched.is_closed = is_lost
             || is_released
             || shell > 0 && !is_awaited && !watched.shells.iter_mut().any(is_running);
         if watched.is_closed {
             if is_lost {
                 // Rename the process, so that `redismutex release` in a trap does not wait for it.
-                #[cfg(target_os = "linux")]
-                let _ = nix::sys::prctl::set_name(c"lock-lost");
+                linux::set_name(c"lock-lost");
                 terminate_all(&watched.shells);
             }
             return Ok(());

@@ -1,6 +1,5 @@
 //! Tells a script on its standard error why the lock was lost, and what could not be stopped.
 
-use super::shell::Shell;
 use crate::process::{Process, has_procfs};
 use nix::libc::O_NONBLOCK;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -25,10 +24,8 @@ pub(super) struct LossNotice {
 }
 
 impl LossNotice {
-    pub(super) fn open<'a>(shells: impl Iterator<Item = &'a Shell>) -> Self {
-        let open =
-            |it: &Shell| reopen_errors(it.process).or_else(|| it.errors.as_ref()?.try_clone().ok());
-        let errors: Vec<_> = shells.filter_map(open).collect();
+    /// `errors` has the standard error of each shell.
+    pub(super) fn new(errors: Vec<File>) -> Self {
         let reason_until = (!errors.is_empty()).then(|| Instant::now() + REASON_TIMEOUT);
         Self { errors, reason_until, sentences: Vec::new() }
     }

@@ -1,7 +1,7 @@
 //! A shell that `hold` keeps a lock for, and how its work is terminated when the lock is lost.
 
 use super::KILL_AFTER;
-use super::notice::LossNotice;
+use super::notice::{LossNotice, reopen_errors};
 use super::steps::{StepFinder, is_interactive};
 use crate::process::{self, Handle, Kinship, Orphans, Process, ProcessTree, group_id, now_ticks};
 use crate::report::refusal_sentence;
@@ -39,6 +39,10 @@ impl Shell {
     pub(super) fn is_alive(&self) -> bool {
         self.handle.is_alive()
     }
+
+    fn open_errors(&self) -> Option<fs::File> {
+        reopen_errors(self.process).or_else(|| self.errors.as_ref()?.try_clone().ok())
+    }
 }
 
 /// Whether the shell is alive, or a foreground command of the killed shell is still running.
@@ -58,7 +62,8 @@ pub(super) fn terminate_all(shells: &[Shell]) {
     // Nested shells end with their ancestor, which alone is told the reason.
     let outermost: Vec<Process> = alive.iter().copied().filter(|it| !is_nested(it)).collect();
     // Standard error is opened first, because its /proc entry disappears when the shell exits.
-    let mut notice = LossNotice::open(shells.iter().filter(|it| outermost.contains(&it.process)));
+    let told = shells.iter().filter(|it| outermost.contains(&it.process));
+    let mut notice = LossNotice::new(told.filter_map(Shell::open_errors).collect());
     // An interactive shell shows the reason and stays open. Only its jobs are terminated.
     let (prompts, mut roots): (Vec<_>, Vec<_>) =
         outermost.into_iter().partition(|it| is_interactive(*it));

@@ -4,7 +4,7 @@
 use super::HOLDER_NAME;
 use crate::env::{HOLD_FOR, VALUE};
 use crate::process::procfs::{self, Stat};
-use crate::process::{Kinship, Process, of_session, parent_id, session_id};
+use crate::process::{Kinship, Process, has_procfs, of_session, parent_id, session_id};
 use crate::signals::is_in_mask;
 use nix::libc::SIGINT;
 use std::fs;
@@ -69,6 +69,11 @@ impl StepFinder {
 
     /// If the shell is asleep, records its youngest child as the foreground step.
     pub(super) fn record(&mut self, shell: Process) {
+        if !has_procfs() {
+            // `ps` does not show the signs of an `&` job, but a step has no younger sibling.
+            self.foreground = shell.youngest_listed_child(self.foreground);
+            return;
+        }
         let was_asleep = is_asleep(shell);
         // The youngest child is last, even as a zombie, so an older `&` job is never taken for it.
         let children = procfs::read(shell.pid(), &format!("task/{}/children", shell.pid()));

@@ -1,12 +1,12 @@
 //! A process that is kept for a later signal, and the report of a signal that it has refused.
 
-use super::{Process, own_id, procfs};
+use super::{Process, linux, own_id, procfs};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{WaitId, WaitIdOptions, waitid};
-use std::os::fd::OwnedFd;
+use rustix::process::{Resource, WaitId, WaitIdOptions, getrlimit, waitid};
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::process::{Command, Stdio};
 
 /// Linux's `PID_MAX_LIMIT`. Probing every PID takes a second, so a search ends some way after the
@@ -67,7 +67,9 @@ impl Handle {
 fn is_child_alive(pid: i32) -> Option<bool> {
     let id = rustix::process::Pid::from_raw(pid).map_or(WaitId::All, WaitId::Pid);
     let only_look = WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    waitid(id, WaitIdOptions::EXITED | only_look).ok().map(|exit| exit.is_none())
+    let status = waitid(id, WaitIdOptions::EXITED | only_look).ok()?;
+    // macOS may report a stopped child although only exits are asked for.
+    Some(status.is_none_or(|it| it.stopped() || it.continued()))
 }
 
 /// Our living children on a host without /proc, by asking `waitid` about one PID after another.
@@ -94,19 +96,11 @@ fn has_exited(pidfd: &OwnedFd) -> bool {
     poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
 }
 
-#[cfg(target_os = "linux")]
 fn pidfd(pid: i32) -> Option<OwnedFd> {
-    use rustix::process::{Pid, PidfdFlags, Resource, getrlimit, pidfd_open};
-    use std::os::fd::AsRawFd as _;
-    let pidfd = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
+    let pidfd = linux::pidfd(rustix::process::Pid::from_raw(pid)?)?;
     // A wide tree must leave descriptors for reading /proc.
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     (u64::from(pidfd.as_raw_fd().unsigned_abs()) < limit / 2).then_some(pidfd)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn pidfd(_pid: i32) -> Option<OwnedFd> {
-    None
 }
 
 /// A signal that `kill` has refused to send.

@@ -1,16 +1,19 @@
 //! Identifies processes and signals them. [`ProcessTree`] signals a process with its descendants.
 //!
 //! A process counts as alive until the kernel says otherwise: by `wait`, a pidfd, `ESRCH`, or a
-//! readable entry in /proc that shows a zombie or another start time.
+//! readable entry in /proc or `ps` that shows a zombie or another start time.
 
 mod handle;
+pub(crate) mod linux;
 pub(crate) mod procfs;
+pub(crate) mod ps;
 mod tree;
 
 pub(crate) use handle::{Handle, Refusal, check as check_signal};
 pub(crate) use procfs::has_procfs;
 pub(crate) use tree::{Kinship, Orphans, ProcessTree};
 
+use jiff::civil::DateTime;
 use nix::sys::signal::kill;
 use nix::unistd::{Pid, getpgid, getsid};
 use procfs::Stat;
@@ -27,18 +30,25 @@ pub(crate) struct Process {
     pid: i32,
     /// `None` if /proc does not show the process.
     start_ticks: Option<u64>,
+    /// The start time from `ps`, where /proc is missing.
+    listed_start: Option<DateTime>,
 }
 
 impl Process {
     /// `None` if no process with this PID is running.
     pub(crate) fn of(pid: i32) -> Option<Self> {
         match Stat::of(pid) {
-            Some(stat) => {
-                (!stat.has_ended()).then(|| Self { pid, start_ticks: stat.start_ticks() })
-            }
+            Some(stat) => (!stat.has_ended()).then(|| Self {
+                pid,
+                start_ticks: stat.start_ticks(),
+                listed_start: None,
+            }),
             None => {
-                let is_running = pid > 0 && exists(pid) && !handle::is_zombie(pid);
-                is_running.then_some(Self { pid, start_ticks: None })
+                let entry = ps::latest().and_then(|listing| listing.get(pid));
+                let is_zombie = || entry.is_some_and(|it| it.is_zombie) || handle::is_zombie(pid);
+                let is_running = pid > 0 && exists(pid) && !is_zombie();
+                let listed_start = entry.map(|it| it.started);
+                is_running.then_some(Self { pid, start_ticks: None, listed_start })
             }
         }
     }
@@ -53,9 +63,28 @@ impl Process {
     }
 
     pub(crate) fn is_alive(self) -> bool {
-        let is_same = |now: Self| self.start_ticks.zip(now.start_ticks).is_none_or(|(a, b)| a == b);
-        Self::of(self.pid).is_some_and(is_same)
+        Self::of(self.pid).is_some_and(|now| {
+            self.start_ticks.zip(now.start_ticks).is_none_or(|(a, b)| a == b)
+                && self.listed_start.zip(now.listed_start).is_none_or(|(a, b)| a == b)
+        })
     }
+
+    /// The youngest of `earlier` and the children that `ps` has last listed. It may have exited.
+    pub(crate) fn youngest_listed_child(self, earlier: Option<Self>) -> Option<Self> {
+        let listing = ps::latest();
+        let children = listing.iter().flat_map(|it| it.children(self.pid));
+        let children = children.map(|it| Self {
+            pid: it.pid,
+            start_ticks: None,
+            listed_start: Some(it.started),
+        });
+        children.chain(earlier).max_by_key(|it| (it.listed_start, it.pid))
+    }
+}
+
+/// Whether /proc or `ps` shows the children of a process.
+pub(crate) fn can_list_children() -> bool {
+    has_procfs() || ps::refresh()
 }
 
 /// Whether a process, or for a negative `pid` a process group, exists. It may be a zombie.

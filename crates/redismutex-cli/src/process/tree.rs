@@ -4,11 +4,17 @@
 //! rest of the pipeline. Processes are therefore signalled one by one, from the roots down, at a
 //! cost that does not depend on the rest of the host. A process that was forked meanwhile becomes
 //! an orphan when its parent exits, so orphans are looked for afterwards, until none is left.
+//!
+//! With neither /proc nor a subreaper, nothing ties an orphan to the tree. So there `ps` lists the
+//! descendants before they are signalled.
 
 use super::handle::{self, Handle, Refusal};
+use super::linux::is_subreaper;
+use super::ps::{self, Listing};
 use super::{Process, exists, group_id, has_procfs, own_id, parent_id, procfs, session_id};
-use nix::libc::{SIGCONT, SIGKILL, SIGTERM};
+use nix::libc::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// This many processes are listed before any of them is signalled. In a tree of that size, what a
@@ -19,14 +25,14 @@ const MOST_SEARCH_PASSES: usize = 32;
 /// How long to wait for killed processes, which may be stuck in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// Only Linux lets us adopt orphans, and tells a zombie from a living process.
-const IS_LINUX: bool = cfg!(target_os = "linux");
+/// How often `ps` runs while signalled processes are awaited.
+const LISTING_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Where a [`ProcessTree`] finds the descendants whose parent has exited.
 pub(crate) enum Orphans {
     /// Nowhere: they are left alone.
     Ignored,
-    /// Among our children, since we are a subreaper. Daemons, which leave the session, are spared.
+    /// Among our children, if we are a subreaper. Daemons, which leave the session, are spared.
     Adopted,
     /// Among all processes of the host, with this test.
     Recognised(Box<dyn FnMut(Process) -> Kinship>),
@@ -54,8 +60,8 @@ enum Delivery {
     Refused,
 }
 
-/// Some root processes and their descendants. Without /proc, only the roots, their groups, and the
-/// orphans that we adopt.
+/// Some root processes and their descendants. Without /proc and `ps`, only the roots, their groups,
+/// and the orphans that we adopt.
 pub(crate) struct ProcessTree {
     orphans: Orphans,
     /// A process group that is left alone.
@@ -80,6 +86,10 @@ pub(crate) struct ProcessTree {
     searched: HashSet<i32>,
     /// Our children before the first signal, if /proc lists them.
     earlier_children: Option<Vec<i32>>,
+    /// What `ps` listed before the last signals. If it is there, `ps` finds the orphans too.
+    earlier_listing: Option<Arc<Listing>>,
+    /// The process groups of the members in `earlier_listing`. Strangers may share them.
+    member_groups: HashSet<i32>,
 }
 
 impl ProcessTree {
@@ -98,6 +108,8 @@ impl ProcessTree {
             hidden: BTreeSet::new(),
             searched: HashSet::new(),
             earlier_children: None,
+            earlier_listing: None,
+            member_groups: HashSet::new(),
         };
         roots.into_iter().for_each(|root| tree.insert(root));
         tree
@@ -137,10 +149,29 @@ impl ProcessTree {
                 |child: &&Handle| child.is_alive() && group_id(child.pid()) == Some(child.pid());
             self.group = children.filter(leads).map(Handle::pid).next();
         }
+        let adopts = matches!(self.orphans, Orphans::Adopted) && is_subreaper();
+        if !has_procfs() && !adopts {
+            self.list_before_signals();
+        }
         self.descend(self.order.iter().copied().collect(), self.group);
         self.signal_orphans();
+        if adopts && ps::refresh() {
+            self.signal_new();
+        }
         // Without /proc, the processes of the group are found only later, when we adopt them.
         self.has_signalled_group &= !has_procfs();
+    }
+
+    fn list_before_signals(&mut self) {
+        // Our child must not work on while `ps` runs. Any other parent, such as an interactive
+        // shell, would take the stop for Ctrl-Z. A refusal is reported for the signals that follow.
+        if self.signals.iter().any(|number| [SIGCONT, SIGKILL].contains(number)) {
+            let children = self.members.values().map(|it| &it.handle).filter(|it| it.is_child());
+            children.for_each(|child| drop(child.signal(SIGSTOP)));
+            let _ = self.group.map(|group| handle::send(-group, SIGSTOP));
+        }
+        ps::refresh_before_signal();
+        self.earlier_listing = ps::latest();
     }
 
     /// Sends SIGTERM, and SIGCONT so that stopped processes handle it.
@@ -154,7 +185,7 @@ impl ProcessTree {
         let deadline = Instant::now() + KILL_TIMEOUT;
         // A killed process forks no more, but its last child is found only once it has exited.
         let is_dying = |member: &Member| member.state != Delivery::Refused;
-        while IS_LINUX && self.pursue_while(is_dying) && Instant::now() < deadline {
+        while self.pursue_while(is_dying) && Instant::now() < deadline {
             std::thread::sleep(KILL_POLL_INTERVAL);
         }
     }
@@ -199,6 +230,10 @@ impl ProcessTree {
         }
         // This comes before the search, because a process leaves its orphans as it exits.
         let is_alive = self.order.iter().rev().any(|pid| self.alive(*pid).is_some_and(counts));
+        let is_stale = || ps::latest().is_none_or(|it| it.began.elapsed() > LISTING_INTERVAL);
+        if self.earlier_listing.is_some() && (!is_alive || is_stale()) {
+            ps::refresh();
+        }
         self.signal_orphans() || is_alive
     }
 
@@ -222,7 +257,7 @@ impl ProcessTree {
             && let Some(process) = Process::of(pid)
         {
             self.descendant_pids.insert(pid);
-            self.hidden.extend(process.start_ticks().is_none().then_some(pid));
+            self.hidden.extend((has_procfs() && process.start_ticks().is_none()).then_some(pid));
             self.insert(Handle::open(process));
         }
     }
@@ -240,10 +275,12 @@ impl ProcessTree {
                     continue;
                 }
                 // Children are listed before the signal, because it may make orphans of them.
-                match procfs::children(pid) {
+                match procfs::children(pid).or_else(|| ps::children(pid)) {
                     Some(children) => self.enqueue(children, &mut queue),
                     None => unlisted.push(pid),
                 }
+                let listed = self.earlier_listing.as_ref().and_then(|it| it.get(pid));
+                self.member_groups.extend(listed.map(|it| it.group));
                 batch.push(pid);
             }
             group.take().into_iter().for_each(|group| self.signal_group(group));
@@ -303,6 +340,7 @@ impl ProcessTree {
     fn search(&mut self) -> bool {
         let candidates: Vec<i32> = match self.orphans {
             Orphans::Ignored => Vec::new(),
+            _ if self.earlier_listing.is_some() => self.listed_orphans().unwrap_or_default(),
             Orphans::Adopted => ChildLists::default().of(own_id()),
             Orphans::Recognised(_) => procfs::pids().collect(),
         };
@@ -329,8 +367,20 @@ impl ProcessTree {
         is_complete
     }
 
+    /// The orphans that were forked in a member's process group while the signals were sent.
+    fn listed_orphans(&self) -> Option<Vec<i32>> {
+        let (earlier, latest) = (self.earlier_listing.as_ref()?, ps::latest()?);
+        let is_ours =
+            |it: &&ps::Entry| self.member_groups.contains(&it.group) && earlier.has_just_missed(it);
+        Some(latest.orphans().filter(is_ours).map(|it| it.pid).collect())
+    }
+
     /// `None` if the process has exited.
     fn kinship(&mut self, process: Process) -> Option<Kinship> {
+        if self.earlier_listing.is_some() {
+            // `listed_orphans` has chosen the candidates.
+            return Some(Kinship::Orphan);
+        }
         let (group, session) = (group_id(process.pid)?, session_id(process.pid)?);
         let is_in_known_group = [group, session].iter().any(|it| self.descendant_pids.contains(it));
         let parent = parent_id(process.pid).filter(|parent| *parent > 0);
@@ -361,7 +411,7 @@ struct ChildLists(Option<HashMap<i32, Vec<i32>>>);
 
 impl ChildLists {
     fn of(&mut self, parent: i32) -> Vec<i32> {
-        if IS_LINUX && !has_procfs() && parent == own_id() {
+        if !has_procfs() && parent == own_id() && is_subreaper() {
             return handle::probe_children();
         }
         let search = || self.0.get_or_insert_with(procfs::children_by_parent).remove(&parent);

@@ -8,7 +8,7 @@ use super::interrupt::reap;
 use super::loss::LossContext;
 use super::program::{Program, environment, not_started};
 use crate::exit::{Failure, OTHER};
-use crate::process::{POLL_INTERVAL, Refusal};
+use crate::process::{POLL_INTERVAL, Refusal, linux};
 use crate::report::{Event, LossReason, Reporter};
 use crate::signals::{self, DefaultAction, Signals, default_action};
 use nix::libc::SIGCHLD;
@@ -156,8 +156,8 @@ impl Supervisor<'_> {
             thread::sleep(POLL_INTERVAL);
             reap();
         };
-        // Only Linux makes the command our child, and any other PID may have been reused.
-        let outcome = match runs_on || !cfg!(target_os = "linux") {
+        // Only a subreaper knows that no orphan is left.
+        let outcome = match runs_on || !linux::is_subreaper() {
             true => "and the command may run on",
             false if was_refused => "and the command has ended",
             false => "so the command was terminated",

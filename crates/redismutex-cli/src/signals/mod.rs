@@ -1,9 +1,5 @@
 //! Catches signals and queues them by number.
 
-#[cfg(not(target_os = "linux"))]
-#[path = "handled.rs"]
-mod uncommon;
-#[cfg(target_os = "linux")]
 mod uncommon;
 
 pub(crate) use uncommon::block_uncommon;
@@ -58,7 +54,6 @@ pub(crate) fn name(number: i32) -> String {
 /// The queue of caught signals.
 pub(crate) struct Signals {
     delivery: RefCell<SignalDelivery<UnixStream, SignalOnly>>,
-    #[cfg(target_os = "linux")]
     uncommon: Option<uncommon::SignalQueue>,
     got_termination_signal: Cell<bool>,
     was_terminated: Cell<bool>,
@@ -73,14 +68,11 @@ impl Signals {
     /// Starts catching all signals that can be forwarded. Call on the thread that reads the queue.
     /// Every other thread must call [`block_uncommon`].
     pub(crate) fn catch_all() -> Result<Self, Failure> {
-        let caught = Self::with_handlers(&HANDLED)?;
-        #[cfg(target_os = "linux")]
-        let caught = Self {
-            uncommon: Some(uncommon::SignalQueue::catch().map_err(catch_failed)?),
-            ..caught
-        };
-        #[cfg(not(target_os = "linux"))]
-        caught.handle(&uncommon::UNCOMMON)?;
+        let mut caught = Self::with_handlers(&HANDLED)?;
+        caught.uncommon = uncommon::SignalQueue::catch();
+        if caught.uncommon.is_none() {
+            caught.handle(&uncommon::PORTABLE)?;
+        }
         Ok(caught)
     }
 
@@ -89,7 +81,6 @@ impl Signals {
             .and_then(|(read, write)| SignalDelivery::with_pipe(read, write, SignalOnly, [0; 0]));
         let caught = Self {
             delivery: RefCell::new(delivery.map_err(catch_failed)?),
-            #[cfg(target_os = "linux")]
             uncommon: None,
             got_termination_signal: Cell::default(),
             was_terminated: Cell::default(),
@@ -116,7 +107,6 @@ impl Signals {
     /// Drains the queue.
     pub(crate) fn pending(&self) -> Vec<i32> {
         let mut pending: Vec<i32> = self.delivery.borrow_mut().pending().collect();
-        #[cfg(target_os = "linux")]
         pending.extend(self.uncommon.iter().flat_map(|uncommon| uncommon.pending()));
         pending.retain(|number| Self::is_wanted(*number));
         for number in pending.iter().filter(|number| TERMINATION_SIGNALS.contains(number)) {
@@ -153,7 +143,6 @@ impl Signals {
         let delivery = self.delivery.borrow();
         let mut fds = vec![readable(delivery.get_read().as_fd())];
         fds.extend(input.map(readable));
-        #[cfg(target_os = "linux")]
         fds.extend(self.uncommon.iter().map(|uncommon| readable(uncommon.fd())));
         let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
         // The only expected error is EINTR, which also means that a signal has arrived.

@@ -1,24 +1,43 @@
 //! Receives the signals that have no handler (about 50) through one `signalfd`, because installing
-//! a handler for each would take longer than running a short command.
+//! a handler for each would take longer than running a short command. Without `signalfd`,
+//! those of [`PORTABLE`] get handlers.
 
 use super::HANDLED;
+use crate::process::linux::signalfd;
 use nix::sys::signal::{SigSet, Signal};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
-use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
+use signal_hook::consts::{
+    SIGABRT, SIGCONT, SIGIO, SIGPROF, SIGSYS, SIGTRAP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG,
+    SIGVTALRM, SIGWINCH, SIGXCPU, SIGXFSZ,
+};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-pub(super) struct SignalQueue(SignalFd);
+pub(super) const PORTABLE: [i32; 14] = [
+    SIGABRT, SIGCONT, SIGIO, SIGPROF, SIGSYS, SIGTRAP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG,
+    SIGVTALRM, SIGWINCH, SIGXCPU, SIGXFSZ,
+];
+/// The size of `signalfd_siginfo`, which starts with the signal's number.
+const SIGINFO_BYTES: usize = 128;
+
+static USES_HANDLERS: AtomicBool = AtomicBool::new(false);
+
+pub(super) struct SignalQueue(OwnedFd);
 
 impl SignalQueue {
-    pub(super) fn catch() -> io::Result<Self> {
+    /// `None` without `signalfd`.
+    pub(super) fn catch() -> Option<Self> {
+        let queue = signalfd(set()).map(Self);
+        USES_HANDLERS.store(queue.is_none(), Ordering::Relaxed);
         block_uncommon();
-        let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        Ok(Self(SignalFd::with_flags(&set(), flags)?))
+        queue
     }
 
     pub(super) fn pending(&self) -> impl Iterator<Item = i32> {
-        let next = || self.0.read_signal().ok().flatten();
-        std::iter::from_fn(next).map(|signal| signal.ssi_signo.cast_signed())
+        std::iter::from_fn(|| {
+            let mut info = [0; SIGINFO_BYTES];
+            rustix::io::read(&self.0, &mut info).ok()?;
+            info.first_chunk().copied().map(i32::from_ne_bytes)
+        })
     }
 
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
@@ -28,7 +47,9 @@ impl SignalQueue {
 
 /// Every thread must call this, or an uncommon signal delivered to it could kill the process.
 pub(crate) fn block_uncommon() {
-    let _ = set().thread_block();
+    if !USES_HANDLERS.load(Ordering::Relaxed) {
+        let _ = set().thread_block();
+    }
 }
 
 /// All signals except [`HANDLED`], hardware faults and SIGPIPE (which our own writes cause).

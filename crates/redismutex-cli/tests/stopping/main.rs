@@ -10,7 +10,7 @@ mod scene;
 use nix::sys::signal::Signal;
 use redismutex_testkit::proxy::Direction;
 use redismutex_testkit::{Server, eventually, is_installed};
-use scene::{Host, Scene};
+use scene::{Host, PLAIN, Scene};
 use std::thread;
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ enum Outcome {
     Killed,
     /// As `Stopped`, but `hold` cannot see the script's steps, and says so at the start.
     Unseen,
+    /// As `Stopped`, through `ps`. `hold` needs `--pid`, and cannot tell the script the reason.
+    Listed,
     /// As `Stopped`, but `hold` cannot see the children of a step, and names that step.
     Hidden,
 }
@@ -54,7 +56,6 @@ const CASES: [(&str, Ending); 9] = [
     ("hold", Ending::Term),
 ];
 
-const PLAIN: Host = Host { as_root: None, setup: "", name: "job.sh", launcher: "" };
 /// Linux cuts this name at 15 bytes, inside a character.
 const CUT_NAME: Host =
     Host {
@@ -62,6 +63,10 @@ const CUT_NAME: Host =
     };
 const SUDO: Host = Host { as_root: Some("sudoers"), launcher: "sudo -n", ..PLAIN };
 const NO_PROC: Host = Host { as_root: Some("mount -t tmpfs none /proc"), ..PLAIN };
+/// What macOS offers: `ps`, but no /proc, subreaper, pidfd or signalfd.
+const POSIX: Host = Host { as_root: Some("posix_only && only_ps"), ..PLAIN };
+const POSIX_TERMINAL: Host = Host { has_terminal: true, ..POSIX };
+const STEP_WITH_GROUP: &str = r#"sh -c 'timeout 600 "$0"; true'"#;
 
 macro_rules! table {
     ($($name:ident: $outcome:ident, $host:expr;)*) => {
@@ -88,9 +93,12 @@ table! {
     proc_of_another_pid_namespace: Unseen, Host { as_root: Some("mount --bind outer /proc"), ..PLAIN };
     no_proc: Unseen, NO_PROC;
     step_with_a_process_group_of_its_own_without_proc: Unseen, Host {
-        launcher: r#"sh -c 'timeout 600 "$0"; true'"#,
+        launcher: STEP_WITH_GROUP,
         ..NO_PROC
     };
+    ps_in_a_terminal: Listed, Host { as_root: Some("only_ps"), ..POSIX_TERMINAL };
+    posix_in_a_terminal: Listed, POSIX_TERMINAL;
+    posix_step_with_a_process_group_of_its_own: Listed, Host { launcher: STEP_WITH_GROUP, ..POSIX };
     standard_error_that_only_root_can_open: Stopped, Host { as_root: Some("chmod 600 log"), ..PLAIN };
 }
 
@@ -116,14 +124,15 @@ fn row(host: Host, outcome: Outcome, cases: &[(&str, Ending)]) {
 }
 
 fn can_run(host: Host) -> bool {
-    host.as_root.is_none() || scene::is_root() && ["sudo", "setcap"].into_iter().all(is_installed)
+    host.as_root.is_none()
+        || scene::is_root() && ["sudo", "setcap", "ps"].into_iter().all(is_installed)
 }
 
 fn case(server: &Server, host: Host, outcome: Outcome, form: &str, ending: Ending) {
     // A lease of 20 s has the longest margin, one second.
     let on_lost = if ending == Ending::Kill { "kill" } else { "term" };
     let line = match (form, outcome) {
-        ("hold", Outcome::Unseen) => "hold --expiry 20 --pid $$".to_owned(),
+        ("hold", Outcome::Unseen | Outcome::Listed) => "hold --expiry 20 --pid $$".to_owned(),
         ("hold", _) => "hold --expiry 20".to_owned(),
         _ => format!("{form} --expiry 20 --kill-after 1 --on-lost {on_lost}"),
     };
@@ -172,7 +181,10 @@ fn case(server: &Server, host: Host, outcome: Outcome, form: &str, ending: Endin
         }
         _ => assert!(had_its_signal, "the job works on: {}", scene.log()),
     }
-    if is_loss {
+    if outcome == Outcome::Listed {
+        assert!(!scene.log().contains("/proc"), "{}", scene.log());
+    }
+    if is_loss && (form, outcome) != ("hold", Outcome::Listed) {
         scene.says("the lock was lost");
     }
     if is_loss && form == "lead" {
@@ -202,6 +214,63 @@ fn lock_is_not_kept_past_max_hold_for_a_job_behind_sudo() {
     let log = scene.log();
     let (_, after_loss) = log.split_once(r#""reason":"max_hold""#).expect(&log);
     assert!(after_loss.contains(&format!(r#""pid":{}"#, step.inner_pid())), "{log}");
+}
+
+#[test]
+fn posix_max_hold_stops_the_step_and_spares_its_neighbour() {
+    // An orphan in the same process group, which writes to the log if it gets TERM.
+    let setup = "( (trap 'echo neighbour >&2' TERM; sleep 200) & )";
+    if !can_run(POSIX) {
+        return;
+    }
+    let server = Server::start();
+    let start = |line| Scene::start(&server, Host { setup, ..POSIX_TERMINAL }, line);
+    for mut scene in ["run --max-hold 5", "hold --max-hold 5 --pid $$"].map(start) {
+        assert!(scene.wait_for_the_lock().join().unwrap(), "the job works on: {}", scene.log());
+        assert_ne!(scene.exit_code(), Some(0));
+        assert!(!scene.log().contains("neighbour"));
+    }
+}
+
+#[test]
+fn posix_step_that_starts_after_the_listing_is_stopped() {
+    let launcher = r#"sh -c 'again() { "$0" & until [ $(wc -l < steps) = 2 ]; do :; done; }
+        trap again TERM; "$0"; true'"#;
+    if !can_run(POSIX) {
+        return;
+    }
+    let server = Server::start();
+    let mut scene = Scene::start(&server, Host { launcher, ..POSIX_TERMINAL }, "run");
+    scene.caller().signal(Signal::SIGTERM);
+    scene.exit_code();
+    assert_eq!(scene.starts(), 2);
+    assert!(scene.last_step().has_its_signal());
+}
+
+#[test]
+fn posix_background_job_does_not_keep_the_lock_of_hold() {
+    if !can_run(POSIX) {
+        return;
+    }
+    let server = Server::start();
+    let scene = Scene::start(&server, Host { setup: "sleep 200 &", ..POSIX }, "hold --pid $$");
+    scene.end_job();
+    assert!(scene.wait_for_the_lock().join().unwrap());
+}
+
+#[test]
+fn posix_ps_that_fails_or_hangs_is_named_and_the_command_still_ends() {
+    if !can_run(POSIX) {
+        return;
+    }
+    let server = Server::start();
+    for prepare in ["posix_only && only_ps 'exit 1'", "posix_only && only_ps 'exec sleep 200'"] {
+        let host = Host { as_root: Some(prepare), ..POSIX_TERMINAL };
+        let mut scene = Scene::start(&server, host, "run");
+        scene.says("or a working /bin/ps");
+        scene.caller().signal(Signal::SIGTERM);
+        assert_eq!(scene.exit_code(), Some(143));
+    }
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! One job under one lock on a prepared host, as seen from outside its namespaces.
 
+use nix::pty::openpty;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redismutex::blocking::RedisMutex;
 use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually, random_key};
 use std::fs::{self, File, Permissions};
 use std::io::Write as _;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,6 +27,16 @@ sudoers() {
     printf 'Defaults !fqdn, !syslog, !pam_session, !pam_acct_mgmt\nALL ALL=NOPASSWD: ALL\n' > private/sudoers
     chmod 440 private/sudoers; mount --bind private/sudoers /etc/sudoers
 }
+# Linux's ps reads /proc, so it runs in a copy of the mounts that still has one.
+only_ps() {
+    mkdir private/root; mount --rbind / private/root
+    install /usr/sbin/chroot private; setcap cap_sys_chroot+ep private/chroot
+    printf '#!/bin/sh\n%s\nexec %s/chroot %s/root /bin/ps "$@"\n' "$1" $PWD/private $PWD/private > ps
+    chmod 755 ps; mount --bind ps /bin/ps; mount -t tmpfs none /proc
+}
+posix_only() {
+    printf %s "$POSIX_ONLY" | cc -x c -o private/posix - && AS_USER="private/posix $AS_USER"
+}
 mkdir outer private; touch redismutex
 mount --bind /proc outer; mount -t proc proc /proc; mount -t tmpfs none private
 mount --bind "$PROGRAM" redismutex
@@ -43,7 +55,11 @@ pub(crate) struct Host {
     pub(crate) name: &'static str,
     /// The program through which the job is started.
     pub(crate) launcher: &'static str,
+    pub(crate) has_terminal: bool,
 }
+
+pub(crate) const PLAIN: Host =
+    Host { as_root: None, setup: "", name: "job.sh", launcher: "", has_terminal: false };
 
 /// Says so if the tests that need root are left out.
 pub(crate) fn is_root() -> bool {
@@ -61,6 +77,7 @@ pub(crate) struct Scene {
     url: String,
     child: Child,
     dir: tempfile::TempDir,
+    _terminal: Option<OwnedFd>,
 }
 
 impl Scene {
@@ -85,7 +102,7 @@ impl Scene {
         let user =
             format!("prlimit --nproc={limit} setpriv --reuid {id} --regid {id} --clear-groups");
         let launcher = if line.starts_with("hold") { "." } else { "" };
-        let host = Host { as_root: Some(""), setup: "", name: "job.sh", launcher };
+        let host = Host { as_root: Some(""), launcher, ..PLAIN };
         Self::spawn(server, host, line, LONE_JOB, &user)
     }
 
@@ -109,17 +126,23 @@ impl Scene {
         let (program, mut command) = (env!("CARGO_BIN_EXE_redismutex"), Command::new("env"));
         if let Some(prepare) = host.as_root {
             command.args(["unshare", "--mount", "--pid", "--fork", "--kill-child"]);
-            command.args(["setsid", "sh", "-c", AS_ROOT]).env("PREPARE", prepare);
+            command.env("PREPARE", prepare).env("POSIX_ONLY", include_str!("posix_only.c"));
         } else {
             symlink("/proc", dir.path().join("outer")).unwrap();
             symlink(program, dir.path().join("redismutex")).unwrap();
-            command.args(["setsid", "sh", "-c", AS_OURSELVES]);
         }
+        command.arg("setsid").stdin(Stdio::null());
+        let terminal = host.has_terminal.then(|| {
+            let pty = openpty(None, None).unwrap();
+            command.arg("--ctty").stdin(pty.slave);
+            pty.master
+        });
+        command.args(["sh", "-c", if host.as_root.is_some() { AS_ROOT } else { AS_OURSELVES }]);
         let log = File::options().append(true).open(dir.path().join("log")).unwrap();
         command.env("PROGRAM", program).env("AS_USER", user).env("CALLER", format!("bin/{name}"));
         command.env("REDISMUTEX_URL", proxy.url()).current_dir(&dir);
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap();
-        Self { proxy, key, url: server.url(), child, dir }
+        let child = command.stdout(Stdio::null()).stderr(log).spawn().unwrap();
+        Self { proxy, key, url: server.url(), child, dir, _terminal: terminal }
     }
 
     fn read(&self, file: &str) -> String {
@@ -151,6 +174,10 @@ impl Scene {
     /// The process that does the work of the job's first start.
     pub(crate) fn step(&self) -> Process {
         self.processes("steps")[0]
+    }
+
+    pub(crate) fn last_step(&self) -> Process {
+        self.processes("steps").pop().unwrap()
     }
 
     /// `redismutex`, or the script that has called `hold`.

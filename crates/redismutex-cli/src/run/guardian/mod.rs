@@ -16,7 +16,7 @@ use super::program::Program;
 use crate::args::OnLost;
 use crate::exit::Failure;
 use crate::identity::current_exe;
-use crate::process::{Handle, Orphans, ProcessTree, own_id};
+use crate::process::{Handle, Orphans, Process, ProcessTree, linux, own_id, session_id};
 use crate::{fd_passing, server};
 use clap::ValueEnum as _;
 use rustix::io::Errno;
@@ -79,8 +79,7 @@ impl Guardian {
         output: Option<OutputPipes>,
     ) -> Result<Self, Failure> {
         // If the guardian is killed, the command becomes a child of this process and can be found.
-        #[cfg(target_os = "linux")]
-        let _ = nix::sys::prctl::set_child_subreaper(true);
+        linux::become_subreaper();
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
         let mut command = Command::new(current_exe()?);
         let on_lost = policy.on_lost.to_possible_value().map(|it| it.get_name().to_owned());
@@ -114,12 +113,18 @@ impl Guardian {
         self.socket.try_clone().map(MessageReader::new).map_err(failed)
     }
 
-    /// The command with this PID and its descendants, which become our children if the guardian is
-    /// killed.
+    /// The command with this PID and its descendants, after the guardian was killed.
     pub(super) fn orphans(&self, command: Option<i32>) -> ProcessTree {
         // The socket closes before the kernel has passed the children on.
         while matches!(waitpid(self.pid, WaitOptions::empty()), Err(Errno::INTR)) {}
-        let mut tree = ProcessTree::new(command.map(Handle::child), Orphans::Adopted);
+        let open = |pid| match linux::is_subreaper() {
+            true => Some(Handle::child(pid)),
+            // Init reaps the command, so in another session its PID may be a stranger's.
+            false => {
+                Process::of(pid).filter(|_| session_id(pid) == session_id(0)).map(Handle::open)
+            }
+        };
+        let mut tree = ProcessTree::new(command.and_then(open), Orphans::Adopted);
         tree.add_children_of(own_id());
         tree
     }

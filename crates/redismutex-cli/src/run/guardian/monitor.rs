@@ -7,7 +7,7 @@ use super::{LossPolicy, SUBCOMMAND};
 use crate::args::OnLost;
 use crate::exit::{Failure, OTHER, print_error};
 use crate::fd_passing;
-use crate::process::{self, POLL_INTERVAL, Refusal};
+use crate::process::{self, POLL_INTERVAL, Refusal, linux};
 use crate::report::refusal_sentence;
 use crate::signals::{self, Signals, block_uncommon};
 use clap::ValueEnum as _;
@@ -37,12 +37,8 @@ pub(crate) fn step() -> Option<u8> {
 }
 
 fn monitor(policy: LossPolicy) -> Result<(), Failure> {
-    #[cfg(target_os = "linux")]
-    {
-        // Orphaned descendants become children of the guardian, so they can be found.
-        let _ = nix::sys::prctl::set_child_subreaper(true);
-        let _ = nix::sys::prctl::set_name(c"lock-guardian");
-    }
+    linux::become_subreaper();
+    linux::set_name(c"lock-guardian");
     // Saves the caller's signal mask for the command. The guardian itself unblocks all signals.
     let mask = SigSet::thread_get_mask().map_err(io::Error::from)?;
     let signals = Signals::catch_all()?;
