@@ -63,7 +63,6 @@ pub(crate) fn fail(code: u8) {
 /// Starts the background run and relays the holder's output.
 fn start(args: &HoldArgs) -> Result<u8, Failure> {
     if let Some(shell) = std::env::var_os(HOLD_FOR) {
-        #[cfg(target_os = "linux")]
         crate::local::close_inherited(&args.server.files().collect::<Vec<_>>());
         let mut command = vec![current_exe()?.into(), HOLDER.into(), shell];
         command.extend(args.pid.is_none().then(|| attach::ATTACH.into()));

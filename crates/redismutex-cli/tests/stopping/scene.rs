@@ -31,7 +31,8 @@ sudoers() {
 only_ps() {
     mkdir private/root; mount --rbind / private/root
     install /usr/sbin/chroot private; setcap cap_sys_chroot+ep private/chroot
-    printf '#!/bin/sh\n%s\nexec %s/chroot %s/root /bin/ps "$@"\n' "$1" $PWD/private $PWD/private > ps
+    printf '#!/bin/sh\n%s\nexec %s/chroot %s/root /bin/ps "$@"\n' \
+        "$1" $PWD/private $PWD/private > ps
     chmod 755 ps; mount --bind ps /bin/ps; mount -t tmpfs none /proc
 }
 posix_only() {
