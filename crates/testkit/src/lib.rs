@@ -13,7 +13,7 @@
 //! - [`Rng`] is a seeded random number generator.
 //! - [`history`] records when each process held a lock, and finds overlaps.
 //! - [`child`] runs parts of a test in child processes.
-//! - [`is_installed`] lets a test skip itself if a tool is missing.
+//! - [`is_installed`] and [`has_procfs`] let a test skip itself if a tool or /proc is missing.
 //!
 //! A Windows build works only under `cargo xtask windows`, which starts its servers on the Linux
 //! host. It has no child processes, histories, real proxies or simulated server.
@@ -54,7 +54,7 @@ pub use real_proxy::RealProxy;
 pub use resp::Reply;
 pub use rng::Rng;
 pub use sentinels::Sentinels;
-pub use server::flavor::is_installed;
+pub use server::flavor::{has_procfs, is_installed};
 pub use server::{Flavor, Server, host_path};
 #[cfg(unix)]
 pub use simulated::{

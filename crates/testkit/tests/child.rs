@@ -66,17 +66,19 @@ fn a_child_stands_still_and_goes_on() {
 
 #[test]
 fn a_killed_process_takes_its_server_with_it() {
-    let host = child::spawn("worker", "host", &[]);
-    eventually(|| !host.said().is_empty());
-    let socket = host.said().remove(0);
-    assert!(Admin::connect_unix(&socket).is_ok());
-    host.kill9();
-    if cfg!(target_os = "linux") {
+    let server = redismutex_testkit::Flavor::Any.find().unwrap();
+    let without_setpriv = [("PATH", "/nowhere"), ("REDISMUTEX_SERVER", server.to_str().unwrap())];
+    for env in [&[], without_setpriv.as_slice()] {
+        let host = child::spawn("worker", "host", env);
+        eventually(|| !host.said().is_empty());
+        let socket = host.said().remove(0);
+        assert!(Admin::connect_unix(&socket).is_ok());
+        host.kill9();
         eventually(|| Admin::connect_unix(&socket).is_err());
+        // Nobody was left to remove it.
+        let dir = Path::new(&socket).parent().unwrap();
+        std::fs::remove_dir_all(dir).unwrap();
     }
-    // Nobody was left to remove it.
-    let dir = Path::new(&socket).parent().unwrap();
-    std::fs::remove_dir_all(dir).unwrap();
 }
 
 /// Three competitors, one of which is killed on the way, and the judgement of what they wrote.

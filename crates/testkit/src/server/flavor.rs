@@ -162,11 +162,24 @@ pub fn is_installed(program: &str) -> bool {
     let found = on_path(program).is_some();
     if !found {
         assert!(env::var_os("CI").is_none(), "CI is set, but {program} is not installed");
-        // Write to stderr directly, because the harness hides `eprintln!` in passing tests.
-        let notice = format!("{program} is not installed: the tests that need it are left out\n");
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes());
+        notify(&format!("{program} is not installed: the tests that need it are left out\n"));
     }
     found
+}
+
+/// Whether the system has Linux's /proc. If not, prints that `check` is left out.
+#[must_use]
+pub fn has_procfs(check: &str) -> bool {
+    let found = Path::new("/proc/self/task").exists();
+    if !found {
+        notify(&format!("left out, as there is no /proc: {check}\n"));
+    }
+    found
+}
+
+/// Writes to stderr directly, because the harness hides `eprintln!` in passing tests.
+fn notify(notice: &str) {
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), notice.as_bytes());
 }
 
 fn downloaded(file: &str) -> Option<PathBuf> {

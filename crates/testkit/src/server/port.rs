@@ -32,10 +32,19 @@ impl Port {
 
     /// Reserves a port and its cluster bus port.
     pub(crate) fn reserve_with_bus() -> io::Result<Self> {
+        Self::reserve_pair(Self::reserve)
+    }
+
+    fn reserve_pair(mut any_free: impl FnMut() -> io::Result<Self>) -> io::Result<Self> {
         for _ in 0..TRIES {
-            let mut port = Self::reserve()?;
-            let bus = port.number.checked_add(BUS_PORT_OFFSET).map(Self::reserve_number);
-            if let Some(Ok(mut bus)) = bus {
+            let free = any_free()?;
+            let pair = match free.number.checked_add(BUS_PORT_OFFSET) {
+                Some(above) => Self::reserve_number(above).map(|bus| (free, bus)),
+                // macOS hands out 49152 to 65535 in sequence, so the next tries have no room above
+                // them either.
+                None => Self::reserve_number(free.number - BUS_PORT_OFFSET).map(|it| (it, free)),
+            };
+            if let Ok((mut port, mut bus)) = pair {
                 port.kept.append(&mut bus.kept);
                 return Ok(port);
             }
@@ -83,4 +92,21 @@ impl Drop for Port {
 
 fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BUS_PORT_OFFSET, Port};
+
+    #[test]
+    fn node_gets_a_bus_port_wherever_the_sequence_of_macos_stands() {
+        for next in [49_152, 55_535, 55_536, 60_000, 65_535] {
+            let sequence = (next..=u16::MAX).chain(49_152..next);
+            let mut free = sequence.map(Port::reserve_number).filter(Result::is_ok);
+            let port = Port::reserve_pair(|| free.next().expect("a port is free"));
+            let port = port.unwrap_or_else(|error| panic!("from {next}: {error}"));
+            let bus = Port { number: port.number + BUS_PORT_OFFSET, kept: Vec::new() };
+            assert!(port.listen().is_ok() && bus.listen().is_ok(), "{port:?}");
+        }
+    }
 }

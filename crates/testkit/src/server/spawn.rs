@@ -134,16 +134,26 @@ fn log_tail(log: &Path) -> String {
     lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
 }
 
-/// A command whose process the kernel kills when the parent exits.
+/// Execs its arguments beside a watcher, which kills them within a second of the parent's exit.
+const WATCH_PARENT: &str = r#"
+(while kill -0 $$; do kill -0 $PPID || { kill -9 $$; exit; }; /bin/sleep 1; done) >/dev/null 2>&1 &
+exec "$@""#;
+
+/// A command whose process is killed when the parent exits.
 ///
 /// `Drop` is not enough, because it does not run in a killed test or for a server in a static.
 /// `setpriv` sets the parent-death signal and then execs the program, so the process id stays the
-/// same.
+/// same. Without `setpriv`, as on macOS, [`WATCH_PARENT`] does the job.
 pub(crate) fn bound_command(program: &Path) -> Command {
     static SETPRIV: LazyLock<Option<std::path::PathBuf>> =
         LazyLock::new(|| cfg!(target_os = "linux").then(|| on_path("setpriv")).flatten());
-    let Some(setpriv) = SETPRIV.as_ref() else {
+    if cfg!(windows) {
         return Command::new(program);
+    }
+    let Some(setpriv) = SETPRIV.as_ref() else {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", WATCH_PARENT, "sh"]).arg(program);
+        return command;
     };
     let mut command = Command::new(setpriv);
     command.args(["--pdeathsig", "KILL", "--"]).arg(program);
