@@ -64,6 +64,8 @@ pub struct Tally {
     pub scripts_of_1fc203ca: u64,
     /// The part of `old_scripts` that is of the release 0588b954.
     pub scripts_of_0588b954: u64,
+    /// The part of `old_scripts` that is of the release 835ba92d.
+    pub scripts_of_835ba92d: u64,
     /// In `FaultMix::Vanishing`, how often a grant passed over a waiter after its block time.
     pub overdue: u64,
     /// Locks acquired with `after_failover=grant_at_once`.
@@ -101,7 +103,7 @@ impl Tally {
         sum!(simulated, events, scripts, requests, external_acquisitions, external_renewals);
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
-        sum!(overdue, scripts_of_1fc203ca, scripts_of_0588b954);
+        sum!(overdue, scripts_of_1fc203ca, scripts_of_0588b954, scripts_of_835ba92d);
         sum!(planned, proved, old_scripts, unpaused_acquisitions, long_acquisitions, status_reads);
         sum!(shares, joined, downgrades, several_keys);
         sum!(computations, results, passed, invalidations, overtaken);

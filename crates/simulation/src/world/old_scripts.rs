@@ -102,8 +102,8 @@ fn settle_args(args: &[Vec<u8>]) -> Vec<Vec<u8>> {
     [&args[..3], &scope].concat()
 }
 
-/// The script `name` of the last release, with its includes.
-pub fn last_released(name: &str) -> String {
+/// The script `name` of the release 2.1.0, with its includes.
+pub fn script_of_2_1(name: &str) -> String {
     assemble(Release::V0588b954, name, true)
 }
 

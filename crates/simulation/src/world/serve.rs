@@ -130,6 +130,7 @@ impl World {
                 self.tally.old_scripts += 1;
                 self.tally.scripts_of_1fc203ca += u64::from(release == Release::V1fc203ca);
                 self.tally.scripts_of_0588b954 += u64::from(release == Release::V0588b954);
+                self.tally.scripts_of_835ba92d += u64::from(release == Release::V835ba92d);
                 self.servers[number].run_old(release, call)
             }
             None => self.servers[number].run(call),

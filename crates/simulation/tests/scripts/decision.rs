@@ -264,7 +264,7 @@ fn generate(rng: &mut Rng) -> State {
 #[test]
 fn generated_states_are_decided_as_in_2_1() {
     let mut machine = SimulatedServer::new();
-    let released = MORE_INFO.to_owned() + &redismutex_simulation::last_released("check_era.lua");
+    let released = MORE_INFO.to_owned() + &redismutex_simulation::script_of_2_1("check_era.lua");
     let (released, current) = (machine.load(&released), load_current(&mut machine));
     let states = std::env::var("STATES").map_or(20_000, |count| count.parse().unwrap());
     for seed in 0..states {
