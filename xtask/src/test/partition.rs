@@ -40,6 +40,10 @@ const RUST: &[(&str, &[&str])] = &[
     ("tools", &["look::", "released::"]),
 ];
 
+/// The test targets and modules that `cfg(target_os = "linux")` leaves empty on other systems.
+const LINUX_ONLY: &[&str] =
+    &["table", "stopping", "process_tree", "tools::top", "failovers::partitions"];
+
 /// The main files of `python/tests`.
 const PYTHON: &[&str] =
     &["test_asyncio.py", "test_holding.py", "test_lock.py", "test_released.py", "test_seed.py"];
@@ -87,12 +91,20 @@ impl Suite {
     }
 }
 
-/// Fails if an entry of [`RUST`] selects nothing, as after a module was renamed.
+/// Fails if an entry of [`RUST`] selects nothing, as after a module was renamed. Names the tests
+/// that do not apply to this system.
 pub(super) fn check(binaries: &[TestBinary]) -> Result {
-    let selects = |target, prefix, binary: &TestBinary| {
-        binary.tests.iter().any(|test| is_match(target, prefix, binary, test))
-    };
-    let is_stale = |&(target, prefix): &_| !binaries.iter().any(|it| selects(target, prefix, it));
+    let absent = if cfg!(target_os = "linux") { &[] } else { LINUX_ONLY };
+    if !absent.is_empty() {
+        println!("  left out, as they apply only to Linux: {}", absent.join(", "));
+    }
+    check_entries(absent, |target, prefix| {
+        binaries.iter().any(|it| it.tests.iter().any(|test| is_match(target, prefix, it, test)))
+    })
+}
+
+fn check_entries(absent: &[&str], selects: impl Fn(&str, &str) -> bool) -> Result {
+    let is_stale = |&(target, prefix): &_| !absent.contains(&target) && !selects(target, prefix);
     rust_prefixes().find(is_stale).map_or(Ok(()), |(target, prefix)| {
         Err(format!("no test of `{target}` begins with `{prefix}`: correct {}", file!()))
     })
@@ -104,4 +116,16 @@ fn rust_prefixes() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 fn is_match(target: &str, prefix: &str, binary: &TestBinary, test: &str) -> bool {
     binary.name == target && test.starts_with(prefix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LINUX_ONLY, check_entries};
+
+    #[test]
+    fn only_a_target_for_another_system_may_be_empty() {
+        assert_eq!(check_entries(LINUX_ONLY, |target, _| target != "table"), Ok(()));
+        assert!(check_entries(&[], |target, _| target != "table").is_err());
+        assert!(check_entries(LINUX_ONLY, |target, _| target != "tools").is_err());
+    }
 }
