@@ -36,7 +36,8 @@ fn wait_for_hint(subscriber: &Admin) {
 #[test]
 fn a_current_holder_finds_a_released_waiter_that_returns_below_the_bookmark() {
     for release in Release::since(Release::Vdbbe4cf) {
-        let (server, ticket) = (Server::start(), 1_000);
+        // The scripts compare a ticket with the time as text, so it needs as many digits.
+        let (server, ticket) = (Server::start(), 1_700_000_000_000_000);
         let mut guard = current_client(&server).acquire(KEY).unwrap();
         let mut shorten = || [LONG, SHORT].map(|lease| guard.extend(lease).unwrap());
         let _crowd = crowd_around(release, &server, ticket);
