@@ -118,6 +118,7 @@ redismutex.local_server()
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="other users have their own systemd")
+@linux
 def test_it_has_its_own_cgroup_where_systemd_gives_one(
     place: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -45,7 +45,7 @@ async def serve(reader, writer):
     await asyncio.gather(relay(reader, plain_writer), relay(plain_reader, writer))
 
 async def main():
-    async with await asyncio.start_server(serve, "0.0.0.0", port, ssl=context) as listening:
+    async with await asyncio.start_server(serve, "127.0.0.1", port, ssl=context) as listening:
         print("ready", flush=True)
         await listening.serve_forever()
 
@@ -161,9 +161,11 @@ def test_authority_that_is_not_trusted_is_refused(encrypted: Encrypted, key: str
 
 
 def test_name_in_the_certificate_is_checked_if_the_client_does(encrypted: Encrypted, key: str) -> None:
-    """By another address of this machine, which is not in the certificate."""
+    encrypted.end()
+    (encrypted.place / "other").write_text("subjectAltName=DNS:other.invalid\n")
+    encrypted.start(*SIGN.split(), "-extfile", "other", "-out", "server.pem")
     for checks in (True, False):
-        client = encrypted.client("127.0.0.2", **encrypted.files(), ssl_check_hostname=checks)
+        client = encrypted.client(**encrypted.files(), ssl_check_hostname=checks)
         mutex = RedisMutex(client, block_time=2, delay=0.1)
         assert mutex.transport == "native"
         if checks:

@@ -12,7 +12,7 @@ fn dashes_of_the_command_are_its_own() {
     assert_eq!(said(&["k", "echo", "-n", "--help", "-w"]), "--help -w");
     assert_eq!(said(&["k", "--", "echo", "-c", "--", "x"]), "-c -- x\n");
     assert_eq!(said(&["-w", patience(), "k", "printf", "%s|", "a b", "", "$HOME"]), "a b||$HOME|");
-    assert_eq!(said(&["k", "-c", "echo $((1 + 1)); echo -n x"]), "2\nx");
+    assert_eq!(said(&["k", "-c", "echo $((1 + 1)); printf x"]), "2\nx");
 }
 
 #[test]

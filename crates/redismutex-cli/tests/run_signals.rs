@@ -17,8 +17,12 @@ fn what_nohup_ignores_stays_ignored() {
 
 #[test]
 fn the_command_has_no_signal_blocked_or_ignored() {
+    if !redismutex_testkit::has_procfs("the signal masks of the command") {
+        return;
+    }
     let tool = Tool::start();
     let ended = tool.run(&["k", "grep", "-E", "^Sig(Blk|Ign)", "/proc/self/status"]);
+    assert_eq!(common::out(&ended).lines().count(), 2, "{}", err(&ended));
     for line in common::out(&ended).lines() {
         let mask = line.split_whitespace().nth(1).unwrap();
         // The C library keeps signals 32 and 33 for itself.

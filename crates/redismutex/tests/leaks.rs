@@ -10,7 +10,7 @@ mod support;
 
 use redismutex::{Error, RedisMutex, blocking};
 use redismutex_testkit::proxy::{Action, Direction, Rule};
-use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually};
+use redismutex_testkit::{LONG_LEASE, PATIENCE, Proxy, Server, eventually, has_procfs};
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -225,6 +225,9 @@ fn job_with_a_mutex_of_its_own_ends_at_its_time_limit() {
 
 #[test]
 fn process_has_two_threads_and_each_mutex_two_connections() {
+    if !has_procfs("the count of threads and connections") {
+        return;
+    }
     let _turn = my_turn();
     // Threads of the tests before end once everything has been given back.
     assert!(within(PATIENCE, || threads().is_empty()), "left: {:?}", threads());
@@ -285,5 +288,7 @@ fn guard_dropped_last_is_given_back_when_the_server_is_back() {
     });
     assert!(lost.wait_fired(PATIENCE));
     assert!(within(LONG_LEASE / 2, || !server.admin().exists("k")), "long before its lease ends");
-    assert!(within(PATIENCE, || threads().is_empty()), "left: {:?}", threads());
+    if has_procfs("the end of the thread that releases") {
+        assert!(within(PATIENCE, || threads().is_empty()), "left: {:?}", threads());
+    }
 }

@@ -93,7 +93,7 @@ fn a_server_that_stands_still_ends_every_command() {
         &["run", "k", "true"],
         &["run", "--nonblock", "k", "true"],
         &["once", "--every", "1h", "k", "true"],
-        &["hold", "--nonblock", "k"],
+        &["hold", "--pid", &std::process::id().to_string(), "--nonblock", "k"],
         &["release", "k", "--value", "token"],
     ];
     let start = |args: &&[&str]| {

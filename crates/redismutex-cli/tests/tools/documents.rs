@@ -4,9 +4,12 @@
 
 use crate::common::limits::patience;
 use crate::common::{Came, call};
-use redismutex_testkit::{Cluster, Flavor, Server};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use redismutex_testkit::{Cluster, Flavor, PATIENCE, Server};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use yaml_rust2::{Yaml, YamlLoader};
@@ -165,10 +168,11 @@ impl Reader {
             reader.add_program(&format!("bin/{name}"), "exit 0");
         }
         reader.add_program("bin/git", "mkdir redismutex");
-        // These do not end by themselves.
+        // These do not end by themselves. If one does, `kill` fails.
         let program = env!("CARGO_BIN_EXE_redismutex");
         let text = format!(
-            "case \"$1 $2\" in exporter* | top* | 'once --repeat') timeout 1 {program} \"$@\"; [ $? = 124 ] ;;
+            "case \"$1 $2\" in exporter* | top* | 'once --repeat')
+             {program} \"$@\" & sleep 1; kill $! && wait ;;
              *) exec {program} \"$@\" ;; esac"
         );
         reader.add_program("bin/redismutex", &text);
@@ -197,6 +201,10 @@ impl Reader {
             rest = &after[end.unwrap_or(after.len())..];
         }
         text += rest;
+        let finds_shell = text.contains("redismutex hold ") && !text.contains("--pid");
+        if finds_shell && !redismutex_testkit::has_procfs("`hold` without `--pid`") {
+            text = text.replace("redismutex hold ", "redismutex hold --pid $$ ");
+        }
         let text = text.replace("/usr/local/bin/", "bin/").replace(" /", " ./");
         text.replace("0.0.0.0:9797", "127.0.0.1:0")
     }
@@ -211,9 +219,10 @@ impl Reader {
         self.server.admin().flush_all();
         fs::write(self.file("github"), "").unwrap();
         let path = std::env::var("PATH").unwrap();
-        let mut shell = Command::new("timeout");
+        let mut shell = Command::new("sh");
         shell
-            .args([patience(), "sh", "-ec", &script])
+            .args(["-ec", &script])
+            .process_group(0)
             .current_dir(self.home.path())
             .stdin(Stdio::null());
         shell
@@ -223,7 +232,15 @@ impl Reader {
             .env("REDISMUTEX_URL", self.server.url())
             .env("REDISMUTEX_LOCAL_DIR", self.file("local"))
             .env_remove("REDIS_URL");
-        shell.output().unwrap().into()
+        let shell = shell.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let group = Pid::from_raw(shell.id().try_into().unwrap());
+        let (sender, ended) = std::sync::mpsc::channel();
+        std::thread::spawn(move || sender.send(shell.wait_with_output().unwrap()));
+        let output = ended.recv_timeout(PATIENCE).or_else(|_| {
+            let _ = killpg(group, Signal::SIGTERM);
+            ended.recv()
+        });
+        output.unwrap().into()
     }
 }
 

@@ -95,7 +95,7 @@ fn error_of_a_server_is_escaped_and_cut_in_every_subcommand() {
         &["doctor"],
         &["run", "-n", "k", "true"],
         &["once", "--every", "1h", "k", "true"],
-        &["hold", "-n", "k"],
+        &["hold", "--pid", &std::process::id().to_string(), "-n", "k"],
     ];
     for args in calls {
         let came = call(&proxy.url(), args);

@@ -163,7 +163,8 @@ fn completions_are_what_their_shell_can_read() {
 
 /// The words that bash offers for the last of `line`.
 fn offered(url: &str, line: &str) -> Vec<String> {
-    let words = "source <(redismutex completions bash)
+    // The bash 3.2 of macOS cannot `source` a pipe.
+    let words = "eval \"$(redismutex completions bash)\"
         COMP_LINE=$1 COMP_POINT=${#1}
         # As readline does: a colon ends a word, too.
         read -ra COMP_WORDS <<<\"${1//:/ : }\"

@@ -16,12 +16,13 @@ pub(crate) struct Census {
 
 impl Census {
     pub(crate) fn take(admin: &Admin) -> Self {
+        let has_procfs = redismutex_testkit::has_procfs("the counts of threads and of memory");
         Self {
-            threads: threads(),
-            descriptors: entries("/proc/self/fd"),
+            threads: if has_procfs { threads() } else { 0 },
+            descriptors: entries("/dev/fd"),
             connections: admin.client_count(),
             server_memory: admin.used_memory(),
-            resident_kib: resident_kib(),
+            resident_kib: if has_procfs { resident_kib() } else { 0 },
         }
     }
 
