@@ -1,6 +1,7 @@
 //! What may go to another thread. This holds if it compiles; there is nothing to run.
 
 #![cfg(all(feature = "blocking", feature = "tokio"))]
+#![allow(dead_code, reason = "compiling it is the test")]
 
 use redismutex::{
     Builder, Cause, DowngradeError, Error, Fence, Guard, Holder, Inspection, Key, LastRun, Lease,
@@ -38,7 +39,6 @@ const _: () = {
 };
 
 /// An executor with several threads moves futures between them.
-#[allow(dead_code, reason = "compiling it is the test")]
 fn futures_are_sent(mutex: &RedisMutex, mut guard: Guard, turn: Turn) {
     is_sent(mutex.acquire("key"));
     is_sent(mutex.try_acquire("key"));
@@ -53,7 +53,6 @@ fn futures_are_sent(mutex: &RedisMutex, mut guard: Guard, turn: Turn) {
     is_sent(turn.finish(0));
 }
 
-#[allow(dead_code, reason = "compiling it is the test")]
 fn futures_of_several_keys_and_downgrades_are_sent(
     mutex: &RedisMutex,
     mut all: MultiGuard,

@@ -40,7 +40,7 @@ fn keys_that_are_no_text_are_told_apart() {
     let server = Server::start();
     let admin = server.admin();
     for key in [&b"job:\xfe"[..], b"job:\xff"] {
-        admin.cmd(&[b"SET", key, b"token"]);
+        admin.cmd(&[b"SET".as_slice(), key, b"token"]);
     }
     let listed = call(&server.url(), &["ls", "job:*"]).out;
     assert!(listed.contains(r"job:\xfe") && listed.contains(r"job:\xff"), "{listed}");

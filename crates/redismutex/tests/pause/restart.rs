@@ -222,7 +222,7 @@ fn newcomer_asks_a_server_that_restarted_twice_within_a_second() {
     let server = Server::start();
     let now_us = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
     let record = format!("{:040x} {now_us} {now_us} 60000 1", 1);
-    server.admin().cmd(&[b"SET", ERA, record.as_bytes()]);
+    server.admin().cmd(&[b"SET".as_slice(), ERA, record.as_bytes()]);
     let tried = connect(&server).try_acquire("key");
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "{tried:?}");
 }
@@ -254,7 +254,7 @@ fn newcomer_asks_a_server_that_was_loading_when_it_connected() {
     let server = Server::start();
     let now_us = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
     let record = format!("{:040x} {now_us} {now_us} 60000 1", 1);
-    server.admin().cmd(&[b"SET", ERA, record.as_bytes()]);
+    server.admin().cmd(&[b"SET".as_slice(), ERA, record.as_bytes()]);
     let proxy = Proxy::start(server.address());
     let loading = Action::Refuse("LOADING Redis is loading the dataset in memory");
     proxy.rule(Rule::when(Matcher::command("GET")).first(1).then(loading));
@@ -330,12 +330,13 @@ fn pauses_a_late_client(server: &Server) -> bool {
     let mutex = connect_with(server.url(), Duration::from_secs(2));
     drop(mutex.try_acquire("key"));
     // Without a sign of a promotion, the client writes no record.
-    let Some(record) = server.admin().cmd(&[b"GET", ERA]).text() else { return false };
+    let Some(record) = server.admin().cmd(&[b"GET".as_slice(), ERA]).text() else { return false };
     let over_us: u128 = record.split(' ').nth(1).unwrap().parse().unwrap();
     // Redis 6 has no PEXPIRETIME. The record expires 30 days after it was written.
     let expiry = b"local now = redis.call('TIME')
         return now[1] * 1000 + now[2] / 1000 + redis.call('PTTL', KEYS[1])";
-    let expiry_ms = server.admin().cmd(&[b"EVAL", &expiry[..], b"1", ERA]).int().unwrap() as u128;
+    let expiry_ms =
+        server.admin().cmd(&[b"EVAL".as_slice(), &expiry[..], b"1", ERA]).int().unwrap() as u128;
     over_us / 1000 > expiry_ms - 30 * 24 * 3600 * 1000 + 1000
 }
 

@@ -118,7 +118,12 @@ fn standby_is_not_held_up_by_dead_ones_before_it(kind: Kind) {
     for id in 0..60 {
         let channel = format!("redismutex:{id:016x}");
         let dead = waiter_entry(LEASE, Ok(&channel), id, "token", "dead");
-        bench.admin.cmd(&[b"ZADD", &b"redismutex:{k}:queue"[..], id.to_string().as_bytes(), &dead]);
+        bench.admin.cmd(&[
+            b"ZADD".as_slice(),
+            &b"redismutex:{k}:queue"[..],
+            id.to_string().as_bytes(),
+            &dead,
+        ]);
     }
     let begun = Instant::now();
     let (guard, _) = bench.direct().acquiring("k").guard_after(begun);

@@ -26,7 +26,7 @@ fn paused_server() -> Server {
     let server = Server::start();
     let now_us = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros();
     let record = format!("{} {} {now_us} 60000 1", server.history(), now_us + 60_000_000);
-    server.admin().cmd(&[b"SET", ERA, record.as_bytes()]);
+    server.admin().cmd(&[b"SET".as_slice(), ERA, record.as_bytes()]);
     server
 }
 

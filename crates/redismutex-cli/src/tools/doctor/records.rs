@@ -24,7 +24,8 @@ pub(super) fn examine(server: &Server) -> Option<Finding> {
     let (mut count, mut bytes) = (0, 0);
     if let Some(name) = records.first() {
         let keys = usize::try_from(server.command(&["DBSIZE"]).ok()?.int()?).ok()?;
-        let value = string_of(&server.command(&[b"GET", *name]).ok()?).unwrap_or_default();
+        let value =
+            string_of(&server.command(&[b"GET".as_slice(), *name]).ok()?).unwrap_or_default();
         count = keys * records.len() / sample.len();
         bytes = count * (name.len() + value.len() + OVERHEAD_BYTES);
     }

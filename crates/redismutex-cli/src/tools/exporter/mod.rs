@@ -54,12 +54,11 @@ fn scan_forever(mut finder: LockFinder, delay: Duration, metrics: &Mutex<Metrics
         let scanned = probe(&finder.mutex).inspect_err(|_| failed_scans = 0).and_then(|()| {
             // Report `up 1` during the scan, unless the last two scans failed: a flapping `up`
             // would keep resetting the timer of an alert.
-            if let mut metrics = lock(metrics)
-                && metrics.status == ScanStatus::Down
-                && failed_scans < 2
-            {
+            let mut metrics = lock(metrics);
+            if metrics.status == ScanStatus::Down && failed_scans < 2 {
                 metrics.status = ScanStatus::Scanning;
             }
+            drop(metrics);
             finder.locks_and_runs().inspect_err(|_| failed_scans = failed_scans.saturating_add(1))
         });
         match scanned {
