@@ -27,7 +27,7 @@ jobs:
           - {target: aarch64-apple-darwin, os: macos-15}
     runs-on: ${{ matrix.os }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - if: runner.os == 'Linux'
         run: sudo apt-get update && sudo apt-get install --yes musl-tools
       - run: rustup target add ${{ matrix.target }}
@@ -45,7 +45,7 @@ jobs:
           docker run --rm -v "$PWD:/package:ro" debian:bookworm-slim \
             sh -c 'dpkg -i /package/*.deb && redismutex --version'
           docker run --rm redismutex --version
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: |
@@ -61,7 +61,7 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           path: dist
           merge-multiple: true

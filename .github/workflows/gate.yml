@@ -21,8 +21,8 @@ jobs:
         os: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
     runs-on: ${{ matrix.os }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
       - uses: Swatinem/rust-cache@v2
@@ -33,19 +33,20 @@ jobs:
       - if: runner.os == 'macOS'
         run: brew install valkey && env -u CI .ci/run
 
-  # The oldest Rust that `rust-version` promises.
-  oldest-rust:
+  # Other Pythons, ARM under qemu, and the lint for a Mac. Ubuntu keeps user namespaces for root.
+  platforms:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - uses: Swatinem/rust-cache@v2
-      - run: cargo xtask msrv
+      - run: sudo apt-get update
+      - run: sudo -E env "PATH=$PATH" cargo xtask platforms
 
   # The lowest versions that we declare, in an application with a TLS connection of its own.
   lowest-versions:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - uses: Swatinem/rust-cache@v2
       - run: sudo apt-get update && sudo apt-get install -y redis-server
       - run: cargo xtask lowest
@@ -54,7 +55,7 @@ jobs:
   pure-core:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - uses: Swatinem/rust-cache@v2
       - run: cargo xtask wasm
 
@@ -65,8 +66,8 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
       - uses: Swatinem/rust-cache@v2
@@ -84,7 +85,7 @@ jobs:
   wine:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - uses: Swatinem/rust-cache@v2
       - run: sudo apt-get update
       - run: sudo apt-get install --yes gcc-mingw-w64-x86-64-posix redis-server wine wine64
@@ -95,7 +96,7 @@ jobs:
   packages:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - uses: Swatinem/rust-cache@v2
       - run: cargo xtask release
 
@@ -103,14 +104,14 @@ jobs:
   dependencies:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - uses: EmbarkStudios/cargo-deny-action@v2
 
   # Checks the API against the last release.
   api:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0
       - id: last

@@ -34,7 +34,7 @@ jobs:
     env:
       TARGET: ${{ matrix.arch }}-unknown-linux-${{ matrix.libc == 'manylinux_2_28' && 'gnu' || 'musl' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       # The action runs maturin without python/backend, so these two steps do the backend's work.
       - name: Build the command line
         uses: PyO3/maturin-action@v1
@@ -64,7 +64,7 @@ jobs:
             python3.14t -W error -c "import redis, redismutex; print(redismutex.__version__)"
             python3.14t -m redismutex --version
           '
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: wheels-${{ matrix.libc }}-${{ matrix.arch }}
           path: dist
@@ -74,11 +74,11 @@ jobs:
     needs: linux
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
         with:
           python-version: 3.14t
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           name: wheels-manylinux_2_28-x86_64
           path: dist
@@ -99,8 +99,8 @@ jobs:
     env:
       MACOSX_DEPLOYMENT_TARGET: ${{ matrix.arch == 'x86_64' && '10.12' || '11.0' }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
         with:
           # The last one is `python`.
           python-version: |
@@ -122,7 +122,7 @@ jobs:
           pip install dist/redismutex-*-abi3-*.whl
           python -c "import redis, redismutex; print(redismutex.__version__)"
           python -m redismutex --version
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: wheels-macos-${{ matrix.arch }}
           path: dist
@@ -134,8 +134,8 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
       - run: pip wheel --no-deps . -w dist
@@ -143,7 +143,7 @@ jobs:
         run: |
           pip install dist/redismutex-*-abi3-*.whl
           python -I -c "import redis, redismutex; print(redismutex.__version__)"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: wheels-windows-x86_64
           path: dist
@@ -151,12 +151,12 @@ jobs:
   source:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - uses: PyO3/maturin-action@v1
         with:
           command: sdist
           args: --out dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: wheels-source
           path: dist
@@ -170,7 +170,7 @@ jobs:
       # PyPI trusts this workflow: there is no password to keep.
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           pattern: wheels-*
           path: dist

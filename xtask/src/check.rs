@@ -7,7 +7,7 @@ pub(crate) mod tree;
 use std::fs;
 use std::path::Path;
 
-use crate::run::{self, Result, WORKSPACE, cargo, on_path, program, root};
+use crate::run::{self, Result, WORKSPACE, cargo, root};
 use crate::site;
 
 /// Runs all checks, the quickest first.
@@ -18,7 +18,8 @@ pub(crate) fn command() -> Result {
     run_cargo("fmt --all --check")?;
     println!("  files in the packages");
     packages::check()?;
-    check_dependencies()?;
+    println!("  features of the library in the wheel");
+    packages::check_wheel_features()?;
     let lints = [
         format!("{WORKSPACE} --features redismutex-cli/pictures,xtask/servers --all-targets"),
         "-p redismutex-python".to_owned(),
@@ -38,18 +39,6 @@ pub(crate) fn command() -> Result {
 fn run_cargo(line: &str) -> Result {
     println!("  cargo {line}");
     run::run(cargo().args(line.split(' ')).env("RUSTDOCFLAGS", "-D warnings"))
-}
-
-/// Checks the licences and sources of the dependencies. Security advisories change daily, so only
-/// the GitHub workflow checks those.
-fn check_dependencies() -> Result {
-    if on_path("cargo-deny").is_none() {
-        println!("  left out: licences of the dependencies (cargo install cargo-deny)");
-        return Ok(());
-    }
-    println!("  licences of the dependencies");
-    run::quietly(program("cargo-deny").args(["--offline", "check", "bans", "licenses", "sources"]))
-        .map(drop)
 }
 
 fn check_files() -> Result {

@@ -88,16 +88,20 @@ pub(crate) fn command(options: &Options) -> Result {
     let _lock = FileLock::wait(&dir.join(".lock"), || {
         println!("waiting for another demo to end");
     })?;
-    let worker = match &options.worker {
-        Some(worker) => worker.clone(),
-        None => workers::build(WORKER, &["--example", "demo_worker"])?,
+    let worker = || match &options.worker {
+        Some(worker) => Ok(worker.clone()),
+        None => workers::build(WORKER, &["--example", "demo_worker"]),
     };
+    // The server comes first, so that a missing one is reported before a minute of compiling.
     let history = match options.topology {
         None => {
             let server = Server::of(options.url.as_deref())?;
-            contend(options, &server.url, &server.about, &worker, &dir)?
+            contend(options, &server.url, &server.about, &worker()?, &dir)?
         }
-        Some(topology) => contend_through_a_failover(options, topology, &worker, &dir)?,
+        Some(topology) => {
+            server::find()?;
+            contend_through_a_failover(options, topology, &worker()?, &dir)?
+        }
     };
     if let Some(file) = &options.picture {
         let plain = OutputStyle { colours: false, width: 100 };

@@ -7,8 +7,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use crate::run::{self, Result, root};
-use sandbox::{RUN, expect_lock};
-pub(crate) use sandbox::{Sandbox, artifact};
+pub(crate) use sandbox::{PYTHON_LOCK, RUN, Sandbox, artifact, expect_lock};
 
 const CRATE_MAIN: &str = r#"
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -11,9 +11,9 @@ mod image;
 mod installs;
 mod lowest;
 mod matrix;
-mod msrv;
 mod package;
 mod pictures;
+mod platforms;
 mod python;
 mod release;
 mod run;
@@ -22,6 +22,7 @@ mod site;
 mod slow;
 mod stops;
 mod test;
+mod toolchain;
 mod windows;
 
 use std::path::PathBuf;
@@ -47,11 +48,12 @@ cargo xtask <command>
     --only STEP             one step: rust, wheel, python
     --matrix                instead: every topology on every server version, in a table
   ci                      the rest of the gate; as root, it installs Debian's tools for the tests
-    --only STEP             one step: rust, chaos, demo, python, lint, check, doc
+    --only STEP             one step: rust, chaos, demo, python, lint, check, doc, oldest-rust
   stress                  repeat `test` beside two busy loops, with stops of 3 s at random
     --rounds N              that many times (default 5)
   check                   format, clippy, docs, import direction
-  msrv                    build the published crates with their minimum Rust version
+  platforms               lint for a Mac, test other Pythons, lock on ARM, lint the workflows
+    --only STEP             workflows, mac, oldest-python, newest-python, free-threaded or arm
   lowest                  an application with our lowest dependencies, and TLS with each provider
   wasm                    build the core for WebAssembly: no sockets, threads or clocks
   windows                 check and lint for Windows, then test under Wine against Linux servers
@@ -137,9 +139,12 @@ fn parse(command: &str, args: &mut Arguments) -> Result<Box<dyn FnOnce() -> Resu
             Box::new(move || test::stress(rounds))
         }
         "check" => Box::new(check::command),
-        "msrv" => Box::new(msrv::command),
+        "platforms" => {
+            let only = option::<String>(args, "--only")?;
+            Box::new(move || platforms::command(only.as_deref()))
+        }
         "lowest" => Box::new(lowest::command),
-        "wasm" => Box::new(msrv::wasm),
+        "wasm" => Box::new(platforms::wasm),
         "windows" => {
             let only = option::<String>(args, "--only")?;
             Box::new(move || windows::command(only.as_deref()))

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
 use crate::installs::artifact;
-use crate::run::{self, Result, WORKSPACE, cargo, on_path, program, root};
+use crate::run::{self, Result, WORKSPACE, cargo, program, root};
 use crate::test::Suite;
 
 /// Linters and type checks, run at the workspace's root with the environment's programs.
@@ -26,9 +27,6 @@ const BUILD: &str = "pip wheel --quiet --disable-pip-version-check --no-build-is
                      --wheel-dir target/wheels .";
 const BUILD_ARGS: &str = "--profile dev --compression-method stored";
 
-/// Python compiles the modules that it imports, which are few of those installed.
-const PIP_INSTALL: &str = "pip install --quiet --disable-pip-version-check --no-compile";
-
 /// Older versions of redis-py, and the tests that must pass with each.
 const OLDER_CLIENTS: &[&str] = &["redis==3.5.3", "redis==5.3.1"];
 const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/test_holding.py \
@@ -38,6 +36,22 @@ const WITH_OLDER: &str = "pytest -q -n 6 python/tests/test_seed.py python/tests/
 /// An unsupported APScheduler, and the test of the error message for it.
 const APSCHEDULER_4: &str = "apscheduler==4.0.0a6";
 const WITH_APSCHEDULER_4: &str = "pytest -q python/tests/test_apscheduler_version.py";
+
+/// Fails with the remedy if `python3` cannot run the tests of `suite`.
+pub(crate) fn check_interpreter(suite: Suite) -> Result {
+    // The frameworks that `ci` tests have dropped the oldest Pythons that the package supports.
+    let needed = if suite == Suite::Main { 9 } else { 11 };
+    let python = |code| run::quietly(program("python3").args(["-c", code]));
+    let found = match python("import sys; print(sys.version_info.minor, end='')") {
+        Ok(minor) if minor.parse().is_ok_and(|minor: u32| minor >= needed) => {
+            let remedy = "python3 has no venv. This installs it: sudo apt-get install python3-venv";
+            return python("import ensurepip, venv").map(drop).map_err(|_| remedy.to_owned());
+        }
+        Ok(minor) => format!("python3 is 3.{minor}"),
+        Err(_) => "no python3 runs".to_owned(),
+    };
+    Err(format!("{found}. Put Python 3.{needed} or newer first on the PATH"))
+}
 
 /// Creates the environment, with the packages that `suite` needs.
 pub(crate) fn prepare(suite: Suite) -> Result {
@@ -67,12 +81,8 @@ pub(crate) fn other_tests() -> Result {
     OLDER_CLIENTS.iter().try_for_each(|client| venv.test_with(&[client], WITH_OLDER))
 }
 
-fn suite_command(suite: Suite) -> Result<std::process::Command> {
-    let mut pytest = Venv::with_package(suite)?.command("pytest -q -rs --dist worksteal -n");
-    // There are more workers than cores, because the tests mostly wait.
-    pytest.arg(if suite == Suite::Main { "3" } else { "6" }).args(suite.pytest_files());
-    suite.choose_server(&mut pytest)?;
-    Ok(pytest)
+fn suite_command(suite: Suite) -> Result<Command> {
+    Venv::with_package(suite)?.suite_command(suite)
 }
 
 pub(crate) fn check() -> Result {
@@ -96,7 +106,7 @@ pub(crate) fn scoreboard() -> Result {
     run::run(scoreboard.env("HOLD_RSLOCK", holder))
 }
 
-/// The Python environment in `target/venv`.
+/// A virtual environment. The gate's is `target/venv`.
 pub(crate) struct Venv(PathBuf);
 
 impl Venv {
@@ -104,27 +114,43 @@ impl Venv {
     pub(crate) fn with_package(suite: Suite) -> Result<Self> {
         static INSTALLED: OnceLock<Result> = OnceLock::new();
         let venv = Self::with_requirements(suite)?;
-        INSTALLED.get_or_init(|| venv.install_wheel(&venv.build_wheel()?)).clone()?;
+        INSTALLED.get_or_init(|| venv.install_package()).clone()?;
         Ok(venv)
     }
 
     fn with_requirements(suite: Suite) -> Result<Self> {
         static INSTALLING: Mutex<()> = Mutex::new(());
         let _turn = INSTALLING.lock().expect("no step panics");
-        let venv = Self::create()?;
+        check_interpreter(suite)?;
+        let venv = Self::create(Path::new("python3"), root().join("target/venv"))?;
         venv.install_requirements(suite)?;
         Ok(venv)
     }
 
-    /// Creates the environment, unless it exists.
-    fn create() -> Result<Self> {
-        let venv = Self(root().join("target/venv"));
-        if !venv.0.join("bin/pip").exists() {
-            println!("  making target/venv");
-            run::quietly(program("python3").args(["-m", "venv", "--clear"]).arg(&venv.0))
-                .map_err(no_venv)?;
+    /// Creates the environment, unless `directory` has one of the same version as `python`.
+    pub(crate) fn create(python: &Path, directory: PathBuf) -> Result<Self> {
+        let version = |python: &Path| run::quietly(program(python).arg("-VV"));
+        let (wanted, bin) = (version(python)?, directory.join("bin"));
+        if !bin.join("pip").exists() || version(&bin.join("python")).as_ref() != Ok(&wanted) {
+            print!("  making an environment of {wanted}");
+            run::quietly(program(python).args(["-m", "venv", "--clear"]).arg(&directory))?;
         }
-        Ok(venv)
+        Ok(Self(directory))
+    }
+
+    /// Builds the package for this environment's Python, and runs the main tests.
+    pub(crate) fn install_and_test(&self) -> Result {
+        self.install_requirements(Suite::Main)?;
+        self.install_package()?;
+        pytest(&mut self.suite_command(Suite::Main)?, false)
+    }
+
+    fn suite_command(&self, suite: Suite) -> Result<Command> {
+        let mut pytest = self.command("pytest -q -rs --dist worksteal -n");
+        // There are more workers than cores, because the tests mostly wait.
+        pytest.arg(if suite == Suite::Main { "3" } else { "6" }).args(suite.pytest_files());
+        suite.choose_server(&mut pytest)?;
+        Ok(pytest)
     }
 
     fn install_requirements(&self, suite: Suite) -> Result {
@@ -138,25 +164,37 @@ impl Venv {
         if wanted.iter().all(|wanted| installed.lines().any(|line| line == *wanted)) {
             return Ok(());
         }
-        println!("  installing {} packages", wanted.len());
-        run::run(self.command(PIP_INSTALL).args(&wanted))?;
+        println!("  installing the packages that the tests need");
+        run::run(self.pip_install().args(&wanted))?;
         run::write(&stamp, wanted.join("\n"))
     }
 
-    fn build_wheel(&self) -> Result<PathBuf> {
+    /// Builds the wheel with more `maturin_args`. `configure` may change pip's environment.
+    pub(crate) fn build_wheel(
+        &self,
+        maturin_args: &str,
+        configure: impl FnOnce(&mut Command),
+    ) -> Result<PathBuf> {
         let wheels = root().join("target/wheels");
         // Delete old wheels, so that none is mistaken for the new one.
         let _ = fs::remove_dir_all(&wheels);
         let mut build = self.command(BUILD);
-        build.env("MATURIN_PEP517_ARGS", BUILD_ARGS);
+        configure(build.env("MATURIN_PEP517_ARGS", format!("{BUILD_ARGS} {maturin_args}")));
         println!("  building the wheel");
-        run::run(build.env("REDISMUTEX_WHEEL_PROGRAM", tested_program()?))?;
+        run::run(&mut build)?;
         artifact(&wheels, "whl")
     }
 
-    fn install_wheel(&self, wheel: &Path) -> Result {
+    fn install_package(&self) -> Result {
+        let program = tested_program()?;
+        let wheel = self.build_wheel("", |pip| _ = pip.env("REDISMUTEX_WHEEL_PROGRAM", program))?;
         println!("  installing {}", wheel.file_name().unwrap_or_default().display());
-        run::run(self.command(PIP_INSTALL).args(["--force-reinstall", "--no-deps"]).arg(wheel))
+        run::run(self.pip_install().args(["--force-reinstall", "--no-deps"]).arg(wheel))
+    }
+
+    /// Python compiles the modules that it imports, which are few of those installed.
+    pub(crate) fn pip_install(&self) -> Command {
+        self.command("pip install --quiet --disable-pip-version-check --no-compile")
     }
 
     fn run(&self, line: &str) -> Result {
@@ -168,30 +206,27 @@ impl Venv {
     pub(crate) fn test_with(&self, packages: &[&str], line: &str) -> Result {
         let place = root().join("target/clients").join(packages.join("+"));
         if !place.exists() {
-            run::run(self.command(PIP_INSTALL).arg("--target").arg(&place).args(packages))?;
+            run::run(self.pip_install().arg("--target").arg(&place).args(packages))?;
         }
         println!("  {line}, with {}", packages.join(", "));
         pytest(self.command(line).env("PYTHONPATH", &place), false)
     }
 
     /// The command `line`, with the environment activated for maturin and for subprocesses.
-    pub(crate) fn command(&self, line: &str) -> std::process::Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let (bin, mut words) = (self.0.join("bin"), line.split_whitespace());
         let mut command = program(bin.join(words.next().unwrap_or_default()));
-        command.args(words);
-        let old = run::search_path();
-        let path = std::env::join_paths([bin].into_iter().chain(std::env::split_paths(&old)));
+        run::prepend_to_path(command.args(words), &bin);
         command
             .env("VIRTUAL_ENV", &self.0)
-            .env("PATH", path.unwrap_or(old))
             .env_remove("PYTHONHOME")
-            // `PIP_INSTALL` compiles nothing, so without a cache each process would.
+            // `pip_install` compiles nothing, so without a cache each process would.
             .env_remove("PYTHONDONTWRITEBYTECODE");
         command
     }
 }
 
-fn pytest(command: &mut std::process::Command, with_stops: bool) -> Result {
+fn pytest(command: &mut Command, with_stops: bool) -> Result {
     let (outcome, text) = run::tests("python", command, with_stops)?;
     print!("{text}");
     outcome
@@ -204,11 +239,4 @@ fn tested_program() -> Result<PathBuf> {
     build.args(["test", "--quiet", "--no-run", "--test", "table"]).args(WORKSPACE.split(' '));
     run::run(&mut build)?;
     Ok(run::built()?.join("debug/redismutex"))
-}
-
-fn no_venv(why: String) -> String {
-    if on_path("python3").is_none() {
-        return "there is no python3 on PATH".to_owned();
-    }
-    format!("{why}; if python3 has no venv: sudo apt-get install python3-venv")
 }

@@ -6,7 +6,9 @@ use crate::run::{self, Result, cargo, on_path, root};
 
 /// Zig links against glibc 2.28, whatever this system has. maturin fails if the extension module or
 /// the program breaks the manylinux policy.
-const MANYLINUX: &str = "--locked --zig --compatibility manylinux_2_28 --auditwheel check";
+pub(crate) const MANYLINUX: &str =
+    "--locked --zig --compatibility manylinux_2_28 --auditwheel check";
+pub(crate) const MANYLINUX_TOOLS: &[&str] = &["maturin==1.16.0", "ziglang==0.17.1"];
 
 pub(crate) fn command() -> Result {
     // All crates go in one call, so that Cargo builds each against the packaged form of the others.
@@ -23,7 +25,7 @@ pub(crate) fn command() -> Result {
 pub(crate) fn wheel() -> Result {
     let (sandbox, dist) = (Sandbox::new("release")?, root().join("target/dist"));
     let _ = std::fs::remove_dir_all(&dist);
-    sandbox.add_tools(&["maturin==1.16.0", "ziglang==0.17.1"])?;
+    sandbox.add_tools(MANYLINUX_TOOLS)?;
     let mut build = sandbox.tool("pyproject-build");
     build.args(["--no-isolation", "--sdist", "--wheel", "-o"]).arg(&dist);
     if cfg!(all(target_os = "linux", target_env = "gnu")) {

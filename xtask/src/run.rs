@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc;
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, UNIX_EPOCH};
 
 use crate::stops;
 
@@ -42,6 +42,16 @@ pub(crate) fn select<T: Copy>(steps: &[(&str, T)], only: Option<&str>) -> Result
         return Err(format!("--only takes one of: {}", names.join(", ")));
     }
     Ok(selected)
+}
+
+/// Prints how the step `name` ended, so that a failure shows while other steps still run.
+pub(crate) fn report_step(name: &str, start: Instant, outcome: Result) -> Result {
+    let seconds = start.elapsed().as_secs();
+    match &outcome {
+        Ok(()) => println!("{name}: ok, {seconds} s"),
+        Err(error) => println!("{name}: FAILED, {seconds} s: {error}"),
+    }
+    outcome.map_err(|error| format!("{name} FAILED: {error}"))
 }
 
 pub(crate) fn root() -> PathBuf {
@@ -188,6 +198,13 @@ pub(crate) fn search_path() -> OsString {
         path.push(root().join(UNPACKED).join(dir));
     }
     path
+}
+
+pub(crate) fn prepend_to_path(command: &mut Command, directory: &Path) {
+    let old = command.get_envs().find(|(name, _)| *name == "PATH").and_then(|(_, value)| value);
+    let mut path = directory.as_os_str().to_owned();
+    path.extend([":".into(), old.map_or_else(search_path, OsStr::to_owned)]);
+    command.env("PATH", path);
 }
 
 pub(crate) fn on_path(name: &str) -> Option<PathBuf> {

@@ -7,9 +7,9 @@ mod system;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-pub(crate) use conda::{Flavor, install_package, with_pip as python_with_pip};
+pub(crate) use conda::{Flavor, fetch_tools, install_package, with_pip as python_with_pip};
 pub(crate) use lock::FileLock;
-pub(crate) use system::{INSTALL, install_tools, on_path};
+pub(crate) use system::{INSTALL, install_tools, on_path, unpack};
 
 use crate::run::{self, Result, root};
 
@@ -27,7 +27,8 @@ pub(crate) fn main_server() -> Result<PathBuf> {
             println!("  Valkey is not available: {why}");
             on_path().ok_or_else(no_server)
         })?;
-        println!("  {}", version(&server)?);
+        let remedy = |why| format!("{why}. Set {VARIABLE} to a server program that runs here");
+        println!("  {}", version(&server).map_err(remedy)?);
         Ok(server)
     };
     SERVER.get_or_init(choose).clone()

@@ -15,7 +15,7 @@ pub(crate) use partition::Suite;
 pub(crate) use stress::command as stress;
 
 use crate::run::{self, Result, WORKSPACE, cargo};
-use crate::{check, demo, python, servers, site, slow};
+use crate::{check, demo, python, servers, site, slow, toolchain};
 use binaries::{Batch, TestBinary};
 
 struct Step {
@@ -29,10 +29,7 @@ type Lanes = [&'static [Step]; 2];
 
 const PREPARE_TEST: Lanes = [
     &[Step { name: "build", about: "compile the main tests", run: || build(Suite::Main) }],
-    &[
-        Step { name: "server", about: "fetch Valkey", run: || servers::main_server().map(drop) },
-        Step { name: "venv", about: "install pytest", run: || python::prepare(Suite::Main) },
-    ],
+    &[Step { name: "venv", about: "install pytest", run: || python::prepare(Suite::Main) }],
 ];
 
 const TEST: Lanes = [
@@ -79,6 +76,11 @@ const CI: Lanes = [
             run: check::command,
         },
         Step { name: "doc", about: "examples in the documentation, and its site", run: documents },
+        Step {
+            name: "oldest-rust",
+            about: "compile everything with the oldest Rust",
+            run: toolchain::check_oldest,
+        },
     ],
 ];
 
@@ -102,6 +104,9 @@ pub(crate) fn command(suite: Suite, only: Option<&str>) -> Result {
     }
     signals::reset_for_children()?;
     let start = Instant::now();
+    // A missing Python or server should not have to wait for minutes of compiling.
+    python::check_interpreter(suite)?;
+    servers::main_server()?;
     run_lanes(prepare, false)?;
     let outcome = run_lanes(lanes, suite == Suite::Rest);
     if outcome.is_ok() {
@@ -109,7 +114,7 @@ pub(crate) fn command(suite: Suite, only: Option<&str>) -> Result {
     }
     if suite == Suite::Main {
         println!("\nLeft to `cargo xtask ci`:");
-        steps(CI).for_each(|step| println!("  {:<7} {}", step.name, step.about));
+        steps(CI).for_each(|step| println!("  {:<11} {}", step.name, step.about));
     }
     outcome.map_err(|failures| format!("{failures}\nTo repeat one step, add --only STEP."))
 }
@@ -147,9 +152,7 @@ impl Step {
         RUNNING.lock().expect("no step panics").push(name);
         let outcome = (self.run)();
         RUNNING.lock().expect("no step panics").retain(|other| *other != name);
-        let seconds = start.elapsed().as_secs();
-        println!("{name}: {}, {seconds} s", if outcome.is_ok() { "ok" } else { "FAILED" });
-        outcome.map_err(|error| format!("{name} FAILED: {error}"))
+        run::report_step(name, start, outcome)
     }
 }
 

@@ -1,4 +1,6 @@
-//! Checks the file lists of the packages for crates.io.
+//! Checks the file lists of the packages for crates.io, and the features of those in the wheel.
+
+use std::collections::BTreeSet;
 
 use crate::run::{Result, cargo, quietly};
 
@@ -14,6 +16,27 @@ pub(super) fn check() -> Result {
         let list = quietly(cargo().args(["package", "--list", "--allow-dirty", "-p", name]))?;
         if let Some(fault) = fault(&list) {
             return Err(format!("the package {name} {fault}"));
+        }
+    }
+    Ok(())
+}
+
+/// The wheel's extension and command line are two builds. A dependency whose features differ
+/// between them would make `pip install` compile the library twice.
+pub(super) fn check_wheel_features() -> Result {
+    let dependencies = |package| -> Result<BTreeSet<String>> {
+        let tree = ["tree", "--edges=no-dev", "--prefix=none", "--format={p}|{f}", "-p", package];
+        Ok(quietly(cargo().args(tree))?.lines().map(|line| line.replace(" (*)", "")).collect())
+    };
+    let (program, extension) =
+        (dependencies("redismutex-cli")?, dependencies("redismutex-python")?);
+    for ours in extension.difference(&program) {
+        if let Some(theirs) =
+            program.iter().find(|it| it.split('|').next() == ours.split('|').next())
+        {
+            return Err(format!(
+                "give both the same features: Python has {ours}, the CLI {theirs}"
+            ));
         }
     }
     Ok(())

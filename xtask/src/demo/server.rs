@@ -36,7 +36,7 @@ impl Server {
 }
 
 /// Finds a server program on PATH, or else downloads Valkey.
-fn find() -> Result<PathBuf> {
+pub(super) fn find() -> Result<PathBuf> {
     if let Some(binary) = ["valkey-server", "redis-server"].into_iter().find_map(on_path) {
         return Ok(binary);
     }

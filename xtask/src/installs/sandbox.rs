@@ -11,13 +11,13 @@ use crate::run::{self, Result};
 /// The installers. `pip --python` needs pip 22.3.
 const TOOLS: &[&str] = &["pip>=22.3", "build", "pipx", "uv"];
 
-const PYTHON_LOCK: &str = "\
+pub(crate) const PYTHON_LOCK: &str = "\
 import os, redismutex
 with redismutex.RedisMutex(os.environ['REDISMUTEX_URL']).acquire_lock('key') as mutex:
     print(mutex.fence)";
 
 /// The arguments with which the command line takes a lock and prints its fencing token.
-pub(super) const RUN: [&str; 5] = ["run", "key", "--", "printenv", "REDISMUTEX_FENCE"];
+pub(crate) const RUN: [&str; 5] = ["run", "key", "--", "printenv", "REDISMUTEX_FENCE"];
 
 /// A temporary directory with the installers in it, and a private server.
 pub(crate) struct Sandbox {
@@ -67,10 +67,8 @@ impl Sandbox {
     /// A program of the installers' virtual environment, with that environment first on the PATH.
     pub(crate) fn tool(&self, name: &str) -> Command {
         let bin = self.dir.join("tools/bin");
-        let mut path = bin.clone().into_os_string();
-        path.extend([":".into(), std::env::var_os("PATH").unwrap_or_default()]);
         let mut command = self.command(bin.join(name));
-        command.env("PATH", path);
+        run::prepend_to_path(&mut command, &bin);
         command
     }
 
@@ -102,7 +100,7 @@ impl Drop for Sandbox {
 }
 
 /// Runs `command`, which must take a lock and print its fencing token.
-pub(super) fn expect_lock(label: &str, command: &mut Command) -> Result {
+pub(crate) fn expect_lock(label: &str, command: &mut Command) -> Result {
     let (succeeded, output) = run::capture_stdout(command)?;
     match output.trim().parse::<u64>() {
         Ok(fence) if succeeded => println!("  {label}: locked, with fencing token {fence}"),

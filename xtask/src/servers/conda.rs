@@ -1,5 +1,5 @@
-//! Servers from [conda-forge](https://conda-forge.org), which builds every version for every
-//! system.
+//! Servers and tools from [conda-forge](https://conda-forge.org), which builds every version for
+//! every system.
 //!
 //! Needs Python with pip or venv, but no conda installation.
 
@@ -17,8 +17,8 @@ pub(crate) struct Flavor {
     package: &'static str,
 }
 
-/// The library that installs conda packages.
-const INSTALLER: &str = "py-rattler==0.28.0";
+/// The library that installs conda packages, in its last version for Python 3.9.
+const INSTALLER: &str = "py-rattler==0.25.0";
 
 impl Flavor {
     /// The newest Valkey.
@@ -82,8 +82,22 @@ impl Flavor {
     }
 }
 
-/// Installs `package`, such as `name==1.2.3`, and its dependencies into `directory`. `platform`,
-/// such as `win-64`, replaces that of this machine.
+/// The directory `target/tools/NAME` with `packages`, which are installed if they are missing.
+/// Compilers and interpreters record their own path, so they are installed in place.
+pub(crate) fn fetch_tools(name: &str, packages: &str, platform: Option<&str>) -> Result<PathBuf> {
+    let directory = root().join("target/tools").join(name);
+    if fs::read_to_string(directory.join(STAMP)).unwrap_or_default() != packages {
+        println!("  fetching {packages}");
+        let _ = fs::remove_dir_all(&directory);
+        install_package(packages, &directory, platform)
+            .map_err(|why| format!("cannot fetch {packages}: {why}"))?;
+        run::write(&directory.join(STAMP), packages)?;
+    }
+    Ok(directory)
+}
+
+/// Installs `package`, such as `name==1.2.3` or several with spaces between them, and its
+/// dependencies into `directory`. `platform`, such as `win-64`, replaces that of this machine.
 pub(crate) fn install_package(package: &str, directory: &Path, platform: Option<&str>) -> Result {
     let script = root().join("xtask/src/servers/install.py");
     let mut install = program(python()?);
@@ -107,7 +121,7 @@ fn python() -> Result<PathBuf> {
 }
 
 fn installer() -> PathBuf {
-    root().join("target/installer")
+    root().join("target/installer").join(INSTALLER)
 }
 
 /// The system's Python if it has pip, else that of a virtual environment: distributions often ship

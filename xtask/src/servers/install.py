@@ -1,6 +1,6 @@
-"""Installs a conda-forge package with its dependencies.
+"""Installs conda-forge packages with their dependencies.
 
-Usage: install.py PACKAGE==VERSION DIRECTORY [PLATFORM]
+Usage: install.py 'PACKAGE==VERSION ...' DIRECTORY [PLATFORM]
 """
 
 import asyncio
@@ -9,11 +9,10 @@ import sys
 from pathlib import Path
 
 from rattler import (
-    BuildString,
     Gateway,
     GenericVirtualPackage,
     PackageName,
-    Subdir,
+    Platform,
     Version,
     VirtualPackage,
     install,
@@ -26,12 +25,12 @@ CACHE = Path("target/conda-cache").resolve()
 
 
 async def main(package: str, directory: str, platform: str = "") -> None:
-    target = Subdir(platform) if platform else Subdir.current()
+    target = Platform(platform) if platform else Platform.current()
     # The detected virtual packages describe this machine, and not Windows.
-    windows = GenericVirtualPackage(PackageName("__win"), Version("10"), BuildString("0"))
+    windows = GenericVirtualPackage(PackageName("__win"), Version("10"), "0")
     virtual = [windows] if target.is_windows else VirtualPackage.detect()
     packages = await solve(
-        [CHANNEL], [package], Gateway(CACHE), platforms=[target, "noarch"], virtual_packages=virtual
+        [CHANNEL], package.split(), Gateway(CACHE), platforms=[target, "noarch"], virtual_packages=virtual
     )
     await install(packages, target_prefix=directory, cache_dir=CACHE / "packages", platform=target)
 

@@ -56,7 +56,8 @@ pub(crate) fn install_tools() -> Result {
     services.iter().chain(&dependencies).try_for_each(|package| unpack(package))
 }
 
-fn unpack(package: &str) -> Result {
+/// Unpacks a Debian package into [`run::UNPACKED`], which needs no root.
+pub(crate) fn unpack(package: &str) -> Result {
     let downloads = root().join(run::UNPACKED).join("downloads");
     let _ = fs::remove_dir_all(&downloads);
     fs::create_dir_all(&downloads).map_err(|error| format!("{}: {error}", downloads.display()))?;

@@ -1,0 +1,61 @@
+//! `cargo xtask platforms`: checks the systems of `docs/install.md` from one x86-64 Linux machine.
+
+mod arm;
+
+use std::time::Instant;
+
+use crate::python::Venv;
+use crate::run::{self, Result, cargo, program};
+use crate::servers;
+use crate::toolchain::{EVERYTHING, Toolchain};
+
+type Step = fn() -> Result;
+
+const STEPS: &[(&str, Step)] = &[
+    ("workflows", workflows),
+    ("mac", lint_for_mac),
+    ("oldest-python", || test_python("python-oldest", "python=3.9")),
+    ("newest-python", || test_python("python-newest", "python=3.15 python-gil")),
+    ("free-threaded", || test_python("python-free-threaded", "python=3.14 python-freethreading")),
+    ("arm", arm::take_lock),
+];
+
+/// Runs every step, even after a failure, or only the one that `only` names.
+pub(crate) fn command(only: Option<&str>) -> Result {
+    let named: Vec<_> = STEPS.iter().map(|step| (step.0, *step)).collect();
+    let failures = run::select(&named, only)?.into_iter().filter_map(|(name, step)| {
+        println!("{name}:");
+        let start = Instant::now();
+        run::report_step(name, start, step()).err()
+    });
+    run::all_passed(failures.collect())
+}
+
+/// `cargo xtask wasm`: builds the core for a target without sockets, threads or clocks.
+pub(crate) fn wasm() -> Result {
+    const TARGET: &str = "wasm32-unknown-unknown";
+    run::run(program("rustup").args(["target", "add", TARGET]))?;
+    run::run(cargo().args(["build", "--locked", "-p", "redismutex-core", "--target", TARGET]))
+}
+
+/// Security advisories change daily, so only the workflow itself checks those.
+fn workflows() -> Result {
+    let bin = servers::fetch_tools("linters", "actionlint=1.7 cargo-deny=0.19", None)?.join("bin");
+    run::run(&mut program(bin.join("actionlint")))?;
+    let check = ["--all-features", "check", "bans", "licenses", "sources"];
+    run::run(program(bin.join("cargo-deny")).args(check))
+}
+
+/// Linking and C code would need Apple's SDK, so `true` stands in for the C compiler.
+fn lint_for_mac() -> Result {
+    const TARGET: &str = "aarch64-apple-darwin";
+    let line = format!("cargo-clippy clippy --keep-going --target {TARGET} {EVERYTHING}");
+    let mut clippy = Toolchain::find("1.96", Some(TARGET))?.command(&line);
+    clippy.envs(["CC", "AR"].map(|tool| (format!("{tool}_{TARGET}"), "true")));
+    run::run(clippy.args(["--", "-D", "warnings"]))
+}
+
+fn test_python(name: &str, packages: &str) -> Result {
+    let prefix = servers::fetch_tools(name, packages, None)?;
+    Venv::create(&prefix.join("bin/python3"), prefix.join("venv"))?.install_and_test()
+}
