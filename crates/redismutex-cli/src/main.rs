@@ -4,7 +4,6 @@ mod args;
 mod env;
 mod executable;
 mod exit;
-mod fallbacks;
 mod fd_passing;
 mod hold;
 mod identity;
@@ -40,7 +39,8 @@ fn dispatch(command: Command) -> u8 {
         }
     }
     if matches!(command, Command::Run(_) | Command::Once(_) | Command::Lead(_) | Command::Hold(_)) {
-        fallbacks::print_warnings(command.has_json_errors());
+        let json = command.has_json_errors();
+        redismutex::unstable::set_refusal_handler(move |message| report::warn(message, json));
     }
     let outcome = match command {
         Command::Run(args) => return run::run(&args),

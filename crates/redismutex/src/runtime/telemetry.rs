@@ -21,13 +21,18 @@ pub(crate) fn report(event: Event) {
         refusals::record(fault);
     }
     #[cfg(any(feature = "tracing", feature = "metrics"))]
-    if matches!(std::thread::current().name(), Some("redismutex-io" | "redismutex-timer")) {
+    if keeps_time() {
         sinks::enqueue(event);
     } else {
         sinks::emit(&event);
     }
     #[cfg(not(any(feature = "tracing", feature = "metrics")))]
     drop(event);
+}
+
+/// Whether this thread renews leases or reports losses, and so must not run a subscriber.
+fn keeps_time() -> bool {
+    matches!(std::thread::current().name(), Some("redismutex-io" | "redismutex-timer"))
 }
 
 #[cfg(any(feature = "tracing", feature = "metrics"))]

@@ -1,8 +1,9 @@
-//! Keeps the warnings about refused commands for Python, which does not log through `tracing`.
+//! The warnings about refused commands for Python and the command line, which do not log through
+//! `tracing`.
 
 use redismutex_core::protocol::Fault;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
 
 /// Bounds the list in a program that never reads it.
 const MOST_UNREAD: usize = 16;
@@ -11,8 +12,24 @@ const MOST_UNREAD: usize = 16;
 static UNREAD: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static HAS_UNREAD: AtomicBool = AtomicBool::new(false);
 
+type Handler = Box<dyn Fn(&str) + Send + Sync>;
+static HANDLER: OnceLock<Handler> = OnceLock::new();
+
+/// Passes each warning to `handler`, instead of keeping it for [`take_refusal_warnings`].
+pub fn set_refusal_handler(handler: impl Fn(&str) + Send + Sync + 'static) {
+    let _ = HANDLER.set(Box::new(handler));
+}
+
 pub(super) fn record(fault: &Fault) {
-    if let Some(mut unread) = UNREAD.try_lock().ok().filter(|it| it.len() < MOST_UNREAD) {
+    if let Some(handler) = HANDLER.get() {
+        let message = fault.message.clone();
+        if super::keeps_time() {
+            // The handler may block, as on a full pipe.
+            let _ = std::thread::Builder::new().spawn(move || handler(&message));
+        } else {
+            handler(&message);
+        }
+    } else if let Some(mut unread) = UNREAD.try_lock().ok().filter(|it| it.len() < MOST_UNREAD) {
         unread.push(fault.message.clone());
         HAS_UNREAD.store(true, Ordering::Relaxed);
     }
