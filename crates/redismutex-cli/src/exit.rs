@@ -79,11 +79,13 @@ pub(crate) fn finish(code: u8) -> ExitCode {
 pub(crate) struct Failure {
     pub(crate) code: u8,
     pub(crate) message: String,
+    /// Whether `lead` and `once --repeat` try again.
+    pub(crate) is_outage: bool,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, message: message.into(), is_outage: code == UNAVAILABLE }
     }
 
     pub(crate) fn report(&self) -> u8 {
@@ -114,7 +116,6 @@ impl From<redismutex::Error> for Failure {
             // A `Config` error that names no key is about an option.
             Error::Config { key: None, .. } => USAGE,
             Error::Config { .. } | Error::Denied { .. } | Error::Forked => OTHER,
-            Error::Unavailable { cause, .. } if names_limit(&cause.to_string()) => OTHER,
             _ => UNAVAILABLE,
         };
         let message = match &error {
@@ -122,7 +123,10 @@ impl From<redismutex::Error> for Failure {
             Error::Unavailable { key: None, cause, .. } => cause.to_string(),
             _ => crate::login_hint::blame_empty_file(&error).unwrap_or_else(|| error.to_string()),
         };
-        Self::new(code, message)
+        let failure = Self::new(code, message);
+        // A limit of this host is not the server's fault, but it may pass as an outage does.
+        let is_local = failure.is_outage && names_limit(&failure.message);
+        if is_local { Self { code: OTHER, ..failure } } else { failure }
     }
 }
 

@@ -39,17 +39,16 @@ enum RunOutcome {
     HadTurn(Duration),
     /// The lock was lost, so the command was terminated.
     Lost,
-    /// The server is unreachable.
-    Unavailable,
+    /// The server is unreachable. This is the exit code if no other attempt follows.
+    Unavailable(u8),
 }
 
 impl RunOutcome {
     fn code(&self) -> u8 {
         match self {
-            Self::Exit(code) | Self::Ran(code) => *code,
+            Self::Exit(code) | Self::Ran(code) | Self::Unavailable(code) => *code,
             Self::HadTurn(_) => 0,
             Self::Lost => exit::LOST,
-            Self::Unavailable => exit::UNAVAILABLE,
         }
     }
 }
@@ -86,7 +85,7 @@ fn run_once(
     let end = attempt.run().unwrap_or_else(|failure| {
         report.emit(&Event::Failed { message: &failure.message });
         match failure.code {
-            exit::UNAVAILABLE => RunOutcome::Unavailable,
+            code if failure.is_outage => RunOutcome::Unavailable(code),
             // With `--also`, one key can be lost during the wait for the next.
             exit::LOST => RunOutcome::Lost,
             code => RunOutcome::Exit(code),

@@ -44,7 +44,7 @@ fn run_repeatedly(
             RunOutcome::Ran(_) => Some(AttemptOutcome::Ended),
             RunOutcome::Lost => Some(AttemptOutcome::Lost),
             RunOutcome::HadTurn(left) => Some(AttemptOutcome::HadTurn(left)),
-            RunOutcome::Unavailable => Some(AttemptOutcome::Unavailable),
+            RunOutcome::Unavailable(_) => Some(AttemptOutcome::Unavailable),
         };
         let pause = outcome.and_then(|it| machine.borrow_mut().after(clock::now(), it));
         let Some(pause) = pause else { return Ok(end.code()) };

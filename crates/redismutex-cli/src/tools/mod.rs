@@ -22,3 +22,8 @@ mod table;
 #[cfg(feature = "top")]
 pub(crate) mod top;
 pub(crate) mod wait;
+
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), crate::exit::Failure> {
+    let thread = std::thread::Builder::new().name(name.into()).spawn(work);
+    thread.map(drop).map_err(|error| crate::exit::Failure::no_thread(&error))
+}

@@ -42,7 +42,7 @@ impl<'a> Survey<'a> {
     fn add(&mut self, primary: &'a Primary, status: Reading) {
         match status.map_err(Failure::from) {
             Ok(status) => self.answers.push((primary, status)),
-            Err(Failure { code, message }) => {
+            Err(Failure { code, message, .. }) => {
                 let message = format!("{}: {message}", primary.address());
                 self.failure = Some(Failure::new(code, message).report());
             }

@@ -1,7 +1,7 @@
 //! Polls the server on a separate thread, so that a hanging server does not delay key presses,
 //! signals or the warning that the data is stale.
 
-use std::io;
+use crate::exit::Failure;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ impl<T: Send + 'static> Poller<T> {
     pub(super) fn start(
         pause: Duration,
         mut poll: impl FnMut() -> T + Send + 'static,
-    ) -> io::Result<Self> {
+    ) -> Result<Self, Failure> {
         Self::with_idle((), pause, move |()| poll(), |(), pause| thread::sleep(pause))
     }
 
@@ -32,7 +32,7 @@ impl<T: Send + 'static> Poller<T> {
         pause: Duration,
         mut poll: impl FnMut(&mut S) -> T + Send + 'static,
         idle: fn(&mut S, Duration),
-    ) -> io::Result<Self> {
+    ) -> Result<Self, Failure> {
         // At most one result is queued, as old results are of no use.
         let (sender, receiver) = sync_channel(1);
         let poll = move || loop {
@@ -44,7 +44,7 @@ impl<T: Send + 'static> Poller<T> {
             }
             idle(&mut source, pause);
         };
-        thread::Builder::new().name("poller".into()).spawn(poll)?;
+        super::spawn("poller", poll)?;
         Ok(Self(receiver))
     }
 

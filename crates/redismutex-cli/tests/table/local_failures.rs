@@ -83,6 +83,18 @@ fn limit_on_threads_is_not_blamed_on_the_server() {
     let by_name = r#"ls --url "${REDISMUTEX_URL/127.0.0.1/localhost}""#;
     assert_limit_is_named("nproc", 1, by_name, "ulimit -u");
     assert_limit_is_named("nproc", 1, "run -n k -- true", "ulimit -u");
+    assert_limit_is_named("nproc", 1, "wait k", "ulimit -u");
+}
+
+#[test]
+fn doctor_names_a_limit_on_threads() {
+    let Some(said) = as_root(&Bench::new("doctor"), &limited("--nproc=3", "doctor")) else {
+        return;
+    };
+    assert!(
+        format!("{said:?}").contains("ulimit -u") && !said.stderr.contains("panicked"),
+        "{said:?}"
+    );
 }
 
 #[test]

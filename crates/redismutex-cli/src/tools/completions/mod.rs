@@ -48,7 +48,7 @@ fn with_keys(shell: Shell, script: &str) -> String {
 pub(crate) fn keys(args: &KeysArgs) -> Result<u8, Failure> {
     let (sender, answer) = channel();
     let server = args.server.clone();
-    std::thread::spawn(move || sender.send(granted(&server)));
+    super::spawn("keys", move || drop(sender.send(granted(&server))))?;
     let silent = |_| Failure::new(UNAVAILABLE, "the server does not answer in time");
     let mut keys = answer.recv_timeout(TIMEOUT).map_err(silent)??;
     keys.sort_unstable();

@@ -5,6 +5,7 @@ use super::Finding;
 use super::command;
 use super::permissions::AclUser;
 use crate::args::ServerArgs;
+use crate::exit::Failure;
 use crate::server::voters;
 use crate::text::clean_key;
 use redismutex::blocking::{Guard, RedisMutex};
@@ -97,16 +98,17 @@ fn scripting(guard: &Guard, has_queue: bool, account: &AclUser, mutex: &RedisMut
 fn hand_off(mutex: &RedisMutex, account: &AclUser, guard: Guard) -> [Finding; 2] {
     let (fenced, key) = (guard.fence().is_some(), account.key.as_slice());
     thread::scope(|scope| {
-        let waiter = scope.spawn(|| mutex.acquire(key));
-        let pushed = fenced.then(|| is_notified(mutex, key)).flatten();
+        let waiter = thread::Builder::new().spawn_scoped(scope, || mutex.acquire(key));
+        let pushed = (fenced && waiter.is_ok()).then(|| is_notified(mutex, key)).flatten();
         let released = match guard.release() {
             Ok(()) => Finding::ok("release", "allowed for this user"),
             Err(error) => Finding::remedy("release", refused(&error, account, mutex)),
         };
-        let acquired = match waiter.join() {
-            Ok(Ok(second)) => second.release().map_err(|error| error.to_string()),
-            Ok(Err(error)) => Err(refused(&error, account, mutex)),
-            Err(_) => Err("the waiter crashed".to_owned()),
+        let acquired = match waiter.map(thread::ScopedJoinHandle::join) {
+            Ok(Ok(Ok(second))) => second.release().map_err(|error| error.to_string()),
+            Ok(Ok(Err(error))) => Err(refused(&error, account, mutex)),
+            Ok(Err(_)) => Err("the waiter crashed".to_owned()),
+            Err(error) => Err(Failure::no_thread(&error).message),
         };
         let publishing = publish_in_script(mutex, key);
         [channels(pushed, acquired, publishing), released]

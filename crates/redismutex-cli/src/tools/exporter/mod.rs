@@ -23,7 +23,6 @@ use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt as _;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
 
 /// Serves until a signal ends the process.
@@ -42,7 +41,7 @@ pub(crate) fn run(args: &ExporterArgs) -> Result<u8, Failure> {
     let metrics = Arc::new(Mutex::new(Metrics::default()));
     let (shared, delay) = (metrics.clone(), args.delay);
     let scans = move || scan_forever(LockFinder::new(mutex, pattern), delay, &shared);
-    thread::Builder::new().name("scan".into()).spawn(scans)?;
+    super::spawn("scan", scans)?;
     let Err(error) = http::serve(listener, move || lock(&metrics).text());
     Err(cannot_listen(error))
 }

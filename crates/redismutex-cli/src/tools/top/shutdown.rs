@@ -1,6 +1,6 @@
 //! Exits `top` on a signal or a hang-up, even if the drawing thread is blocked on the terminal.
 
-use crate::exit::of_signal;
+use crate::exit::{Failure, of_signal};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use ratatui::crossterm::terminal::disable_raw_mode;
 use signal_hook::consts::SIGHUP;
@@ -21,7 +21,7 @@ pub(super) struct ShutdownWatcher(Arc<AtomicI32>);
 
 impl ShutdownWatcher {
     /// Starts the threads that watch for signals and for a hang-up.
-    pub(super) fn watch() -> io::Result<Self> {
+    pub(super) fn watch() -> Result<Self, Failure> {
         let asked = Arc::new(AtomicI32::new(0));
         let mut signals = Signals::new(crate::signals::TERMINATION_SIGNALS)?;
         let noted = asked.clone();
@@ -33,8 +33,8 @@ impl ShutdownWatcher {
                 exit(of_signal(signal).into());
             }
         };
-        thread::Builder::new().name("signals".into()).spawn(obey)?;
-        thread::Builder::new().name("terminal".into()).spawn(|| {
+        crate::tools::spawn("signals", obey)?;
+        crate::tools::spawn("terminal", || {
             wait_until_gone();
             exit(of_signal(SIGHUP).into());
         })?;
