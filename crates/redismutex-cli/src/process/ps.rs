@@ -19,7 +19,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a signal waits for `ps` if an earlier listing can stand in.
 const SIGNAL_TIMEOUT: Duration = Duration::from_millis(250);
 /// An older listing is not used, because its PIDs may have been reused.
-const MOST_AGE: Duration = Duration::from_secs(5);
+const MOST_AGE: Duration = Duration::from_secs(6);
+/// How long before the end of a lease to list, so that the signal does not depend on a quick `ps`.
+pub(crate) const HEAD_START: Duration = Duration::from_secs(4);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after a listing a new orphan is taken for the child of a signalled process.
 const LATECOMER_SECONDS: i64 = 3;
@@ -130,7 +132,7 @@ pub(super) fn refresh_before_signal() {
     refresh_within(if latest().is_some() { SIGNAL_TIMEOUT } else { TIMEOUT });
 }
 
-fn refresh_within(timeout: Duration) -> bool {
+pub(crate) fn refresh_within(timeout: Duration) -> bool {
     if has_procfs() {
         return false;
     }

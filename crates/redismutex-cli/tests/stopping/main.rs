@@ -217,6 +217,12 @@ fn lock_is_not_kept_past_max_hold_for_a_job_behind_sudo() {
 }
 
 #[test]
+fn ps_that_is_slower_than_the_margin_does_not_delay_the_signal() {
+    let host = Host { as_root: Some("posix_only && only_ps 'sleep 1.3'"), ..POSIX_TERMINAL };
+    row(host, Outcome::Stopped, &[("run", Ending::Loss)]);
+}
+
+#[test]
 fn posix_max_hold_stops_the_step_and_spares_its_neighbour() {
     // An orphan in the same process group, which writes to the log if it gets TERM.
     let setup = "( (trap 'echo neighbour >&2' TERM; sleep 200) & )";

@@ -7,7 +7,7 @@ use super::{LossPolicy, SUBCOMMAND};
 use crate::args::OnLost;
 use crate::exit::{Failure, OTHER, print_error};
 use crate::fd_passing;
-use crate::process::{self, POLL_INTERVAL, Refusal, linux};
+use crate::process::{self, POLL_INTERVAL, Refusal, linux, ps};
 use crate::report::refusal_sentence;
 use crate::signals::{self, Signals, block_uncommon};
 use clap::ValueEnum as _;
@@ -70,6 +70,7 @@ fn monitor(policy: LossPolicy) -> Result<(), Failure> {
                 signals,
                 is_supervisor_alive: true,
                 lease_end,
+                needs_listing: !process::has_procfs(),
                 lost: false,
                 is_terminating: false,
                 is_killed: false,
@@ -134,6 +135,8 @@ struct GuardianLoop {
     signals: Signals,
     is_supervisor_alive: bool,
     lease_end: BootInstant,
+    /// Whether `ps` has yet to list the command's descendants ahead of `lease_end`.
+    needs_listing: bool,
     lost: bool,
     /// Whether the command and its descendants have been sent a termination signal.
     is_terminating: bool,
@@ -233,7 +236,8 @@ impl GuardianLoop {
 
     fn next_timeout(&self) -> Option<Duration> {
         let until = |when: Instant| when.saturating_duration_since(Instant::now());
-        let lease = (!self.lost).then(|| self.lease_end.left());
+        let head_start = if self.needs_listing { ps::HEAD_START } else { Duration::ZERO };
+        let lease = (!self.lost).then(|| self.lease_end.left().saturating_sub(head_start));
         let look = (self.job.has_ended() || self.has_kill_begun()).then_some(POLL_INTERVAL);
         let others = [self.kill_at, self.signal_log.due()].into_iter().flatten().map(until);
         others.chain(lease).chain(look).min()
@@ -245,7 +249,9 @@ impl GuardianLoop {
                 self.signal_log.record(number, Recipient::Supervisor, Instant::now());
             }
             Request::SignalChecked(number) => self.signal_log.answer(number),
-            Request::Lease(end) => self.lease_end = end,
+            Request::Lease(end) => {
+                (self.lease_end, self.needs_listing) = (end, !process::has_procfs())
+            }
             Request::Lost => self.handle_loss(),
             Request::Argument(_) | Request::Environment(_) | Request::Start(_) => {}
         }
@@ -265,8 +271,11 @@ impl GuardianLoop {
             self.is_terminating = true;
             self.job.tree.terminate();
         }
-        if self.lease_end.left().is_zero() {
+        let left = self.lease_end.left();
+        if left.is_zero() {
             self.handle_loss();
+        } else if left <= ps::HEAD_START && !self.lost && std::mem::take(&mut self.needs_listing) {
+            ps::refresh_within(left);
         }
         if self.is_terminating && self.job.has_ended() && !self.has_kill_begun() {
             // Descendants that outlive the command get `kill_after` to exit.
