@@ -20,8 +20,11 @@ pub(crate) struct Program {
     pub(crate) args: Vec<OsString>,
 }
 
-/// Maps a spawn error to the exit code that a shell would use.
+/// Maps a spawn error to the exit code that a shell would use, unless a limit of this host is why.
 pub(super) fn not_started(name: &OsStr, error: &io::Error) -> Failure {
+    if error.kind() == ErrorKind::WouldBlock {
+        return Failure::cannot_start("the command", error);
+    }
     let code = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
     Failure::new(code, format!("{}: {error}", text::clean(&name.to_string_lossy())))
 }
