@@ -164,6 +164,12 @@ def local_place(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
         redismutex.stop_local_server(force=True)
 
 
+def pytest_sessionstart() -> None:
+    # pytest-asyncio 1.2 asks for the current loop, which would create one that nobody closes.
+    if sys.version_info < (3, 11):
+        asyncio.set_event_loop(None)
+
+
 @pytest.fixture(scope="session")
 def server() -> Iterator[Server]:
     server = Server(patient=True)

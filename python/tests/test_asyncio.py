@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import time
 from collections.abc import AsyncIterator
@@ -312,6 +313,26 @@ async def test_cancelling_leaves_nothing(
     async with mutex.acquire(key):
         pass
     assert leftovers(conn, key) == []
+
+
+async def test_cancellation_that_the_client_swallows_ends_the_wait(client, conn, key):
+    is_sending, execute = asyncio.Event(), client.execute_command
+
+    async def swallow_once(*args, **options):
+        if args[0].startswith("EVAL") and not is_sending.is_set():
+            is_sending.set()
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(PATIENCE)
+        return await execute(*args, **options)
+
+    client.execute_command = swallow_once
+    conn.set(key, "somebody", ex=LONG_LEASE)
+    waiter = asyncio.ensure_future(RedisMutex(client, transport="client").acquire(key))
+    await is_sending.wait()
+    waiter.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await waiter
+    await eventually_async(lambda: leftovers(conn, key) == [key])
 
 
 async def test_wait_for_gives_up_in_time(mutex: RedisMutex, conn: redis.StrictRedis, key: str) -> None:

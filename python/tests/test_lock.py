@@ -194,6 +194,8 @@ def test_token_belongs_to_a_thread_unless_thread_local_is_off(make):
 
 def test_token_belongs_to_a_greenlet_if_gevent_patches_after_the_import(server, key):
     script = """
+import warnings
+warnings.filterwarnings("ignore", "The global interpreter lock .* module 'gevent")
 import sys, redismutex.lock, gevent.monkey
 gevent.monkey.patch_thread()
 with redismutex.Lock(sys.argv[1], sys.argv[2], 3600) as lock:
@@ -270,7 +272,7 @@ async def test_own_token_is_refused_where_it_cannot_work(conn, key):
         Lock(conn, key, HOUR, min_hold=1).acquire(token="mine")
 
 
-def test_own_settings_are_keywords(make, conn, key):
+async def test_own_settings_are_keywords(make, conn, key):
     locks = [make(limit=2, min_hold=LONG_LEASE * 5, prefix="p:") for _ in range(3)]
     assert [lock.acquire(blocking=False) for lock in locks] == [True, True, False]
     assert locks[0].extend(1) and locks[0].owned()

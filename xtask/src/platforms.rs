@@ -15,7 +15,7 @@ const STEPS: &[(&str, Step)] = &[
     ("workflows", workflows),
     ("mac", lint_for_mac),
     ("oldest-python", || test_python("python-oldest", "python=3.9")),
-    ("newest-python", || test_python("python-newest", "python=3.15 python-gil")),
+    ("newest-python", || test_python("python-newest", "python=3.15")),
     ("free-threaded", || test_python("python-free-threaded", "python=3.14 python-freethreading")),
     ("arm", arm::take_lock),
 ];

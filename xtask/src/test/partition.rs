@@ -49,7 +49,7 @@ const PYTHON: &[&str] =
     &["test_asyncio.py", "test_holding.py", "test_lock.py", "test_released.py", "test_seed.py"];
 
 /// The packages of `python/requirements-test.txt` that the wheel and the files of [`PYTHON`] need.
-const PYTHON_PACKAGES: &str = "apscheduler celery django gevent hiredis maturin opentelemetry-sdk \
+const PYTHON_PACKAGES: &str = "apscheduler celery django gevent maturin opentelemetry-sdk \
     pytest pytest-asyncio pytest-timeout pytest-xdist redis valkey";
 
 impl Suite {

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import inspect
 import sys
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import partial
 from typing import Any, Optional, TypeVar
 
@@ -48,7 +48,7 @@ async def drive(work: Generator[Action, Any, T]) -> T:
             else:
                 result = action()
                 if inspect.isawaitable(result):
-                    result = await result
+                    result = await (result if sys.version_info >= (3, 11) else _in_own_task(result))
         except GeneratorExit as error:
             failure = error
             continue
@@ -58,6 +58,19 @@ async def drive(work: Generator[Action, Any, T]) -> T:
             # The client swallowed a cancellation or changed its type, so raise it again.
             cancelled = _cancelled()
             failure = asyncio.CancelledError()
+
+
+async def _in_own_task(request: Awaitable[T]) -> T:
+    """Keeps the caller's cancellation from the client, whose `asyncio.wait_for` may swallow it."""
+    task = asyncio.ensure_future(request)
+    try:
+        await asyncio.wait({task})
+    except asyncio.CancelledError:
+        task.cancel()
+        # The cleanup must not overtake the request.
+        await asyncio.gather(task, return_exceptions=True)
+        raise
+    return task.result()
 
 
 def _cancelled() -> int:
