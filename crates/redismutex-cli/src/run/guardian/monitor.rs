@@ -250,7 +250,7 @@ impl GuardianLoop {
             }
             Request::SignalChecked(number) => self.signal_log.answer(number),
             Request::Lease(end) => {
-                (self.lease_end, self.needs_listing) = (end, !process::has_procfs())
+                (self.lease_end, self.needs_listing) = (end, !process::has_procfs());
             }
             Request::Lost => self.handle_loss(),
             Request::Argument(_) | Request::Environment(_) | Request::Start(_) => {}
