@@ -14,9 +14,9 @@ from . import _calls, _log
 from ._blocks import enclosed, enclosing_tokens, handle_release_error, is_held_under, refusal, self_wait_error
 from ._calls import Call, Transport
 from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
-from ._compat.redis_py_lock import BaseLock, Token, raise_translated
 from ._compat.stack import HeldLock, HeldLockStack
 from ._keys import Key, KeyLike, Name, mark_key
+from ._lock.base import BaseLock, Token, raise_translated
 from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn, run_until_lost
 from ._mutex.aio_several_keys import MultiGuard
 from ._mutex.attempts import Candidate, Job, check_result, check_work, watch_holder

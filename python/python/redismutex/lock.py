@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any, Literal, Optional, TypeVar
 
-from ._compat.redis_py_lock import BaseLock, Token, raise_translated
+from ._lock.base import BaseLock, Token, raise_translated
 from ._settings import Seconds
 from ._transport.client.blocking import drive
 from ._transport.client.commands import Action

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Literal, NoReturn, Optional, Union
 
 from .. import _calls, _core, _log
 from .._blocks import is_held_under, keeping_cancellation, self_wait_error
+from .._compat.prepared import mutex_for
 from .._frameworks.common import renewed_expiry
 from .._keys import KeyLike, Name, as_bytes, key_name
 from .._redis_py import detection, proxies
@@ -32,8 +33,7 @@ from ..errors import (
     _SelfWaitError,
 )
 from ..guard import Guard
-from . import redis_py_hooks as hooks
-from .prepared import mutex_for
+from . import hooks
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

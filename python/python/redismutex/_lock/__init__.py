@@ -1,0 +1,1 @@
+"""What `redismutex.Lock` and `redismutex.aio.Lock` share."""
