@@ -21,6 +21,7 @@ from .._settings import NO_FAILOVER
 from .._types import Login, ServerConfig
 from ..errors import MutexConfigError
 from . import overrides, patches, proxies, tls_fallback, topology
+from .login import LoginEncoding
 from .patches import qualified_name
 
 _SCHEMES = {
@@ -256,6 +257,13 @@ def _from_pool(pool: Any) -> Union[ServerConfig, UnsupportedClient]:
     parser = kwargs.get("parser_class")
     if parser is not None and parser.__module__.split(".")[0] != name.split(".")[0]:
         return UnsupportedClient(f"its replies are read by {qualified_name(parser)}")
+    if getattr(kwargs.get("maintenance_state"), "name", None) == "MOVING" and kwargs.get("orig_host_address"):
+        # redis-py replaces these two until the server's `MOVING` notice expires.
+        kwargs = {
+            **kwargs,
+            "host": kwargs["orig_host_address"],
+            "socket_timeout": kwargs.get("orig_socket_timeout"),
+        }
     database = int(kwargs.get("db") or 0)
     if name in _UNIX:
         url = f"+unix://{quote(str(kwargs['path']))}?db={database}"
@@ -278,8 +286,8 @@ def _from_endpoint(endpoint: Union[topology.Endpoint, str], module: str) -> Unio
     timeout = endpoint.settings.get("socket_timeout")
     server["socket_timeout"] = float(timeout) if isinstance(timeout, (int, float)) else None
     try:
-        _set_login(server, endpoint.settings)
-    except UnicodeDecodeError:
+        _set_login(server, endpoint.settings, LoginEncoding.of(module, endpoint.settings))
+    except UnicodeError:
         return UnsupportedClient("its user or password is not UTF-8")
     if endpoint.encrypted:
         reason = _set_tls(server, {"ssl_check_hostname": _checks_names(module), **endpoint.settings})
@@ -288,13 +296,13 @@ def _from_endpoint(endpoint: Union[topology.Endpoint, str], module: str) -> Unio
     return server
 
 
-def _set_login(server: ServerConfig, kwargs: dict[str, Any]) -> None:
-    username, password = map(_login_text, (kwargs.get("username"), kwargs.get("password")))
+def _set_login(server: ServerConfig, kwargs: dict[str, Any], encoding: LoginEncoding) -> None:
+    username, password = encoding.login(kwargs)
     # A username without a password still selects that user instead of `default`.
-    server["username"] = username or None
+    server["username"] = username
     server["password"] = _SecretStr(password or "") if username or password else None
     if kwargs.get("credential_provider") is not None:
-        server["credentials"] = CredentialsCallback(kwargs["credential_provider"])
+        server["credentials"] = CredentialsCallback(kwargs["credential_provider"], encoding)
 
 
 def _is_awaited(provider: Any) -> bool:
@@ -304,26 +312,24 @@ def _is_awaited(provider: Any) -> bool:
     return getattr(own, "__qualname__", None) == "CredentialProvider.get_credentials"
 
 
-def _login_text(value: Any) -> Any:
-    """A username or password as text. Clients also accept bytes, and numbers from a config file."""
-    if isinstance(value, bytes):
-        return value.decode()
-    return str(value) if value else value
-
-
 class CredentialsCallback:
     """Calls the user's credential provider for each new connection."""
 
-    def __init__(self, provider: Any) -> None:
+    def __init__(self, provider: Any, encoding: LoginEncoding) -> None:
         self.provider = provider
+        self._encoding = encoding
 
     def __call__(self) -> Login:
-        found = tuple(map(_login_text, self.provider.get_credentials()))
-        return (found[0], found[1] or "") if len(found) == 2 else (None, found[0])
+        provided = self.provider.get_credentials()
+        try:
+            found = tuple(map(self._encoding.text, provided))
+        except UnicodeError:
+            raise ValueError('the user or password is not UTF-8: pass transport="client"') from None
+        return (found[0], found[1] or "") if len(found) == 2 else (None, found[0] or "")
 
     def __repr__(self) -> str:
         # `identity` uses this text as a cache key. The id is not reused while a connection lives.
-        return f"CredentialsCallback({id(self.provider)})"
+        return f"CredentialsCallback({id(self.provider)}, {self._encoding.encoding})"
 
 
 def _set_tls(server: ServerConfig, kwargs: dict[str, Any]) -> Optional[str]:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Optional, Union
 from urllib.parse import quote, urlencode
 
+from .login import LoginEncoding
 from .patches import qualified_name
 
 FAMILIES = ("redis", "redis.asyncio", "valkey", "valkey.asyncio")
@@ -27,6 +28,10 @@ class Endpoint:
 
 def is_cluster(client: Any) -> bool:
     return qualified_name(type(client)) in _CLUSTERS
+
+
+def switches_databases(client: Any) -> bool:
+    return any(cls.__name__ == "MultiDBClient" for cls in client.__class__.__mro__)
 
 
 def from_cluster(client: Any) -> Union[Endpoint, str]:
@@ -63,7 +68,10 @@ def from_sentinels(pool: Any, neutral: set[str]) -> Optional[Union[Endpoint, str
         return f"its Sentinels have been given {', '.join(unsupported)}"
     if any("SSL" in sentinel.connection_pool.connection_class.__name__ for sentinel in manager.sentinels):
         return "its Sentinels have TLS settings of their own"
-    logins = {(kwargs.get("username"), kwargs.get("password")) for kwargs in asked}
+    try:
+        logins = {LoginEncoding.of(type(pool).__module__, kwargs).login(kwargs) for kwargs in asked}
+    except UnicodeError:
+        return "the user or password of its Sentinels is not UTF-8"
     if len(logins) != 1:
         return "its Sentinels have several passwords"
     encrypted = "SSL" in pool.connection_class.__name__

@@ -14,7 +14,7 @@ from typing import Any, Callable, NoReturn, Optional, Protocol, Union
 from ... import _core, _log
 from ..._calls import STOP_POLL_SECONDS, CheckStop, Write
 from ..._keys import Name
-from ..._redis_py import overrides
+from ..._redis_py import overrides, topology
 from ..._types import NativeSettings, Record
 from ...errors import MutexConfigError
 from . import stale_replies
@@ -25,7 +25,12 @@ Action = Union[Callable[[], Any], float]
 
 # If subscribing takes longer than this, the waiter polls instead.
 _SUBSCRIBE_TIMEOUT_SECONDS = 1.0
-_LIBRARY_ERRORS = ("RedisError", "ValkeyError", "RedisClusterException", "ValkeyClusterException")
+_LIBRARY_ERRORS = (
+    "RedisError", "ValkeyError", "RedisClusterException", "ValkeyClusterException",
+    # The errors of `MultiDBClient` have no common base.
+    "NoValidDatabaseException", "UnhealthyDatabaseException", "TemporaryUnavailableException",
+    "InitialHealthCheckFailedError",
+)  # fmt: skip
 _CLIENT_ERRORS = ("ConnectionError", "TimeoutError", "OSError", *_LIBRARY_ERRORS)
 # redis-py turns these error codes into exception classes and strips them from the message.
 _CODES = {
@@ -112,6 +117,10 @@ class Dialect:
         self.can_subscribe: bool = self._is_plain
         if self._replaced:
             _log.once(pool_of(client), "the client's set was replaced: waiters have no order and get no fence")
+        if topology.switches_databases(client):
+            # Warn in advance, because a switch in another process cannot be seen from this one.
+            risk = "a lock can have two holders when a MultiDBClient switches databases"
+            _log.once(client, f"{risk}: pass the client of one database, or a list of servers for a quorum")
 
     @property
     def has_queue(self) -> bool:
