@@ -14,7 +14,7 @@ from . import _core
 from ._keys import Key, Name, as_bytes
 from ._log import logger
 from ._runtime.flow import ControlFlow
-from ._types import Record
+from ._types import HolderRecord
 from .errors import BlockTimeExceedError, LockLost, MutexError, MutexLockError, _SelfWaitError
 
 # `inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR`, written out because `inspect` loads slowly.
@@ -67,7 +67,7 @@ def enclosed(names: Iterable[Name]) -> list[Name]:
     return [name for name in names if as_bytes(name) in entered] if entered else []
 
 
-def is_held_under(holder: Optional[Record], tokens: list[str]) -> bool:
+def is_held_under(holder: Optional[HolderRecord], tokens: list[str]) -> bool:
     """Whether one of the owner `tokens` holds the lock that `holder` describes."""
     if holder is None:
         return False

@@ -48,7 +48,7 @@ class Adopt(NamedTuple):
 
 
 class Once(NamedTuple):
-    """The grant of this period's run, or the `Record` of a `Done`."""
+    """The grant of this period's run, or the `DoneRecord`."""
 
     key: Name
     when: Schedule
@@ -73,7 +73,7 @@ class Write(NamedTuple):
 
 
 class Inspect(NamedTuple):
-    """The `Record` of a `Holder`, or `None` if the lock is free."""
+    """The `HolderRecord`, or `None` if the lock is free."""
 
     key: Name
 

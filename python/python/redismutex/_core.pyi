@@ -9,7 +9,7 @@ from typing_extensions import Self, TypeAlias
 
 from ._calls import Call, Write
 from ._keys import Name
-from ._types import NativeSettings, Record, RunPeriod, Schedule, ServerConfig, ShareOptions
+from ._types import HolderRecord, NativeSettings, RunPeriod, Schedule, ServerConfig, ShareOptions
 
 __version__: str
 __all__ = [
@@ -455,7 +455,7 @@ class Once(_StateMachine):
         """Raises if the schedule is invalid."""
 
     def step(self, is_first: bool) -> _Step:
-        """The result is a `Grant` or, if no run is due, the `Record` of a `Done`."""
+        """The result is a `Grant` or, if no run is due, the `DoneRecord`."""
 
     def look(self) -> None: ...
     def cleanup(self) -> Cleanup | None: ...
@@ -509,7 +509,7 @@ class RetriedWrite(_StateMachine):
 def flight_block_time(expiry: float) -> float: ...
 def busy_error(key: Name, token: str, waited: float, min_hold: float, reply: Any) -> Exception: ...
 def inspect(key: Name) -> Request: ...
-def inspected(key: Name, reply: Any) -> tuple[Record | None, bool]: ...
+def inspected(key: Name, reply: Any) -> tuple[HolderRecord | None, bool]: ...
 
 @final
 class PrivateServer:

@@ -7,13 +7,46 @@ from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Protocol,
 if TYPE_CHECKING:
     from ._core import EventQueue
 
-# The fields of a `Holder`, `Done` or `LastRun` by name. Times are Unix times.
-Record = dict[str, Any]
 # A period or a cron expression, its time zone, and `max_late`. Durations are in seconds.
 Schedule = tuple[Union[float, str], Optional[str], Optional[float]]
 # The start of a run's period as a Unix time, and its end by `_core.now`.
 RunPeriod = tuple[float, int]
 Login = tuple[Optional[str], Optional[str]]
+
+
+class HolderRecord(TypedDict):
+    """The fields of a `Holder`. In all records, times are Unix times."""
+
+    value: str
+    remaining: Optional[float]
+    fence: Optional[int]
+    label: Optional[str]
+    since: Optional[float]
+    permits: Optional[int]
+    limit: Optional[int]
+    count: int
+    holders: list[HolderRecord]
+
+
+class LastRunRecord(TypedDict):
+    """The fields of a `LastRun`."""
+
+    due: float
+    started: float
+    ended: Optional[float]
+    exit_code: Optional[int]
+    tries: int
+    label: Optional[str]
+    is_running: bool
+
+
+class DoneRecord(TypedDict):
+    """The fields of a `Done`."""
+
+    last: LastRunRecord
+    next: float
+    #: The seconds until `next`.
+    left: float
 
 
 class ShareOptions(NamedTuple):

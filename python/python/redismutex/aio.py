@@ -28,9 +28,9 @@ from ._redis_py import patches
 from ._runtime.flow import lock_owner
 from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Seconds, count
 from ._transport import aio_native, event_loop
-from ._transport.client.aio import TaskWaiter, drive
+from ._transport.client.aio import TaskWaiter, _in_background, drive
 from ._transport.client.commands import Action
-from ._types import AsyncGrant, NativeSettings, Record, ShareOptions
+from ._types import AsyncGrant, DoneRecord, NativeSettings, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, _ForkError
 from .guard import Holder
 from .periods import Done, Zone, skipped, when
@@ -475,7 +475,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             raise refusal(error, shown, waits, is_nested) from None
         return self._track(Guard(shown, grant, self._on_lost), since, owner=owner)
 
-    async def _once(self, key: Key, call: _calls.Once, settings: NativeSettings) -> Union[Turn, Record]:
+    async def _once(self, key: Key, call: _calls.Once, settings: NativeSettings) -> Union[Turn, DoneRecord]:
         since, settings["renew"] = _log.now(), True
         is_nested = await self._is_inside_block_of(call.key)
         if is_nested:
@@ -488,7 +488,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
                 raise self_wait_error(key, waits=True, can_reenter=False) from None
             raise
         if isinstance(begun, dict):
-            return begun
+            return cast(DoneRecord, begun)
         return self._track(Turn(key, begun, self._on_lost), since, renews=True)
 
     async def _acquire_all(self, request: KeyRequest[Guard]) -> MultiGuard:
@@ -669,6 +669,12 @@ class Lock(BaseLock):
     async def do_reacquire(self) -> Literal[True]:
         """The step of `reacquire` that a subclass may override."""
         return await _run(self._extend("reacquire", self.timeout, replaces=True))
+
+    def _run_later(self, work: Generator[Action, object, None]) -> None:
+        _in_background(drive(work))
+
+    def _event_loop(self) -> object:
+        return event_loop.running()
 
     async def __aenter__(self) -> Lock:
         if not await self.acquire():

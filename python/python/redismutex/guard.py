@@ -14,7 +14,7 @@ from ._calls import NO_GRANT
 from ._keys import Key, is_prefixed, mark_key
 from ._runtime.lease_log import lease_log
 from ._settings import OnLost, Seconds, seconds
-from ._types import BaseGrant, Grant, Record
+from ._types import BaseGrant, Grant, HolderRecord
 from .errors import LockLost, MutexConfigError, MutexError, MutexLockError, MutexUnlockError
 
 # How often `Lost.wait` checks whether the lock was released.
@@ -56,10 +56,18 @@ class Holder:
     holders: tuple[Holder, ...] = ()
 
     @classmethod
-    def _of(cls, record: Record) -> Holder:
-        since, holders = record.pop("since"), tuple(map(cls._of, record.pop("holders")))
-        at = None if since is None else datetime.fromtimestamp(since, timezone.utc)
-        return cls(**record, since=at, holders=holders)
+    def _of(cls, record: HolderRecord) -> Holder:
+        return cls(
+            value=record["value"],
+            remaining=record["remaining"],
+            fence=record["fence"],
+            label=record["label"],
+            permits=record["permits"],
+            limit=record["limit"],
+            count=record["count"],
+            since=None if record["since"] is None else datetime.fromtimestamp(record["since"], timezone.utc),
+            holders=tuple(map(cls._of, record["holders"])),
+        )
 
 
 class Holding:

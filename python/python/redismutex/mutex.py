@@ -38,7 +38,7 @@ from ._transport import native
 from ._transport.adapters import through_client
 from ._transport.client.blocking import ClientTransport, drive
 from ._transport.client.waiters import ThreadWaiter
-from ._types import Grant, NativeSettings, Record, ShareOptions
+from ._types import DoneRecord, Grant, NativeSettings, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, MutexLockError, _ForkError
 from .guard import Guard, Holder, give_back
 from .periods import Done, Turn, Zone, skipped, when
@@ -355,7 +355,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         name, due = self._prefixed_name(key), when("period", period, cron, tz, max_late)
         call, shown = _calls.Once(name, due, count("retries", retries)), self._display_key(key, name)
 
-        def result(outcome: Union[Turn, Record]) -> Union[Turn, Done]:
+        def result(outcome: Union[Turn, DoneRecord]) -> Union[Turn, Done]:
             return skipped(shown, outcome) if isinstance(outcome, dict) else outcome
 
         return self._once(shown, call, self._native_settings(share=WHOLE_LOCK), result)
@@ -649,11 +649,11 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             raise refusal(error, key, waits, is_nested) from None
 
     def _once(
-        self, key: Key, call: _calls.Once, settings: NativeSettings, wrap: Callable[[Union[Turn, Record]], T]
+        self, key: Key, call: _calls.Once, settings: NativeSettings, wrap: Callable[[Union[Turn, DoneRecord]], T]
     ) -> T:
         since, settings["renew"] = _log.now(), True
 
-        def turn(outcome: Union[Grant, Record]) -> T:
+        def turn(outcome: Union[Grant, DoneRecord]) -> T:
             if isinstance(outcome, dict):
                 return wrap(outcome)
             return wrap(self._track(Turn(key, outcome, self._on_lost), since, renews=True))

@@ -11,7 +11,7 @@ from ._blocks import keeping_cancellation
 from ._keys import Key
 from ._log import logger
 from ._settings import OnLost, Seconds, seconds
-from ._types import BaseGrant, Grant, Record, Schedule
+from ._types import BaseGrant, DoneRecord, Grant, Schedule
 from .errors import MutexConfigError
 from .guard import Guard
 
@@ -142,9 +142,17 @@ def zone_name(tz: Zone) -> str:
     return name
 
 
-def skipped(key: Key, record: Record) -> Done:
+def skipped(key: Key, record: DoneRecord) -> Done:
     run = record["last"]
-    last = LastRun(**run | {name: at(run[name]) for name in ("due", "started", "ended") if run[name] is not None})
+    last = LastRun(
+        due=at(run["due"]),
+        started=at(run["started"]),
+        ended=None if run["ended"] is None else at(run["ended"]),
+        exit_code=run["exit_code"],
+        tries=run["tries"],
+        label=run["label"],
+        is_running=run["is_running"],
+    )
     done = Done(last, at(record["next"]))
     if done.missed:
         logger.warning("%r: the run due at %s is skipped: it is later than max_late", key, last.due)

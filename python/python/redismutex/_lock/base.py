@@ -22,21 +22,30 @@ from .._redis_py import detection, proxies
 from .._runtime.lease_log import kept_guards
 from .._settings import WHOLE_LOCK, NamedLockOptions, Seconds, UnsetInt, choice, seconds, takes
 from .._transport.client.commands import Action
-from .._types import NewLease
+from .._types import HolderRecord, NewLease
 from .._warn import warn_caller
 from ..errors import (
     BlockTimeExceedError,
     LockLost,
     MutexConfigError,
+    MutexError,
     MutexPausedError,
+    MutexUnavailableError,
     _refused,
     _SelfWaitError,
 )
-from ..guard import Guard
 from . import hooks
+from .own_lease import OwnLease
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+    from .. import aio
+    from ..guard import Guard
+    from ..mutex import RedisMutex
+
+    AnyGuard = Union[Guard, aio.Guard]
+    AnyMutex = Union[RedisMutex, aio.RedisMutex]
 
 Token = Union[str, bytes]
 #: What `acquire` does if a failover pause is why it does not get the lock.
@@ -54,7 +63,8 @@ _MILLISECOND = 0.001
 class BaseLock:
     """The arguments and the operations of both `Lock` classes."""
 
-    _mutex_class: Any
+    _mutex_class: type[AnyMutex]
+    _mutex: AnyMutex
     #: The module of redis-py or valkey-py that has the class which this one stands in for.
     _module: str
 
@@ -69,6 +79,8 @@ class BaseLock:
 
         def do_acquire(self, token: Token) -> Any: ...
         def do_release(self, expected_token: Token) -> Any: ...
+        def _run_later(self, work: Generator[Action, object, None]) -> None: ...
+        def _event_loop(self) -> object: ...
 
     def __init__(
         self,
@@ -165,7 +177,7 @@ class BaseLock:
                 _log.once(type(self), "do_acquire was replaced: no order, fence, renewal or failover check")
             is_acquired = yield partial(plain.acquire, blocking=blocking, blocking_timeout=wait, token=token)
             if is_acquired:
-                self.local.token = plain.local.token
+                self.local.token, self.local.lease = plain.local.token, None
             return bool(is_acquired)
         mutex, until = self._mutex, _log.now() + (wait if blocking else 0.0)
         if (mutex.delay, mutex.renew) != (sleep, not self.timeout):
@@ -177,13 +189,15 @@ class BaseLock:
         lease = expiry if timeout is None else max(timeout, _SHORTEST_FIRST_LEASE_SECONDS)
         # A waiter is handed at most `expiry`, so that a dead one does not cost a long timeout.
         enough = max(lease * _FRESH_PART, expiry if expiry < lease else 0.0)
+        request: Action
         if blocking and wait > 0 and not (mutex._server and mutex._server["others"]):
             request = partial(mutex.acquire, self.name, block_time=wait, expiry=lease)
         else:
             # On a quorum, only a try fails at once if the servers are down.
             request, enough = partial(mutex.try_acquire, self.name, expiry=lease), 0.0
         while True:
-            guard = pause = None
+            guard: Optional[AnyGuard] = None
+            pause = None
             try:
                 guard = yield request
                 if guard is not None:
@@ -206,9 +220,10 @@ class BaseLock:
                 return False
             request, enough = partial(mutex.acquire, self.name, block_time=left, expiry=min(lease, expiry)), inf
 
-    def _hold(self, guard: Any, expiry: Optional[float]) -> Generator[Action, Any, None]:
+    def _hold(self, guard: AnyGuard, expiry: Optional[float]) -> Generator[Action, Any, None]:
         """Makes the lock of `guard` outlive this object, after setting its lease to `expiry`."""
-        token, earlier = guard.value.encode(), kept_guards.get(self._held)
+        token = guard.value.encode()
+        earlier, _ = kept_guards.get(self._held, (None, None))
         if earlier is not None and earlier.is_valid() and self._mutex._share != WHOLE_LOCK:
             # Its token would be overwritten, so it would be renewed until the process ends.
             raise self._error("This object already holds a share of the lock: make a Lock for each holder")
@@ -217,8 +232,11 @@ class BaseLock:
         if self.timeout:
             guard.leak()
         else:
-            kept_guards[token] = guard
-        self.local.grant = token, guard.fence, _log.now() + self._mutex._min_hold
+            kept_guards[token] = guard, self._event_loop()
+        now = _log.now()
+        min_hold_end = now + self._mutex._min_hold
+        self.local.grant = token, guard.fence, min_hold_end
+        self.local.lease = OwnLease(key_name(guard.key), token, min_hold_end, now + (self._timeout() or 0.0))
         self.local.token = token
 
     def _release(self) -> Generator[Action, Any, None]:
@@ -235,23 +253,54 @@ class BaseLock:
 
     def _do_release(self, expected: Token) -> Generator[Action, Any, None]:
         token = _as_bytes(expected)
-        guard = kept_guards.get(token)
+        guard, _ = kept_guards.get(token, (None, None))
         if guard is not None and as_bytes(key_name(guard.key)) != as_bytes(self._key()):
             raise self._not_owned("release")
         try:
             if self._uses_script("release"):
                 yield from self._run_script("release", token)
-            # A forked child, where the guard is invalid, and the other class release by token.
-            elif guard is not None and guard.is_valid() and isinstance(guard, Guard) == (self._module == "lock"):
-                yield kept_guards.pop(token, guard).release
-            elif _core.is_generated_token(token):
-                yield self._set_lease(token, self._min_hold_left(token) or None)
+            elif guard is not None or _core.is_generated_token(token):
+                yield from self._release_generated(token)
             else:
                 yield self._plain(token).release
         except (LockLost, self._errors().LockNotOwnedError):
             raise self._not_owned("release") from None
         finally:
             _stop_renewal(token)
+
+    def _release_generated(self, token: bytes) -> Generator[Action, object, None]:
+        lease, began = self._own_lease(token), _log.now()
+        guard, loop = kept_guards.get(token, (None, None))
+        if guard is not None and lease is not None:
+            lease.end = began + guard.remaining()
+        # A forked child, where the guard is invalid, and another loop or class release by token.
+        if guard is not None and not (guard.is_valid() and loop is self._event_loop()):
+            guard = None
+            _stop_renewal(token)
+        try:
+            if guard is None:
+                yield self._set_lease(token, self._min_hold_left(token) or None)
+            else:
+                kept_guards.pop(token, None)
+                yield guard.release
+        except LockLost:
+            if lease is None or not lease.is_given_up:
+                raise
+        except BaseException as error:
+            # A cancellation or a signal leaves the release in doubt, as an outage does.
+            is_in_doubt = isinstance(error, MutexUnavailableError) or not isinstance(
+                error, (MutexError, GeneratorExit)
+            )
+            if is_in_doubt and lease is not None and began < lease.end and not lease.is_given_up:
+                lease.is_given_up = True
+                # A guard retries its own release.
+                if guard is None:
+                    self._run_later(lease.retry_release(self._mutex._call))
+            raise
+
+    def _own_lease(self, token: bytes) -> Optional[OwnLease]:
+        lease: Optional[OwnLease] = getattr(self.local, "lease", None)
+        return lease if lease is not None and lease.token == token else None
 
     def _forget(self, token: Optional[Token]) -> None:
         # Another task or thread may have acquired through this object during the release.
@@ -268,6 +317,10 @@ class BaseLock:
         self, action: str, time: Optional[Seconds], replaces: bool
     ) -> Generator[Action, Any, Literal[True]]:
         token = self._token(action)
+        lease = self._own_lease(token)
+        if lease is not None and lease.is_given_up:
+            # The background may release the lock at any moment, so the caller must not go on.
+            raise self._not_owned(action)
         expiry = time if isinstance(time, (int, float)) else seconds("additional_time", time)
         if self._uses_script(action):
             mode = ["1" if replaces else "0"] if action == "extend" else []
@@ -289,7 +342,13 @@ class BaseLock:
                 if not (yield from self._owned()):
                     raise self._not_owned(action)
             elif _core.is_generated_token(token):
-                yield self._set_lease(token, max(expiry, self._min_hold_left(token)))
+                expiry = max(expiry, self._min_hold_left(token))
+                if lease is not None:
+                    # An extension that fails may have run.
+                    lease.end = max(lease.end, _log.now() + expiry)
+                yield self._set_lease(token, expiry)
+                if lease is not None:
+                    lease.end = _log.now() + expiry
             else:
                 yield partial(self._plain(token).extend, expiry, replace_ttl=True)
         except (LockLost, self._errors().LockNotOwnedError):
@@ -323,18 +382,19 @@ class BaseLock:
         if self._held is None:
             return False
         token = self._token("inspect")
+        if (lease := self._own_lease(token)) is not None and lease.is_given_up:
+            return False
         if _core.is_generated_token(token):
             return is_held_under((yield self._inspect), [token.decode()])
         return bool((yield self._plain(token).owned))
 
-    def _remaining(self, token: bytes) -> Generator[Action, Any, Optional[float]]:
+    def _remaining(self, token: bytes) -> Generator[Action, Optional[HolderRecord], Optional[float]]:
         """The rest of the lease. The extension that follows finds out whether it is that of `token`."""
         holder = yield self._inspect
         if holder is None:
             return None
         own = (share for share in holder["holders"] if share["value"].encode() == token)
-        remaining: Optional[float] = next(own, holder)["remaining"]
-        return remaining
+        return next(own, holder)["remaining"]
 
     def _failed_exit(self, failure: Exception, error: Optional[BaseException]) -> None:
         """Handles the `failure` of `release` at the end of a `with` block. As in redis-py, it
@@ -347,7 +407,7 @@ class BaseLock:
                 raise
             _log.logger.warning("%r was not ours at the end of its block: %s", self.name, failure)
 
-    def _inspect(self) -> Any:
+    def _inspect(self) -> object:
         return self._mutex._call(_calls.Inspect(self._key()))
 
     def _set_lease(self, token: bytes, expiry: Optional[float]) -> Action:
@@ -356,8 +416,7 @@ class BaseLock:
         )
 
     def _key(self) -> Name:
-        name: Name = self._mutex._prefixed_name(self.name)
-        return name
+        return self._mutex._prefixed_name(self.name)
 
     def _timeout(self) -> Optional[float]:
         return max(seconds("timeout", self.timeout), self._mutex._min_hold) if self.timeout else None
@@ -419,7 +478,7 @@ def _as_bytes(token: Token) -> bytes:
 
 
 def _stop_renewal(token: bytes) -> None:
-    guard = kept_guards.pop(token, None)
+    guard, _ = kept_guards.pop(token, (None, None))
     if guard is not None and guard.is_valid():
         guard.leak()
 

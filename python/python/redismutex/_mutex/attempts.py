@@ -18,7 +18,7 @@ from .. import _calls, _core, _log
 from .._keys import Key, KeyLike, Name
 from .._settings import WHOLE_LOCK, Seconds, count, seconds
 from .._transport.client.commands import Action
-from .._types import NativeSettings, Record, Schedule
+from .._types import DoneRecord, NativeSettings, Schedule
 from ..errors import MutexConfigError, MutexUnavailableError
 from ..guard import Holder, Holding
 from ..periods import skipped
@@ -190,7 +190,7 @@ class Job(Attempts):
         call = _calls.Once(self.name, when, self._retries, self._stop_check())
         return call, self._mutex._native_settings(block_time=None, share=WHOLE_LOCK)
 
-    def turn_of(self, outcome: Union[G, Record]) -> Optional[G]:
+    def turn_of(self, outcome: Union[G, DoneRecord]) -> Optional[G]:
         if isinstance(outcome, dict):
             self._pause(self._machine.had_turn(outcome["left"]))
             if self._when[2] is not None and outcome["last"]["tries"] == 0:

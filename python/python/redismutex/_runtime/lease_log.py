@@ -7,12 +7,13 @@ import itertools
 import time
 import weakref
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from .. import _core, _log
 from .threads import ProcessLocal, start, starts_greenlets
 
 if TYPE_CHECKING:
+    from .._lock.base import AnyGuard
     from ..guard import Holding
 
 _THREAD_WAIT_SECONDS = 3600.0
@@ -20,7 +21,8 @@ _THREAD_WAIT_SECONDS = 3600.0
 _GREENLET_SLEEP_SECONDS = 0.1
 
 #: The guards of each `Lock` without a timeout, by owner token. They outlive their `Lock` objects.
-kept_guards: dict[object, Any] = {}
+#: Each comes with its event loop, which is `None` for a blocking guard.
+kept_guards: dict[object, tuple[AnyGuard, object]] = {}
 
 
 class LeaseLog:

@@ -204,7 +204,9 @@ class _RenewalTask:
             self._rescheduled.set_result(pause)
 
     def cancel(self) -> None:
-        self._task.cancel()
+        # `Task.cancel` raises on a closed loop, and `aio.Lock` may be released on a later one.
+        if not self._task.get_loop().is_closed():
+            self._task.cancel()
 
     async def _renew(self, dialect: Dialect, grant: _core.Grant) -> None:
         pause: Optional[float] = grant.renewal_due()

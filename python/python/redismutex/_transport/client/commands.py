@@ -15,7 +15,7 @@ from ... import _core, _log
 from ..._calls import STOP_POLL_SECONDS, CheckStop, Write
 from ..._keys import Name
 from ..._redis_py import overrides, topology
-from ..._types import NativeSettings, Record
+from ..._types import HolderRecord, NativeSettings
 from ...errors import MutexConfigError
 from . import stale_replies
 from .listener import PushListener
@@ -369,11 +369,11 @@ def _subscribe(
     return listener if listener.use() else None
 
 
-def holder(dialect: Dialect, key: Name) -> Generator[Action, Any, Optional[Record]]:
+def holder(dialect: Dialect, key: Name) -> Generator[Action, Any, Optional[HolderRecord]]:
     return (yield from holder_and_pause(dialect, key))[0]
 
 
-def holder_and_pause(dialect: Dialect, key: Name) -> Generator[Action, Any, tuple[Optional[Record], bool]]:
+def holder_and_pause(dialect: Dialect, key: Name) -> Generator[Action, Any, tuple[Optional[HolderRecord], bool]]:
     try:
         return _core.inspected(key, (yield from dialect.ask(_core.inspect(key))))
     except UnicodeDecodeError:

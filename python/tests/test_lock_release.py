@@ -1,0 +1,86 @@
+"""The release of a `Lock` on another event loop, and during an outage."""
+
+import asyncio
+import inspect
+import time
+import uuid
+
+import pytest
+import redis.asyncio
+from redis.exceptions import LockNotOwnedError
+
+from conftest import PATIENCE, end_other_tasks, eventually_async
+from redismutex import Lock, aio
+
+HOUR = 3600
+
+
+async def result(call):
+    return await call if inspect.isawaitable(call) else call
+
+
+@pytest.mark.parametrize("first_loop", ["ended", "closed", "idle"])
+def test_another_event_loop_releases_a_renewed_lock(server, conn, key, transport, first_loop):
+    client, loop = redis.asyncio.from_url(server.url), asyncio.new_event_loop()
+    lock = aio.Lock(client, key, transport=transport)
+
+    async def run(operation):
+        await operation()
+        await client.connection_pool.disconnect()
+
+    (asyncio.run if first_loop == "ended" else loop.run_until_complete)(run(lock.acquire))
+    if first_loop != "idle":
+        loop.close()
+    assert conn.exists(key)
+    asyncio.run(run(lock.release))
+    assert not conn.exists(key)
+    if first_loop == "idle":
+        loop.run_until_complete(end_other_tasks())
+        loop.close()
+
+
+@pytest.mark.parametrize(("kind", "library"), [(Lock, redis), (aio.Lock, redis.asyncio)])
+async def test_release_that_meets_a_restart_is_retried(own_server, transport, kind, library, monkeypatch):
+    monkeypatch.setattr("redismutex._lock.base._RETRY_SECONDS", 0.0)
+    server = own_server(patient=True)
+    conn, client = server.client(), library.from_url(server.url)
+    settings = {"user's": {}, "assigned": {}, "script": {}, "ended": {}, "extended": {}, "plain": {}}
+    settings |= {"min_hold": {"min_hold": 600}, "renewed": {"timeout": None, "expiry": HOUR}}
+    locks = {
+        name: kind(client, name, **{"timeout": HOUR, **more}, transport=transport)
+        for name, more in settings.items()
+    }
+    locks["script"].LUA_RELEASE_SCRIPT = "return redis.call('del', KEYS[1])"
+    locks["ended"].timeout = locks["extended"].timeout = 3
+    for name, lock in locks.items():
+        assert await result(lock.acquire(token=str(uuid.uuid4()) if name == "user's" else None))
+        if name == "ended":
+            # The key outlives the lease that the object knows, so that a late retry would show.
+            assert conn.expire(name, HOUR)
+        elif name == "extended":
+            await result(lock.extend(HOUR))
+    ended = time.monotonic() + 3
+    locks["assigned"].local.token = str(uuid.uuid4())
+    conn.set("assigned", locks["assigned"].local.token)
+    conn.save()
+    server.kill()
+    for lock in locks.values():
+        with pytest.raises(redis.ConnectionError):
+            await result(lock.release())
+    # The background may free the lock at any moment, so its holder must not go on.
+    assert not await result(locks["plain"].owned())
+    with pytest.raises(LockNotOwnedError):
+        await result(locks["plain"].reacquire())
+    await asyncio.sleep(ended + 1 - time.monotonic())
+    server.start()
+
+    await eventually_async(lambda: not conn.exists("plain", "extended", "renewed") and conn.ttl("min_hold") <= 600)
+    assert conn.ttl("min_hold") > 600 - 2 * PATIENCE
+    await asyncio.sleep(0.6)
+    assert conn.exists("user's", "assigned", "script", "ended") == 4
+    for name in "plain", "renewed":
+        conn.set(name, "next")
+        await result(locks[name].release())
+        assert (locks[name].local.token, conn.get(name)) == (None, b"next")
+    await end_other_tasks()
+    await result(client.connection_pool.disconnect())
