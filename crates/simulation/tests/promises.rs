@@ -40,6 +40,13 @@ fn simulated_calls_get_all_keys_or_none_without_deadlock() {
 }
 
 #[test]
+fn copies_of_one_process_do_not_release_each_others_grants() {
+    let mut all = Tally::default();
+    (0..8).for_each(|seed| all.add(&sound(&Plan::of(seed).under(FaultMix::Calm).with_copies())));
+    assert!(all.by_message > 100, "{all:?}");
+}
+
+#[test]
 fn same_seed_is_the_same_run() {
     for seed in 0..2 {
         let (first, second) = (traced(&Plan::of(seed), 1_000), traced(&Plan::of(seed), 1_000));

@@ -245,8 +245,9 @@ async fn acquire_in_one_round<E: Env>(
         match acquisition.step(now) {
             Step::Ask(request, until) => {
                 if acquisition.queue_entry().is_some() {
-                    mailbox
-                        .get_or_insert_with(|| servers.inbox().mailboxes.register(id, &keys.lock));
+                    mailbox.get_or_insert_with(|| {
+                        servers.inbox().mailboxes.register(id, &keys.lock, token.clone())
+                    });
                 }
                 (call.requests, call.asked_at, call.is_asking) = (call.requests + 1, now, true);
                 claim.arm(acquisition.queue_entry(), acquisition.longest_lease());

@@ -20,7 +20,7 @@ fn waiter_asks_the_new_primary_as_soon_as_it_is_known() {
     let (env, inbox) = (TestEnv::default(), Arc::default());
     env.set_time(Instant(5_000_000_000));
     let route = Route::server(env.clone(), Arc::clone(&inbox));
-    let servers = Servers::new(env.clone(), Arc::clone(&inbox), "process".into(), vec![route]);
+    let servers = Servers::new(env.clone(), Arc::clone(&inbox), || "process".into(), vec![route]);
     let servers = Arc::new(servers);
     let node = servers.only_node().unwrap().clone();
     let settings = Settings { block_time: Duration::from_secs(60), ..Settings::default() };

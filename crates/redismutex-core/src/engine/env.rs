@@ -165,8 +165,13 @@ pub trait Connection: 'static {
     /// Closes the connection. Every request without a reply fails with
     /// [`FaultKind::Unknown`](crate::protocol::FaultKind::Unknown).
     fn close(&self, why: &str);
-    /// When a reply was last read. Push messages do not count: they do not prove that requests
-    /// arrive.
+    /// Closes a silent connection. Its requests are repeated or given up, so the system must not
+    /// retransmit them: an acquire could take the lock after this process has ended.
+    fn abort(&self, why: &str) {
+        self.close(why);
+    }
+    /// When a reply, or a part of one, was last read. Push messages do not count: they do not prove
+    /// that requests arrive.
     fn last_reply(&self) -> Instant;
     /// Reads the replies that have arrived, without blocking. Needed if the connection is read only
     /// while a thread waits on it, or if its runtime may be busy.

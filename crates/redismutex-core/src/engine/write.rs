@@ -16,7 +16,12 @@ pub async fn write<E: Env>(
 ) -> Result<(), Error> {
     let env = servers.env();
     loop {
-        match write.step(env.now())? {
+        let step = write.step(env.now());
+        if let Some(mut retry) = write.retry.take_if(|_| matches!(step, Err(Error::Fault { .. }))) {
+            Arc::make_mut(&mut retry.keys).fence_retention = fence_retention;
+            servers.inbox().background.schedule_release(retry, env.now());
+        }
+        match step? {
             Step::Ask(mut request) => {
                 Arc::make_mut(&mut request.keys).fence_retention = fence_retention;
                 let deadline = write.reply_deadline(env.now(), env.limits());

@@ -1,7 +1,7 @@
 //! The writes that need no guard: to the result of a single flight, and to a lock by its token.
 
-use super::{Error, Reply, Step, keys_of};
-use crate::machine::CallTimer;
+use super::{Cleanup, Error, Reply, Step, keys_of};
+use crate::machine::{CallTimer, PendingRelease};
 use crate::protocol::flight::{MAX_RESULT_BYTES, check_ttl};
 use crate::protocol::{Command, Effect, Fault, OwnerReply, Request, Value};
 use crate::{Instant, ReplyDeadline, TimeLimits};
@@ -11,6 +11,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How often a lease is asked to shorten at the end that the server has just named. After that it
 /// is shortened without the condition, because another client keeps moving that end.
 const MAX_CONDITIONAL_CUTS: u32 = 5;
+
+/// The server is silent while it receives a result, which may take as long as at 100 kB/s.
+const UPLOAD_TIME_PER_BYTE: Duration = Duration::from_micros(10);
 
 /// An idempotent write in progress.
 #[derive(Debug)]
@@ -23,6 +26,8 @@ pub struct RetriedWrite {
     conditional_cuts: u32,
     /// Whether an attempt got no reply, and so may have been executed.
     may_have_run: bool,
+    /// What goes on in the background if this release fails.
+    pub(crate) retry: Option<PendingRelease>,
     outcome: Option<Result<(), Error>>,
 }
 
@@ -89,6 +94,29 @@ impl RetriedWrite {
         Ok(Self::new(Request { keys: keys_of(key)?, command }, timeout_at))
     }
 
+    /// Releases a lock whose `token` is known to be unique, so that a release which fails may be
+    /// retried until `lease_end`. The key stays for `min_hold`, if that is given.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for an invalid key.
+    pub fn release_own(
+        key: &[u8],
+        token: &str,
+        min_hold: Option<Duration>,
+        [now, timeout_at, lease_end]: [Instant; 3],
+        longest_lease: Duration,
+    ) -> Result<Self, Error> {
+        let write = Self::set_lease(key, token, min_hold, timeout_at)?;
+        let pending = PendingRelease::new(write.request.keys.clone(), token.into(), lease_end);
+        let kept_until = now + min_hold.unwrap_or_default();
+        Ok(Self { retry: Some(PendingRelease { kept_until, longest_lease, ..pending }), ..write })
+    }
+
+    /// The retries that the driver has to run after [`Self::release_own`] has met a fault.
+    pub fn cleanup(&mut self) -> Option<Cleanup> {
+        self.retry.take().map(Cleanup::new)
+    }
+
     fn new(request: Request, timeout_at: Instant) -> Self {
         let (send_at, timer, outcome) = (Instant(0), None, None);
         Self {
@@ -98,6 +126,7 @@ impl RetriedWrite {
             timer,
             conditional_cuts: 0,
             may_have_run: false,
+            retry: None,
             outcome,
         }
     }
@@ -107,7 +136,14 @@ impl RetriedWrite {
         if self.timer.is_none() && self.request.effect() != Effect::Records {
             self.timeout_at = self.timeout_at.min(now + limits.retry_window());
         }
-        self.timer.get_or_insert_with(|| CallTimer::new(limits, now, self.timeout_at)).deadline(now)
+        let timer = self.timer.get_or_insert_with(|| CallTimer::new(limits, now, self.timeout_at));
+        let mut deadline = timer.deadline(now);
+        if let Command::StoreResult { result, .. } = &self.request.command {
+            let upload = UPLOAD_TIME_PER_BYTE * result.len() as u32;
+            deadline.until = deadline.until + upload;
+            deadline.reconnect_after = deadline.reconnect_after.map(|silence| silence + upload);
+        }
+        deadline
     }
 
     /// Returns the next action.

@@ -67,12 +67,14 @@ impl CallTimer {
 
     /// Counts a fault, and returns whether to repeat its request at once. That is done once for a
     /// fault of the connection, which may have died since its last use while the server is well.
+    /// Other calls may replace the connection again, and then it is repeated within its deadline.
     pub fn repeats_after(&mut self, now: Instant, fault: &Fault) -> bool {
         self.faults += 1;
-        if self.faults > 1 || !fault.code.is_empty() || !fault.may_pass() {
+        let (is_first, is_replaced) = (self.faults == 1, fault.has_new_connection());
+        if !(is_first || is_replaced) || !fault.code.is_empty() || !fault.may_pass() {
             return false;
         }
-        if fault.has_new_connection() || now < self.retries_until {
+        if is_first && is_replaced || now < self.retries_until {
             return true;
         }
         self.shares_deadline = self.last_until.is_some_and(|until| now < until);

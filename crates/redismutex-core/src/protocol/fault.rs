@@ -26,7 +26,7 @@ const REFUSALS: [&str; 17] = [
     "not supported",
     "not implemented",
     "unsupported",
-    "unknown",
+    "unknown option",
     "invalid",
     "syntax",
 ];
@@ -160,6 +160,8 @@ impl Fault {
             | "TRYAGAIN" | "MASTERDOWN" | "MOVED" | "ASK" | "UNBLOCKED" | "SETTLING" => {
                 FaultKind::Refusing
             }
+            // twemproxy's text for EINVAL, after its server has sent a broken reply.
+            "ERR" if detail == "Invalid argument" => FaultKind::Unknown,
             _ if mentions(error, &TRANSIENT) => FaultKind::Unknown,
             _ if mentions(error, &REFUSALS) || mentions(error, &MISTAKES) => FaultKind::Nonsense,
             _ => FaultKind::Unknown,
@@ -289,6 +291,14 @@ fn remedy(code: &str, detail: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn system_errors_of_twemproxy_are_an_outage() {
+        for error in ["ERR unknown", "ERR Unknown error 512", "ERR Invalid argument"] {
+            assert!(Fault::of_server(error).may_have_run(), "{error}");
+        }
+        assert!(Fault::of_server("ERR unknown command 'EVAL'").is_command_refusal());
+    }
 
     #[test]
     fn error_met_in_a_script_is_known_by_its_own_code() {

@@ -18,7 +18,8 @@ pub struct Holder {
     pub value: String,
     /// How long the lease lasts unless it is renewed; `None` if the key has no expiry.
     pub remaining: Option<Duration>,
-    /// The fencing token of the grant; `None` if the holder uses another library.
+    /// The fencing token of the grant; `None` if the holder uses another library. Each server of a
+    /// quorum records its own, so there it can differ from the guard's.
     pub fence: Option<Fence>,
     /// The holder's label.
     pub label: Option<String>,

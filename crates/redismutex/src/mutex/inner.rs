@@ -202,7 +202,7 @@ impl MutexInner {
         match self.take_value() {
             Some(value) if value.is_empty() => Err(Error::config("the owner token is empty")),
             Some(value) => Ok(value),
-            None => self.client.tokens.token().map_err(|error| {
+            None => crate::runtime::token::shared_token().map_err(|error| {
                 let why = format!("cannot get random bytes: {error}");
                 Error::of_fault(None, Fault::not_sent(why))
             }),

@@ -1,7 +1,7 @@
 //! The servers and background tasks that all clones of one mutex share.
 
 use super::os::{OsEnv, ReaderChoice, waited_for};
-use super::token::TokenGenerator;
+use super::token::channel_id;
 use crate::net::config::{Address, Endpoint, Topology};
 use crate::net::connection::Connection;
 use crate::net::connector::identity::ClusterMembers;
@@ -28,7 +28,6 @@ const LAST_RELEASES_POLL_INTERVAL: Duration = Duration::from_micros(200);
 /// The servers and background tasks that a mutex shares with its clones and guards.
 pub(crate) struct Client {
     pub(crate) servers: Arc<Servers<OsEnv>>,
-    pub(crate) tokens: TokenGenerator,
     pub(crate) fence_retention: Duration,
     /// The single flights that compute without their locks, and when the last of them began.
     pub(crate) lockless: (LocalFlights<Infallible>, Mutex<Option<Instant>>),
@@ -45,8 +44,7 @@ pub(crate) struct Client {
 impl Client {
     /// `voters` has a single entry, or one for each independent server of a quorum.
     pub(crate) fn new(mut voters: Vec<Topology>, reader: ReaderChoice) -> io::Result<Self> {
-        let (threads, tokens) = (Threads::shared()?, TokenGenerator::default());
-        let (inbox, process) = (Arc::new(Inbox::default()), tokens.short_id()?.into());
+        let (threads, inbox) = (Threads::shared()?, Arc::new(Inbox::default()));
         let retentions = voters.iter_mut().map(|it| it.access_mut().deployment.fence_retention);
         let fence_retention = retentions.flatten().max().unwrap_or(DEFAULT_FENCE_RETENTION);
         let (mut sentinels, is_alone) = (Vec::new(), voters.len() == 1);
@@ -95,12 +93,11 @@ impl Client {
         let address = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
         let voters: Vec<_> = voters.into_iter().map(route).collect();
         let env = voters[0].env().clone();
-        let servers = Arc::new(Servers::new(env, inbox, process, voters));
+        let servers = Arc::new(Servers::new(env, inbox, channel_id, voters));
         let (background, was_in_runtime) = (Mutex::default(), AtomicBool::new(false));
         let lockless = Default::default();
         Ok(Self {
             servers,
-            tokens,
             fence_retention,
             lockless,
             sentinels,

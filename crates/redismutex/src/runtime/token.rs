@@ -1,51 +1,37 @@
 //! Owner tokens: version 4 UUIDs, formatted as redismutex 1.0.0 formats them.
 
-use redismutex_core::engine::lock;
 use redismutex_core::protocol::Share;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 const TOKEN_BYTES: usize = 16;
-/// Random bytes are read in batches, because one system call costs as much as a local hand-off.
-const TOKENS_PER_READ: usize = 32;
 
-/// A new owner token. Buffers nothing, so a forked child never repeats a token of its parent.
+/// A new owner token. Buffers nothing, so that the copies of a process, from a fork or from a
+/// snapshot, never draw the same one.
 ///
 /// # Errors
 /// If the system provides no random bytes.
 pub fn new_token() -> io::Result<String> {
-    Ok(format_uuid(random_bytes()?).into_iter().map(char::from).collect())
+    shared_token().map(|token| token.to_string())
 }
 
 /// Whether `token` has the form that [`new_token`] makes, for a mutex or for a share.
 pub fn is_generated_token(token: &str) -> bool {
     let unique = Share::of_token(token).and(token.rsplit(':').next()).unwrap_or(token);
+    // A quorum appends the number of each round after the first.
+    let is_round = |(_, round): &(&str, &str)| round.parse::<u32>().is_ok();
+    let unique = unique.split_once('.').filter(is_round).map_or(unique, |(uuid, _)| uuid);
     u128::from_str_radix(&unique.replace('-', ""), 16)
         .is_ok_and(|number| format_uuid(number.to_be_bytes()) == unique.as_bytes())
 }
 
-/// A faster source of owner tokens that buffers random bytes. Must not be used after a fork.
-#[derive(Default)]
-pub(crate) struct TokenGenerator(Mutex<Vec<[u8; TOKEN_BYTES]>>);
+pub(crate) fn shared_token() -> io::Result<Arc<str>> {
+    std::str::from_utf8(&format_uuid(random_bytes()?)).map(Arc::from).map_err(io::Error::other)
+}
 
-impl TokenGenerator {
-    pub(crate) fn token(&self) -> io::Result<Arc<str>> {
-        std::str::from_utf8(&format_uuid(self.random()?)).map(Arc::from).map_err(io::Error::other)
-    }
-
-    /// A random id of 16 hex digits.
-    pub(crate) fn short_id(&self) -> io::Result<String> {
-        Ok(self.random()?[..8].iter().map(|byte| format!("{byte:02x}")).collect())
-    }
-
-    fn random(&self) -> io::Result<[u8; TOKEN_BYTES]> {
-        let mut pool = lock(&self.0);
-        if pool.is_empty() {
-            let bytes = random_bytes::<{ TOKEN_BYTES * TOKENS_PER_READ }>()?;
-            pool.extend_from_slice(bytes.as_chunks().0);
-        }
-        Ok(pool.pop().expect("the pool was just filled"))
-    }
+/// 16 hex digits that name a process's channel. Safety does not depend on their being unique.
+pub(crate) fn channel_id() -> Arc<str> {
+    format!("{:016x}", getrandom::u64().unwrap_or_default()).into()
 }
 
 fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
@@ -78,8 +64,7 @@ mod tests {
 
     #[test]
     fn tokens_are_uuids_and_never_the_same() {
-        let tokens = TokenGenerator::default();
-        let many: HashSet<_> = (0..1000).map(|_| tokens.token().unwrap()).collect();
+        let many: HashSet<_> = (0..1000).map(|_| new_token().unwrap()).collect();
         assert_eq!(many.len(), 1000);
         for token in many {
             let parts: Vec<_> = token.split('-').map(str::len).collect();

@@ -295,7 +295,7 @@ mod tests {
         std::thread::spawn(move || {
             let (env, inbox) = (TestEnv::default(), Arc::default());
             let route = Route::server(env.clone(), Arc::clone(&inbox));
-            let servers = Servers::new(env, Arc::clone(&inbox), "process".into(), vec![route]);
+            let servers = Servers::new(env, Arc::clone(&inbox), || "process".into(), vec![route]);
             let keys = Arc::new(LockKeys::of(b"key").unwrap());
             for number in 0..=MAX_IN_FLIGHT {
                 let token = number.to_string().into();

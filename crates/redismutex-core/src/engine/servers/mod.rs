@@ -14,14 +14,17 @@ use crate::protocol::{Fault, LockKeys, Request};
 use crate::{ConnectionId, LONGEST, ReplyDeadline};
 use dispatch::{DetachedQueue, Dispatch};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::panic::UnwindSafe;
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
+
+type DrawChannelId = Box<dyn FnOnce() -> Arc<str> + Send + UnwindSafe>;
 
 /// The servers of one mutex: a single server, a cluster or a quorum. All requests start here.
 pub struct Servers<E: Env> {
     env: E,
     inbox: Arc<Inbox>,
-    process: Arc<str>,
+    process: LazyLock<Arc<str>, DrawChannelId>,
     voters: Vec<Route<E>>,
     pub(crate) detached: Arc<DetachedQueue<E>>,
     wait_faults: WaitFaults,
@@ -31,8 +34,15 @@ pub struct Servers<E: Env> {
 }
 
 impl<E: Env> Servers<E> {
-    /// `voters` must not be empty. `process` must be unique among all client processes.
-    pub fn new(env: E, inbox: Arc<Inbox>, process: Arc<str>, voters: Vec<Route<E>>) -> Self {
+    /// `voters` must not be empty. `channel_id` is called at the first subscription, so that the
+    /// copies of an earlier snapshot get different channels.
+    pub fn new(
+        env: E,
+        inbox: Arc<Inbox>,
+        channel_id: impl FnOnce() -> Arc<str> + Send + UnwindSafe + 'static,
+        voters: Vec<Route<E>>,
+    ) -> Self {
+        let process = LazyLock::new(Box::new(channel_id) as DrawChannelId);
         let detached = Arc::new(DetachedQueue::new(inbox.background.clone()));
         let (wait_faults, leaked, flights) = Default::default();
         Self { env, inbox, process, voters, detached, wait_faults, leaked, flights }

@@ -312,7 +312,7 @@ impl<E: Env> Node<E> {
         }
         let since = self.silent_since(connection.id(), sent, last_reply);
         if since + timeout.min(self.env.limits().for_leases().late_reply()) <= now {
-            connection.close(&format!("no reply for {:?}", since.until(now)));
+            connection.abort(&format!("no reply for {:?}", since.until(now)));
         }
     }
 

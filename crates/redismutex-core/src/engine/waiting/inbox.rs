@@ -50,9 +50,6 @@ impl Inbox {
         let Some(unclaimed) = self.mailboxes.deliver(Message { received, connection, push }) else {
             return;
         };
-        if unclaimed.push.is_hint() {
-            return;
-        }
         let Push { token, lock, expiry, .. } = unclaimed.push;
         if let Ok(keys) = LockKeys::of(&lock) {
             let pending = PendingRelease::new(keys.into(), token.into(), received + expiry);
@@ -100,7 +97,7 @@ mod tests {
     }
 
     fn register(inbox: &Inbox, id: u64) -> MailboxGuard {
-        inbox.mailboxes.register(WaiterId(id), &Key::new(b"key"))
+        inbox.mailboxes.register(WaiterId(id), &Key::new(b"key"), "token".into())
     }
 
     fn poll(position: &MailboxGuard) -> Poll<Mail> {
@@ -137,8 +134,8 @@ mod tests {
     fn end_of_a_subscription_is_told_to_the_waiters_of_its_slot() {
         let inbox = Inbox::default();
         let keys = ["{a}:1", "{a}:2", "{b}"].map(|key| LockKeys::of(key.as_bytes()).unwrap());
-        let waiters =
-            [0, 1, 2].map(|at| inbox.mailboxes.register(WaiterId(at as u64 + 1), &keys[at].lock));
+        let waiters = [0, 1, 2]
+            .map(|at| inbox.mailboxes.register(WaiterId(at as u64 + 1), &keys[at].lock, "".into()));
         waiters.iter().for_each(|waiter| waiter.relies_on(Some(ConnectionId(7))));
         inbox.unsubscribed(ConnectionId(7), keys[0].sharded_channel("process").as_bytes());
         assert_eq!([true, true, false], waiters.each_ref().map(|it| poll(it).is_ready()));
@@ -159,6 +156,9 @@ mod tests {
     #[test]
     fn grant_for_a_waiter_that_has_gone_is_given_back() {
         let inbox = Inbox::default();
+        inbox.message(Instant(0), ConnectionId(1), push(1, 9));
+        assert!(inbox.background.is_idle(), "that waiter belongs to a copy of this process");
+        drop(register(&inbox, 1));
         inbox.message(Instant(0), ConnectionId(1), push(1, 0));
         assert!(inbox.background.is_idle(), "a hint grants nothing");
         inbox.message(Instant(0), ConnectionId(1), push(1, 9));

@@ -4,10 +4,13 @@ use crate::ConnectionId;
 use crate::engine::sync::{lock, wake};
 use crate::machine::{Message, WaiterId};
 use crate::protocol::Key;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
+
+/// A grant to a waiter whose token was forgotten is not released, and costs its lease.
+const REMEMBERED_TOKENS: usize = 4096;
 
 /// A notification for a waiter.
 #[derive(Clone, Debug)]
@@ -21,6 +24,7 @@ pub enum Mail {
 /// Holds the newest message for one waiter, and whether its connection was closed.
 struct Mailbox {
     key: Key,
+    token: Arc<str>,
     contents: Mutex<MailboxState>,
 }
 
@@ -63,6 +67,9 @@ pub struct Mailboxes {
     /// Ordered, so that waiters wake in a defined order (the simulation must be reproducible).
     boxes: Mutex<BTreeMap<WaiterId, Arc<Mailbox>>>,
     last_id: AtomicU64,
+    /// The owner tokens of the latest closed mailboxes. The copies of a process, restored from one
+    /// snapshot, may share their channel and their ids, so only a token shows whose grant it is.
+    former_tokens: Mutex<VecDeque<Arc<str>>>,
 }
 
 impl Mailboxes {
@@ -72,22 +79,24 @@ impl Mailboxes {
     }
 
     /// Opens the mailbox of a waiter for a lock.
-    pub fn register(self: &Arc<Self>, id: WaiterId, key: &Key) -> MailboxGuard {
-        let mailbox = Arc::new(Mailbox { key: key.clone(), contents: Mutex::default() });
+    pub fn register(self: &Arc<Self>, id: WaiterId, key: &Key, token: Arc<str>) -> MailboxGuard {
+        let mailbox = Arc::new(Mailbox { key: key.clone(), token, contents: Mutex::default() });
         lock(&self.boxes).insert(id, mailbox.clone());
         MailboxGuard { mailboxes: self.clone(), id, mailbox }
     }
 
-    /// Delivers a message, or returns it if the waiter is gone.
+    /// Delivers a message, or returns it if it is a grant for a waiter of ours that is gone.
     pub(super) fn deliver(&self, message: Message) -> Option<Message> {
         if message.push.is_for_all() {
             let is_waiting = |it: &&Arc<Mailbox>| it.key.as_bytes() == message.push.lock;
             self.all().iter().filter(is_waiting).for_each(|it| it.put(message.clone()));
             return None;
         }
-        let Some(mailbox) = lock(&self.boxes).get(&WaiterId(message.push.counter())).cloned()
-        else {
-            return Some(message);
+        let is_addressed = |token: &Arc<str>| **token == message.push.token;
+        let mailbox = lock(&self.boxes).get(&WaiterId(message.push.counter())).cloned();
+        let Some(mailbox) = mailbox.filter(|it| is_addressed(&it.token)) else {
+            let is_ours = || lock(&self.former_tokens).iter().any(is_addressed);
+            return (!message.push.is_hint() && is_ours()).then_some(message);
         };
         mailbox.put(message);
         None
@@ -145,6 +154,10 @@ impl MailboxGuard {
 
 impl Drop for MailboxGuard {
     fn drop(&mut self) {
+        let mut tokens = lock(&self.mailboxes.former_tokens);
+        tokens.truncate(REMEMBERED_TOKENS - 1);
+        tokens.push_front(self.mailbox.token.clone());
+        drop(tokens);
         lock(&self.mailboxes.boxes).remove(&self.id);
     }
 }

@@ -74,6 +74,8 @@ pub(crate) struct AccessConfig {
     /// The TLS settings for Sentinels, which may differ from the primary's.
     pub(crate) sentinel_tls: Option<TlsSettings>,
     pub(crate) login: Login,
+    /// Whether a Sentinel that asks for a login gets this one, as with fred's URLs.
+    pub(crate) shares_login: bool,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) database: u32,
     pub(crate) deployment: Deployment,

@@ -151,7 +151,13 @@ impl Connection {
         if incoming.is_out_of_step {
             return Err(out_of_step());
         }
-        let Some(value) = incoming.buffer.next()? else { return Ok(None) };
+        let Some(value) = incoming.buffer.next()? else {
+            // A long reply on a slow link is no silence.
+            if incoming.has_replied && incoming.buffer.has_partial_reply() {
+                self.last_reply.store(clock::now().0, Ordering::Release);
+            }
+            return Ok(None);
+        };
         // Each value gets its own timestamp: the engine orders messages and replies by it.
         let now = clock::now();
         let received = match value {

@@ -48,6 +48,11 @@ pub(super) struct Buffer {
 }
 
 impl Buffer {
+    /// Whether the unparsed input begins a value that is no push message.
+    pub(super) fn has_partial_reply(&self) -> bool {
+        self.bytes[self.begin..self.end].first().is_some_and(|marker| *marker != b'>')
+    }
+
     /// Calls `read` once. Returns the number of bytes, and whether space was left over.
     pub(super) fn fill(
         &mut self,

@@ -155,7 +155,10 @@ fn read(url: &str) -> Result<Topology, String> {
         // The path is never taken for the service: fred has the database there.
         TopologyKind::Sentinel if is_freds_sentinel => {
             let service = query.master_name.take().ok_or(NO_SERVICE_NAME)?;
-            sentinel(hosts, service, path, query)
+            let shares_login = query.sentinel == Login::default();
+            let mut topology = sentinel(hosts, service, path, query)?;
+            topology.access_mut().shares_login = shares_login;
+            Ok(topology)
         }
         TopologyKind::Sentinel => {
             let path = path.trim_matches('/');
@@ -303,6 +306,7 @@ fn access(hosts: &[HostPort], path: &str, mut query: Query) -> Result<AccessConf
     };
     query.tls.names = hosts.iter().map(|it| it.host.clone()).chain(query.server_name).collect();
     Ok(AccessConfig {
+        shares_login: false,
         sentinel_tls: query.sentinel_ssl.unwrap_or(query.encrypted).then(|| query.tls.clone()),
         tls: query.encrypted.then_some(query.tls),
         login: query.login,

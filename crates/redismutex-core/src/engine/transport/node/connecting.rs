@@ -76,7 +76,7 @@ impl<E: Env> Node<E> {
                     let replaced = self.dialled(&mut state, lane, outcome);
                     drop(state);
                     if let Some(old) = old {
-                        old.close("it was silent, and a new one was answered");
+                        old.abort("it was silent, and a new one was answered");
                     }
                     if let Some(replaced) = replaced {
                         replaced.close("its node is at another server now");
