@@ -29,6 +29,13 @@ pub(crate) fn url_longest_lease(url: &str) -> Option<f64> {
     Some(UrlSummary::parse(url).ok()?.deployment.longest_lease?.as_secs_f64())
 }
 
+/// Whether a URL or a client's `socket_timeout` replaces the default of `reply_timeout`.
+#[pyfunction]
+pub(crate) fn sets_reply_timeout(url: &str, socket_timeout: Option<f64>) -> bool {
+    socket_timeout.and_then(reply_timeout_for_socket_timeout).is_some()
+        || UrlSummary::parse(url).is_ok_and(|url| url.deployment.reply_timeout.is_some())
+}
+
 /// How long a single flight with this `expiry` waits, unless `block_time` is set.
 #[pyfunction]
 pub(crate) fn flight_block_time(expiry: Seconds) -> f64 {
@@ -145,6 +152,7 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
 
     fn extract(dict: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         let expiry = item!(dict["expiry"] as Option<Seconds>).map(|it| it.0);
+        let lock = item!(dict["lock"] as Option<(Option<Seconds>, bool)>);
         let values = redismutex_core::Settings {
             block_time: item!(dict["block_time"] as Seconds).0,
             has_block_time: true,
@@ -156,10 +164,10 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             label: item!(dict["label"] as String).into(),
             share: share(item!(dict["share"] as ShareOptions)),
             wait_for_release: item!(dict["wait_for_release"] as bool),
-            notices_del: item!(dict["notices_del"] as bool),
-            needs_first_reply: item!(dict["needs_first_reply"] as bool),
-            handed_expiry: item!(dict["handed_expiry"] as Option<Seconds>).map(|it| it.0),
-            hands_expiry_at_first: item!(dict["hands_expiry_at_first"] as bool),
+            notices_del: lock.is_some(),
+            needs_first_reply: lock.is_some(),
+            handed_expiry: lock.as_ref().and_then(|(handed, _)| Some(handed.as_ref()?.0)),
+            hands_expiry_at_first: lock.is_some_and(|(_, at_first)| at_first),
             on_unavailable: match item!(dict["on_unavailable"] as String).as_str() {
                 "compute" => OnUnavailable::Compute,
                 _ => OnUnavailable::Fail,

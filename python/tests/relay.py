@@ -24,16 +24,22 @@ class Flow:
 
 
 class Relay(LatencyProxy):
-    def __init__(self, port: int, round_trip: float = 0.0) -> None:
+    def __init__(self, port: int, round_trip: float = 0.0, bytes_per_second: int = 0) -> None:
         super().__init__(port)
         self.url = f"redis://127.0.0.1:{self.port}/1"
         #: What the clients have sent, in the pieces in which it was read.
         self.requests: list[bytes] = []
         self._held: Optional[Flow] = None
         self._round_trip = round_trip
+        self._bytes_per_second = bytes_per_second
+        self.forwarded_bytes = 0
         self._flows: list[Flow] = []
         self._wanted: Optional[bytes] = None
-        self._closes = False
+        self._closes = self._is_silent = False
+
+    def fall_silent(self) -> None:
+        """Drops all bytes from now on, those of new connections too."""
+        self._is_silent = True
 
     def forget_flows(self) -> None:
         """Silences the open connections. New ones work."""
@@ -71,6 +77,11 @@ class Relay(LatencyProxy):
         with contextlib.suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(65536):
+                if self._is_silent:
+                    continue
+                self.forwarded_bytes += len(data)
+                if self._bytes_per_second:
+                    time.sleep(len(data) / self._bytes_per_second)
                 if is_request:
                     self._note_request(flow, source, data)
                 else:

@@ -1,14 +1,17 @@
 """A mutex reads a client's settings as the client does."""
 
+import pickle
+
 import pytest
 import redis
 from redis.backoff import NoBackoff
 from redis.maint_notifications import MaintenanceState
 from redis.retry import Retry
 
-from conftest import free_port
+from conftest import PATIENCE, PATIENT, free_port, unix_only
 from redismutex import MutexError, MutexUnavailableError, RedisMutex
 from redismutex._redis_py import detection
+from test_topologies import sentinel  # noqa: F401 (fixture)
 
 pytestmark = pytest.mark.filterwarnings("ignore:MultiDBClient is an experimental")
 
@@ -82,3 +85,21 @@ def test_multi_db_client_gets_one_warning_about_a_switch(server, own_server, cap
         RedisMutex(client).acquire(key).release()
     client.close()
     assert [one.levelname for one in caplog.records if "switches databases" in one.message] == ["WARNING"]
+
+
+@unix_only
+@pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.parametrize("user", ["", "app"])
+def test_login_of_freds_url_is_offered_to_sentinels_that_ask(sentinel, key, is_shared, user):  # noqa: F811
+    port, primary = sentinel
+    for server in [primary, redis.Redis("127.0.0.1", port)][: 1 + is_shared]:
+        for name in "app", "default":
+            server.execute_command("ACL", "SETUSER", name, "on", ">secret", "~*", "&*", "+@all")
+    url = f"redis-sentinel://{user}:secret@127.0.0.1:{port}/0?sentinelServiceName=it&reply_timeout={PATIENCE}"
+    with RedisMutex(url, **PATIENT).acquire(key):
+        assert primary.exists(key)
+
+
+def test_mutex_of_a_client_says_that_a_url_can_be_pickled(conn):
+    with pytest.raises(TypeError, match="URL"):
+        pickle.dumps(RedisMutex(conn))

@@ -1,7 +1,6 @@
 """The release of a `Lock` on another event loop, and during an outage."""
 
 import asyncio
-import inspect
 import time
 import uuid
 
@@ -10,13 +9,10 @@ import redis.asyncio
 from redis.exceptions import LockNotOwnedError
 
 from conftest import PATIENCE, end_other_tasks, eventually_async
+from contract.interfaces import done
 from redismutex import Lock, aio
 
 HOUR = 3600
-
-
-async def result(call):
-    return await call if inspect.isawaitable(call) else call
 
 
 @pytest.mark.parametrize("first_loop", ["ended", "closed", "idle"])
@@ -51,27 +47,27 @@ async def test_release_that_meets_a_restart_is_retried(own_server, transport, ki
         for name, more in settings.items()
     }
     locks["script"].LUA_RELEASE_SCRIPT = "return redis.call('del', KEYS[1])"
-    locks["ended"].timeout = locks["extended"].timeout = 3
+    locks["ended"].timeout = locks["extended"].timeout = 8
     for name, lock in locks.items():
-        assert await result(lock.acquire(token=str(uuid.uuid4()) if name == "user's" else None))
+        assert await done(lock.acquire(token=str(uuid.uuid4()) if name == "user's" else None))
         if name == "ended":
             # The key outlives the lease that the object knows, so that a late retry would show.
             assert conn.expire(name, HOUR)
         elif name == "extended":
-            await result(lock.extend(HOUR))
-    ended = time.monotonic() + 3
+            await done(lock.extend(HOUR))
+    ended = time.monotonic() + 8
     locks["assigned"].local.token = str(uuid.uuid4())
     conn.set("assigned", locks["assigned"].local.token)
     conn.save()
     server.kill()
     for lock in locks.values():
         with pytest.raises(redis.ConnectionError):
-            await result(lock.release())
+            await done(lock.release())
     # The background may free the lock at any moment, so its holder must not go on.
-    assert not await result(locks["plain"].owned())
+    assert not await done(locks["plain"].owned())
     with pytest.raises(LockNotOwnedError):
-        await result(locks["plain"].reacquire())
-    await asyncio.sleep(ended + 1 - time.monotonic())
+        await done(locks["plain"].reacquire())
+    await asyncio.sleep(ended + 2 - time.monotonic())
     server.start()
 
     await eventually_async(lambda: not conn.exists("plain", "extended", "renewed") and conn.ttl("min_hold") <= 600)
@@ -80,7 +76,7 @@ async def test_release_that_meets_a_restart_is_retried(own_server, transport, ki
     assert conn.exists("user's", "assigned", "script", "ended") == 4
     for name in "plain", "renewed":
         conn.set(name, "next")
-        await result(locks[name].release())
+        await done(locks[name].release())
         assert (locks[name].local.token, conn.get(name)) == (None, b"next")
     await end_other_tasks()
-    await result(client.connection_pool.disconnect())
+    await done(client.connection_pool.disconnect())

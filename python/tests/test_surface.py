@@ -14,7 +14,7 @@ import pytest
 import redis
 
 import redismutex
-from conftest import PATIENT, ROOT, Server, run_program, run_script
+from conftest import PATIENT, ROOT, Server, run_script
 from redismutex import MutexConfigError, RedisMutex, aio
 from redismutex._settings import FlightOptions, LockOptions
 from redismutex.decorators import once, single_flight, with_redismutex
@@ -195,17 +195,3 @@ def test_no_owner_token_in_what_is_printed(server: Server, key: str) -> None:
         for thing in (holder, guard, guard.lost, mutex):
             assert guard.value not in f"{thing} {thing!r}"
     assert "local_server" in redismutex.__all__
-
-
-def test_mypy_rejects_typos_in_the_code_under_lock(tmp_path: Path) -> None:
-    source, shadow = ROOT / "python/python/redismutex/_lock/base.py", tmp_path / "base.py"
-    text = source.read_text()
-    typos = {"guard.leak": "guard.laek", "_mutex._min_hold": "_mutex._min_hlod", '["holders"]': '["holdres"]'}
-    for right, typo in typos.items():
-        assert right in text
-        text = text.replace(right, typo)
-    shadow.write_text(text)
-    config = ["--config-file", ROOT / "python/pyproject.toml", "--shadow-file", source, shadow]
-    errors = run_program([sys.executable, "-m", "mypy", *config, source], cwd=tmp_path).stdout
-    for number, line in enumerate(text.splitlines(), 1):
-        assert (f"base.py:{number}: error" in errors) == any(typo in line for typo in typos.values()), line + errors

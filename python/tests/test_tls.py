@@ -122,21 +122,21 @@ def test_encrypted_client_is_native(encrypted: Encrypted, conn: redis.StrictRedi
             assert conn.exists(key)
 
 
-def test_new_lock_copies_a_mutex_until_the_authorities_change(encrypted: Encrypted, key: str) -> None:
+def test_locks_share_a_binding_until_the_authorities_change(encrypted: Encrypted, key: str) -> None:
     authority = (encrypted.place / "ca.pem").read_text()
     client = encrypted.client(**encrypted.files(), ssl_ca_data=authority, socket_timeout=PATIENCE)
 
-    def template() -> Any:
+    def snapshot() -> Any:
         with Lock(client, key, 3600) as lock:
-            return lock._mutex._template
+            return lock._mutex._binding.snapshot
 
     # The first request decides whether locks fall back to the client.
-    assert template() is None
-    first = template()
-    assert first is not None and template() is first
+    assert snapshot() is None
+    first = snapshot()
+    assert first is not None and snapshot() is first
     encrypted.end()
     encrypted.start()
-    assert template() is not first
+    assert snapshot() is not first
 
 
 def test_settings_that_are_not_understood_go_through_the_client(encrypted: Encrypted) -> None:

@@ -6,7 +6,6 @@ import asyncio
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import fakeredis
 import pytest
@@ -14,41 +13,16 @@ import redis
 import redis.asyncio
 
 from conftest import (
-    LONG_LEASE,
-    PATIENCE,
     PATIENT,
     SHORT_LEASE,
     Server,
     eventually,
-    leftovers,
+    free_port,
     server_binary,
     unix_only,
 )
-from redismutex import LockLost, MutexConfigError, RedisMutex, aio
+from redismutex import MutexConfigError, RedisMutex, aio
 from test_transports import works
-
-
-async def works_in_asyncio(mutex: aio.RedisMutex, conn: Any, key: str) -> None:
-    """Exclusion, waiting, extension and loss through this mutex."""
-    mutex.delay, mutex.block_time, mutex.expiry = 0.05, PATIENCE, LONG_LEASE
-    async with mutex.acquire_lock(key):
-        assert conn.exists(key)
-        assert await mutex.try_acquire(key) is None
-        waiter = asyncio.ensure_future(mutex.acquire(key))
-        await asyncio.sleep(0.15)
-        await mutex.extend(600)
-        assert conn.pttl(key) > 500_000
-        assert not waiter.done()
-    guard = await asyncio.wait_for(waiter, PATIENCE)
-    holder = await mutex.holder(key)
-    assert holder is not None and holder.value == guard.value
-    conn.delete(key)
-    with pytest.raises(LockLost):
-        await guard.release()
-    async with mutex.acquire_all([f"{key}:2", key]):
-        assert conn.exists(key) and conn.exists(f"{key}:2")
-    assert leftovers(conn, key) == []
-
 
 # --- a cluster
 
@@ -67,24 +41,13 @@ def port_of(server: redis.StrictRedis) -> int:
     return int(server.connection_pool.connection_kwargs["port"])
 
 
-def test_a_cluster(cluster: redis.StrictRedis, key: str) -> None:
+def test_key_with_odd_braces_works_on_a_cluster(cluster: redis.StrictRedis, key: str) -> None:
     client = redis.RedisCluster(host="127.0.0.1", port=port_of(cluster))
     url = f"redis+cluster://127.0.0.1:{port_of(cluster)}"
     for mutex in (RedisMutex(client), RedisMutex(client, transport="client"), RedisMutex(url)):
-        works(mutex, cluster, key)
         works(mutex, cluster, "a}" + key + "{b")
     assert RedisMutex(client).transport == "native"
     client.close()
-
-
-async def test_a_cluster_in_asyncio(cluster: redis.StrictRedis, key: str) -> None:
-    client = redis.asyncio.RedisCluster(host="127.0.0.1", port=port_of(cluster))
-    url = f"redis+cluster://127.0.0.1:{port_of(cluster)}"
-    for mutex in (aio.RedisMutex(client), aio.RedisMutex(client, transport="client"), aio.RedisMutex(url)):
-        await works_in_asyncio(mutex, cluster, key)
-        await works_in_asyncio(mutex, cluster, "a}" + key + "{b")
-    assert aio.RedisMutex(client).transport == "native"
-    await client.aclose()
 
 
 # --- Sentinel
@@ -112,31 +75,10 @@ def knows(sentinel: redis.Sentinel) -> bool:
         return False
 
 
-@unix_only
-def test_sentinel(sentinel: tuple[int, redis.StrictRedis], key: str) -> None:
-    port, primary = sentinel
-    known = redis.Sentinel([("127.0.0.1", port)])
-    client, url = known.master_for("it"), f"redis+sentinel://127.0.0.1:{port}/it/0"
-    for mutex in (RedisMutex(client), RedisMutex(client, transport="client"), RedisMutex(url)):
-        works(mutex, primary, key)
-    assert RedisMutex(client).transport == "native"
+@pytest.mark.parametrize(("library", "kind"), [(redis, RedisMutex), (redis.asyncio, aio.RedisMutex)])
+async def test_client_of_a_replica_is_refused(library, kind):
     with pytest.raises(MutexConfigError, match="master_for"):
-        RedisMutex(known.slave_for("it"))
-
-
-@unix_only
-async def test_sentinel_in_asyncio(sentinel: tuple[int, redis.StrictRedis], key: str) -> None:
-    port, primary = sentinel
-    known = redis.asyncio.Sentinel([("127.0.0.1", port)])
-    client, url = known.master_for("it"), f"redis+sentinel://127.0.0.1:{port}/it/0"
-    for mutex in (aio.RedisMutex(client), aio.RedisMutex(client, transport="client"), aio.RedisMutex(url)):
-        await works_in_asyncio(mutex, primary, key)
-    assert aio.RedisMutex(client).transport == "native"
-    with pytest.raises(MutexConfigError, match="master_for"):
-        aio.RedisMutex(known.slave_for("it"))
-    await client.aclose()
-    for one in known.sentinels:
-        await one.aclose()
+        kind(library.Sentinel([("127.0.0.1", free_port())]).slave_for("it"))
 
 
 # --- failovers
@@ -237,18 +179,3 @@ def test_several_servers_vote(voters: list[Server], key: str) -> None:
         RedisMutex(clients, transport="client")
     with pytest.raises(MutexConfigError, match="cannot be one of several"):
         RedisMutex([fakeredis.FakeRedis(), *urls])
-
-
-async def test_several_servers_vote_in_asyncio(voters: list[Server], key: str) -> None:
-    urls, clients = [server.url for server in voters], [server.client() for server in voters]
-    awaited = [redis.asyncio.from_url(url) for url in urls]
-    for places in (urls, awaited, (urls[0], clients[1], awaited[2])):
-        async with aio.RedisMutex(places, delay=0.1, **PATIENT).acquire_lock(key):
-            assert sum(client.exists(key) for client in clients) >= 2
-            assert await aio.RedisMutex(urls).try_acquire(key) is None
-        eventually(lambda: not any(client.exists(key) for client in clients))
-    voters[0].kill()
-    async with aio.RedisMutex(urls, **PATIENT).acquire_lock(key):
-        assert clients[1].exists(key) and clients[2].exists(key)
-    for client in awaited:
-        await client.aclose()

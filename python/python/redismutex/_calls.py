@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any, Callable, NamedTuple, Optional, Protocol, Union
 
 from ._keys import Name
-from ._types import ComputedResult, NativeSettings, NewLease, Schedule
+from ._types import ComputedResult, NativeSettings, NewLease, OwnRelease, Schedule
 
 #: A function that a blocking transport calls while it waits. Its exception ends the call.
 CheckStop = Optional[Callable[[], None]]
@@ -67,7 +67,7 @@ class Write(NamedTuple):
 
     key: Name
     #: `None` invalidates the stored result.
-    change: Union[ComputedResult, NewLease, None]
+    change: Union[ComputedResult, NewLease, OwnRelease, None]
     #: For how many seconds to retry while the server is unavailable.
     timeout: float
 

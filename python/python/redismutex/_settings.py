@@ -9,6 +9,8 @@ import inspect
 import math
 import os
 import sys
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from enum import Enum
 from functools import lru_cache, partial, wraps
@@ -17,7 +19,7 @@ from pathlib import PurePath
 from typing import Any, Callable, Literal, Optional, SupportsFloat, TypedDict, TypeVar, Union, get_args
 
 from . import _core
-from ._types import FailoverSettings, NativeSettings, ShareOptions
+from ._types import FailoverSettings, LockWait, NativeSettings, ShareOptions
 from ._warn import warn_caller
 from .errors import MutexConfigError
 
@@ -33,6 +35,7 @@ AfterFailover = Literal["pause", "settle", "grant_at_once"]
 AfterRestart = AfterFailover
 TransportChoice = Literal["auto", "native", "client"]
 _TRANSPORTS = get_args(TransportChoice)
+T = TypeVar("T")
 C = TypeVar("C", bound=type)
 
 
@@ -159,15 +162,12 @@ def _as_given(check: Callable[[str, Any], object]) -> Callable[[str, Any], Any]:
 def _assignable(
     name: str, check: Callable[[str, Any], Any], doc: str, get: Optional[Callable[[Any], Any]] = None
 ) -> Any:
-    """A property that stores the result of `check` in `_name`, which is also its name in pickles."""
-    stored, affects_transport = f"_{name}", name in NativeSettings.__annotations__
+    """A property that stores the result of `check` in a new `Options`."""
 
     def assign(self: Settings, value: Any) -> None:
-        setattr(self, stored, check(name, value))
-        if affects_transport:
-            self._changed()
+        self._frozen = replace(self._frozen, **{name: check(name, value)})
 
-    return property(get or attrgetter(stored), assign, doc=doc)
+    return property(get or attrgetter(f"_frozen.{name}"), assign, doc=doc)
 
 
 class _CommonOptions(TypedDict, total=False):
@@ -222,28 +222,84 @@ class FlightOptions(RunOptions, total=False):
     on_unavailable: OnUnavailable
 
 
+@dataclass(frozen=True, eq=False)
+class Options:
+    """The validated settings of a mutex. Mutexes with equal arguments share one value, so it is
+    compared by identity. A pickle names each field with a leading underscore."""
+
+    blocking: bool = True
+    block_time: Optional[Seconds] = DEFAULT_BLOCK_TIME
+    delay: Seconds = DEFAULT_DELAY
+    expiry: Seconds = DEFAULT_EXPIRY
+    renew: bool = False
+    max_hold: Optional[Seconds] = None
+    prefix: str = ""
+    label: str = ""
+    on_lost: OnLost = "raise"
+    # The rest are no attributes of the mutex, so that a subclass's own `limit` or `shared` cannot
+    # turn it into a semaphore.
+    wanted: TransportChoice = "auto"
+    failover: FailoverSettings = field(default_factory=lambda: NO_FAILOVER)
+    share: ShareOptions = WHOLE_LOCK
+    reentrant: bool = False
+    wait_for_release: bool = True
+    min_hold: float = 0.0
+    on_unavailable: OnUnavailable = "raise"
+    is_lock: bool = False
+
+    def capped_expiry(self, longest_lease: Optional[float]) -> Seconds:
+        if isinstance(self.expiry, UnsetInt) and longest_lease is not None:
+            return min(self.expiry, longest_lease)
+        return self.expiry
+
+
+@lru_cache(maxsize=256, typed=True)
+def native_settings(
+    options: Options,
+    process: int,
+    longest_lease: Optional[float],
+    block_time: Union[Seconds, MutexDefault, None],
+    expiry: Union[Seconds, MutexDefault],
+    share: ShareOptions,
+) -> NativeSettings:
+    """The settings for `_core`, with the overrides of one call. Callers share the result."""
+    longest = waiting(options.block_time if isinstance(block_time, MutexDefault) else block_time)
+    delay = max(seconds("delay", options.delay), _core.SHORTEST_DELAY)
+    lasts = options.expiry if isinstance(expiry, MutexDefault) else expiry
+    handed = None if options.renew else seconds("expiry", options.capped_expiry(longest_lease))
+    return {
+        "block_time": longest,
+        # Cap `delay` at `block_time`, because the last attempt is made at `block_time` anyway.
+        "delay": min(delay, longest) if longest >= _core.SHORTEST_DELAY else delay,
+        "expiry": None if isinstance(lasts, UnsetInt) else seconds("expiry", lasts, is_lease=True),
+        "renew": options.renew,
+        "max_hold": _lease("max_hold", options.max_hold),
+        "min_hold": options.min_hold,
+        "label": options.label or _default_label(process),
+        "share": share,
+        "wait_for_release": options.wait_for_release,
+        "on_unavailable": options.on_unavailable,
+        "lock": LockWait(handed, isinstance(options.expiry, UnsetInt)) if options.is_lock else None,
+    }
+
+
+# Programs make a mutex for each call, and validating its arguments takes as long as a request.
+_validated: dict[object, Options] = {}
+
+
+def remember(cache: dict[object, T], key: object, value: T) -> None:
+    """Keeps `cache` small, since a program may pass another `label` each time."""
+    if len(cache) >= 256:
+        cache.clear()
+    # An argument need not be hashable.
+    with suppress(TypeError):
+        cache[key] = value
+
+
 class Settings:
     """The settings as validated attributes. An assignment takes effect at the next acquisition."""
 
-    _blocking: bool
-    _block_time: Optional[Seconds]
-    _delay: Seconds
-    _expiry: Seconds
-    _renew: bool
-    _max_hold: Optional[Seconds]
-    _prefix: str
-    _label: str
-    _on_lost: OnLost
-    # These settings are no public attributes, so that a subclass's own `limit` or `shared` cannot
-    # turn its mutex into a semaphore. The default is for mutexes that an earlier release pickled.
-    _share: ShareOptions = WHOLE_LOCK
-    _reentrant: bool = False
-    _wait_for_release: bool = True
-    _min_hold: float = 0.0
-    _on_unavailable: OnUnavailable = "raise"
-    # A `Lock` waits in its own way (see `_native_settings`). For example, programs written for
-    # redis-py may release with `DEL`.
-    _is_lock: bool = False
+    _frozen: Options
 
     def __init__(
         self,
@@ -398,28 +454,45 @@ class Settings:
         The client transport, `once`, `get_or_compute` and a mutex that overrides
         `generate_unique_id` always wait for the reply.
         """
+        switches = blocking, renew, shared, reentrant, wait_for_release
+        connection = longest_lease, after_restart, acknowledged_by, after_failover, fence_retention, reply_timeout
+        arguments = (
+            *switches, *connection, block_time, delay, expiry, max_hold, transport, prefix, label, on_lost, limit,
+            permits, min_hold, on_unavailable,
+        )  # fmt: skip
+        # The types count too, because `limit=True` is an error although it equals `limit=1`.
+        key = (type(self), arguments, *map(type, arguments))
+        try:
+            known = _validated.get(key)
+        except TypeError:
+            known = None
         if transport not in _TRANSPORTS:
             raise MutexConfigError(f"transport is one of {', '.join(_TRANSPORTS)}, not {transport!r}")
-        self._wanted: TransportChoice = transport
-        self._failover = failover(
-            longest_lease, after_restart, acknowledged_by, after_failover, fence_retention, reply_timeout
+        options = known or Options(
+            wanted=transport,
+            failover=failover(*connection),
+            share=share_options(limit, permits, shared),
+            reentrant=switch("reentrant", reentrant),
+            wait_for_release=switch("wait_for_release", wait_for_release),
+            min_hold=seconds("min_hold", min_hold),
+            on_unavailable=choice(OnUnavailable, "on_unavailable", on_unavailable),
         )
-        self._share = share_options(limit, permits, shared)
-        self._reentrant = switch("reentrant", reentrant)
-        self._wait_for_release = switch("wait_for_release", wait_for_release)
-        self._min_hold = seconds("min_hold", min_hold)
-        self._on_unavailable = choice(OnUnavailable, "on_unavailable", on_unavailable)
-        self._attach(redis_conn)
-        self.blocking, self.block_time, self.delay = blocking, block_time, delay
-        self.expiry, self.renew, self.max_hold = expiry, renew, max_hold
-        self.prefix, self.label, self.on_lost = prefix, label, on_lost
-        if self.blocking and waiting(block_time) > 0:
-            # `renew` as passed, because `renew="false"` with a long `block_time` must keep running.
-            self._check(renews=bool(renew))
+        self._attach(redis_conn, options)
+        if known is None:
+            self.blocking, self.block_time, self.delay = blocking, block_time, delay
+            self.expiry, self.renew, self.max_hold = expiry, renew, max_hold
+            self.prefix, self.label, self.on_lost = prefix, label, on_lost
+            if self.blocking and waiting(block_time) > 0:
+                # `renew` as passed, because `renew="false"` with a long `block_time` must keep running.
+                self._check(renews=bool(renew))
+            # A subclass may override the properties, and text for a switch warns each time.
+            if type(self).__module__.startswith("redismutex.") and {*map(type, switches)} == {bool}:
+                remember(_validated, key, self._frozen)
         self._begin()
 
-    def _attach(self, redis_conn: Any) -> None:
+    def _attach(self, redis_conn: Any, options: Options) -> None:
         """A mutex selects its transport here. Plain `Settings` ignore `redis_conn`."""
+        self._frozen = options
 
     def _begin(self) -> None:
         """Initializes a subclass's state. Subclasses override this instead of `__init__`, so that
@@ -433,20 +506,11 @@ class Settings:
                 "poll more often or wait longer"
             )
         asked_for = self.block_time is not None and not isinstance(self.block_time, UnsetInt)
-        if asked_for and not renews and seconds("expiry", self._expiry) < block_time:
+        if asked_for and not renews and seconds("expiry", self._frozen.expiry) < block_time:
             raise MutexConfigError(
-                f"expiry ({self._expiry}) should be greater than block_time ({self.block_time}): raise it, "
+                f"expiry ({self._frozen.expiry}) should be greater than block_time ({self.block_time}): raise it, "
                 "turn renew on, or set the wait for one call: acquire(key, block_time=...)"
             )
-
-    def _changed(self) -> None:
-        """Drops the cached transport, so that the next call uses the new settings."""
-        self._ready: Any = None
-
-    def _capped_expiry(self) -> Seconds:
-        if isinstance(self._expiry, UnsetInt) and (longest := self._longest_lease()) is not None:
-            return min(self._expiry, longest)
-        return self._expiry
 
     blocking: bool = _assignable("blocking", switch, "Whether to wait for a lock that is busy.")
     block_time: Optional[Seconds] = _assignable(
@@ -461,7 +525,7 @@ class Settings:
         "expiry",
         _as_given(partial(seconds, is_lease=True)),
         "The length of the lease, in seconds. The default is capped at `longest_lease`.",
-        _capped_expiry,
+        lambda self: self._frozen.capped_expiry(self._longest_lease()),
     )
     renew: bool = _assignable("renew", switch, "Whether the lease is renewed until the lock is released.")
     max_hold: Optional[Seconds] = _assignable(
@@ -486,11 +550,11 @@ class Settings:
         """The share of one call. If the call names `limit` or `shared`, it replaces both."""
         if limit is MUTEX_DEFAULT and shared is MUTEX_DEFAULT:
             if permits is MUTEX_DEFAULT:
-                return self._share
-            limit, shared = self._share.limit, self._share.shared
+                return self._frozen.share
+            limit, shared = self._frozen.share.limit, self._frozen.share.shared
         limit = None if limit is MUTEX_DEFAULT else limit
         if permits is MUTEX_DEFAULT:
-            permits = 1 if limit is None else self._share.permits
+            permits = 1 if limit is None else self._frozen.share.permits
         return share_options(limit, permits, False if shared is MUTEX_DEFAULT else shared)
 
     def _native_settings(
@@ -500,29 +564,17 @@ class Settings:
         share: Optional[ShareOptions] = None,
     ) -> NativeSettings:
         """The settings for `_core`, in seconds, with optional overrides for one call."""
-        longest = waiting(self._block_time if isinstance(block_time, MutexDefault) else block_time)
-        delay = max(seconds("delay", self._delay), _core.SHORTEST_DELAY)
-        lasts = self._expiry if isinstance(expiry, MutexDefault) else expiry
-        return {
-            "block_time": longest,
-            # Cap `delay` at `block_time`, because the last attempt is made at `block_time` anyway.
-            "delay": min(delay, longest) if longest >= _core.SHORTEST_DELAY else delay,
-            "expiry": None if isinstance(lasts, UnsetInt) else seconds("expiry", lasts, is_lease=True),
-            "renew": self._renew,
-            "max_hold": _lease("max_hold", self._max_hold),
-            "min_hold": self._min_hold,
-            "label": self._label or _default_label(os.getpid()),
-            "share": self._share if share is None else share,
-            "wait_for_release": self._wait_for_release,
-            "on_unavailable": self._on_unavailable,
-            "notices_del": self._is_lock,
-            "needs_first_reply": self._is_lock,
-            "handed_expiry": seconds("expiry", self.expiry) if self._is_lock and not self._renew else None,
-            "hands_expiry_at_first": isinstance(self._expiry, UnsetInt),
-        }
+        options = self._frozen
+        arguments = options, os.getpid(), self._longest_lease(), block_time, expiry, share or options.share
+        try:
+            return native_settings(*arguments).copy()  # type: ignore[arg-type]
+        except TypeError:
+            pass
+        # A time that cannot be hashed is converted each time, or refused by its name.
+        return native_settings.__wrapped__(*arguments)
 
     def _longest_lease(self) -> Optional[float]:
-        return self._failover["longest_lease"]
+        return self._frozen.failover["longest_lease"]
 
 
 #: The name, type and default of every setting: the constructor's parameters after `redis_conn`.

@@ -28,7 +28,7 @@ class HolderRecord(TypedDict):
     holders: list[HolderRecord]
 
 
-class LastRunRecord(TypedDict):
+class RunRecord(TypedDict):
     """The fields of a `LastRun`."""
 
     due: float
@@ -41,11 +41,10 @@ class LastRunRecord(TypedDict):
 
 
 class DoneRecord(TypedDict):
-    """The fields of a `Done`."""
+    """The fields of a `Done`, and the seconds that are `left` until the next run is due."""
 
-    last: LastRunRecord
+    last: RunRecord
     next: float
-    #: The seconds until `next`.
     left: float
 
 
@@ -74,6 +73,24 @@ class NewLease(NamedTuple):
     expiry: Optional[float]
 
 
+class OwnRelease(NamedTuple):
+    """A release that is retried in the background if it fails, which needs a unique `token`."""
+
+    token: str
+    min_hold_left: Optional[float]
+    lease_left: float
+    longest_lease: float
+
+
+class LockWait(NamedTuple):
+    """Makes an acquisition wait as a `Lock` does: it notices a `DEL`, and fails early in an outage."""
+
+    #: The longest lease that a release hands to the waiter.
+    handed_expiry: Optional[float]
+    #: Whether a wait that has only begun is handed the whole lease all the same.
+    hands_expiry_at_first: bool
+
+
 class NativeSettings(TypedDict):
     """The lock settings in the form that `_core` reads, for either transport."""
 
@@ -88,10 +105,7 @@ class NativeSettings(TypedDict):
     share: ShareOptions
     wait_for_release: bool
     on_unavailable: str
-    notices_del: bool
-    needs_first_reply: bool
-    handed_expiry: Optional[float]
-    hands_expiry_at_first: bool
+    lock: Optional[LockWait]
 
 
 class FailoverSettings(TypedDict):

@@ -21,14 +21,15 @@ from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn, run_until_lost
 from ._mutex.aio_several_keys import MultiGuard
 from ._mutex.attempts import Candidate, Job, check_result, check_work, watch_holder
 from ._mutex.base import BaseMutex, checked_value
+from ._mutex.binding import Binding
 from ._mutex.flight import FlightCall, Ttl, invalidation
 from ._mutex.reentrancy import reenter
 from ._mutex.several_keys import KeyRequest
 from ._redis_py import patches
 from ._runtime.flow import lock_owner
-from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Seconds, count
+from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Options, Seconds, count
 from ._transport import aio_native, event_loop
-from ._transport.client.aio import TaskWaiter, _in_background, drive
+from ._transport.client.aio import TaskWaiter, drive
 from ._transport.client.commands import Action
 from ._types import AsyncGrant, DoneRecord, NativeSettings, ShareOptions
 from .errors import BlockTimeExceedError, LockLost, MutexConfigError, MutexError, _ForkError
@@ -63,14 +64,14 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
     """
 
     _is_async = True
+    _ready: Optional[tuple[event_loop.LoopConnections, Options, Transport]]
 
     def _begin(self) -> None:
         self._stacks: weakref.WeakKeyDictionary[Any, HeldLockStack[Guard]] = weakref.WeakKeyDictionary()
-        self._ready: Optional[tuple[event_loop.LoopConnections, Transport]] = None
 
-    def _check_client(self) -> None:
-        if self._transport_name == "client":
-            aio_native.require_async_client(self.redis)
+    def _check_client(self, client: Any, binding: Binding, options: Options) -> None:
+        if binding.server is None:
+            aio_native.require_async_client(client)
 
     # --- Locks that belong to the current task: `acquire_lock` and `release_lock`
 
@@ -102,11 +103,11 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         # Look up the stack and the owner now: `asyncio.gather` awaits the result in a temporary
         # task, and the lock would end with that task.
         stack, share = self._task_stack(), self._call_share(limit, permits, shared)
-        owner = lock_owner() if self._reentrant else None
+        owner = lock_owner() if self._frozen.reentrant else None
 
         async def acquire() -> HeldMutex:
             name = self._prefixed_name(mutex_key)
-            stack.begin(name, _TASK, is_share=share != WHOLE_LOCK, reenters=self._reentrant)
+            stack.begin(name, _TASK, is_share=share != WHOLE_LOCK, reenters=self._frozen.reentrant)
             hold = HeldLock(
                 await self._acquire(mutex_key, block_time, expiry, blocking, share, owner), stack, _TASK
             )
@@ -150,7 +151,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             if guard is not None:
                 await guard.release()
         except MutexError as failure:
-            handle_release_error(error, failure, self._on_lost)
+            handle_release_error(error, failure, self._frozen.on_lost)
 
     # --- Guards
 
@@ -203,7 +204,9 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         name, token, since = self._prefixed_name(key), self._token(), _log.now()
         share = self._call_share(limit, permits, shared)
         _, settings = self._call_settings(MUTEX_DEFAULT, expiry, False, share)
-        if self._reentrant and (nested := reenter(self, self._display_key(key, name), share, Guard, lambda it: it)):
+        if self._frozen.reentrant and (
+            nested := reenter(self, self._display_key(key, name), share, Guard, lambda it: it)
+        ):
             return nested
         grant = await self._request_grant(_calls.TryAcquire(name, token), settings)
         return None if grant is None else self._guard(self._display_key(key, name), grant, since)
@@ -463,7 +466,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
         name, token, since = self._prefixed_name(key), self._token(), _log.now()
         waits, settings = self._call_settings(block_time, expiry, blocking, share)
         shown = self._display_key(key, name)
-        if self._reentrant and (nested := reenter(self, shown, share, Guard, lambda guard: guard, owner)):
+        if self._frozen.reentrant and (nested := reenter(self, shown, share, Guard, lambda guard: guard, owner)):
             return nested
         # A share may fit beside the caller's own, but must not wait: it might wait for the caller.
         is_nested = await self._is_inside_block_of(name)
@@ -473,7 +476,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             grant = await self._request_grant(_calls.Acquire(name, token, waits and not is_nested), settings)
         except BlockTimeExceedError as error:
             raise refusal(error, shown, waits, is_nested) from None
-        return self._track(Guard(shown, grant, self._on_lost), since, owner=owner)
+        return self._track(Guard(shown, grant, self._frozen.on_lost), since, owner=owner)
 
     async def _once(self, key: Key, call: _calls.Once, settings: NativeSettings) -> Union[Turn, DoneRecord]:
         since, settings["renew"] = _log.now(), True
@@ -482,14 +485,14 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             # The caller holds this lock and must not wait, but one attempt may find the run done.
             settings["block_time"] = 0.0
         try:
-            begun = await self._request_grant(call, settings)
+            begun: Union[AsyncGrant, DoneRecord] = await self._request_grant(call, settings)
         except BlockTimeExceedError:
             if is_nested:
                 raise self_wait_error(key, waits=True, can_reenter=False) from None
             raise
         if isinstance(begun, dict):
-            return cast(DoneRecord, begun)
-        return self._track(Turn(key, begun, self._on_lost), since, renews=True)
+            return begun
+        return self._track(Turn(key, begun, self._frozen.on_lost), since, renews=True)
 
     async def _acquire_all(self, request: KeyRequest[Guard]) -> MultiGuard:
         token, since, grants = self._token(), _log.now(), request.grants
@@ -500,7 +503,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
                 grants.extend(await self._request_grant(_calls.AcquireAll(names, token), settings))
             for key, grant in zip(request.requested, grants):
                 request.add(self._guard(key, grant, since))
-            return MultiGuard(request, self._on_lost)
+            return MultiGuard(request, self._frozen.on_lost)
         except BaseException as error:
             request.fail(error)
             raise
@@ -522,11 +525,11 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             with _log.meter(self.label, call) as measured:
                 return measured(await self._call(call, settings))
         except MutexError as error:
-            mark_key(error, bool(self._prefix))
+            mark_key(error, bool(self._frozen.prefix))
             raise
 
     def _guard(self, key: Key, grant: AsyncGrant, since: float) -> Guard:
-        return self._track(Guard(key, grant, self._on_lost), since)
+        return self._track(Guard(key, grant, self._frozen.on_lost), since)
 
     async def _call(self, call: Call, settings: Optional[NativeSettings] = None) -> Any:
         """Returns the outcome of `call`. `settings` override those of the mutex for this call."""
@@ -541,24 +544,23 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
     def _transport(self) -> Transport:
         """The transport for the running loop and the current settings."""
         loop = event_loop.current()
-        if self._patch_state is not patches.state():
-            self._select_transport()
+        if self._binding.patch_state is not patches.state():
+            self._attach(self._redis, self._frozen)
         # Read `_ready` only once, because an event loop in another thread may replace it.
-        ready = self._ready
-        if ready is not None and ready[0] is loop:
-            return ready[1]
-        template = self._template
-        transport: Optional[Transport] = template and template.transport and template.transport(loop)
+        binding, options, ready = self._binding, self._frozen, self._ready
+        if ready is not None and ready[0] is loop and ready[1] is options:
+            return ready[2]
+        settings = self._native_settings()
+        transport = None if binding.in_loop is None else binding.in_loop(loop, settings)
         if transport is None:
-            settings = self._native_settings()
-            if self._server is None:
+            if binding.server is None:
                 transport = aio_native.through(self.redis, settings)
             else:
-                transport = to_server = aio_native.to_server(loop, self._server, self.redis, settings)
+                transport = to_server = aio_native.to_server(loop, binding.server, self.redis, settings)
                 # `to_server` has to see each use of a credential provider, to end idle connections.
-                if template is not None and self._server["credentials"] is None:
-                    template.transport = to_server.weakly(settings)
-        self._ready = (loop, transport)
+                if binding.snapshot is not None and binding.server["credentials"] is None:
+                    binding.in_loop = to_server.weakly()
+        self._ready = (loop, options, transport)
         return transport
 
     def _task_stack(self) -> HeldLockStack[Guard]:
@@ -594,6 +596,9 @@ class Lock(BaseLock):
 
     _mutex_class = RedisMutex
     _module = "asyncio.lock"
+
+    def _home(self) -> object:
+        return weakref.ref(asyncio.get_running_loop())
 
     async def acquire(
         self,
@@ -669,12 +674,6 @@ class Lock(BaseLock):
     async def do_reacquire(self) -> Literal[True]:
         """The step of `reacquire` that a subclass may override."""
         return await _run(self._extend("reacquire", self.timeout, replaces=True))
-
-    def _run_later(self, work: Generator[Action, object, None]) -> None:
-        _in_background(drive(work))
-
-    def _event_loop(self) -> object:
-        return event_loop.running()
 
     async def __aenter__(self) -> Lock:
         if not await self.acquire():

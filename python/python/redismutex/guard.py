@@ -33,7 +33,9 @@ class Holder:
     Attributes:
         value: The owner token. It is enough to release the lock, so `repr` omits it. Do not log it.
         remaining: The seconds until the lease ends, or `None` if the key has no expiry.
-        fence: The fencing token, or `None` if the holder uses another library.
+        fence: The fencing token, or `None` if the holder uses another library. Each server of a
+            quorum records its own, and a guard has the greatest of those that voted for it in time.
+            So there this number can differ from the guard's.
         label: The `label` of the holder's mutex, or `None` if the holder uses another library.
         since: When the lock was acquired, by the server's clock, or `None` if the holder uses
             another library.
@@ -57,17 +59,9 @@ class Holder:
 
     @classmethod
     def _of(cls, record: HolderRecord) -> Holder:
-        return cls(
-            value=record["value"],
-            remaining=record["remaining"],
-            fence=record["fence"],
-            label=record["label"],
-            permits=record["permits"],
-            limit=record["limit"],
-            count=record["count"],
-            since=None if record["since"] is None else datetime.fromtimestamp(record["since"], timezone.utc),
-            holders=tuple(map(cls._of, record["holders"])),
-        )
+        since = None if record["since"] is None else datetime.fromtimestamp(record["since"], timezone.utc)
+        fields: dict[str, Any] = {**record, "since": since, "holders": tuple(map(cls._of, record["holders"]))}
+        return cls(**fields)
 
 
 class Holding:

@@ -6,11 +6,9 @@ from collections.abc import Generator
 from typing import Any, Literal, Optional, TypeVar
 
 from ._lock.base import BaseLock, Token, raise_translated
-from ._runtime.scheduler import pending_releases
 from ._settings import Seconds
 from ._transport.client.blocking import drive
 from ._transport.client.commands import Action
-from ._transport.client.waiters import pool_id
 from .errors import MutexConfigError
 from .mutex import RedisMutex
 
@@ -38,10 +36,8 @@ class Lock(BaseLock):
       first 400 ms of its wait it is handed a `timeout` of up to 60 s whole, unless `expiry` is set.
     - `acquire(token=...)` refuses a URL, `limit`, `shared` and `min_hold`.
     - In an outage, an `acquire` that already waits goes on until `blocking_timeout`, and a
-      `release` that fails keeps `local.token` and is retried in the background; see
-      docs/timeouts.md. A full server raises `ConnectionError`.
-    - Without a `timeout`, `aio.Lock` is renewed only while the event loop that acquired it runs.
-      Another loop can release it until the lease ends.
+      `release` that fails keeps `local.token`. Unless the token is your own, that release is
+      retried in the background. A full server raises `ConnectionError`.
     - At the end of a `with` block, a failed release does not replace a cancellation, a
       `KeyboardInterrupt` or a `SystemExit`.
     - Bad arguments raise `TypeError` or `MutexConfigError`, as do an empty name and a `timeout`
@@ -134,12 +130,6 @@ class Lock(BaseLock):
     def do_reacquire(self) -> Literal[True]:
         """The step of `reacquire` that a subclass may override."""
         return _run(self._extend("reacquire", self.timeout, replaces=True))
-
-    def _run_later(self, work: Generator[Action, object, None]) -> None:
-        pending_releases().add(0.0, lambda: drive(work, until_pause=True), pool_id(self.redis))
-
-    def _event_loop(self) -> object:
-        return None
 
     def __enter__(self) -> Lock:
         if not self.acquire():

@@ -18,10 +18,11 @@ from ._compat.stack import HeldLock, ThreadStacks
 from ._keys import Key, KeyLike, Name, mark_key
 from ._mutex.attempts import Candidate, Job, Stopped, check_result, check_work, watch_holder
 from ._mutex.base import BaseMutex, checked_value
+from ._mutex.binding import Binding
 from ._mutex.flight import FlightCall, Ttl, invalidation
 from ._mutex.reentrancy import reenter
 from ._mutex.several_keys import KeyRequest, MultiGuard
-from ._redis_py import detection, patches
+from ._redis_py import patches
 from ._runtime.flow import known_flow, pool_call_end, this_flow
 from ._settings import (
     DEFAULT_BLOCK_TIME,
@@ -31,6 +32,7 @@ from ._settings import (
     WHOLE_LOCK,
     MutexDefault,
     OnUnavailable,
+    Options,
     Seconds,
     count,
 )
@@ -76,16 +78,18 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     values are refused, except that `blocking` and `renew` warn and use `bool(value)`.
     """
 
+    _ready: Optional[tuple[Options, Transport]]
+
     def _begin(self) -> None:
         self._held: ThreadStacks[Guard] = ThreadStacks()
-        self._base: Any = None
-        self._ready: Optional[Transport] = None
 
-    def _check_client(self) -> None:
-        if self._transport_name == "client" and detection.is_async_client(self.redis):
+    def _check_client(self, client: Any, binding: Binding, options: Options) -> None:
+        if options.is_lock and binding.has_async_client:
+            raise TypeError("an asyncio client needs redismutex.aio.Lock, not redismutex.Lock")
+        if binding.server is None and binding.has_async_client:
             raise MutexConfigError("an asyncio client like this one can only be used by redismutex.aio.RedisMutex")
         greenlets = patches.unsupported_greenlets()
-        if self._transport_name == "native" and greenlets:
+        if binding.server is not None and greenlets:
             raise MutexConfigError(f"{greenlets}: give a client of redis-py or valkey-py instead of a URL")
 
     @classmethod
@@ -149,7 +153,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             name, stack, flow = self._prefixed_name(mutex_key), self._held.current(), this_flow()
             share = self._call_share(limit, permits, shared)
             if stack.holds:
-                stack.begin(name, flow, is_share=share != WHOLE_LOCK, reenters=self._reentrant)
+                stack.begin(name, flow, is_share=share != WHOLE_LOCK, reenters=self._frozen.reentrant)
             return self._acquire(
                 self._display_key(mutex_key, name), name, block_time, expiry, blocking, share, held
             )
@@ -203,7 +207,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             if guard is not None:
                 guard.release()
         except MutexError as failure:
-            handle_release_error(error, failure, self._on_lost)
+            handle_release_error(error, failure, self._frozen.on_lost)
 
     # --- Guards
 
@@ -265,7 +269,9 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         name, token, since = self._prefixed_name(key), self._token(), _log.now()
         share = self._call_share(limit, permits, shared)
         _, settings = self._call_settings(MUTEX_DEFAULT, expiry, False, share)
-        if self._reentrant and (nested := reenter(self, self._display_key(key, name), share, Guard, lambda it: it)):
+        if self._frozen.reentrant and (
+            nested := reenter(self, self._display_key(key, name), share, Guard, lambda it: it)
+        ):
             return nested
 
         def guard(grant: Optional[Grant]) -> Optional[Guard]:
@@ -632,7 +638,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     ) -> T:
         token, since = self._token(), _log.now()
         waits, settings = self._call_settings(block_time, expiry, blocking, share)
-        if self._reentrant and (nested := reenter(self, key, share, Guard, wrap)):
+        if self._frozen.reentrant and (nested := reenter(self, key, share, Guard, wrap)):
             return nested
         # A share may fit beside the caller's own, but must not wait: it might wait for the caller.
         is_nested = self._is_inside_block_of(name)
@@ -643,7 +649,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             return self._request_grant(
                 _calls.Acquire(name, token, waits and not is_nested),
                 settings,
-                lambda grant: wrap(self._track(Guard(key, grant, self._on_lost), since)),
+                lambda grant: wrap(self._track(Guard(key, grant, self._frozen.on_lost), since)),
             )
         except BlockTimeExceedError as error:
             raise refusal(error, key, waits, is_nested) from None
@@ -656,7 +662,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         def turn(outcome: Union[Grant, DoneRecord]) -> T:
             if isinstance(outcome, dict):
                 return wrap(outcome)
-            return wrap(self._track(Turn(key, outcome, self._on_lost), since, renews=True))
+            return wrap(self._track(Turn(key, outcome, self._frozen.on_lost), since, renews=True))
 
         is_nested = self._is_inside_block_of(call.key)
         if is_nested:
@@ -678,7 +684,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
                 self._request_grant(_calls.AcquireAll(names, token), settings, grants.extend)
             for key, grant in zip(request.requested, grants):
                 request.add(self._guard(key, grant, since))
-            return MultiGuard(request, self._on_lost)
+            return MultiGuard(request, self._frozen.on_lost)
         except BaseException as error:
             request.fail(error)
             raise
@@ -707,38 +713,36 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         except BaseException as error:
             give_back(outcome)
             if isinstance(error, MutexError):
-                mark_key(error, bool(self._prefix))
+                mark_key(error, bool(self._frozen.prefix))
             raise
 
     def _guard(self, key: Key, grant: Grant, since: float) -> Guard:
-        return self._track(Guard(key, grant, self._on_lost), since)
+        return self._track(Guard(key, grant, self._frozen.on_lost), since)
 
     def _call(self, call: Call, settings: Optional[NativeSettings] = None) -> Any:
         """Returns the outcome of `call`. `settings` override those of the mutex for this call."""
-        ready = self._ready
-        if ready is None or self._patch_state is not patches.state():
-            ready = self._prepare()
         try:
-            return (ready if settings is None else ready.configured(settings)).call(call)
+            return self._transport(settings).call(call)
         except _ForkError:
-            ready = self._prepare()
-            return (ready if settings is None else ready.configured(settings)).call(call)
+            self._binding.blocking = self._ready = None
+            return self._transport(settings).call(call)
 
-    def _prepare(self) -> Transport:
-        """Builds and caches the transport for the current settings and process."""
-        if self._patch_state is not patches.state():
-            self._select_transport()
-        template = self._template
-        if self._server is None:
-            ready: Transport = through_client(ClientTransport, self.redis, self._native_settings())
-        else:
-            settings = self._native_settings()
-            self._base = native.mutex_for(self._server, native.owner_of(self.redis), settings)
-            ready = self._base.configured(settings)
-        self._ready = ready
-        if template is not None:
-            template.state["_ready"] = ready
-        return ready
+    def _transport(self, settings: Optional[NativeSettings]) -> Transport:
+        """The transport with `settings`, or else with those of the mutex."""
+        if self._binding.patch_state is not patches.state():
+            self._attach(self._redis, self._frozen)
+        binding, options, ready = self._binding, self._frozen, self._ready
+        if settings is not None and binding.blocking is not None:
+            return binding.blocking.configured(settings)
+        if ready is None or ready[0] is not options:
+            own = self._native_settings()
+            if binding.server is None:
+                ready = options, through_client(ClientTransport, self.redis, own)
+            else:
+                shared = binding.blocking or native.mutex_for(binding.server, native.owner_of(self.redis), own)
+                binding.blocking, ready = shared, (options, shared.configured(own))
+            vars(self)["_ready"] = ready
+        return ready[1] if settings is None else ready[1].configured(settings)
 
 
 class Turns(Iterator[Turn]):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime, timezone, tzinfo
-from typing import Literal, Optional, Union
+from typing import Any, Literal, Optional, Union
 
 from . import _core
 from ._blocks import keeping_cancellation
@@ -143,16 +143,8 @@ def zone_name(tz: Zone) -> str:
 
 
 def skipped(key: Key, record: DoneRecord) -> Done:
-    run = record["last"]
-    last = LastRun(
-        due=at(run["due"]),
-        started=at(run["started"]),
-        ended=None if run["ended"] is None else at(run["ended"]),
-        exit_code=run["exit_code"],
-        tries=run["tries"],
-        label=run["label"],
-        is_running=run["is_running"],
-    )
+    run: dict[str, Any] = {**record["last"]}
+    last = LastRun(**run | {name: at(run[name]) for name in ("due", "started", "ended") if run[name] is not None})
     done = Done(last, at(record["next"]))
     if done.missed:
         logger.warning("%r: the run due at %s is skipped: it is later than max_late", key, last.due)

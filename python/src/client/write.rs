@@ -1,5 +1,6 @@
 //! The writes that need no guard.
 
+use super::operations::Cleanup;
 use super::request_runner::ClientReply;
 use super::step::{map, step_error, step_object};
 use crate::convert::{KeyBytes, Seconds};
@@ -17,18 +18,25 @@ enum Change {
     Result(String, PyBackedBytes, Seconds),
     /// A `NewLease`: the owner token and the expiry.
     Lease(String, Option<Seconds>),
+    /// `OwnRelease`.
+    Release(String, Option<Seconds>, Seconds, Seconds),
 }
 
 /// The state machine for Python's `Write` record, for either transport.
 pub(crate) fn retried_write(call: &Bound<'_, PyAny>) -> PyResult<external::RetriedWrite> {
     let (KeyBytes(key), change, Seconds(timeout)) = call.extract()?;
-    let timeout_at = clock::now() + timeout;
+    let now = clock::now();
+    let timeout_at = now + timeout;
     let write = match change {
         Some(Change::Result(token, result, ttl)) => {
             external::RetriedWrite::store(&key, &token, &result, ttl.0, timeout_at)
         }
         Some(Change::Lease(token, expiry)) => {
             external::RetriedWrite::set_lease(&key, &token, expiry.map(|it| it.0), timeout_at)
+        }
+        Some(Change::Release(token, min_hold, Seconds(left), Seconds(longest))) => {
+            let (min_hold, times) = (min_hold.map(|it| it.0), [now, timeout_at, now + left]);
+            external::RetriedWrite::release_own(&key, &token, min_hold, times, longest)
         }
         None => external::RetriedWrite::invalidate(&key, timeout_at),
     };
@@ -49,6 +57,10 @@ impl RetriedWrite {
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let step = lock(&self.0).step(clock::now());
         step_object(py, map(step, |()| None::<bool>))
+    }
+
+    fn cleanup(&self) -> Option<Cleanup> {
+        lock(&self.0).cleanup().map(|cleanup| Cleanup(Mutex::new(cleanup)))
     }
 
     fn answered(&self, reply: ClientReply) {

@@ -41,7 +41,7 @@ def is_redelivered(task: Any) -> bool:
 
 def acquire_unless_far_off(mutex: RedisMutex, acquire: Callable[..., Any]) -> Any:
     """Calls `acquire`, but raises at once if `min_hold` keeps the permits beyond `block_time`."""
-    if mutex._min_hold and mutex.blocking:
+    if mutex._frozen.min_hold and mutex.blocking:
         try:
             return acquire(blocking=False)
         except MutexLockError as busy:

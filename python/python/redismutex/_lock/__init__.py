@@ -1,1 +1,1 @@
-"""What `redismutex.Lock` and `redismutex.aio.Lock` share."""
+"""The logic of `Lock`, which stands in for that of redis-py."""

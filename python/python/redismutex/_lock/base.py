@@ -7,35 +7,43 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Generator
-from functools import partial
+from dataclasses import replace
+from functools import lru_cache, partial
 from importlib import import_module
 from math import inf
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Literal, NoReturn, Optional, Union
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Optional, Union
 
 from .. import _calls, _core, _log
 from .._blocks import is_held_under, keeping_cancellation, self_wait_error
-from .._compat.prepared import mutex_for
 from .._frameworks.common import renewed_expiry
 from .._keys import KeyLike, Name, as_bytes, key_name
 from .._redis_py import detection, proxies
 from .._runtime.lease_log import kept_guards
-from .._settings import WHOLE_LOCK, NamedLockOptions, Seconds, UnsetInt, choice, seconds, takes
+from .._settings import (
+    WHOLE_LOCK,
+    NamedLockOptions,
+    Options,
+    Seconds,
+    Settings,
+    UnsetInt,
+    choice,
+    seconds,
+    takes,
+)
 from .._transport.client.commands import Action
-from .._types import HolderRecord, NewLease
+from .._types import HolderRecord, NewLease, OwnRelease
 from .._warn import warn_caller
 from ..errors import (
     BlockTimeExceedError,
     LockLost,
     MutexConfigError,
-    MutexError,
     MutexPausedError,
     MutexUnavailableError,
     _refused,
     _SelfWaitError,
 )
 from . import hooks
-from .own_lease import OwnLease
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -44,8 +52,8 @@ if TYPE_CHECKING:
     from ..guard import Guard
     from ..mutex import RedisMutex
 
-    AnyGuard = Union[Guard, aio.Guard]
     AnyMutex = Union[RedisMutex, aio.RedisMutex]
+    AnyGuard = Union[Guard, aio.Guard]
 
 Token = Union[str, bytes]
 #: What `acquire` does if a failover pause is why it does not get the lock.
@@ -59,12 +67,24 @@ _RETRY_SECONDS = 2.0
 _MILLISECOND = 0.001
 
 
+class OwnGrant(NamedTuple):
+    """The last grant whose token a `Lock` has drawn itself. Times are those of `_log.now`."""
+
+    token: Optional[bytes] = None
+    fence: Optional[int] = None
+    kept_until: float = 0.0
+    #: No lease that the object has asked for ends later, or is longer.
+    lease_end: float = 0.0
+    longest_lease: float = 0.0
+    #: Whether a release has failed, and so may have succeeded in the background.
+    is_releasing: bool = False
+
+
 @takes(NamedLockOptions)
 class BaseLock:
     """The arguments and the operations of both `Lock` classes."""
 
     _mutex_class: type[AnyMutex]
-    _mutex: AnyMutex
     #: The module of redis-py or valkey-py that has the class which this one stands in for.
     _module: str
 
@@ -79,8 +99,6 @@ class BaseLock:
 
         def do_acquire(self, token: Token) -> Any: ...
         def do_release(self, expected_token: Token) -> Any: ...
-        def _run_later(self, work: Generator[Action, object, None]) -> None: ...
-        def _event_loop(self) -> object: ...
 
     def __init__(
         self,
@@ -120,7 +138,7 @@ class BaseLock:
                 `after_restart`, `after_failover`, `acknowledged_by`, `fence_retention` and
                 `reply_timeout`. Here `expiry` is the lease of a lock without a `timeout`, 30
                 seconds by default. With a `timeout`, it is the longest lease that a waiter is
-                handed.
+                handed. The default of `reply_timeout` is 5 seconds.
         """
         self.name = name
         self.timeout = timeout
@@ -134,7 +152,7 @@ class BaseLock:
         self.local: Any = threading.local() if thread_local else SimpleNamespace()
         self.local.token = None
         delay = _duration("sleep", sleep)
-        self._mutex = mutex_for(self._mutex_class, redis, delay, not timeout, settings)
+        self._mutex: AnyMutex = self._mutex_class._bound(redis, _options(delay, not timeout, settings))
         if self._is_overridden("register_scripts") and self._can_use("register_scripts"):
             self.register_scripts()
 
@@ -159,8 +177,22 @@ class BaseLock:
     def fence(self) -> Optional[int]:
         """The fencing token of the grant that `acquire` got. `None` if the lock is not held, if its
         token came from elsewhere, and on a server without scripts."""
-        token, fence, _ = getattr(self.local, "grant", (None, None, 0.0))
-        return fence if token == self._held else None
+        grant = self._own_grant(self._held)
+        return None if grant is None else grant.fence
+
+    def _own_grant(self, token: Optional[Token]) -> Optional[OwnGrant]:
+        # The pickle of an earlier release has a shorter tuple.
+        grant = OwnGrant(*getattr(self.local, "grant", ()))
+        return grant if grant.token == token else None
+
+    def _is_releasing(self, token: Token) -> bool:
+        """Whether the background may free the lock at any moment."""
+        grant = self._own_grant(token)
+        return grant is not None and grant.is_releasing
+
+    def _home(self) -> object:
+        """Equal wherever a guard of this call can be used: for asyncio, in the same event loop."""
+        return None
 
     def _acquire(
         self, sleep: Optional[Seconds], blocking: Optional[bool], wait: Optional[Seconds], token: Optional[Token]
@@ -177,20 +209,20 @@ class BaseLock:
                 _log.once(type(self), "do_acquire was replaced: no order, fence, renewal or failover check")
             is_acquired = yield partial(plain.acquire, blocking=blocking, blocking_timeout=wait, token=token)
             if is_acquired:
-                self.local.token, self.local.lease = plain.local.token, None
+                self.local.token, self.local.grant = plain.local.token, ()
             return bool(is_acquired)
         mutex, until = self._mutex, _log.now() + (wait if blocking else 0.0)
         if (mutex.delay, mutex.renew) != (sleep, not self.timeout):
             mutex.delay, mutex.renew = sleep, not self.timeout
         expiry, timeout = seconds("expiry", mutex.expiry), self._timeout()
-        if timeout is None and isinstance(mutex._expiry, UnsetInt):
+        if timeout is None and isinstance(mutex._frozen.expiry, UnsetInt):
             # redis-py's lock never ends here, so its users do not expect a stall to end it.
             expiry = renewed_expiry(mutex._longest_lease())
         lease = expiry if timeout is None else max(timeout, _SHORTEST_FIRST_LEASE_SECONDS)
         # A waiter is handed at most `expiry`, so that a dead one does not cost a long timeout.
         enough = max(lease * _FRESH_PART, expiry if expiry < lease else 0.0)
         request: Action
-        if blocking and wait > 0 and not (mutex._server and mutex._server["others"]):
+        if blocking and wait > 0 and not mutex._binding.is_quorum:
             request = partial(mutex.acquire, self.name, block_time=wait, expiry=lease)
         else:
             # On a quorum, only a try fails at once if the servers are down.
@@ -222,21 +254,19 @@ class BaseLock:
 
     def _hold(self, guard: AnyGuard, expiry: Optional[float]) -> Generator[Action, Any, None]:
         """Makes the lock of `guard` outlive this object, after setting its lease to `expiry`."""
-        token = guard.value.encode()
-        earlier, _ = kept_guards.get(self._held, (None, None))
-        if earlier is not None and earlier.is_valid() and self._mutex._share != WHOLE_LOCK:
+        token, earlier = guard.value.encode(), kept_guards.get(self._held)
+        if earlier is not None and earlier[0].is_valid() and self._mutex._frozen.share != WHOLE_LOCK:
             # Its token would be overwritten, so it would be renewed until the process ends.
             raise self._error("This object already holds a share of the lock: make a Lock for each holder")
         if expiry is not None:
             yield self._set_lease(token, expiry)
+        lease = max(expiry or 0.0, guard.remaining())
         if self.timeout:
             guard.leak()
         else:
-            kept_guards[token] = guard, self._event_loop()
+            kept_guards[token] = guard, self._home()
         now = _log.now()
-        min_hold_end = now + self._mutex._min_hold
-        self.local.grant = token, guard.fence, min_hold_end
-        self.local.lease = OwnLease(key_name(guard.key), token, min_hold_end, now + (self._timeout() or 0.0))
+        self.local.grant = token, guard.fence, now + self._mutex._frozen.min_hold, now + lease, lease
         self.local.token = token
 
     def _release(self) -> Generator[Action, Any, None]:
@@ -253,54 +283,34 @@ class BaseLock:
 
     def _do_release(self, expected: Token) -> Generator[Action, Any, None]:
         token = _as_bytes(expected)
-        guard, _ = kept_guards.get(token, (None, None))
+        (guard, home), own = kept_guards.get(token, (None, None)), self._own_grant(token)
         if guard is not None and as_bytes(key_name(guard.key)) != as_bytes(self._key()):
             raise self._not_owned("release")
+        left = 0.0 if own is None else own.lease_end - _log.now() if guard is None else guard.remaining()
         try:
             if self._uses_script("release"):
                 yield from self._run_script("release", token)
-            elif guard is not None or _core.is_generated_token(token):
-                yield from self._release_generated(token)
-            else:
-                yield self._plain(token).release
-        except (LockLost, self._errors().LockNotOwnedError):
-            raise self._not_owned("release") from None
-        finally:
-            _stop_renewal(token)
-
-    def _release_generated(self, token: bytes) -> Generator[Action, object, None]:
-        lease, began = self._own_lease(token), _log.now()
-        guard, loop = kept_guards.get(token, (None, None))
-        if guard is not None and lease is not None:
-            lease.end = began + guard.remaining()
-        # A forked child, where the guard is invalid, and another loop or class release by token.
-        if guard is not None and not (guard.is_valid() and loop is self._event_loop()):
-            guard = None
-            _stop_renewal(token)
-        try:
-            if guard is None:
-                yield self._set_lease(token, self._min_hold_left(token) or None)
-            else:
+            # A forked child, where the guard is invalid, and another event loop release by token.
+            elif guard is not None and guard.is_valid() and home == self._home():
                 kept_guards.pop(token, None)
                 yield guard.release
-        except LockLost:
-            if lease is None or not lease.is_given_up:
-                raise
-        except BaseException as error:
-            # A cancellation or a signal leaves the release in doubt, as an outage does.
-            is_in_doubt = isinstance(error, MutexUnavailableError) or not isinstance(
-                error, (MutexError, GeneratorExit)
-            )
-            if is_in_doubt and lease is not None and began < lease.end and not lease.is_given_up:
-                lease.is_given_up = True
-                # A guard retries its own release.
-                if guard is None:
-                    self._run_later(lease.retry_release(self._mutex._call))
+            elif own is not None:
+                # Only this token is known to be unique: another may belong to the next holder too.
+                kept = max(own.kept_until - _log.now(), 0.0) or None
+                yield self._write(OwnRelease(token.decode(), kept, max(left, 0.0), own.longest_lease))
+            elif _core.is_generated_token(token):
+                yield self._set_lease(token, None)
+            else:
+                yield self._plain(token).release
+        except (MutexUnavailableError, MutexConfigError):
+            if own is not None and left > 0 and own == self._own_grant(token):
+                self.local.grant = own._replace(is_releasing=True)
             raise
-
-    def _own_lease(self, token: bytes) -> Optional[OwnLease]:
-        lease: Optional[OwnLease] = getattr(self.local, "lease", None)
-        return lease if lease is not None and lease.token == token else None
+        except (LockLost, self._errors().LockNotOwnedError):
+            if own is None or not own.is_releasing:
+                raise self._not_owned("release") from None
+        finally:
+            _stop_renewal(token)
 
     def _forget(self, token: Optional[Token]) -> None:
         # Another task or thread may have acquired through this object during the release.
@@ -317,9 +327,7 @@ class BaseLock:
         self, action: str, time: Optional[Seconds], replaces: bool
     ) -> Generator[Action, Any, Literal[True]]:
         token = self._token(action)
-        lease = self._own_lease(token)
-        if lease is not None and lease.is_given_up:
-            # The background may release the lock at any moment, so the caller must not go on.
+        if self._is_releasing(token):
             raise self._not_owned(action)
         expiry = time if isinstance(time, (int, float)) else seconds("additional_time", time)
         if self._uses_script(action):
@@ -342,13 +350,11 @@ class BaseLock:
                 if not (yield from self._owned()):
                     raise self._not_owned(action)
             elif _core.is_generated_token(token):
-                expiry = max(expiry, self._min_hold_left(token))
-                if lease is not None:
-                    # An extension that fails may have run.
-                    lease.end = max(lease.end, _log.now() + expiry)
+                if (own := self._own_grant(token)) is not None:
+                    expiry = max(expiry, own.kept_until - _log.now())
+                    end, longest = max(own.lease_end, _log.now() + expiry), max(own.longest_lease, expiry)
+                    self.local.grant = own._replace(lease_end=end, longest_lease=longest)
                 yield self._set_lease(token, expiry)
-                if lease is not None:
-                    lease.end = _log.now() + expiry
             else:
                 yield partial(self._plain(token).extend, expiry, replace_ttl=True)
         except (LockLost, self._errors().LockNotOwnedError):
@@ -379,18 +385,16 @@ class BaseLock:
         return (yield self._inspect) is not None
 
     def _owned(self) -> Generator[Action, Any, bool]:
-        if self._held is None:
+        if self._held is None or self._is_releasing(self._held):
             return False
         token = self._token("inspect")
-        if (lease := self._own_lease(token)) is not None and lease.is_given_up:
-            return False
         if _core.is_generated_token(token):
             return is_held_under((yield self._inspect), [token.decode()])
         return bool((yield self._plain(token).owned))
 
-    def _remaining(self, token: bytes) -> Generator[Action, Optional[HolderRecord], Optional[float]]:
+    def _remaining(self, token: bytes) -> Generator[Action, Any, Optional[float]]:
         """The rest of the lease. The extension that follows finds out whether it is that of `token`."""
-        holder = yield self._inspect
+        holder: Optional[HolderRecord] = yield self._inspect
         if holder is None:
             return None
         own = (share for share in holder["holders"] if share["value"].encode() == token)
@@ -411,19 +415,16 @@ class BaseLock:
         return self._mutex._call(_calls.Inspect(self._key()))
 
     def _set_lease(self, token: bytes, expiry: Optional[float]) -> Action:
-        return partial(
-            self._mutex._call, _calls.Write(self._key(), NewLease(token.decode(), expiry), _RETRY_SECONDS)
-        )
+        return self._write(NewLease(token.decode(), expiry))
+
+    def _write(self, change: Union[NewLease, OwnRelease]) -> Action:
+        return partial(self._mutex._call, _calls.Write(self._key(), change, _RETRY_SECONDS))
 
     def _key(self) -> Name:
         return self._mutex._prefixed_name(self.name)
 
     def _timeout(self) -> Optional[float]:
-        return max(seconds("timeout", self.timeout), self._mutex._min_hold) if self.timeout else None
-
-    def _min_hold_left(self, token: bytes) -> float:
-        granted, _, until = getattr(self.local, "grant", (None, None, 0.0))
-        return max(until - _log.now(), 0.0) if granted == token else 0.0
+        return max(seconds("timeout", self.timeout), self._mutex._frozen.min_hold) if self.timeout else None
 
     def _token(self, action: str) -> bytes:
         token = self._held
@@ -434,7 +435,7 @@ class BaseLock:
     def _is_plain(self) -> bool:
         """Whether the client's own lock could stand in for this one."""
         fits = detection.is_client(self.redis) and detection.is_async_client(self.redis) == (self._module != "lock")
-        return fits and self._mutex._share == WHOLE_LOCK and not self._mutex._min_hold
+        return fits and self._mutex._frozen.share == WHOLE_LOCK and not self._mutex._frozen.min_hold
 
     def _plain(self, token: Optional[bytes], sleep: float = 0.1) -> Any:
         """The client's own lock, for a token that this package has not made. Such a token may not
@@ -465,6 +466,22 @@ class BaseLock:
 
     def _not_acquired(self) -> Exception:
         return self._error("Unable to acquire lock within the time specified")
+
+
+def _options(delay: float, renew: bool, settings: NamedLockOptions) -> Options:
+    if not settings:
+        return _default_options(delay, renew)
+    return _for_lock(Settings(None, block_time=None, delay=delay, renew=renew, **settings)._frozen)
+
+
+@lru_cache(maxsize=16)
+def _default_options(delay: float, renew: bool) -> Options:
+    return _for_lock(Settings(None, block_time=None, delay=delay, renew=renew)._frozen)
+
+
+@lru_cache(maxsize=256)
+def _for_lock(options: Options) -> Options:
+    return replace(options, is_lock=True)
 
 
 def raise_translated(error: MutexConfigError) -> NoReturn:

@@ -62,7 +62,7 @@ class FlightCall:
         if on_unavailable is not MUTEX_DEFAULT:
             settings["on_unavailable"] = choice(OnUnavailable, "on_unavailable", on_unavailable)
         self._may_skip_lock = settings["on_unavailable"] == "compute"
-        self.on_lost: OnLost = "log" if self._may_skip_lock else mutex._on_lost
+        self.on_lost: OnLost = "log" if self._may_skip_lock else mutex._frozen.on_lost
 
     def skips_server(self) -> bool:
         """Whether the client transport is not to ask a server that is known to be down."""

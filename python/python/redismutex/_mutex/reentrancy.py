@@ -188,7 +188,7 @@ def reenter(
                 return None
             _check_nested(key, lock.grant, share)
             grant = _count(lock, key, kind is Guard)
-        guard = kind(key, grant, mutex._on_lost)
+        guard = kind(key, grant, mutex._frozen.on_lost)
         guard._is_renewed = lock.is_renewed
         return wrap(guard)
     except BaseException:

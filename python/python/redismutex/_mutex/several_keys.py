@@ -58,7 +58,7 @@ class KeyRequest(Generic[G]):
     def reenter(self, kind: type[G]) -> dict[Name, Key]:
         """Adds a guard for each key that a reentrant mutex holds in this thread or task already.
         Returns the other keys, by the names to request from the transport."""
-        if self._mutex._reentrant:
+        if self._mutex._frozen.reentrant:
             for key in self._keys.values():
                 reentrancy.reenter(self._mutex, key, self._share, kind, self.add)
         return {key_name(key): key for name, key in self._keys.items() if name not in self.guards}
@@ -85,7 +85,7 @@ class KeyRequest(Generic[G]):
         for grant in (*(guard._grant for guard in self.guards.values()), *self.grants):
             grant.give_back()
         if isinstance(error, MutexError):
-            mark_key(error, bool(self._mutex._prefix))
+            mark_key(error, bool(self._mutex._frozen.prefix))
             if type(error) is BlockTimeExceedError and error.key is not None:
                 raise refusal(error, error.key, self.waits, self._requests_nested) from None
 

@@ -38,7 +38,7 @@ _POOLS = {
     for pool in ("ConnectionPool", "BlockingConnectionPool")
 }
 # Settings for sockets, replies and retries, which affect neither the address nor the login.
-_NEUTRAL_SETTINGS = {
+NEUTRAL_SETTINGS = {
     "socket_timeout", "socket_connect_timeout", "socket_read_size", "socket_keepalive",
     "socket_keepalive_options", "socket_type", "encoding", "encoding_errors", "decode_responses",
     "retry", "retry_on_timeout", "retry_on_error", "health_check_interval", "client_name", "lib_name",
@@ -162,52 +162,8 @@ def _from_settings(client: Any) -> Union[ServerConfig, UnsupportedClient]:
     if topology.is_cluster(client):
         return _from_endpoint(topology.from_cluster(client), type(client).__module__)
     pool = client.connection_pool
-    endpoint = topology.from_sentinels(pool, _NEUTRAL_SETTINGS)
+    endpoint = topology.from_sentinels(pool, NEUTRAL_SETTINGS)
     return _from_pool(pool) if endpoint is None else _from_endpoint(endpoint, type(pool).__module__)
-
-
-class ClientSnapshot:
-    """All that `from_client` reads of a client and its pool, to tell quickly that it is unchanged.
-    It leaves out the settings that have no effect, some of which refer to the pool."""
-
-    _READ = frozenset({"socket_timeout", "encoding", "encoding_errors", "parser_class"})
-
-    def __init__(self, client: Any) -> None:
-        pool = client.connection_pool
-        settings = pool.connection_kwargs
-        self._has_sentinels = hasattr(pool, "sentinel_manager")
-        self._has_roots = "SSL" in pool.connection_class.__name__ and bool(
-            settings.get("ssl_ca_data") or not settings.get("ssl_ca_certs")
-        )
-        self._names = tuple(settings.keys() - (_NEUTRAL_SETTINGS - self._READ) - {"connection_pool"})
-        self._seen = self._read(client)
-
-    @classmethod
-    def of(cls, client: Any) -> Optional[ClientSnapshot]:
-        """`None` for anything but a client with a pool and without overrides."""
-        try:
-            snapshot = cls(client) if overrides.is_plain(client) else None
-        except (AttributeError, OSError, TypeError, ValueError):
-            return None
-        return snapshot if snapshot is not None and snapshot._seen is not None else None
-
-    def fits(self, client: Any) -> bool:
-        try:
-            return bool(self._read(client) == self._seen)
-        except (AttributeError, OSError, TypeError, ValueError):
-            return False
-
-    def _read(self, client: Any) -> object:
-        pool = client.connection_pool
-        functions, settings = overrides.functions(client, pool), pool.connection_kwargs
-        if functions is None or overrides.single_connection_reason(client):
-            return None
-        sentinels = None
-        if self._has_sentinels:
-            endpoint = topology.from_sentinels(pool, _NEUTRAL_SETTINGS)
-            sentinels = pool.is_master, getattr(endpoint, "url", endpoint)
-        values = [*map(settings.get, self._names)]
-        return functions, [*settings], values, sentinels, self._has_roots and _roots(settings)
 
 
 # The results of `lock_place` by pool, because each acquisition of a reentrant lock asks for one.
@@ -275,7 +231,7 @@ def _from_pool(pool: Any) -> Union[ServerConfig, UnsupportedClient]:
 def _from_endpoint(endpoint: Union[topology.Endpoint, str], module: str) -> Union[ServerConfig, UnsupportedClient]:
     if isinstance(endpoint, str):
         return UnsupportedClient(endpoint)
-    known = _NEUTRAL_SETTINGS | _ENDPOINT_SETTINGS | (_TLS_KNOWN if endpoint.encrypted else set())
+    known = NEUTRAL_SETTINGS | _ENDPOINT_SETTINGS | (_TLS_KNOWN if endpoint.encrypted else set())
     # A falsy value (`None`, `False`, 0) means that the option is unused, so it is ignored.
     unsupported = sorted(key for key, value in endpoint.settings.items() if key not in known and value)
     if unsupported:
@@ -346,7 +302,7 @@ def _set_tls(server: ServerConfig, kwargs: dict[str, Any]) -> Optional[str]:
         if kwargs.get("ssl_ca_certs") and not kwargs.get("ssl_ca_data"):
             query["ssl_ca_certs"] = kwargs["ssl_ca_certs"]
         else:
-            server["tls_roots"] = _roots(kwargs)
+            server["tls_roots"] = trusted_roots(kwargs)
             if not server["tls_roots"]:
                 return "its trusted CA certificates cannot be listed"
     # Pass paths, which each new connection reads again, because certificates are rotated.
@@ -365,7 +321,7 @@ def _checks_names(module: str) -> bool:
     return bool(inspect.signature(connection).parameters["ssl_check_hostname"].default)
 
 
-def _roots(kwargs: dict[str, Any]) -> bytes:
+def trusted_roots(kwargs: dict[str, Any]) -> bytes:
     """The authorities that the client trusts, as PEM. They are parsed again if a file changes."""
     file, data, system = kwargs.get("ssl_ca_certs"), kwargs.get("ssl_ca_data"), ssl.get_default_verify_paths()
     versions = tuple(map(_file_version, (file, system.cafile, system.capath)))

@@ -96,6 +96,7 @@ def replaced(connection: Any) -> frozenset[str]:
 
 
 _client_functions = attrgetter(*_CLIENT_METHODS)
+_cluster_functions = attrgetter(*(name for name in _CLIENT_METHODS if name != "parse_response"))
 _pool_functions = attrgetter(*_POOL_METHODS)
 _connection_functions = attrgetter(*_CONNECTION_METHODS)
 
@@ -110,6 +111,12 @@ def functions(client: Any, pool: Any) -> Optional[tuple[object, ...]]:
     )
     # The types count too, because a wrapper may compare equal to the wrapped function.
     return type(pool), pool.connection_class, found, *map(type, found)
+
+
+def cluster_functions(client: Any) -> Optional[tuple[object, ...]]:
+    """Like `functions`, for a cluster client."""
+    found = _cluster_functions(type(client))
+    return (found, *map(type, found)) if client.__dict__.keys().isdisjoint(_CLIENT_METHODS) else None
 
 
 def is_plain(client: Any) -> bool:

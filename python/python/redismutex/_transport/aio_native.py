@@ -30,12 +30,12 @@ class NativeTransport:
     def configured(self, settings: NativeSettings) -> NativeTransport:
         return NativeTransport(self._loop, self._shared, settings)
 
-    def weakly(self, settings: NativeSettings) -> Callable[[LoopConnections], Optional[NativeTransport]]:
+    def weakly(self) -> Callable[[LoopConnections, NativeSettings], Optional[NativeTransport]]:
         """A function that makes a transport on this connection if it is given the same loop. It
         keeps neither of them alive."""
         own_loop, connection = weakref.ref(self._loop), weakref.ref(self._shared)
 
-        def make(loop: LoopConnections) -> Optional[NativeTransport]:
+        def make(loop: LoopConnections, settings: NativeSettings) -> Optional[NativeTransport]:
             shared = connection() if loop is own_loop() else None
             return None if shared is None else NativeTransport(loop, shared, settings)
 

@@ -17,7 +17,7 @@ from .._runtime.threads import ProcessLocal
 from .._types import NativeSettings, ServerConfig
 from .adapters import with_key_mapping
 from .driver import Driver
-from .shared import SharedConnections
+from .shared import SharedConnections, with_default_timeout
 
 # How long the connection of a credential provider stays unused before it ends with a closed client.
 _IDLE_SECONDS = 5.0
@@ -48,6 +48,7 @@ class LoopConnections(Driver):
     def mutex_for(self, server: ServerConfig, owner: Optional[object], settings: NativeSettings) -> Any:
         """The shared mutex for `server`. Keep the result and call `configured` on it, because
         `settings` apply only to a new connection."""
+        server = with_default_timeout(server, settings)
         mutex = self._shared.get(server, owner, lambda: _core.AsyncMutex(self._reactor, server, settings["expiry"]))
         if server["credentials"] is None:
             # A URL has no owner, and a program may make a client for each request.

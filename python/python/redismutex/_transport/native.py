@@ -14,7 +14,7 @@ from .._settings import NO_FAILOVER, refuse_through_client
 from .._types import FailoverSettings, NativeSettings, ServerConfig
 from .adapters import ProxyTransport, through_client, with_key_mapping
 from .client.blocking import ClientTransport, drive
-from .shared import SharedConnections, owner_of
+from .shared import SharedConnections, owner_of, with_default_timeout
 
 __all__ = ["mutex_for", "owner_of"]
 
@@ -54,6 +54,7 @@ def _connected(server: ServerConfig, owner: Optional[object], settings: NativeSe
         from .gevent_hub import HubMutex
 
         kind = HubMutex
+    server = with_default_timeout(server, settings)
     return _shared().get(server, owner, lambda: kind(server, settings["expiry"]))
 
 

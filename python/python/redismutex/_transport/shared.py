@@ -6,8 +6,12 @@ import threading
 import weakref
 from typing import Any, Callable, Optional
 
+from .. import _core
 from .._redis_py import detection
-from .._types import ServerConfig
+from .._types import NativeSettings, ServerConfig
+
+# The `socket_timeout` of redis-py's `from_url`, whose lock `Lock` replaces.
+_LOCK_REPLY_TIMEOUT_SECONDS = 5.0
 
 
 class SharedConnections:
@@ -37,3 +41,12 @@ def owner_of(client: Any) -> Optional[object]:
     """The object that owns the client's connections: its pool, or a cluster client itself, since
     the node manager of asyncio takes no weak reference."""
     return getattr(client, "connection_pool", None) or (client if hasattr(client, "nodes_manager") else None)
+
+
+def with_default_timeout(server: ServerConfig, settings: NativeSettings) -> ServerConfig:
+    """Gives the connection of a `Lock` its own default of `reply_timeout`."""
+    if settings["lock"] is None or server["failover"]["reply_timeout"] is not None:
+        return server
+    if any(_core.sets_reply_timeout(url, server["socket_timeout"]) for url in (server["url"], *server["others"])):
+        return server
+    return {**server, "failover": {**server["failover"], "reply_timeout": _LOCK_REPLY_TIMEOUT_SECONDS}}

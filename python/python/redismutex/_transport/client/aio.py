@@ -120,6 +120,9 @@ class ClientTransport(BaseClientTransport):
 
     _drive = staticmethod(drive)
 
+    def _release_later(self, key: Name, release: Releasable) -> None:
+        _clean_up_later(asyncio.get_running_loop(), self._dialect, key, release.cleanup)
+
     async def _run(
         self,
         key: Name,
@@ -204,8 +207,8 @@ class _RenewalTask:
             self._rescheduled.set_result(pause)
 
     def cancel(self) -> None:
-        # `Task.cancel` raises on a closed loop, and `aio.Lock` may be released on a later one.
-        if not self._task.get_loop().is_closed():
+        # A `Lock` may be released after the task's loop was closed.
+        with contextlib.suppress(RuntimeError):
             self._task.cancel()
 
     async def _renew(self, dialect: Dialect, grant: _core.Grant) -> None:

@@ -15,14 +15,14 @@ from ... import _calls, _core
 from ..._keys import Name
 from ..._runtime.scheduler import Job, renewals
 from ..._types import NativeSettings, RunPeriod
-from ...errors import LockLost, MutexConfigError, MutexUnlockError
+from ...errors import LockLost, MutexConfigError, MutexUnavailableError, MutexUnlockError
 from . import commands
 from .commands import Action, Dialect
 from .waiters import wake
 
 Work = Generator[Action, Any, Any]
 # An operation whose `cleanup()` releases its lock in the background.
-Releasable = Union[_core.Release, _core.Acquisition]
+Releasable = Union[_core.Release, _core.Acquisition, _core.RetriedWrite]
 
 
 class BaseClientTransport:
@@ -56,7 +56,7 @@ class BaseClientTransport:
             acquisition = _core.Acquisition.join_flight(call.key, _core.new_token(), settings)
             return self._run(call.key, acquisition.token, acquisition, settings)
         if isinstance(call, _calls.Write):
-            return self._drive(commands.write(self._dialect, call))
+            return self._drive(self._write(call))
         if isinstance(call, _calls.ReleaseByForce):
             return self._drive(commands.release_by_force(self._dialect, call.key))
         if isinstance(call, _calls.InspectWithPause):
@@ -67,6 +67,18 @@ class BaseClientTransport:
 
     def acquire_all(self, keys: list[Name], token: Optional[str]) -> Any:
         raise NotImplementedError
+
+    def _release_later(self, key: Name, release: Releasable) -> None:
+        raise NotImplementedError
+
+    def _write(self, call: _calls.Write) -> Work:
+        write = _core.RetriedWrite(call)
+        try:
+            yield from commands.run(self._dialect, write)
+        except (MutexUnavailableError, MutexConfigError):
+            self._release_later(call.key, write)
+            raise
+        wake(self._dialect.client, call.key)
 
     def _without_waiting(self) -> NativeSettings:
         return {**self._settings, "block_time": 0.0}

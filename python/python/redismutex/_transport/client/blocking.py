@@ -57,6 +57,9 @@ class ClientTransport(BaseClientTransport):
 
     _drive = staticmethod(drive)
 
+    def _release_later(self, key: Name, release: Releasable) -> None:
+        _release_later(self._dialect, key, release)
+
     def _run(
         self,
         key: Name,

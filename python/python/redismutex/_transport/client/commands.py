@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Callable, NoReturn, Optional, Protocol, Union
 
 from ... import _core, _log
-from ..._calls import STOP_POLL_SECONDS, CheckStop, Write
+from ..._calls import STOP_POLL_SECONDS, CheckStop
 from ..._keys import Name
 from ..._redis_py import overrides, topology
 from ..._types import HolderRecord, NativeSettings
@@ -378,11 +378,6 @@ def holder_and_pause(dialect: Dialect, key: Name) -> Generator[Action, Any, tupl
         return _core.inspected(key, (yield from dialect.ask(_core.inspect(key))))
     except UnicodeDecodeError:
         raise _no_text(key) from None
-
-
-def write(dialect: Dialect, call: Write) -> Generator[Action, Any, None]:
-    yield from run(dialect, _core.RetriedWrite(call))
-    wake(dialect.client, call.key)
 
 
 def release_by_force(dialect: Dialect, key: Name) -> Generator[Action, Any, bool]:

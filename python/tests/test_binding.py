@@ -1,4 +1,4 @@
-"""Each `Lock` copies a prepared mutex, and still behaves as if it had inspected its client."""
+"""The mutexes of a pool share a `Binding`, and each still behaves as if it had inspected its client."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ import redis
 import redis.asyncio
 
 from conftest import eventually, free_port, run_script, unix_only
-from redismutex import Lock, MutexConfigError, aio
+from redismutex import Lock, MutexConfigError, RedisMutex, aio
+from test_topologies import cluster, port_of  # noqa: F401 (fixture)
 
 HOUR = 3600
 
@@ -127,7 +128,29 @@ def test_later_change_of_the_sentinels_is_noticed(key):
     """Makes no request, so the Sentinels need not exist."""
     manager = redis.Sentinel([("127.0.0.1", free_port())])
     client = manager.master_for("it")
-    first = Lock(client, key)._mutex._template
-    assert first is not None and Lock(client, key)._mutex._template is first
+    first = Lock(client, key)._mutex._binding
+    assert Lock(client, key)._mutex._binding is first
     manager.sentinels[0] = redis.Redis("127.0.0.1", port := free_port())
-    assert f":{port}/" in Lock(client, key)._mutex._server["url"]
+    assert f":{port}/" in Lock(client, key)._mutex._binding.server["url"]
+
+
+def test_cluster_client_may_change_or_be_collected(cluster, key):  # noqa: F811
+    client = redis.RedisCluster("127.0.0.1", port_of(cluster))
+    first = RedisMutex(client)._binding
+    assert use(client, key) == "native" and RedisMutex(client, expiry=9)._binding is first
+    with mock.patch.object(client, "evalsha"):
+        assert RedisMutex(client).transport == "client"
+    client.nodes_manager.connection_kwargs["password"] = "changed"
+    assert RedisMutex(client)._binding.server["password"] == "changed"
+    client.close()
+    reference = weakref.ref(client)
+    del client
+    eventually(lambda: gc.collect() is not None and reference() is None)
+
+
+def test_assignment_changes_only_its_own_mutex(conn, key):
+    one, other = RedisMutex(conn, expiry=100), RedisMutex(conn, expiry=100)
+    one.acquire(key).release()
+    one.expiry = HOUR
+    with one.acquire(key), other.acquire(f"{key}:2"):
+        assert conn.ttl(f"{key}:2") <= 100 < conn.ttl(key)

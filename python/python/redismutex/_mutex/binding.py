@@ -1,0 +1,107 @@
+"""`Binding`: how a mutex reaches the server of its client or URL."""
+
+from __future__ import annotations
+
+import logging
+import weakref
+from typing import TYPE_CHECKING, Any, Callable, Optional, Union
+
+from .. import _core, _log
+from .._calls import Transport
+from .._redis_py import detection, patches, tls_fallback
+from .._redis_py.snapshot import ClientSnapshot
+from .._settings import NO_FAILOVER, Options, TransportChoice, refuse_through_client, remember
+from .._transport.client.waiters import pool_of
+from .._types import NativeSettings, ServerConfig
+from ..errors import MutexConfigError
+
+if TYPE_CHECKING:
+    from .._transport.event_loop import LoopConnections
+
+# By pool or cluster client, and then by the settings of the connection.
+_bindings: weakref.WeakKeyDictionary[object, dict[object, Binding]] = weakref.WeakKeyDictionary()
+
+
+class Binding:
+    """The result of inspecting a client, and the native connection that was made from it.
+
+    Inspecting takes longer than a request, so the mutexes of one pool share a binding. A shared
+    one refers to neither client nor pool, so that both can be collected.
+    """
+
+    def __init__(self, client: Any, options: Options) -> None:
+        #: The binding is stale once this differs from `patches.state()`, as after a fork.
+        self.patch_state = patches.state()
+        # Taken first, so that it does not hide a change that another thread makes meanwhile.
+        snapshot, failover = ClientSnapshot.of(client), options.failover
+        found = _detect(client, options.wanted, falls_back=options.wanted == "auto" and failover == NO_FAILOVER)
+        #: `None` for the client transport.
+        self.server: Optional[ServerConfig] = None
+        #: `None` unless the binding is shared.
+        self.snapshot: Optional[ClientSnapshot] = None
+        urls = []
+        if isinstance(found, detection.UnsupportedClient):
+            refuse_through_client(failover, found.reason)
+        else:
+            self.server, urls = {**found, "failover": failover}, [found["url"], *found["others"]]
+            if not _needs_client(found):
+                self.snapshot, self.server["fallback"] = snapshot, None
+        self.is_quorum = len(urls) > 1
+        self.has_async_client = detection.is_async_client(client)
+        of_urls = min(filter(None, map(_core.url_longest_lease, urls)), default=None)
+        self.longest_lease = failover["longest_lease"] or of_urls
+        #: The native transport for threads, before it is configured.
+        self.blocking: Optional[Transport] = None
+        #: The result of `NativeTransport.weakly`, for the event loop that last used this binding.
+        self.in_loop: Optional[Callable[[LoopConnections, NativeSettings], Optional[Transport]]] = None
+
+    @classmethod
+    def of(cls, client: Any, options: Options) -> Binding:
+        key = (type(client), options.wanted, options.is_lock, *options.failover.values())
+        try:
+            known = _bindings[getattr(client, "connection_pool", client)][key]
+            if known.patch_state is patches.state() and known.snapshot and known.snapshot.fits(client):
+                return known
+        except (KeyError, TypeError):
+            pass
+        binding = cls(client, options)
+        if binding.snapshot is not None:
+            remember(_bindings.setdefault(pool_of(client), {}), key, binding)
+        return binding
+
+
+def _needs_client(server: ServerConfig) -> bool:
+    """Whether the client is still asked: for the names of keys, or for a TLS fallback."""
+    client = server["fallback"]
+    may_fall_back = client is not None and (not tls_fallback.is_decided(client) or tls_fallback.refusal(client))
+    return bool(may_fall_back) or server["names"] is not None or server["proxy"] is not None
+
+
+def _detect(
+    connection: Any, transport: TransportChoice, falls_back: bool
+) -> Union[ServerConfig, detection.UnsupportedClient]:
+    if detection.is_quorum(connection):
+        if transport == "client":
+            raise MutexConfigError("transport='client' needs one client, not several")
+        return detection.from_quorum(connection)
+    if detection.is_url(connection):
+        if transport == "client":
+            raise MutexConfigError("transport='client' needs a client, not a URL")
+        return detection.from_url(connection)
+    if isinstance(connection, str):
+        # `describe` says why the string is not a URL, without quoting a possible password.
+        raise TypeError(f"a redis or valkey client or a URL is needed {detection.describe(connection)}")
+    if isinstance(connection, type) or not detection.is_client(connection):
+        raise TypeError(
+            "a redis or valkey client or a URL like 'redis://localhost:6379/0' is needed, "
+            f"not {detection.describe(connection) or f'an empty {type(connection).__name__}'}"
+        )
+    detection.refuse_replica(connection)
+    if transport == "client":
+        return detection.UnsupportedClient("transport is 'client'")
+    found = detection.from_client(connection, falls_back)
+    if isinstance(found, detection.UnsupportedClient):
+        if transport == "native":
+            raise MutexConfigError(f"transport='native' does not work with this client: {found.reason}")
+        _log.once(pool_of(connection), f"locks go through the client: {found.reason}", logging.INFO)
+    return found

@@ -1,0 +1,76 @@
+"""Tells quickly whether a client has changed since it was inspected."""
+
+from __future__ import annotations
+
+from typing import Any, Optional
+
+from . import overrides, topology
+from .detection import NEUTRAL_SETTINGS, trusted_roots
+
+# Settings without an effect on the connection. Some refer to the pool or the client.
+_IGNORED = NEUTRAL_SETTINGS - {"socket_timeout", "encoding", "encoding_errors", "parser_class"} | {
+    "connection_pool", "redis_connect_func", "valkey_connect_func", "response_callbacks",
+}  # fmt: skip
+_UNREADABLE = (AttributeError, OSError, TypeError, ValueError)
+
+
+class ClientSnapshot:
+    """All that `detection.from_client` reads of a client and its pool."""
+
+    def __init__(self, client: Any) -> None:
+        self._read_servers = _read_cluster if topology.is_cluster(client) else _read_pool
+        settings, _ = self._read_servers(client)
+        if topology.is_cluster(client):
+            is_encrypted = getattr(topology.from_cluster(client), "encrypted", False)
+            self._names = tuple(settings.keys() - _IGNORED)
+        else:
+            is_encrypted = "SSL" in client.connection_pool.connection_class.__name__
+            self._names = (*settings.keys() - _IGNORED, "redis_connect_func", "valkey_connect_func")
+        self._has_roots = is_encrypted and bool(settings.get("ssl_ca_data") or not settings.get("ssl_ca_certs"))
+        self._seen = self._read(client)
+
+    @classmethod
+    def of(cls, client: Any) -> Optional[ClientSnapshot]:
+        """`None` for anything but a client of the library without overrides."""
+        try:
+            snapshot = cls(client) if topology.is_cluster(client) or overrides.is_plain(client) else None
+        except _UNREADABLE:
+            return None
+        return snapshot if snapshot is not None and snapshot._seen is not None else None
+
+    def fits(self, client: Any) -> bool:
+        try:
+            return self._read(client) == self._seen
+        except _UNREADABLE:
+            return False
+
+    def _read(self, client: Any) -> object:
+        settings, servers = self._read_servers(client)
+        values = [*map(settings.get, self._names)]
+        return servers and (servers, [*settings], values, self._has_roots and trusted_roots(settings))
+
+
+def _read_pool(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
+    """The settings of the connections, and all else that counts; `None` after an override."""
+    pool = client.connection_pool
+    functions = overrides.functions(client, pool)
+    if functions is None or overrides.single_connection_reason(client):
+        return {}, None
+    seen: list[object] = [functions]
+    if (manager := getattr(pool, "sentinel_manager", None)) is not None:
+        seen += (
+            pool.is_master,
+            pool.service_name,
+            manager.min_other_sentinels,
+            vars(manager).get("_force_master_ip"),
+        )
+        for sentinel in manager.sentinels:
+            seen += sentinel.connection_pool.connection_class, {**sentinel.connection_pool.connection_kwargs}
+    return pool.connection_kwargs, seen
+
+
+def _read_cluster(client: Any) -> tuple[dict[str, Any], Optional[list[object]]]:
+    manager, functions = client.nodes_manager, overrides.cluster_functions(client)
+    hooks = getattr(manager, "address_remap", None), getattr(client, "user_on_connect_func", None)
+    settings = getattr(client, "connection_kwargs", None) or manager.connection_kwargs
+    return settings, None if functions is None else [functions, hooks, *manager.startup_nodes]

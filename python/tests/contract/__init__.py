@@ -1,0 +1,1 @@
+"""The rows and the columns of the table in `test_contract.py`."""

@@ -1,0 +1,198 @@
+"""The interfaces of the contract. Each takes the lock `key`, awaits `body(held)`, and releases.
+
+They are coroutines so that one text serves threads and asyncio. With threads they never suspend.
+"""
+
+import asyncio
+import inspect
+import subprocess
+import threading
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+
+import redismutex
+from conftest import LONG_LEASE, PATIENCE, run_program
+
+
+class Busy(Exception):
+    """Stands for the results by which an interface says that the lock is busy."""
+
+
+async def done(outcome):
+    return await outcome if inspect.isawaitable(outcome) else outcome
+
+
+def finish(coroutine):
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return end.value
+    raise AssertionError("a blocking call has suspended")
+
+
+class Caller(NamedTuple):
+    #: The module `redismutex` or `redismutex.aio`, or `None` for the command line.
+    api: Any
+    server: Any
+    settings: dict
+
+    def with_settings(self, **settings):
+        return self._replace(settings={**settings, **self.settings})
+
+    def options(self, wait, **more):
+        waiting = {"block_time": wait, "delay": 0.1} if wait else {"blocking": False, "block_time": 0}
+        return {"expiry": LONG_LEASE, **waiting, **more, **self.settings}
+
+    def mutex(self, wait, **more):
+        return self.api.RedisMutex(self.server, **self.options(wait, **more))
+
+    def callback(self, function):
+        return (lambda *args: finish(function(*args))) if self.api is redismutex else function
+
+    def command(self, *words):
+        if len(self.server) == 1:
+            return ["env", f"REDISMUTEX_URL={self.server[0]}", "redismutex", *map(str, words)]
+        return ["redismutex", *map(str, words), *(f"--url={url}" for url in self.server)]
+
+
+async def acquire(caller, key, wait, body, **settings):
+    guard = await done(caller.mutex(wait, **settings).acquire(key))
+    await body(guard)
+    await done(guard.release())
+
+
+async def acquire_lock(caller, key, wait, body):
+    mutex = caller.mutex(wait)
+    await done(mutex.acquire_lock(key))
+    await body(mutex)
+    await done(mutex.release_lock())
+
+
+async def decorator(caller, key, wait, body):
+    async def work():
+        await body(None)
+
+    await done(redismutex.with_redismutex(caller.server, key, **caller.options(wait))(caller.callback(work))())
+
+
+async def lock(caller, key, wait, body, **settings):
+    lock = caller.api.Lock(caller.server, key, **settings, **caller.settings)
+    if not await done(lock.acquire(blocking=wait > 0, blocking_timeout=wait)):
+        raise Busy
+    assert await done(lock.owned()) and await done(lock.locked())
+    assert not lock.timeout or await done(lock.reacquire())
+    extend = partial(lock.extend, replace_ttl=True)
+    await body(SimpleNamespace(value=lock.local.token.decode(), fence=lock.fence, extend=extend))
+    await done(lock.release())
+
+
+async def reentrant(caller, key, wait, body):
+    await acquire(caller, key, wait, lambda _: acquire(caller, key, 0, body, reentrant=True), reentrant=True)
+
+
+async def acquire_all(caller, key, wait, body):
+    guards = await done(caller.mutex(wait).acquire_all([f"{key}:other", key]))
+    await body(SimpleNamespace(value=guards.values[key], fence=guards.fences[key], extend=guards.extend))
+    await done(guards.release())
+
+
+async def single_flight(caller, key, wait, body):
+    async def compute():
+        await body(None)
+        return b"result"
+
+    assert await done(caller.mutex(wait).get_or_compute(key, caller.callback(compute))) == b"result"
+
+
+async def once(caller, key, wait, body):
+    turn = await done(caller.mutex(wait).once(key, 3600))
+    await body(turn)
+    await done(turn.finish())
+
+
+async def lead(caller, key, wait, body):
+    async def work(guard):
+        await body(guard)
+        return True
+
+    if caller.api is redismutex:
+        stop = threading.Event()
+        (timer := threading.Timer(wait, stop.set)).start()
+        try:
+            if not caller.mutex(wait).lead(key, caller.callback(work), stop):
+                raise Busy
+        finally:
+            timer.cancel()
+    else:
+        try:
+            await asyncio.wait_for(caller.mutex(wait).lead(key, work), wait)
+        except asyncio.TimeoutError:
+            raise Busy from None
+
+
+JOB = 'echo "$REDISMUTEX_VALUE,$REDISMUTEX_FENCE"; read _'
+ERRORS = {1: Busy, 69: redismutex.MutexUnavailableError, 64: redismutex.MutexConfigError}
+
+
+def check_exit(code, message):
+    if code:
+        raise ERRORS.get(64 if code == 70 else code, AssertionError)(f"exit {code}: {message}")
+
+
+async def command(caller, key, wait, body, words, releases=False):
+    flags = [f"--{name.replace('_', '-')}={value}" for name, value in caller.settings.items()]
+    line = [*caller.command(*words.split(), "--expiry", LONG_LEASE, "--wait", wait, *flags), key]
+    script = ["sh", "-c", f'eval "$("$@")" || exit; {JOB}', "sh"]
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    line = [*script, *line] if words == "hold" else [*line, "-c", JOB]
+    with subprocess.Popen(line, text=True, **pipes) as job:  # noqa: ASYNC220 (no event loop runs)
+        if said := job.stdout.readline().strip():
+            value, fence = said.split(",")
+            await body(SimpleNamespace(value=value, fence=int(fence) if fence else None))
+            if releases:
+                ran = run_program(caller.command("release", key, "--value", value))
+                check_exit(ran.returncode, ran.stderr)
+                await wait_until_free(caller, key, PATIENCE)
+        _, message = job.communicate("\n", PATIENCE)
+    check_exit(job.returncode, message)
+
+
+async def wait_until_free(caller, key, wait, body=None):
+    ran = run_program(caller.command("wait", key, "--wait", wait), 2 * PATIENCE)
+    check_exit(ran.returncode, ran.stderr)
+    if body:
+        await command(caller, key, PATIENCE, body, "run")
+
+
+class Interface(NamedTuple):
+    hold: Any
+    #: Its column in the table of docs/topologies.md.
+    feature: str = "locks"
+    #: The flows for which it has no method or option.
+    lacks: str = ""
+
+
+PYTHON = {
+    "acquire": Interface(acquire),
+    "acquire_lock": Interface(acquire_lock),
+    "decorator": Interface(decorator, lacks="lease"),
+    "Lock": Interface(partial(lock, expiry=LONG_LEASE), lacks="lease"),
+    "Lock with timeout": Interface(partial(lock, timeout=2 * LONG_LEASE)),
+    "re-entrant": Interface(reentrant),
+    "semaphore": Interface(partial(acquire, limit=2), "shares"),
+    "read lock": Interface(partial(acquire, shared=True), "shares"),
+    "rate": Interface(partial(acquire, limit=2, min_hold=0.2), "shares"),
+    "acquire_all": Interface(acquire_all),
+    "single flight": Interface(single_flight, "single flight", lacks="lease min_hold"),
+    "once": Interface(once, "once"),
+    "lead": Interface(lead, lacks="busy_at_once"),
+}
+COMMANDS = {
+    "run": Interface(partial(command, words="run"), lacks="lease"),
+    "run --limit": Interface(partial(command, words="run --limit 2"), "shares", lacks="lease"),
+    "once": Interface(partial(command, words="once --every 1h"), "once", lacks="lease"),
+    "hold": Interface(partial(command, words="hold"), lacks="lease min_hold"),
+    "release": Interface(partial(command, words="hold", releases=True), lacks="lease min_hold"),
+    "wait": Interface(wait_until_free, lacks="lease min_hold"),
+}
