@@ -54,6 +54,18 @@ groups:
           summary: A lock of {{ $labels.prefix }} has been held for {{ $value | humanizeDuration }}.
           description: Its holder lives, for it renews the lock, but it may hang. `redismutex run --max-hold` ends such a job.
 
+      # For keys such as leader-outbox, each of which is a prefix of its own.
+      - alert: RedismutexNoLeader
+        expr: |
+          max_over_time(redismutex_locks_held{prefix=~"leader.*"}[7d]) > 0
+          unless avg_over_time(redismutex_locks_held[2m]) > 0.5
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.prefix }} has no leader."
+          description: Its replicas are down, cannot reach the server, or their work keeps failing. Their log says which.
+
       - alert: RedismutexJobFailed
         expr: redismutex_once_last_exit_code != 0
         for: 5m

@@ -1,4 +1,4 @@
-//! Carries the core's events about leases to the thread that logs them.
+//! Carries the core's events about leases and waits to the threads that log them.
 
 use crate::convert::Seconds;
 use pyo3::prelude::*;
@@ -60,5 +60,17 @@ impl EventQueue {
             // The receiver is never dropped.
             let _ = sender.send(EventRecord { lease, kind, fault, left });
         })
+    }
+}
+
+/// The faults of the waits on one connection. It does not keep the connection open.
+#[pyclass(frozen, module = "redismutex._core")]
+pub(crate) struct WaitFaults(pub(crate) std::sync::Weak<redismutex_core::engine::WaitFaults>);
+
+#[pymethods]
+impl WaitFaults {
+    fn all(&self) -> Option<Vec<(Vec<u8>, String)>> {
+        let faults = self.0.upgrade()?.all().into_iter();
+        Some(faults.map(|(key, fault)| (key.as_bytes().to_vec(), fault.message)).collect())
     }
 }

@@ -38,7 +38,7 @@ mod _core {
     #[pymodule_export]
     use super::convert::share_of;
     #[pymodule_export]
-    use super::events::EventQueue;
+    use super::events::{EventQueue, WaitFaults};
     #[pymodule_export]
     use super::native::asyncio::operation::Operation;
     #[pymodule_export]
@@ -53,7 +53,7 @@ mod _core {
     #[pymodule_export]
     use super::private_server::{PrivateServer, TestServer};
     #[pymodule_export]
-    use super::repeat::Repeat;
+    use super::repeat::{HolderWatch, Repeat};
     #[pymodule_export]
     use super::settings::{
         check_seconds, check_share, flight_block_time, sets_reply_timeout, unquote_url,

@@ -22,8 +22,8 @@ impl Repeat {
 #[pymethods]
 impl Repeat {
     #[staticmethod]
-    fn leader() -> Self {
-        Self(Mutex::new(machine::Repeat::leader()))
+    fn leader(retry_delay: Option<Seconds>) -> Self {
+        Self(Mutex::new(machine::Repeat::retrying_leader(retry_delay.map(|it| it.0))))
     }
 
     #[staticmethod]
@@ -42,12 +42,20 @@ impl Repeat {
         lock(&self.0).max_late(clock::now()).map(|late| late.as_secs_f64())
     }
 
+    fn retry_delay(&self) -> f64 {
+        lock(&self.0).retry_delay().as_secs_f64()
+    }
+
     fn run_began(&self, period_end: u64) {
         lock(&self.0).run_began(Instant(period_end));
     }
 
     fn ended(&self) -> Option<f64> {
         self.after(AttemptOutcome::Ended)
+    }
+
+    fn failed(&self) -> Option<f64> {
+        self.after(AttemptOutcome::Failed)
     }
 
     fn lost(&self) -> Option<f64> {
@@ -60,5 +68,21 @@ impl Repeat {
 
     fn unavailable(&self) -> Option<f64> {
         self.after(AttemptOutcome::Unavailable)
+    }
+}
+
+/// The rule of `next_holder`.
+#[pyclass(module = "redismutex._core")]
+pub(crate) struct HolderWatch(machine::HolderWatch);
+
+#[pymethods]
+impl HolderWatch {
+    #[new]
+    fn new() -> Self {
+        Self(machine::HolderWatch::default())
+    }
+
+    fn has_changed(&mut self, seen: Option<&str>, found: Option<&str>, is_paused: bool) -> bool {
+        self.0.has_changed(seen, found, is_paused)
     }
 }

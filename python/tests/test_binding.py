@@ -154,3 +154,11 @@ def test_assignment_changes_only_its_own_mutex(conn, key):
     one.expiry = HOUR
     with one.acquire(key), other.acquire(f"{key}:2"):
         assert conn.ttl(f"{key}:2") <= 100 < conn.ttl(key)
+
+
+def test_property_of_a_subclass_chooses_the_server(conn, key):
+    class Fixed(RedisMutex):
+        redis = property(lambda self: conn)
+
+    with Fixed(None).acquire(key):
+        assert conn.exists(key)

@@ -40,7 +40,7 @@ def proxied(own_server, tmp_path):
 
 
 @pytest.mark.parametrize("state", ["stalled", "down"])
-def test_requeue_loses_no_task_in_an_outage_that_a_proxy_reports(proxied, sent, transport, state):  # noqa: F811
+def test_requeue_loses_no_task_in_an_outage_that_a_proxy_reports(proxied, sent, transport, state, caplog):  # noqa: F811
     server, port = proxied
     # twemproxy closes a connection that sends HELLO or CLIENT SETINFO.
     client = redis.Redis("127.0.0.1", port, protocol=2, driver_info=None)
@@ -50,5 +50,6 @@ def test_requeue_loses_no_task_in_an_outage_that_a_proxy_reports(proxied, sent, 
     server.signal("SIGSTOP") if state == "stalled" else server.kill()
     assert deliver(task, "during") is Ignore
     (message,) = sent
+    assert any(one.levelname == "WARNING" and "requeued" in one.message for one in caplog.records)
     server.signal("SIGCONT") if state == "stalled" else server.start()
     eventually(lambda: deliver(task, "during", **message) == "done")

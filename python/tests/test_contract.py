@@ -194,11 +194,11 @@ def test_manual_says_what_works_where():
 @pytest.mark.parametrize("call", ["try", "wait", "release"])
 def test_call_to_a_silent_server_ends_when_the_manual_says(quiet_server, call):
     """The upper bound leaves room for a busy machine. It still catches a call that waits for its
-    lease, or for the five timeouts of a slow link."""
+    lease, or a try that waits twice."""
 
     async def check(row, interface, api):
         with Relay(quiet_server.port) as relay:
-            began = []
+            began, url = [], relay.url + ("?reply_timeout=9" if call == "try" else "")
 
             async def fall_silent(held=None):
                 relay.fall_silent()
@@ -211,10 +211,10 @@ def test_call_to_a_silent_server_ends_when_the_manual_says(quiet_server, call):
             with (
                 contextlib.nullcontext() if call == "release" and not api else pytest.raises(MutexUnavailableError)
             ):
-                caller = Caller(api, relay.url if api else [relay.url], {})
+                caller = Caller(api, url if api else [url], {})
                 await interface.hold(caller, str(uuid.uuid4()), wait, fall_silent)
             waits = call == "wait" and not row.startswith(("once", "redismutex wait"))
-            expected = 5 if row.startswith("Lock") else 6 if waits else 3
+            expected = 9 if call == "try" else 5 if row.startswith("Lock") else 6 if waits else 3
             assert expected - 0.2 < time.monotonic() - began[0] < expected + 8
 
     # A leader waits without a limit. A result is offered for longer, and `hold` releases unseen.

@@ -129,8 +129,6 @@ async def test_bad_input_is_refused_even_for_a_standby(mutex, aio_mutex, conn, k
     with mutex.acquire(key):
         with pytest.raises(TypeError, match=r"aio\.RedisMutex"):
             mutex.lead(key, awaited)
-        with pytest.raises(TypeError, match="async def"):
-            await aio_mutex.lead(key, plain)
         with pytest.raises(TypeError, match=r"threading\.Event"):
             mutex.lead(key, plain, True)
         with pytest.raises(TypeError, match="Holder"):

@@ -17,7 +17,7 @@ const CHECKS: &[&str] = &[
     "ruff format --check --config python/pyproject.toml xtask",
     "mypy --strict --ignore-missing-imports xtask",
     "mypy --strict --config-file python/pyproject.toml python/python/redismutex python/backend \
-     python/tests/typed_program.py",
+     python/examples python/tests/typed_program.py",
     "python -m mypy.stubtest redismutex._core",
 ];
 

@@ -226,7 +226,13 @@ fn server_clock_decides_which_run_is_due() {
     let _ = server.command(&[b"SET", b"k", b"me", b"PX", b"60000"]);
     let ask = |due| {
         let (keys, label) = (Arc::new(LockKeys::of(b"k").unwrap()), "here".into());
-        let command = Command::OnceBegin { token: "me".into(), label, due, tries: 1 };
+        let command = Command::OnceBegin {
+            token: "me".into(),
+            label,
+            due,
+            tries: 1,
+            retry_delay: Duration::ZERO,
+        };
         let request = Request { keys, command };
         let keys: Vec<_> = request.keys_of(request.script()).map(<[u8]>::to_vec).collect();
         let args: Vec<_> = request.args_of(request.script()).map(|arg| arg.to_bytes()).collect();

@@ -59,6 +59,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             label: label(),
             due: DuePeriod::every(expiry, 0),
             tries: 2,
+            retry_delay: expiry,
         },
         Command::OnceEnd { token: token(), exit_code: Some(1) },
         Command::OnceBegin {
@@ -66,6 +67,7 @@ fn single_requests_get_the_same_replies_as_in_lua_5_1() {
             label: label(),
             due: DuePeriod::every(expiry, 0),
             tries: 2,
+            retry_delay: Duration::ZERO,
         },
         Command::OnceEnd { token: token(), exit_code: None },
         Command::Inspect { most: 10 },

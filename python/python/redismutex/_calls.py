@@ -54,6 +54,7 @@ class Once(NamedTuple):
     when: Schedule
     retries: int
     check_stop: CheckStop = None
+    retry_delay: float = 0.0
 
 
 class JoinFlight(NamedTuple):

@@ -35,6 +35,7 @@ __all__ = [
     "ForcedRelease",
     "Grant",
     "Guard",
+    "HolderWatch",
     "Mutex",
     "NoteEnd",
     "Once",
@@ -49,6 +50,7 @@ __all__ = [
     "Run",
     "TestServer",
     "UnenteredLock",
+    "WaitFaults",
     "__version__",
     "busy_error",
     "check_seconds",
@@ -99,15 +101,21 @@ class Repeat:
     an attempt returns the seconds until the next one, or `None` to stop."""
 
     @staticmethod
-    def leader() -> Repeat: ...
+    def leader(retry_delay: float | None) -> Repeat: ...
     @staticmethod
     def job(when: Schedule, retries: int, retry_delay: float | None) -> Repeat: ...
     def max_late(self) -> float | None: ...
     def run_began(self, period_end: int) -> None: ...
+    def retry_delay(self) -> float: ...
+    def failed(self) -> float | None: ...
     def ended(self) -> float | None: ...
     def lost(self) -> float | None: ...
     def had_turn(self, left: float) -> float | None: ...
     def unavailable(self) -> float | None: ...
+
+@final
+class HolderWatch:
+    def has_changed(self, seen: str | None, found: str | None, is_paused: bool) -> bool: ...
 
 # --- Context managers
 
@@ -143,6 +151,11 @@ class Finalizer:
 class EventQueue:
     def next(self, timeout: float) -> dict[str, Any] | None:
         """The next event of an observed lease; `None` if there is none within `timeout`."""
+
+@final
+class WaitFaults:
+    def all(self) -> list[tuple[bytes, str]] | None:
+        """The key and the fault of each wait that has one; `None` once the connection has ended."""
 
 # --- Members that several classes share. These bases exist only in this stub.
 
@@ -184,6 +197,7 @@ class Mutex:
     def __new__(cls, server: ServerConfig, expiry: float | None) -> Mutex:
         """`expiry`: the expected lease length, in seconds; `None` for the server's default."""
 
+    def wait_faults(self) -> WaitFaults: ...
     def configured(self, settings: NativeSettings) -> Mutex:
         """A mutex with these settings that shares the connection."""
 
@@ -200,7 +214,7 @@ class Guard(_NativeGuard):
     def downgrade(self) -> None:
         """Turns the write lock into a read lock, with a new `value` and `fence`."""
 
-    def note_end(self, exit_code: int) -> None:
+    def note_end(self, exit_code: int, retries: bool) -> None:
         """Records the exit code of the period's run on the server."""
 
     def release(self) -> None: ...
@@ -249,6 +263,7 @@ class AsyncMutex:
     """A native connection driven by an event loop, with lock settings."""
 
     def __new__(cls, reactor: Reactor, server: ServerConfig, expiry: float | None) -> AsyncMutex: ...
+    def wait_faults(self) -> WaitFaults: ...
     def configured(self, settings: NativeSettings) -> AsyncMutex: ...
     def call(self, call: Call) -> Operation: ...
     def is_releasing(self) -> bool:
@@ -263,7 +278,7 @@ class AsyncGuard(_NativeGuard):
 
     def extend(self, expiry: float) -> Operation: ...
     def downgrade(self) -> Operation: ...
-    def note_end(self, exit_code: int) -> Operation: ...
+    def note_end(self, exit_code: int, retries: bool) -> Operation: ...
     def release(self) -> Operation: ...
     def release_all(self, guards: list[AsyncGuard]) -> Operation:
         """Like `Guard.release_all`, for `guards` of this guard's connection."""
@@ -402,6 +417,7 @@ class Acquisition(_StateMachine):
     def warning(self) -> str | None:
         """What to log once, if the waiter has to poll."""
 
+    def last_fault(self) -> str | None: ...
     def look(self) -> None:
         """Makes the next step a request. Call it when the lock may have become free."""
 
@@ -436,7 +452,7 @@ class Grant(_Lease):
     def downgrade(self, renews: bool) -> Acquisition:
         """Ends this lease, and returns the acquisition of the read lock that replaces it."""
 
-    def note_end(self, exit_code: int) -> NoteEnd: ...
+    def note_end(self, exit_code: int, retries: bool) -> NoteEnd: ...
     def release(self) -> Release: ...
 
 @final
@@ -450,6 +466,7 @@ class Once(_StateMachine):
         settings: NativeSettings,
         when: Schedule,
         retries: int,
+        retry_delay: float,
     ) -> Once: ...
     @staticmethod
     def check(when: Schedule) -> None:
@@ -458,6 +475,7 @@ class Once(_StateMachine):
     def step(self, is_first: bool) -> _Step:
         """The result is a `Grant` or, if no run is due, the `DoneRecord`."""
 
+    def last_fault(self) -> str | None: ...
     def look(self) -> None: ...
     def cleanup(self) -> Cleanup | None: ...
 

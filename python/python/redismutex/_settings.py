@@ -483,7 +483,7 @@ class Settings:
             self.expiry, self.renew, self.max_hold = expiry, renew, max_hold
             self.prefix, self.label, self.on_lost = prefix, label, on_lost
             if self.blocking and waiting(block_time) > 0:
-                # `renew` as passed, because `renew="false"` with a long `block_time` must keep running.
+                # `renew` as passed: `renew="false"` with a long `block_time` must keep running.
                 self._check(renews=bool(renew))
             # A subclass may override the properties, and text for a switch warns each time.
             if type(self).__module__.startswith("redismutex.") and {*map(type, switches)} == {bool}:

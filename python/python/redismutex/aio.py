@@ -17,8 +17,9 @@ from ._compat.aio_held_mutex import AsyncLockMixin, HeldMutex
 from ._compat.stack import HeldLock, HeldLockStack
 from ._keys import Key, KeyLike, Name, mark_key
 from ._lock.base import BaseLock, Token, raise_translated
-from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn, run_until_lost
+from ._mutex.aio_guard import Acquisition, Guard, Lost, Turn
 from ._mutex.aio_several_keys import MultiGuard
+from ._mutex.aio_term import run_until_lost
 from ._mutex.attempts import Candidate, Job, check_result, check_work, watch_holder
 from ._mutex.base import BaseMutex, checked_value
 from ._mutex.binding import Binding
@@ -27,7 +28,7 @@ from ._mutex.reentrancy import reenter
 from ._mutex.several_keys import KeyRequest
 from ._redis_py import patches
 from ._runtime.flow import lock_owner
-from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Options, Seconds, count
+from ._settings import MUTEX_DEFAULT, WHOLE_LOCK, MutexDefault, OnUnavailable, Options, Seconds, count, seconds
 from ._transport import aio_native, event_loop
 from ._transport.client.aio import TaskWaiter, drive
 from ._transport.client.commands import Action
@@ -296,12 +297,13 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             max_late: How many seconds after its due time a run may still start. The default is no
                 limit.
             retries: How many more runs a period allows after a failure. The default is 0.
-            retry_delay: How many seconds this process waits before a retry. The default is at most
-                10.
+            retry_delay: How many seconds all processes wait after a failed run. The default is 10.
         """
         return Turns(self, Job(self, key, when("period", period, cron, tz, max_late), retries, retry_delay))
 
-    async def lead(self, key: KeyLike, work: Callable[[Guard], Awaitable[T]]) -> T:
+    async def lead(
+        self, key: KeyLike, work: Callable[[Guard], Awaitable[T]], *, retry_delay: Optional[Seconds] = None
+    ) -> T:
         """Runs `work(guard)` in one process at a time, while the other processes stand by; see
         `redismutex.RedisMutex.lead`.
 
@@ -310,9 +312,12 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
             work: The leader's async function, which gets the guard and runs as a task. If the lock
                 is lost or `lead` is cancelled, that task is cancelled and awaited before the lock
                 is released. Tasks that it has started are not stopped.
+            retry_delay: With this, an exception of `work` does not end `lead`. The lock passes on,
+                and this process queues again after that many seconds. By default `lead` raises the
+                exception. Either way, it is logged.
         """
         check_work(work, is_async=True)
-        candidate = Candidate(self, key)
+        candidate, expiry = Candidate(self, key, retry_delay), seconds("expiry", self.expiry)
         if await self._is_inside_block_of(candidate.name):
             raise self_wait_error(candidate.key, waits=True, can_reenter=False)
         try:
@@ -324,7 +329,7 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
                     with candidate.term():
                         async with candidate.guard as guard:
                             running = check_result(work(guard), is_async=True)
-                            candidate.returned.append(await run_until_lost(guard, running))
+                            candidate.returned.append(await run_until_lost(guard, running, expiry))
             return cast(T, candidate.returned[0])
         finally:
             candidate.give_back()
@@ -519,14 +524,20 @@ class RedisMutex(AsyncLockMixin, BaseMutex):
 
     async def _request_grant(self, call: Call, settings: Optional[NativeSettings]) -> Any:
         """Runs an acquisition and returns its outcome."""
+        outcome, log = None, self._begin_wait(call, settings)
         try:
             if _log.meter is None:
-                return await self._call(call, settings)
-            with _log.meter(self.label, call) as measured:
-                return measured(await self._call(call, settings))
+                outcome = await self._call(call, settings)
+            else:
+                with _log.meter(self.label, call) as measured:
+                    outcome = measured(await self._call(call, settings))
+            return outcome
         except MutexError as error:
             mark_key(error, bool(self._frozen.prefix))
             raise
+        finally:
+            if log is not None:
+                log.end(call, has_failed=outcome is None)
 
     def _guard(self, key: Key, grant: AsyncGrant, since: float) -> Guard:
         return self._track(Guard(key, grant, self._frozen.on_lost), since)
@@ -587,6 +598,7 @@ class Turns(AsyncIterator[Turn]):
         while True:
             await asyncio.sleep(job.pause_left())
             with job.asking():
+                await drive(job.recover(self._mutex._call))
                 if turn := job.turn_of(await self._mutex._once(job.key, *job.request())):
                     return turn
 

@@ -398,8 +398,8 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             max_late: How many seconds after its due time a run may still start. The default is no
                 limit.
             retries: How many more runs a period allows after a failure. The default is 0.
-            retry_delay: How many seconds this process waits before one of the `retries`. The
-                default is 10, or less so that the tries fit into the period.
+            retry_delay: How many seconds all processes wait after a failed run. The default is 10.
+                It is shortened so that the tries fit into the period.
             stop: An event that ends the iteration when it is set. By default the iteration never
                 ends.
 
@@ -411,10 +411,26 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         return Turns(self, Job(self, key, due, retries, retry_delay, stop))
 
     @overload
-    def lead(self, key: KeyLike, work: Callable[[Guard], T], stop: None = None) -> T: ...
+    def lead(
+        self, key: KeyLike, work: Callable[[Guard], T], stop: None = None, *, retry_delay: Optional[Seconds] = None
+    ) -> T: ...
     @overload
-    def lead(self, key: KeyLike, work: Callable[[Guard], T], stop: threading.Event) -> Optional[T]: ...
-    def lead(self, key: KeyLike, work: Callable[[Guard], T], stop: Optional[threading.Event] = None) -> Optional[T]:
+    def lead(
+        self,
+        key: KeyLike,
+        work: Callable[[Guard], T],
+        stop: threading.Event,
+        *,
+        retry_delay: Optional[Seconds] = None,
+    ) -> Optional[T]: ...
+    def lead(
+        self,
+        key: KeyLike,
+        work: Callable[[Guard], T],
+        stop: Optional[threading.Event] = None,
+        *,
+        retry_delay: Optional[Seconds] = None,
+    ) -> Optional[T]:
         """Runs `work(guard)` in one process at a time, while the other processes stand by.
 
             def publish(guard):
@@ -436,12 +452,15 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
                 outside, so it has to watch `guard.lost` and return when the lock is lost.
             stop: An event that makes a standby leave the queue and return `None`. A `work` that is
                 running has to watch it too. By default a standby never gives up.
+            retry_delay: With this, an exception of `work` does not end `lead`. The lock passes on,
+                and this process queues again after that many seconds. By default `lead` raises the
+                exception. Either way, it is logged.
 
         Raises:
             MutexConfigError: A fault occurred that waiting does not mend.
         """
         check_work(work, is_async=False)
-        candidate = Candidate(self, key, stop)
+        candidate = Candidate(self, key, retry_delay, stop)
         if self._is_inside_block_of(candidate.name):
             raise self_wait_error(candidate.key, waits=True, can_reenter=False)
         try:
@@ -701,7 +720,7 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
     def _request_grant(self, call: Call, settings: Optional[NativeSettings], wrap: Callable[[Any], T]) -> T:
         """Runs an acquisition and returns `wrap` of its outcome. After any exception, even from a
         signal handler, the grant is released, because the traceback would keep it alive."""
-        outcome = None
+        outcome, log = None, self._begin_wait(call, settings)
         try:
             if _log.meter is None:
                 outcome = self._call(call, settings)
@@ -709,9 +728,13 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
                 with _log.meter(self.label, call) as measured:
                     outcome = self._call(call, settings)
                     outcome = measured(outcome)
+            if log is not None:
+                log.end(call, has_failed=False)
             return wrap(outcome)
         except BaseException as error:
             give_back(outcome)
+            if log is not None:
+                log.end(call, has_failed=True)
             if isinstance(error, MutexError):
                 mark_key(error, bool(self._frozen.prefix))
             raise
@@ -758,6 +781,7 @@ class Turns(Iterator[Turn]):
             while turn is None:
                 job.sleep()
                 with job.asking():
+                    drive(job.recover(self._mutex._call))
                     turn = self._mutex._once(job.key, *job.request(), job.turn_of)
             return turn
         except Stopped:

@@ -77,13 +77,13 @@ class Turn(Guard):
             the run.
     """
 
-    __slots__ = ("due",)
+    __slots__ = ("_repeats", "due")
 
     due: datetime
 
     def __init__(self, key: Key, run: Grant, on_lost: OnLost) -> None:
         super().__init__(key, run, on_lost)
-        self.due = due_since(run)
+        self.due, self._repeats = due_since(run), False
 
     def __bool__(self) -> Literal[True]:
         return True
@@ -104,7 +104,7 @@ class Turn(Guard):
             self._raise_released()
         code = checked_exit_code(exit_code)
         try:
-            self._grant.note_end(code)
+            self._grant.note_end(code, True)
         except BaseException as error:
             with keeping_cancellation(error):
                 self.release()
@@ -112,7 +112,16 @@ class Turn(Guard):
         self.release()
 
     def _release_after(self, error: Optional[BaseException]) -> None:
-        self.finish(exit_code_of(error))
+        code = exit_code_of(error, self._repeats)
+        if not is_shutdown(error, code):
+            self.finish(code)
+            return
+        try:
+            self._grant.note_end(code, False)
+        except BaseException:
+            self._give_back()
+            raise
+        self.release()
 
 
 def when(
@@ -170,10 +179,16 @@ def checked_exit_code(exit_code: int) -> int:
     return shown
 
 
-def exit_code_of(error: Optional[BaseException]) -> int:
-    """The exit code of a program that ends with this exception."""
+def is_shutdown(error: Optional[BaseException], exit_code: int) -> bool:
+    """Whether the end of a run must not wait for the server. Without a record, it counts as failed."""
+    return exit_code != 0 and not isinstance(error, Exception)
+
+
+def exit_code_of(error: Optional[BaseException], repeats: bool = False) -> int:
+    """The exit code of a program that ends with this exception. If the job `repeats`, an exit is
+    that of the service, and leaves the run unfinished."""
     if error is None:
         return 0
     if isinstance(error, SystemExit) and (error.code is None or isinstance(error.code, int)):
-        return (error.code or 0) & 0xFF
+        return (error.code or 0) & 0xFF or int(repeats)
     return 1

@@ -3,7 +3,7 @@
 use super::operations::{Cleanup, Grant};
 use super::request_runner::ClientReply;
 use super::step::{map, step_error, step_object};
-use crate::convert::{DoneRecord, KeyBytes, LastRunRecord, ScheduleArgs, seconds_of_ms};
+use crate::convert::{DoneRecord, KeyBytes, LastRunRecord, ScheduleArgs, Seconds, seconds_of_ms};
 use crate::settings::Settings;
 use pyo3::prelude::*;
 use redismutex::clock;
@@ -32,12 +32,15 @@ impl Once {
         settings: Settings,
         when: ScheduleArgs,
         retries: u32,
+        retry_delay: Seconds,
     ) -> PyResult<Self> {
         let schedule = when.schedule(py)?;
         let due_at = move |now_ms| schedule.due_at(now_ms).map_err(|error| error.to_string());
         let (due_at, tries) = (Box::new(due_at), retries.saturating_add(1));
         external::Once::new(&key.0, token, &settings.into(), due_at, tries, clock::now())
-            .map(|started| Self(Mutex::new(started.max_late(when.max_late()))))
+            .map(|started| {
+                Self(Mutex::new(started.max_late(when.max_late()).retry_delay(retry_delay.0)))
+            })
             .map_err(|error| step_error(py, error))
     }
 
@@ -60,6 +63,10 @@ impl Once {
             }
         });
         step_object(py, started)
+    }
+
+    fn last_fault(&self) -> Option<String> {
+        lock(&self.0).last_fault().map(ToString::to_string)
     }
 
     fn answered(&self, reply: ClientReply) {

@@ -82,6 +82,10 @@ impl Acquisition {
         lock(&self.0).warning()
     }
 
+    fn last_fault(&self) -> Option<String> {
+        lock(&self.0).last_fault().map(ToString::to_string)
+    }
+
     /// Ends the current wait, so that the next `step` asks the server. Python calls this when the
     /// lock may have become free.
     fn look(&self) {
@@ -190,8 +194,8 @@ impl Grant {
         Release(Mutex::new(self.grant.release(clock::now())))
     }
 
-    fn note_end(&self, exit_code: u8) -> NoteEnd {
-        NoteEnd(Mutex::new(self.grant.note_end(exit_code)))
+    fn note_end(&self, exit_code: u8, retries: bool) -> NoteEnd {
+        NoteEnd(Mutex::new(self.grant.note_end(exit_code).retries(retries)))
     }
 
     fn leak(&self) {

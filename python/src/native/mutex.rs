@@ -13,7 +13,7 @@ macro_rules! mutex_methods {
             use redismutex_core::engine::Flight;
             use $crate::client::write::retried_write;
             use std::{collections::HashMap, time::Duration};
-            use $crate::convert::{self, DoneRecord, HolderRecord, KeyBytes, ScheduleArgs};
+            use $crate::convert::{self, DoneRecord, HolderRecord, KeyBytes, ScheduleArgs, Seconds};
             use $crate::settings::Settings;
 
             impl $class {
@@ -33,6 +33,10 @@ macro_rules! mutex_methods {
             #[pymethods]
             impl $class {
                 $($own)*
+
+                fn wait_faults(&self) -> $crate::events::WaitFaults {
+                    $crate::events::WaitFaults(std::sync::Arc::downgrade(self.mutex.wait_faults()))
+                }
 
                 /// A mutex with these settings on the same connection.
                 fn configured(&self, py: Python<'_>, settings: Settings) -> PyResult<Self> {
@@ -82,9 +86,11 @@ macro_rules! mutex_methods {
                             })
                         }
                         "Once" => {
-                            let (KeyBytes(key), when, retries, check_stop) = call.extract()?;
+                            let (KeyBytes(key), when, retries, check_stop, Seconds(delay)) =
+                                call.extract()?;
                             let mutex = self.handle(py, None)?;
                             let schedule = ScheduleArgs::schedule(&when, py)?.retries(retries);
+                            let schedule = schedule.with_shared_delay(delay);
                             $run!(py, self.context, mutex.once(&key, schedule), move |py, once| {
                                 match once {
                                     Once::Run(turn) => {

@@ -44,14 +44,18 @@ pub(crate) struct OnceArgs {
     /// These hosts wait for the current run to end.
     #[arg(long, value_name = "N", default_value_t = 0)]
     retry: u32,
-    /// With --repeat, how long this host waits before it tries a failed run again [default: 10s, or
-    /// less so that the tries fit into the period]
+    /// With --repeat, how long all hosts wait after a failed run. It is shortened so that the tries
+    /// fit into the period [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires_all = ["repeat", "retry"])]
     retry_delay: Option<Duration>,
     /// Keep running until a signal arrives, and run the command in each period. For hosts without
     /// cron, such as containers.
     #[arg(long, conflicts_with_all = ["nonblock", "wait"])]
     pub(crate) repeat: bool,
+    /// With --repeat, let a running job finish after the first TERM, and then exit. A second signal
+    /// or a lost lock still stops the job, and so does a TERM to its whole process group or cgroup.
+    #[arg(long, requires = "repeat")]
+    pub(crate) finish_run: bool,
     #[command(flatten)]
     pub(crate) run: RunArgs,
 }

@@ -24,9 +24,14 @@ impl<'a> OnceSchedule<'a> {
 
     /// The schedule for the next attempt.
     pub(super) fn schedule(&self) -> Result<Schedule, redismutex::Error> {
-        match self.machine.borrow().max_late(clock::now()).filter(|_| self.args.repeat) {
-            Some(late) => self.schedule.clone().max_late(late),
-            None => Ok(self.schedule.clone()),
+        let (machine, schedule) = (self.machine.borrow(), self.schedule.clone());
+        if !self.args.repeat {
+            return Ok(schedule);
+        }
+        let schedule = schedule.with_shared_delay(machine.retry_delay());
+        match machine.max_late(clock::now()) {
+            Some(late) => schedule.max_late(late),
+            None => Ok(schedule),
         }
     }
 

@@ -35,6 +35,7 @@ fn run_repeatedly(
     // The caller's signal mask is restored for each attempt, so that every command inherits it.
     let mask = SigSet::thread_get_mask();
     let signals = Rc::new(Signals::catch_all()?);
+    signals.withholds_term.set(periods.is_some_and(|it| it.args.finish_run));
     loop {
         let _ = mask.map(|mask| mask.thread_set_mask());
         let end = run_once(args, periods, Some(&signals));

@@ -11,7 +11,7 @@ use crate::exit::{Failure, OTHER};
 use crate::process::{POLL_INTERVAL, Refusal, linux};
 use crate::report::{Event, LossReason, Reporter};
 use crate::signals::{self, DefaultAction, Signals, default_action};
-use nix::libc::SIGCHLD;
+use nix::libc::{SIGCHLD, SIGTERM};
 use redismutex::Lease;
 use std::ffi::OsString;
 use std::io;
@@ -193,6 +193,11 @@ impl Supervisor<'_> {
         for number in self.signals.pending() {
             if number == SIGCHLD {
                 reap();
+                continue;
+            }
+            if number == SIGTERM && self.signals.withholds_term.take() {
+                let message = "exiting when this run has finished; a second signal stops it";
+                self.report.emit(&Event::Warning { message });
                 continue;
             }
             self.guardian.send(&[Request::Signal(number)]);

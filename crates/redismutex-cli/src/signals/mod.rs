@@ -57,6 +57,8 @@ pub(crate) struct Signals {
     uncommon: Option<uncommon::SignalQueue>,
     got_termination_signal: Cell<bool>,
     was_terminated: Cell<bool>,
+    /// Whether the next SIGTERM is kept from the command, for `--finish-run`.
+    pub(crate) withholds_term: Cell<bool>,
     interrupted: Cell<Option<Instant>>,
 }
 
@@ -84,6 +86,7 @@ impl Signals {
             uncommon: None,
             got_termination_signal: Cell::default(),
             was_terminated: Cell::default(),
+            withholds_term: Cell::default(),
             interrupted: Cell::default(),
         };
         caught.handle(signals)?;

@@ -62,16 +62,27 @@ pub async fn adopt<E: Env>(
         .await
 }
 
-/// Acquires a lock if that needs no waiting. A failure is not reported as an event, because the
-/// caller goes on with [`acquire`], which meets the same holder or fault.
+/// Acquires a lock if that needs no waiting. `None` is not reported as an event, because the caller
+/// goes on with [`acquire`], which meets the same holder or fault.
+///
+/// # Errors
+/// If a silent server has used up the time of the whole call.
 pub async fn acquire_if_free<E: Env>(
     servers: Arc<Servers<E>>,
     settings: &Settings,
     keys: Arc<LockKeys>,
     token: Arc<str>,
-) -> Option<HeldLock<E>> {
-    let settings = Settings { block_time: Duration::ZERO, ..settings.clone() };
-    acquire_from(None, servers, &settings, keys, token, FailureEvent::Omitted).await.ok()
+) -> Result<Option<HeldLock<E>>, AcquireError> {
+    let (env, at_once) =
+        (servers.env().clone(), Settings { block_time: Duration::ZERO, ..settings.clone() });
+    let (started, limit) = (env.now(), settings.block_time.max(env.limits().reply_timeout));
+    match acquire_from(None, servers, &at_once, keys.clone(), token, FailureEvent::Omitted).await {
+        Err(AcquireError::Fault(fault)) if env.now() >= started + limit => {
+            let failure = Failure::Unavailable(fault);
+            Err(acquire_error(&env, &keys, settings, started, failure, FailureEvent::Reported))
+        }
+        outcome => Ok(outcome.ok()),
+    }
 }
 
 /// Whether a failed acquisition is reported as an event.
@@ -268,6 +279,9 @@ async fn acquire_in_one_round<E: Env>(
                     }
                     _ => None,
                 };
+                if response.reply.is_ok() {
+                    call.faults.answered();
+                }
                 acquisition.on_response(now, response);
                 if acquisition.misses_messages() {
                     servers.node(keys).warn_of_polling(&keys.lock);

@@ -52,6 +52,10 @@ pub enum EventKind {
     },
     /// An acquisition got a fault and keeps retrying. Reported once for each kind of fault.
     WaitFault(Fault),
+    /// The server has answered a waiter again, after a [`WaitFault`](Self::WaitFault).
+    WaitRecovered,
+    /// A leader's work has failed with this error, or the leader cannot stand at all.
+    LeaderFailed(String),
     /// An acquisition failed because the server was unavailable or refused the request.
     Unavailable(Fault),
     /// Single flights compute without their locks. Reported once for each outage.

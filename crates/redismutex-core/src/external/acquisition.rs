@@ -215,6 +215,11 @@ impl Acquisition {
         self.machine.misses_messages().then(|| format!("waiters poll: {PUBLISH_REFUSED}"))
     }
 
+    /// The fault that is being retried, if any.
+    pub fn last_fault(&self) -> Option<&crate::protocol::Fault> {
+        self.machine.last_fault()
+    }
+
     /// Makes the next step a request, because the lock may be free.
     pub fn look(&mut self, now: Instant) {
         self.machine.subscribed(now, now, Ok(self.subscription.clone()));

@@ -12,6 +12,7 @@ pub struct NoteEnd {
     request: Request,
     lease: Arc<Lease>,
     send_at: Instant,
+    retries: bool,
     result: Option<Result<(), Error>>,
 }
 
@@ -19,7 +20,19 @@ impl NoteEnd {
     pub(super) fn new(lease: Arc<Lease>, exit_code: u8) -> Self {
         let (keys, token) = (lease.keys.clone(), lease.token.clone());
         let command = Command::OnceEnd { token, exit_code: Some(exit_code) };
-        Self { request: Request { keys, command }, lease, send_at: Instant(0), result: None }
+        Self {
+            request: Request { keys, command },
+            lease,
+            send_at: Instant(0),
+            retries: true,
+            result: None,
+        }
+    }
+
+    /// Whether a fault is retried while the lease lasts, which is the default.
+    #[must_use]
+    pub fn retries(self, retries: bool) -> Self {
+        Self { retries, ..self }
     }
 
     /// Returns the next action. Retries until the server replies or the lease ends.
@@ -39,7 +52,7 @@ impl NoteEnd {
         match reply.and_then(|value| OwnerReply::parse(&value)) {
             // "Not ours" is no error here: the lock was lost, and the release reports that.
             Ok(_) => self.result = Some(Ok(())),
-            Err(fault) if fault.may_pass() && self.lease.is_valid(now) => {
+            Err(fault) if self.retries && fault.may_pass() && self.lease.is_valid(now) => {
                 self.send_at = now + ONCE_RETRY_PAUSE;
             }
             Err(fault) => {

@@ -95,6 +95,18 @@ impl Once {
         Self { machine: self.machine.max_late(max_late), ..self }
     }
 
+    /// See [`machine::Once::retry_delay`].
+    #[must_use]
+    pub fn retry_delay(self, retry_delay: Duration) -> Self {
+        Self { machine: self.machine.retry_delay(retry_delay), ..self }
+    }
+
+    /// The fault that the wait for the lock is retrying, if any.
+    pub fn last_fault(&self) -> Option<&crate::protocol::Fault> {
+        let LockState::Acquiring(acquisition) = &self.lock else { return None };
+        acquisition.last_fault()
+    }
+
     /// See [`machine::Once::period_end`].
     pub fn period_end(&self) -> Instant {
         self.machine.period_end()

@@ -25,7 +25,7 @@ pub(crate) use lease::LATE_REPLY_WINDOW;
 pub use lease::{Extension, ExtensionResult, LeaseState, LossReason, Phase};
 pub use once::{ONCE_RETRY_PAUSE, Once, OnceStep};
 pub use release::{Release, ReleaseOutcome, ReleaseStep};
-pub use repeat::{AttemptOutcome, JobRules, Repeat};
+pub use repeat::{AttemptOutcome, HolderWatch, JobRules, Repeat};
 pub use round_trip::RoundTrip;
 
 use crate::protocol::{Fault, Value};

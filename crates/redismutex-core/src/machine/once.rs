@@ -68,6 +68,7 @@ pub struct Once {
     label: Arc<str>,
     tries: u32,
     max_late: Option<Duration>,
+    retry_delay: Duration,
     /// The current period; a placeholder until the first reply brings the server's time.
     due: DuePeriod,
     /// The server's time in the last reply, and when that was read.
@@ -85,6 +86,7 @@ impl Once {
             label,
             tries,
             max_late: None,
+            retry_delay: Duration::ZERO,
             due,
             clock: (0, Instant(0)),
             state,
@@ -96,6 +98,13 @@ impl Once {
     #[must_use]
     pub fn max_late(self, max_late: Option<Duration>) -> Self {
         Self { max_late, ..self }
+    }
+
+    /// Takes a failed run for done until `retry_delay` has passed. That moment then stands for the
+    /// end of the period.
+    #[must_use]
+    pub fn retry_delay(self, retry_delay: Duration) -> Self {
+        Self { retry_delay, ..self }
     }
 
     /// The server's time in the last reply, in milliseconds since 1970.
@@ -122,7 +131,8 @@ impl Once {
             OnceState::Checking { .. } | OnceState::Acquiring { .. } => "".into(),
         };
         let label = self.label.clone();
-        OnceStep::Send(Command::OnceBegin { token, label, due: self.due, tries: self.tries })
+        let Self { due, tries, retry_delay, .. } = *self;
+        OnceStep::Send(Command::OnceBegin { token, label, due, tries, retry_delay })
     }
 
     /// Handles the reply to [`OnceStep::Send`]. `due_at` returns the run that is due at a server
@@ -138,6 +148,7 @@ impl Once {
     ) -> Result<(), E> {
         self.back_off(now);
         self.clock = (reply.now_ms, now);
+        self.due.next_ms = reply.retry_at_ms.unwrap_or(self.due.next_ms);
         let (due, is_missed) = (self.due, self.is_missed(&reply));
         let done = |last, is_running| OnceStep::Done { last, is_running, due };
         self.state = match (reply.turn, reply.last, &self.state) {

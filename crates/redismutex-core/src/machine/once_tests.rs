@@ -8,7 +8,7 @@ fn last() -> LastRun {
 }
 
 fn reply_with(once: &mut Once, turn: Turn, last: Option<LastRun>) -> OnceStep {
-    let reply = BeginReply { turn, now_ms: 1500, last, is_running: false };
+    let reply = BeginReply { turn, now_ms: 1500, last, is_running: false, retry_at_ms: None };
     let due_at = |now_ms| Ok::<_, ()>(DuePeriod { since_ms: now_ms - 500, next_ms: now_ms + 500 });
     once.on_reply(NOW, reply, due_at).unwrap();
     once.step(NOW)

@@ -11,6 +11,8 @@ const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const LONGEST_BACKOFF: Duration = Duration::from_secs(30);
 /// The pause before a failed run is tried again, unless it is set or the period is short.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// A process whose run has failed waits up to this much longer, so that another gets the next try.
+const HEAD_START: Duration = Duration::from_secs(1);
 /// A calendar job still starts a run that was due up to this long before its process began.
 const START_GRACE: Duration = Duration::from_secs(5);
 
@@ -19,6 +21,8 @@ const START_GRACE: Duration = Duration::from_secs(5);
 pub enum AttemptOutcome {
     /// The work has ended by itself, under its lock.
     Ended,
+    /// A leader's work has failed, under its lock.
+    Failed,
     /// The lock was lost.
     Lost,
     /// The period has had its run, and the next is due after this time by the server's clock.
@@ -49,12 +53,30 @@ pub struct Repeat {
     /// When the period of the last run ends.
     period_end: Instant,
     backoff: Duration,
+    /// When a leader stands again after a failure; `None` stops it.
+    after_failure: Option<Duration>,
 }
 
 impl Repeat {
     /// A leader, which stands again after each loss and stops when its work ends.
     pub fn leader() -> Self {
-        Self { job: None, started: Instant(0), period_end: Instant(0), backoff: FIRST_BACKOFF }
+        Self {
+            job: None,
+            started: Instant(0),
+            period_end: Instant(0),
+            backoff: FIRST_BACKOFF,
+            after_failure: None,
+        }
+    }
+
+    /// A leader that also stands again after a failure of its work, if `retry_delay` is given.
+    pub fn retrying_leader(retry_delay: Option<Duration>) -> Self {
+        Self { after_failure: retry_delay, ..Self::leader() }
+    }
+
+    /// How long the server is to hold back all processes after a failed run.
+    pub fn retry_delay(&self) -> Duration {
+        self.job.and_then(|job| job.retry_delay).unwrap_or(RETRY_DELAY)
     }
 
     /// A job that repeats from `now` on, and never stops by itself.
@@ -77,22 +99,48 @@ impl Repeat {
     /// The pause before the next attempt, or `None` to stop.
     pub fn after(&mut self, now: Instant, outcome: AttemptOutcome) -> Option<Duration> {
         let backoff = std::mem::replace(&mut self.backoff, FIRST_BACKOFF);
+        let rest = now.until(self.period_end);
+        let behind_others = |delay: Duration| (delay + HEAD_START.min(delay / 2)).min(rest);
         match (outcome, self.job) {
             (AttemptOutcome::Unavailable, _) => {
                 self.backoff = (backoff * 2).min(LONGEST_BACKOFF);
                 Some(backoff)
             }
+            // Well before the end of a period in which this process has run, the wait is a retry's.
+            (AttemptOutcome::HadTurn(left), _) if left < rest * 3 / 4 => Some(behind_others(left)),
             (AttemptOutcome::HadTurn(left), _) => Some(left),
             (AttemptOutcome::Ended, None) => None,
+            (AttemptOutcome::Failed, None) => self.after_failure,
             (AttemptOutcome::Lost, None) => Some(PAUSE_AFTER_LOSS),
             // The next attempt learns from the server whether the run is to be tried again. After a
             // success the pause does no harm, because it ends with the period.
-            (AttemptOutcome::Ended | AttemptOutcome::Lost, Some(job)) if job.tries > 1 => {
-                let left = now.until(self.period_end);
-                Some(job.retry_delay.unwrap_or(RETRY_DELAY.min(left / job.tries)).min(left))
+            (_, Some(job)) if job.tries > 1 => {
+                Some(behind_others(self.retry_delay().min(rest / job.tries)))
             }
-            (AttemptOutcome::Ended | AttemptOutcome::Lost, Some(_)) => Some(Duration::ZERO),
+            (_, Some(_)) => Some(Duration::ZERO),
         }
+    }
+}
+
+/// Decides from the polls of a lock when its holder has changed.
+#[derive(Debug, Default)]
+pub struct HolderWatch {
+    was_free: bool,
+}
+
+impl HolderWatch {
+    /// Whether to report the owner token `found` to a caller that knows `seen`. A holder may still
+    /// restore its lock in a failover pause, which a restarted server shows only after an acquire.
+    /// So a lock is free only after two polls outside a pause.
+    pub fn has_changed(
+        &mut self,
+        seen: Option<&str>,
+        found: Option<&str>,
+        is_paused: bool,
+    ) -> bool {
+        let is_free = found.is_none() && !is_paused;
+        let was_free = std::mem::replace(&mut self.was_free, is_free);
+        found != seen && (found.is_some() || is_free && was_free)
     }
 }
 
@@ -131,8 +179,17 @@ mod tests {
             job.run_began(START + secs(left));
             job.after(START, Ended).unwrap().as_secs()
         };
-        assert_eq!([pause(1, None, 3600), pause(4, None, 3600), pause(4, None, 20)], [0, 10, 5]);
-        assert_eq!([pause(4, Some(secs(60)), 3600), pause(4, Some(secs(60)), 20)], [60, 20]);
+        assert_eq!([pause(1, None, 3600), pause(4, None, 3600), pause(4, None, 20)], [0, 11, 6]);
+        assert_eq!([pause(4, Some(secs(60)), 3600), pause(4, Some(secs(60)), 20)], [61, 6]);
+    }
+
+    #[test]
+    fn process_that_has_failed_asks_after_the_others_until_the_period_ends() {
+        let mut job = Repeat::job(START, JobRules { tries: 3, ..RULES });
+        assert_eq!(job.after(START, HadTurn(secs(10))), Some(secs(10)));
+        job.run_began(START + secs(60));
+        assert_eq!(job.after(START, HadTurn(secs(10))), Some(secs(11)));
+        assert_eq!(job.after(START, HadTurn(secs(59))), Some(secs(59)));
     }
 
     #[test]

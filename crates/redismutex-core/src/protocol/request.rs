@@ -90,6 +90,8 @@ pub enum Command {
         due: DuePeriod,
         /// The maximum number of attempts.
         tries: u32,
+        /// The time from a recorded failure until the next attempt.
+        retry_delay: Duration,
     },
     /// Record the result of a run.
     OnceEnd {
@@ -112,6 +114,18 @@ pub enum Command {
 }
 
 impl Request {
+    /// Whether `reply` names the end of the lease that this request would cut, so that it has to be
+    /// sent again with that condition. Each server of a quorum has an end of its own.
+    pub(crate) fn learns_lease_end(&mut self, reply: &Value) -> bool {
+        let (Command::Extend { seen_end: Some(seen @ 0), .. }, Value::Int(end @ 2..)) =
+            (&mut self.command, reply)
+        else {
+            return false;
+        };
+        *seen = end.unsigned_abs();
+        true
+    }
+
     /// A request that changes nothing, to find out whether the server of `keys` answers.
     pub(crate) fn probe(keys: Arc<LockKeys>) -> Self {
         Self { keys, command: Command::Inspect { most: 0 } }
@@ -356,13 +370,14 @@ impl Request {
                 args
             }
             Command::Inspect { most } => Args::new(&[Arg::Number(*most as u64)]),
-            Command::OnceBegin { token, label, due, tries } => Args::new(&[
+            Command::OnceBegin { token, label, due, tries, retry_delay } => Args::new(&[
                 Arg::text(token),
                 Arg::Number(due.since_ms),
                 Arg::Number(due.next_ms),
                 Arg::Number((*tries).into()),
                 Arg::Millis(due.retention()),
                 Arg::Owner { token, label },
+                Arg::Number(retry_delay.as_millis() as u64),
             ]),
             Command::OnceEnd { token, exit_code } => {
                 let code = exit_code.map_or(Arg::text(""), |code| Arg::Number(code.into()));

@@ -67,7 +67,13 @@ impl Guard {
     /// # Errors
     /// As [`crate::Guard::note_end`].
     pub fn note_end(&self, exit_code: u8) -> Result<(), Error> {
-        wait(&self.0.client, self.0.note_end(Some(exit_code)))
+        self.note_end_with(exit_code, true)
+    }
+
+    /// `note_end`, which gives up at the first fault unless it `retries`. For the Python package.
+    #[doc(hidden)]
+    pub fn note_end_with(&self, exit_code: u8, retries: bool) -> Result<(), Error> {
+        wait(&self.0.client, self.0.note_end(Some(exit_code), retries))
     }
 
     /// Releases the lock; the next waiter has it when this returns, unless

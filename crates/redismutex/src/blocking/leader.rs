@@ -3,6 +3,9 @@
 use super::{Guard, RedisMutex, interruptible};
 use crate::mutex::leader::{Candidate, next_holder};
 use crate::{Error, Holder};
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::time::Duration;
 
 impl RedisMutex {
     /// Runs `work` in one process at a time, and stands again whenever the lock is lost. See
@@ -39,10 +42,24 @@ impl RedisMutex {
         key: impl AsRef<[u8]>,
         mut work: impl FnMut(&Guard) -> T,
     ) -> Result<T, Error> {
-        let mut candidate = Candidate::new(&self.0, key.as_ref());
+        self.lead_with_retry(key, Duration::ZERO, |guard| Ok::<_, Infallible>(work(guard)))
+    }
+
+    /// Like [`lead`](Self::lead), but stands again `retry_delay` after an error of `work`. See
+    /// [`crate::RedisMutex::lead_with_retry`].
+    ///
+    /// # Errors
+    /// As for `lead`.
+    pub fn lead_with_retry<T, E: Display>(
+        &self,
+        key: impl AsRef<[u8]>,
+        retry_delay: Duration,
+        mut work: impl FnMut(&Guard) -> Result<T, E>,
+    ) -> Result<T, Error> {
+        let mut candidate = Candidate::new(&self.0, key.as_ref(), Some(retry_delay));
         loop {
             let guard = Guard(self.wait(candidate.elected())?);
-            let value = Some(work(&guard));
+            let value = candidate.ok(work(&guard));
             let release = async { Ok(candidate.end_term(guard.0, value).await) };
             // The flag that has ended the work must not interrupt the release as well.
             if let Some(value) = interruptible(|| false, || self.wait(release))? {

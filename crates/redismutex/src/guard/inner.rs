@@ -93,17 +93,17 @@ impl GuardInner {
         if exit_code.is_none() {
             self.lease().keep_for(Duration::ZERO);
         }
-        let record = self.note_end(exit_code).await;
+        let record = self.note_end(exit_code, true).await;
         self.release_after_work().await.and(record)
     }
 
-    /// Records the end of a `once` run, retrying while the lease is valid.
-    pub(crate) async fn note_end(&self, exit_code: Option<u8>) -> Result<(), Error> {
+    /// Records the end of a `once` run. With `retries`, keeps trying while the lease is valid.
+    pub(crate) async fn note_end(&self, exit_code: Option<u8>, retries: bool) -> Result<(), Error> {
         let command = Command::OnceEnd { token: self.value().into(), exit_code };
         let env = self.client.env();
         let reply = loop {
             match self.client.ask(&self.engine_lease().keys, command.clone()).await {
-                Err(error) if self.may_retry(&error) => {
+                Err(error) if retries && self.may_retry(&error) => {
                     env.sleep_until(env.now() + ONCE_RETRY_PAUSE).await;
                 }
                 reply => break reply?,

@@ -220,7 +220,13 @@ impl Guard {
     /// # Cancel safety
     /// If cancelled, the exit code may or may not be recorded.
     pub async fn note_end(&self, exit_code: u8) -> Result<(), Error> {
-        self.0.note_end(Some(exit_code)).await
+        self.note_end_with(exit_code, true).await
+    }
+
+    /// `note_end`, which gives up at the first fault unless it `retries`. For the Python package.
+    #[doc(hidden)]
+    pub async fn note_end_with(&self, exit_code: u8, retries: bool) -> Result<(), Error> {
+        self.0.note_end(Some(exit_code), retries).await
     }
 
     /// Releases the lock; the next waiter has it when this returns, unless

@@ -31,7 +31,8 @@ pub(crate) async fn acquire_all(
             AcquireAllStep::TryAll => {
                 let tries = machine.order().iter().map(|at| mutex.acquire_if_free(&keys[*at]));
                 let tries = tries.collect();
-                let mut tried = join_all(&mutex.client, tries).await.into_iter();
+                let tried = join_all(&mutex.client, tries).await.into_iter();
+                let mut tried = tried.map(|it| it.map_err(|error| result = Err(error)).ok()?);
                 guards.extend(tried.by_ref().map_while(|it| it));
                 tried.flatten().for_each(|unused| unused.lease().keep_for(Duration::ZERO));
             }

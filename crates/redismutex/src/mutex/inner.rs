@@ -122,7 +122,7 @@ impl MutexInner {
     async fn acquire_or(&self, key: &[u8], query: HolderQuery) -> Result<GuardInner, Error> {
         // The future is boxed so that it does not enlarge every acquisition.
         if self.client.may_overtake_release(key, self.settings.block_time)
-            && let Some(guard) = Box::pin(self.acquire_behind_release(key)).await
+            && let Some(guard) = Box::pin(self.acquire_behind_release(key)).await?
         {
             return Ok(guard);
         }
@@ -141,15 +141,15 @@ impl MutexInner {
 
     /// Tries to acquire `key`, which succeeds if its detached release has run first. Otherwise
     /// waits for that release, and returns `None`.
-    async fn acquire_behind_release(&self, key: &[u8]) -> Option<GuardInner> {
+    async fn acquire_behind_release(&self, key: &[u8]) -> Result<Option<GuardInner>, Error> {
         // A chosen owner token is good for one try only.
         if self.value.is_none()
-            && let Some(guard) = self.acquire_if_free(key).await
+            && let Some(guard) = self.acquire_if_free(key).await?
         {
-            return Some(guard);
+            return Ok(Some(guard));
         }
         self.client.wait_for_releases(key).await;
-        None
+        Ok(None)
     }
 
     /// Validates an acquisition. Returns its keys and its owner token. `giver` is the token
@@ -162,8 +162,6 @@ impl MutexInner {
         self.settings.check_values().map_err(Error::config)?;
         let mut keys = keys_of(key)?;
         self.set_fence_retention(&mut keys);
-        // Call `ready` first: it fails in a forked child, where `token` would repeat the parent's
-        // buffered tokens.
         self.client.ready()?;
         let token = self.settings.share.token(self.token()?, giver).map_err(Error::config)?;
         if self.client.servers.is_quorum() {
@@ -185,12 +183,12 @@ impl MutexInner {
         }
     }
 
-    /// Acquires the lock if that needs no waiting. `None` after any failure, which is not reported.
-    pub(crate) async fn acquire_if_free(&self, key: &[u8]) -> Option<GuardInner> {
-        let (keys, token) = self.begin(key, None).ok()?;
-        let held =
-            acquire_if_free(self.client.servers.clone(), &self.settings, keys, token).await?;
-        Some(self.guard(held))
+    /// Acquires the lock if that needs no waiting. Fails only if no time is left for another try.
+    pub(crate) async fn acquire_if_free(&self, key: &[u8]) -> Result<Option<GuardInner>, Error> {
+        let Ok((keys, token)) = self.begin(key, None) else { return Ok(None) };
+        let tried = acquire_if_free(self.client.servers.clone(), &self.settings, keys, token).await;
+        let held = tried.map_err(|failure| Error::of_acquire(&Key::new(key), failure))?;
+        Ok(held.map(|held| self.guard(held)))
     }
 
     /// Takes the owner token that the caller has chosen for the next acquisition.

@@ -2,11 +2,12 @@
 
 use crate::guard::inner::GuardInner;
 use crate::mutex::inner::MutexInner;
-use crate::{Error, Holder, Lease, RedisMutex};
+use crate::{Error, Holder, Key, Lease, RedisMutex};
 use redismutex_core::DEFAULT_DELAY;
-use redismutex_core::engine::Env as _;
-use redismutex_core::machine::{AttemptOutcome, Repeat};
+use redismutex_core::engine::{Env as _, Event, EventKind};
+use redismutex_core::machine::{AttemptOutcome, HolderWatch, Repeat};
 use std::borrow::Cow;
+use std::fmt::Display;
 use std::time::Duration;
 
 impl RedisMutex {
@@ -36,7 +37,7 @@ impl RedisMutex {
     /// Pass the [`fence`](Lease::fence) to the store that the leader writes to. A leader whose key
     /// was deleted works on until its next renewal, and tasks that it has spawned are not stopped.
     ///
-    /// A candidate outlasts any outage in silence, and also a password that has changed. Let your
+    /// A candidate outlasts any outage, and also a password that has changed. Let your
     /// health check ask [`wait_trouble`](Self::wait_trouble), and fail it if `lead` has returned an
     /// error, as it does for a password that was wrong from the start.
     ///
@@ -52,10 +53,35 @@ impl RedisMutex {
         key: impl AsRef<[u8]>,
         work: impl FnOnce(Lease) -> F + Clone,
     ) -> Result<F::Output, Error> {
-        let mut candidate = Candidate::new(&self.0, key.as_ref());
+        let mut candidate = Candidate::new(&self.0, key.as_ref(), None);
         loop {
             let guard = candidate.elected().await?;
             let value = guard.lease().run(work.clone()).await.ok();
+            if let Some(value) = candidate.end_term(guard, value).await {
+                return Ok(value);
+            }
+        }
+    }
+
+    /// Like [`lead`](Self::lead), but an error of `work` does not end it. The error is logged with
+    /// the feature `tracing`, the lock passes on, and this process queues again after
+    /// `retry_delay`. So a fault that all replicas meet does not leave them without a leader.
+    ///
+    /// # Errors
+    /// As for `lead`.
+    ///
+    /// # Cancel safety
+    /// As for `lead`.
+    pub async fn lead_with_retry<T, E: Display, F: Future<Output = Result<T, E>>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        retry_delay: Duration,
+        work: impl FnOnce(Lease) -> F + Clone,
+    ) -> Result<T, Error> {
+        let mut candidate = Candidate::new(&self.0, key.as_ref(), Some(retry_delay));
+        loop {
+            let guard = candidate.elected().await?;
+            let value = guard.lease().run(work.clone()).await.ok().and_then(|it| candidate.ok(it));
             if let Some(value) = candidate.end_term(guard, value).await {
                 return Ok(value);
             }
@@ -106,11 +132,11 @@ pub(crate) struct Candidate<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    pub(crate) fn new(mutex: &MutexInner, key: &'a [u8]) -> Self {
+    pub(crate) fn new(mutex: &MutexInner, key: &'a [u8], retry_delay: Option<Duration>) -> Self {
         Self {
             mutex: mutex.clone().persistent(),
             key: mutex.prefixed(key),
-            machine: Repeat::leader(),
+            machine: Repeat::retrying_leader(retry_delay),
             pause: Duration::ZERO,
         }
     }
@@ -120,14 +146,27 @@ impl<'a> Candidate<'a> {
         self.mutex.client.ready()?;
         let env = self.mutex.client.env();
         env.sleep_until(env.now() + self.pause).await;
-        self.mutex.acquire(&self.key).await
+        self.mutex.acquire(&self.key).await.inspect_err(|error| self.report(error))
+    }
+
+    /// The value of the work, or `None` after logging its error.
+    pub(crate) fn ok<T>(&self, result: Result<T, impl Display>) -> Option<T> {
+        result.inspect_err(|error| self.report(error)).ok()
+    }
+
+    fn report(&self, error: impl Display) {
+        let (key, label) = (Key::new(&self.key), self.mutex.settings.label.clone());
+        let kind = EventKind::LeaderFailed(format!("{error:#}"));
+        self.mutex.client.env().report(Event { key, label, kind });
     }
 
     /// Releases the lock. Returns the `value` of the work, unless the candidate stands again.
     pub(crate) async fn end_term<T>(&mut self, guard: GuardInner, value: Option<T>) -> Option<T> {
-        let is_kept =
-            value.is_some() && guard.is_valid() && guard.release_after_work().await.is_ok();
-        let outcome = if is_kept { AttemptOutcome::Ended } else { AttemptOutcome::Lost };
+        let outcome = match guard.is_valid() && guard.release_after_work().await.is_ok() {
+            true if value.is_some() => AttemptOutcome::Ended,
+            true => AttemptOutcome::Failed,
+            false => AttemptOutcome::Lost,
+        };
         let Some(pause) = self.machine.after(self.mutex.client.env().now(), outcome) else {
             return value;
         };
@@ -144,14 +183,11 @@ pub(crate) async fn next_holder(
     mutex.settings.check_values().map_err(Error::config)?;
     // `Settings::delay` would poll every millisecond for a mutex that never waits.
     let (env, delay) = (mutex.client.env(), mutex.settings.delay.unwrap_or(DEFAULT_DELAY));
-    let mut was_free = false;
+    let mut watch = HolderWatch::default();
     loop {
         let lock = mutex.inspect_with(&mutex.prefixed(key), 0).await?;
-        // A server that has just restarted shows no pause until a client asks it for a lock.
-        let is_free = lock.holder.is_none() && lock.settles.is_none();
-        let is_unknown = lock.holder.is_none() && !(is_free && was_free);
-        was_free = is_free;
-        if !is_unknown && lock.holder.as_ref().map(|it| &it.value) != seen.map(|it| &it.value) {
+        let [seen, found] = [seen, lock.holder.as_ref()].map(|it| Some(it?.value.as_str()));
+        if watch.has_changed(seen, found, lock.settles.is_some()) {
             return Ok(lock.holder);
         }
         env.sleep_until(env.now() + delay).await;

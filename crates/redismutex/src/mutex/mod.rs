@@ -22,6 +22,12 @@ macro_rules! mutex_settings {
     () => {
         $crate::mutex::builder::plain_settings!(mutex);
 
+        /// The faults of this mutex's waits, for the log of the Python package.
+        #[doc(hidden)]
+        pub fn wait_faults(&self) -> &std::sync::Arc<redismutex_core::engine::WaitFaults> {
+            self.0.client.servers.wait_faults()
+        }
+
         /// This mutex with all its settings replaced, for the Python package.
         #[doc(hidden)]
         #[must_use]

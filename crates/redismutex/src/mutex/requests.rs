@@ -31,18 +31,21 @@ impl Client {
         reply.map_err(|fault| Error::of_fault(Some(&keys.lock), fault))
     }
 
-    /// Sends the request, and retries once in case the idle connection had died.
+    /// Sends the request, and repeats it in case the idle connection had died.
     pub(crate) async fn reply(&self, request: Request) -> Result<Result<Value, Fault>, Error> {
         self.ready()?;
         let env = self.env();
         let mut timer = CallTimer::new(env.limits(), env.now(), env.now());
         let ask = |deadline| self.servers.ask(Lane::Callers, request.clone(), deadline);
-        Ok(match ask(timer.deadline(env.now())).await.reply {
-            Err(fault) if timer.repeats_after(env.now(), &fault) || is_refusal_for_now(&fault) => {
-                ask(timer.deadline(env.now())).await.reply
+        let mut is_first = true;
+        loop {
+            match ask(timer.deadline(env.now())).await.reply {
+                Err(fault) if timer.repeats_after(env.now(), &fault) => {}
+                Err(fault) if is_first && is_refusal_for_now(&fault) => {}
+                reply => return Ok(reply),
             }
-            reply => reply,
-        })
+            is_first = false;
+        }
     }
 }
 

@@ -35,7 +35,9 @@ impl Calendar {
             ["@reboot"] => return Err(invalid(&"@reboot names no time that hosts have in common")),
             _ => {}
         }
-        let cron = parser_for(&fields).parse(&fields.join(" ")).map_err(|error| invalid(&error))?;
+        let cron = parser_for(&fields).parse(&fields.join(" ")).map_err(|error| {
+            foreign_form(&fields).map_or_else(|| invalid(&error), |remedy| invalid(&remedy))
+        })?;
         Ok(Self { cron, zone })
     }
 
@@ -95,7 +97,21 @@ fn parser_for(fields: &[&str]) -> CronParser {
     CronParser::builder()
         .dom_and_dow(is_star(day) || is_star(weekday))
         .fixed_time_rule(rule)
+        .sloppy_ranges(true)
         .build()
+}
+
+/// The remedy for a refused line that has the syntax of another scheduler.
+fn foreign_form(fields: &[&str]) -> Option<&'static str> {
+    let first = fields.first()?;
+    if *first == "@every" || first.starts_with("rate(") {
+        return Some("give an interval as the period instead, as in --every 1h");
+    }
+    let is_of_aws = matches!(fields, [_, _, "?", _, _, _] | [_, _, _, _, "?", _]);
+    (is_of_aws || first.starts_with("cron(")).then_some(
+        "for a line of AWS, leave out the year, and write * for ? and names for the days of the \
+         week, as in '0 12 * * MON'",
+    )
 }
 
 /// The system's rules for the zone, or else the built-in ones. jiff itself falls back only if the

@@ -155,7 +155,7 @@ pub(crate) async fn once<T>(
     // The record of a run names one holder, so a run takes the whole lock of a semaphore too.
     let mutex = &mutex.changed(|settings| settings.share = ShareSettings::default());
     let machine = machine::Once::new(mutex.settings.label.clone(), schedule.tries());
-    let machine = machine.max_late(schedule.max_late);
+    let machine = machine.max_late(schedule.max_late).retry_delay(schedule.shared_delay);
     let mut driver = OnceDriver { mutex, keys: keys_of(key)?, schedule, machine };
     loop {
         if let OnceStep::Done { last, is_running, due } = driver.advance(None).await? {

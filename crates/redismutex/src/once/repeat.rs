@@ -6,7 +6,7 @@ use crate::mutex::inner::MutexInner;
 use crate::{Error, Key, Once, RedisMutex, Schedule, Turn};
 use redismutex_core::Instant;
 use redismutex_core::engine::{Env as _, Event, EventKind};
-use redismutex_core::machine::{AttemptOutcome, Repeat};
+use redismutex_core::machine::{AttemptOutcome, Repeat, WaiterId};
 use std::fmt;
 
 impl RedisMutex {
@@ -56,7 +56,7 @@ pub struct Turns(TurnsInner);
 
 impl Turns {
     /// Waits until this process has to do a run. An outage of the server is waited out, with pauses
-    /// of 1 to 30 s. Each failed attempt is logged and counted, but does not show in
+    /// of 1 to 30 s. Each failed attempt is logged and counted, and its error shows in
     /// [`wait_trouble`](RedisMutex::wait_trouble).
     ///
     /// # Errors
@@ -79,13 +79,38 @@ pub(crate) struct TurnsInner {
     /// How the last attempt has ended. The pause after a run begins when the caller asks again.
     last: Option<AttemptOutcome>,
     ask_at: Instant,
+    /// The entry for `wait_trouble`, from a failed attempt until the server answers.
+    fault: Option<WaiterId>,
 }
 
 impl TurnsInner {
     pub(crate) fn new(mutex: &MutexInner, key: &[u8], schedule: Schedule) -> Self {
         let machine = Repeat::job(mutex.client.env().now(), schedule.rules());
         let (mutex, key) = (mutex.clone().persistent(), Key::new(&mutex.prefixed(key)));
-        Self { mutex, key, schedule, machine, last: None, ask_at: Instant(0) }
+        let schedule = schedule.with_shared_delay(machine.retry_delay());
+        Self { mutex, key, schedule, machine, last: None, ask_at: Instant(0), fault: None }
+    }
+
+    async fn attempt(&mut self) -> Result<Once<(GuardInner, Period)>, Error> {
+        if self.fault.is_some() {
+            // `once` may wait for another host's run, and would show the fault for as long.
+            self.mutex.inspect_with(self.key.as_bytes(), 0).await?;
+            self.clear_fault();
+            self.report(EventKind::WaitRecovered);
+        }
+        once(&self.mutex, self.key.as_bytes(), &self.schedule, |hold, period| (hold, period)).await
+    }
+
+    fn clear_fault(&mut self) {
+        let client = &self.mutex.client;
+        if let Some(id) = self.fault.take().filter(|_| client.env().is_of_this_process()) {
+            client.servers.wait_faults().replace(id, None);
+        }
+    }
+
+    fn report(&self, kind: EventKind) {
+        let (key, label) = (self.key.clone(), self.mutex.settings.label.clone());
+        self.mutex.client.env().report(Event { key, label, kind });
     }
 
     pub(crate) async fn next<T>(
@@ -93,7 +118,8 @@ impl TurnsInner {
         new_turn: fn(GuardInner, Period) -> T,
     ) -> Result<T, Error> {
         self.mutex.client.ready()?;
-        let env = self.mutex.client.env();
+        let servers = self.mutex.client.servers.clone();
+        let env = servers.env();
         loop {
             if let Some(outcome) = self.last.take() {
                 self.ask_at =
@@ -101,10 +127,7 @@ impl TurnsInner {
             }
             env.sleep_until(self.ask_at).await;
             self.schedule.max_late = self.machine.max_late(env.now());
-            let asked = once(&self.mutex, self.key.as_bytes(), &self.schedule, |hold, period| {
-                (hold, period)
-            });
-            match asked.await {
+            match self.attempt().await {
                 Ok(Once::Run((hold, period))) => {
                     self.machine.run_began(period.end);
                     self.last = Some(AttemptOutcome::Ended);
@@ -118,11 +141,18 @@ impl TurnsInner {
                     // Also after a permanent error, for a caller that only logs it.
                     self.last = Some(AttemptOutcome::Unavailable);
                     let Error::Unavailable { cause, .. } = error else { return Err(error) };
-                    let (key, label) = (self.key.clone(), self.mutex.settings.label.clone());
-                    env.report(Event { key, label, kind: EventKind::Unavailable(cause.0) });
+                    let id = *self.fault.get_or_insert_with(|| servers.inbox().mailboxes.new_id());
+                    servers.wait_faults().replace(id, Some((self.key.clone(), cause.0.clone())));
+                    self.report(EventKind::Unavailable(cause.0));
                 }
             }
         }
+    }
+}
+
+impl Drop for TurnsInner {
+    fn drop(&mut self) {
+        self.clear_fault();
     }
 }
 

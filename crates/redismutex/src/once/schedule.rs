@@ -33,6 +33,8 @@ pub struct Schedule {
     retries: u32,
     retry_delay: Option<Duration>,
     pub(crate) max_late: Option<Duration>,
+    /// The retry delay that the server enforces. Only a repeating job has one.
+    pub(crate) shared_delay: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -44,7 +46,13 @@ enum Recurrence {
 
 impl From<Duration> for Schedule {
     fn from(period: Duration) -> Self {
-        Self { times: Recurrence::Every(period), retries: 0, retry_delay: None, max_late: None }
+        Self {
+            times: Recurrence::Every(period),
+            retries: 0,
+            retry_delay: None,
+            max_late: None,
+            shared_delay: Duration::ZERO,
+        }
     }
 }
 
@@ -67,7 +75,13 @@ impl Schedule {
     #[cfg_attr(docsrs, doc(cfg(feature = "cron")))]
     pub fn cron(line: &str) -> Result<Self, Error> {
         let times = Recurrence::Calendar(Box::new(Calendar::parse(line)?));
-        Ok(Self { times, retries: 0, retry_delay: None, max_late: None })
+        Ok(Self {
+            times,
+            retries: 0,
+            retry_delay: None,
+            max_late: None,
+            shared_delay: Duration::ZERO,
+        })
     }
 
     /// The time zone of a [`cron`](Self::cron) schedule, by its IANA name.
@@ -115,10 +129,15 @@ impl Schedule {
         Self { retries, ..self }
     }
 
-    /// How long [`repeat`](crate::RedisMutex::repeat) waits before this process tries a failed run
-    /// again; 10 s unless set, or less so that the tries fit into the period. It does not hold back
-    /// other replicas: each has waited for the run, and takes the next try at once. If a fault
-    /// needs time to pass, retry inside the job.
+    /// This schedule for one attempt of a repeating job, in a binding or the command line.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_shared_delay(self, shared_delay: Duration) -> Self {
+        Self { shared_delay, ..self }
+    }
+
+    /// How long all processes that call [`repeat`](crate::RedisMutex::repeat) wait after a failed
+    /// run; 10 s unless set. It is shortened so that the tries fit into the period.
     #[must_use]
     pub fn retry_delay(self, delay: Duration) -> Self {
         Self { retry_delay: Some(delay), ..self }

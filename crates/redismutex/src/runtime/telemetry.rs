@@ -127,6 +127,8 @@ mod sinks {
             EventKind::WaitFault(fault) => {
                 log!(warn, "waiting without an answer", fault = fault.message.as_str());
             }
+            EventKind::WaitRecovered => log!(info, "the server answers again"),
+            EventKind::LeaderFailed(error) => log!(error, "not leading", error = error.as_str()),
             EventKind::Unavailable(fault) => {
                 log!(warn, "not acquired", fault = fault.message.as_str());
             }

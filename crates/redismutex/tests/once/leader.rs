@@ -175,3 +175,29 @@ fn next_holder_follows_the_leader() {
     server.kill9();
     assert!(matches!(follower.next_holder("k", None), Err(Error::Unavailable { .. })));
 }
+
+#[tokio::test]
+async fn leader_stands_again_after_an_error_of_its_work() {
+    let (server, has_failed) = (Server::start(), AtomicBool::new(false));
+    let work = || has_failed.fetch_not(Ordering::Relaxed).then_some(7).ok_or("it is down");
+    let began = std::time::Instant::now();
+    let mutex = candidate(server.url());
+    assert_eq!(mutex.lead_with_retry("k", ms(300), async |_| work()).await.unwrap(), 7);
+    let blocking = redismutex::blocking::RedisMutex::connect(patient(server.url())).unwrap();
+    assert_eq!(blocking.lead_with_retry("k", ms(300), |_| work()).unwrap(), 7);
+    assert!(began.elapsed() >= ms(600) && !server.admin().exists("k"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn outage_of_a_repeating_job_shows_in_wait_trouble() {
+    let server = Server::start();
+    let proxy = Proxy::start(server.address());
+    proxy.refuse();
+    let mutex = candidate(proxy.url() + "?after_restart=grant_at_once");
+    let mut turns = mutex.repeat("k", LONG_LEASE);
+    let job = tokio::spawn(async move { (turns.next().await.unwrap(), turns) });
+    eventually(|| mutex.wait_trouble("k").is_some());
+    proxy.heal();
+    let _running = job.await.unwrap();
+    assert!(mutex.wait_trouble("k").is_none());
+}

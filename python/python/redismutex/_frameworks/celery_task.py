@@ -15,7 +15,7 @@ from typing import Any, Callable, NoReturn
 from .._keys import Key
 from .._log import logger
 from .._settings import seconds, waiting
-from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError
+from ..errors import BlockTimeExceedError, MutexError, MutexLockError, MutexPausedError, MutexUnavailableError
 from ..mutex import RedisMutex
 
 # The share of its time limit that a delivery may spend waiting; the rest is for the body.
@@ -72,7 +72,8 @@ def requeue_later(task: Any, error: MutexError, headers: dict[str, Any]) -> NoRe
     if _has_quorum_queues(task):
         delay = max(math.ceil(least), int(delay))
     delay = min(delay, max(_LONGEST_DELAY_SECONDS, 1.5 * usual))
-    logger.info("requeued %s for %.1f s: %s", log_name(task), delay, str(error))
+    log = logger.warning if isinstance(error, MutexUnavailableError) else logger.info
+    log("requeued %s for %.1f s: %s", log_name(task), delay, str(error))
     _requeue(task, headers, delay)
 
 

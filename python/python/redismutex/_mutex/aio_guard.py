@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Coroutine, Generator
+from collections.abc import Coroutine, Generator
 from datetime import datetime
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Optional, TypeVar, cast
@@ -15,7 +15,7 @@ from .._settings import OnLost, Seconds, seconds
 from .._types import AsyncGrant
 from ..errors import LockLost, MutexError
 from ..guard import GUARD_SLOTS, Holding, _BaseLostEvent
-from ..periods import checked_exit_code, due_since, exit_code_of
+from ..periods import checked_exit_code, due_since, exit_code_of, is_shutdown
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -154,29 +154,6 @@ class Guard(Holding):
         await self.release()
 
 
-async def run_until_lost(guard: Guard, work: Awaitable[T]) -> T:
-    """Runs `work` as a task. After a loss or a cancellation, cancels it and waits for its end."""
-    task, lost = asyncio.ensure_future(work), asyncio.ensure_future(guard.lost.wait())
-    cancellation = None
-    while not task.done():
-        try:
-            # `lost` also ends if the work releases the lock itself.
-            await asyncio.wait({task} if lost.done() else {task, lost}, return_when=asyncio.FIRST_COMPLETED)
-            if guard.lost.is_set() and cancellation is None:
-                lost.cancel()
-                task.cancel()
-                await asyncio.wait({task})
-        except asyncio.CancelledError as error:
-            cancellation = error
-            task.cancel()
-    lost.cancel()
-    if cancellation is not None:
-        raise cancellation
-    if task.cancelled() and guard.lost.is_set():
-        raise LockLost(f"{guard.key!r} is no longer ours", guard.key)
-    return task.result()
-
-
 class Acquisition(Coroutine[Any, Any, T]):
     """The result of `acquire` and `acquire_lock`: a coroutine that also supports `async with`."""
 
@@ -218,13 +195,13 @@ class Turn(Guard):
             the run.
     """
 
-    __slots__ = ("due",)
+    __slots__ = ("_repeats", "due")
 
     due: datetime
 
     def __init__(self, key: Key, run: AsyncGrant, on_lost: OnLost) -> None:
         super().__init__(key, run, on_lost)
-        self.due = due_since(run)
+        self.due, self._repeats = due_since(run), False
 
     def __bool__(self) -> Literal[True]:
         return True
@@ -239,7 +216,7 @@ class Turn(Guard):
             self._raise_released()
         code = checked_exit_code(exit_code)
         try:
-            await self._grant.note_end(code)
+            await self._grant.note_end(code, True)
         except BaseException as error:
             with keeping_cancellation(error):
                 await self.release()
@@ -247,4 +224,13 @@ class Turn(Guard):
         await self.release()
 
     async def _release_after(self, error: Optional[BaseException]) -> None:
-        await self.finish(exit_code_of(error))
+        code = exit_code_of(error, self._repeats)
+        if not is_shutdown(error, code):
+            await self.finish(code)
+            return
+        try:
+            await self._grant.note_end(code, False)
+        except BaseException:
+            self._give_back()
+            raise
+        await self.release()

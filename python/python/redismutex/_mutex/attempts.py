@@ -12,19 +12,23 @@ import time
 import weakref
 from collections.abc import Generator, Iterator
 from functools import partial
-from typing import Any, Callable, Optional, TypeVar, Union
+from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
 
 from .. import _calls, _core, _log
 from .._keys import Key, KeyLike, Name
+from .._runtime.wait_log import wait_log
 from .._settings import WHOLE_LOCK, Seconds, count, seconds
 from .._transport.client.commands import Action
 from .._types import DoneRecord, NativeSettings, Schedule
-from ..errors import MutexConfigError, MutexUnavailableError
+from ..errors import LockLost, MutexConfigError, MutexUnavailableError
 from ..guard import Holder, Holding
-from ..periods import skipped
+from ..periods import Turn, skipped
 from .base import BaseMutex
 
-G = TypeVar("G", bound=Holding)
+if TYPE_CHECKING:
+    from .aio_guard import Turn as AsyncTurn
+
+G = TypeVar("G", bound="Union[Turn, AsyncTurn]")
 
 
 class Stopped(BaseException):
@@ -67,8 +71,13 @@ class Attempts:
             # Also after a permanent error, for a caller that only logs it.
             self._pause(self._machine.unavailable())
             if not isinstance(error, MutexUnavailableError):
+                _log.logger.error("cannot wait for %r: %s", self.key, error)
                 raise
+            self._on_outage(error)
             _log.logger.warning("%r: asking again in %.0f s: %s", self.key, self.pause_left(), error)
+
+    def _on_outage(self, error: MutexUnavailableError) -> None:
+        """A leader has nothing to record, because its acquisition outlasts an outage."""
 
     def _pause(self, pause: Optional[float]) -> None:
         self.is_over, self._ask_at = pause is None, _log.now() + (pause or 0.0)
@@ -87,8 +96,11 @@ class Candidate(Attempts):
     #: The guard of the current term.
     guard: Any = None
 
-    def __init__(self, mutex: BaseMutex, key: KeyLike, stop: Optional[threading.Event] = None) -> None:
-        super().__init__(mutex, key, _core.Repeat.leader(), stop)
+    def __init__(
+        self, mutex: BaseMutex, key: KeyLike, retry_delay: Optional[Seconds], stop: Optional[threading.Event] = None
+    ) -> None:
+        delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
+        super().__init__(mutex, key, _core.Repeat.leader(delay), stop)
         #: Holds the value of the work, once that has returned in the current term.
         self.returned: list[Any] = []
 
@@ -109,12 +121,25 @@ class Candidate(Attempts):
         except Exception as error:
             failure = error
         is_lost = self.guard._loss_logged or self.guard.lost.is_set()
-        if failure is not None:
-            if not is_lost and not self.returned:
-                raise failure
-            _log.logger.warning("the term as leader of %r has ended with %r", self.key, failure)
+        if is_lost:
+            _log.lost(self.guard)
         self.give_back()
+        if failure is not None and not is_lost and not self.returned:
+            self._pause(self._machine.failed())
+            then = (
+                "leads no more: see retry_delay" if self.is_over else f"stands again in {self.pause_left():.1f} s"
+            )
+            _log.logger.error(
+                "the leader's work for %r has failed, and this process %s", self.key, then, exc_info=failure
+            )
+            if self.is_over:
+                raise failure
+            return
+        if failure is not None and not isinstance(failure, LockLost):
+            _log.logger.warning("the term as leader of %r has ended with %r", self.key, failure)
         self._pause(self._machine.lost() if is_lost else self._machine.ended())
+        if self.is_over:
+            _log.logger.info("the leader's work for %r has returned, and this process leads no more", self.key)
 
     def give_back(self) -> None:
         """Releases a lock that no `with` block has released."""
@@ -127,10 +152,8 @@ def check_work(work: object, is_async: bool) -> None:
     """Refuses the wrong kind of function at the call, and not when a standby takes over."""
     if not callable(work):
         raise TypeError(f"work must be a function that takes the guard, not {type(work).__name__}")
-    # A lambda or a wrapper may return a coroutine, so `check_result` decides on those.
-    inner = inspect.unwrap(work)
-    is_plain = inspect.isroutine(inner) and inner.__name__ != "<lambda>" and not inspect.iscoroutinefunction(inner)
-    if (is_plain and not inspect.iscoroutinefunction(work)) if is_async else inspect.iscoroutinefunction(work):
+    # A plain function may return a coroutine, so `check_result` decides on those.
+    if not is_async and inspect.iscoroutinefunction(work):
         raise _wrong_work(is_async)
 
 
@@ -164,9 +187,20 @@ class Job(Attempts):
     ) -> None:
         delay = None if retry_delay is None else seconds("retry_delay", retry_delay)
         super().__init__(mutex, key, _core.Repeat.job(when, count("retries", retries), delay), stop)
-        self._when, self._retries = when, retries
+        self._when, self._retries, self._has_fault = when, retries, False
         # Weak, so that a turn that is dropped after `break` releases its lock.
         self._turn: Optional[weakref.ref[Holding]] = None
+
+    def _on_outage(self, error: MutexUnavailableError) -> None:
+        self._has_fault = True
+        wait_log().reported(self, self._mutex._lock_id(self.name)[1], str(error))
+
+    def recover(self, ask: Callable[[_calls.Call], Any]) -> Generator[Action, Any, None]:
+        """Clears the fault if the server answers, because the attempt may then wait for long."""
+        if self._has_fault:
+            yield partial(ask, _calls.Inspect(self.name))
+            self._has_fault = False
+            wait_log().set_fault(self, self.name, None)
 
     def end_turn(self) -> None:
         """Begins the pause after the last turn, if that has not begun."""
@@ -187,7 +221,7 @@ class Job(Attempts):
 
     def request(self) -> tuple[_calls.Once, NativeSettings]:
         when = (*self._when[:2], self._machine.max_late())
-        call = _calls.Once(self.name, when, self._retries, self._stop_check())
+        call = _calls.Once(self.name, when, self._retries, self._stop_check(), self._machine.retry_delay())
         return call, self._mutex._native_settings(block_time=None, share=WHOLE_LOCK)
 
     def turn_of(self, outcome: Union[G, DoneRecord]) -> Optional[G]:
@@ -198,7 +232,7 @@ class Job(Attempts):
             return None
         assert outcome._grant.due is not None
         self._machine.run_began(outcome._grant.due[1])
-        self._turn = weakref.ref(outcome)
+        self._turn, outcome._repeats = weakref.ref(outcome), True
         return outcome
 
 
@@ -209,13 +243,9 @@ def watch_holder(
     if seen is not None and not isinstance(seen, Holder):
         raise TypeError(f"seen must be a Holder or None, not {type(seen).__name__}")
     call = _calls.InspectWithPause(mutex._lookup_name(key))
-    was_free = False
+    watch, token = _core.HolderWatch(), None if seen is None else seen.value
     while True:
         record, is_paused = yield partial(ask, call)
-        holder = None if record is None else Holder._of(record)
-        # The holder may restore its lock in a failover pause, which begins at the first acquire.
-        is_free = holder is None and not is_paused
-        if (holder or (is_free and was_free)) and (holder and holder.value) != (seen and seen.value):
-            return holder
-        was_free = is_free
+        if watch.has_changed(token, record and record["value"], is_paused):
+            return None if record is None else Holder._of(record)
         yield max(seconds("delay", mutex.delay), _core.SHORTEST_DELAY)

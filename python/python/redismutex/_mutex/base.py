@@ -10,6 +10,7 @@ from .. import _core, _log
 from .._keys import Key, KeyLike, Name, as_bytes, is_prefixed, key_name, prefixed, warn_if_collection
 from .._redis_py import detection, patches
 from .._runtime.lease_log import lease_log
+from .._runtime.wait_log import LONG_BLOCK_SECONDS, WaitLog, wait_log
 from .._settings import (
     MUTEX_DEFAULT,
     NO_FAILOVER,
@@ -20,7 +21,7 @@ from .._settings import (
     switch,
 )
 from .._types import NativeSettings, ShareOptions
-from ..errors import MutexConfigError
+from ..errors import MutexConfigError, MutexUnavailableError
 from ..guard import Holding
 from . import reentrancy
 from .binding import Binding
@@ -86,8 +87,13 @@ class BaseMutex(Settings):
         return mutex
 
     def _attach(self, redis_conn: Any, options: Options) -> None:
-        binding = Binding.of(redis_conn, options)
-        self._check_client(redis_conn, binding, options)
+        client = redis_conn
+        if type(self).redis is not BaseMutex.redis:
+            # A subclass's property chooses the server.
+            self._redis = redis_conn
+            client = self.redis
+        binding = Binding.of(client, options)
+        self._check_client(client, binding, options)
         if binding.is_quorum:
             _core.check_share(options.share, is_quorum=True)
         vars(self).update(_redis=redis_conn, _frozen=options, _binding=binding, _ready=None)
@@ -98,6 +104,26 @@ class BaseMutex(Settings):
     def _longest_lease(self) -> Optional[float]:
         """The `longest_lease` argument, or else the shortest one in the URLs."""
         return self._binding.longest_lease
+
+    def wait_trouble(self, key: KeyLike) -> Optional[MutexUnavailableError]:
+        """The error that delays this process's wait for a lock, or `None` if none is known. It
+        sends no request, so a health check may call it for `lead` and `repeat`.
+
+        Args:
+            key: The name of the lock.
+        """
+        name = self._lookup_name(key)
+        fault = wait_log().current().get(self._lock_id(name)[1])
+        return None if fault is None else MutexUnavailableError(fault, self._display_key(key, name))
+
+    def _begin_wait(self, call: object, settings: Optional[NativeSettings]) -> Optional[WaitLog]:
+        """The log on which `call` has to be ended, if it may wait for long."""
+        block_time = self._frozen.block_time if settings is None else settings["block_time"]
+        if isinstance(block_time, (int, float)) and block_time <= LONG_BLOCK_SECONDS:
+            return None
+        log = wait_log()
+        log.begin(call)
+        return log
 
     def generate_unique_id(self) -> str:
         """Returns a new owner token. An override must never return the same token twice."""
@@ -204,10 +230,11 @@ class BaseMutex(Settings):
         import pickle
 
         try:
-            pickle.dumps(self._redis)
+            pickle.dumps([getattr(self._redis, name, None) for name in ("connection_pool", "nodes_manager")])
         except Exception as error:
             # Other picklers cope with other errors, and dill even with the locks of a client.
-            if "_thread." in str(error) and "dill" not in sys.modules:
+            is_plain = type(self._redis).__module__.startswith(("redis.", "valkey."))
+            if is_plain and "_thread." in str(error) and "dill" not in sys.modules:
                 raise TypeError("cannot pickle the client of this mutex: make the mutex from a URL") from error
         return super().__reduce_ex__(protocol)
 

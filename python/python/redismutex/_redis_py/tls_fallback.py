@@ -13,7 +13,9 @@ from functools import partial
 from typing import Any, Callable, Optional
 
 from .._calls import STOP_POLL_SECONDS, Acquire, AcquireAll, Call, Inspect, JoinFlight, Once, Write
+from .._keys import Name
 from .._log import logger, now
+from .._runtime.wait_log import wait_log
 from .._types import NativeSettings
 from ..errors import MutexConfigError, MutexUnavailableError
 
@@ -67,18 +69,22 @@ class TlsFallback:
     def _choose(self, call: Call) -> Generator[Any, Any, Any]:
         """The transport for `call`. Probes for as long as `call` would retry in an outage."""
         settings, until = self._settings, now() + _patience(call, self._settings)
-        while not is_decided(self._client):
-            error = yield from self._probe(call)
-            if error is None or is_decided(self._client):
-                break
-            if isinstance(error, MutexConfigError) or now() >= until:
-                raise error
-            again = min(now() + max(settings["delay"], STOP_POLL_SECONDS), until)
-            while (pause := again - now()) > 0:
-                if check_stop := getattr(call, "check_stop", None):
-                    yield check_stop
-                yield min(pause, STOP_POLL_SECONDS)
-            settings = {**settings, "block_time": max(until - now(), settings["delay"])}
+        try:
+            while not is_decided(self._client):
+                error = yield from self._probe(call)
+                if error is None or is_decided(self._client):
+                    break
+                if isinstance(error, MutexConfigError) or now() >= until:
+                    raise error
+                wait_log().set_fault(self, _key(call), str(error))
+                again = min(now() + max(settings["delay"], STOP_POLL_SECONDS), until)
+                while (pause := again - now()) > 0:
+                    if check_stop := getattr(call, "check_stop", None):
+                        yield check_stop
+                    yield min(pause, STOP_POLL_SECONDS)
+                settings = {**settings, "block_time": max(until - now(), settings["delay"])}
+        finally:
+            wait_log().set_fault(self, _key(call), None)
         make = self._through if refusal(self._client) else self._native
         self._chosen = make(self._settings)
         return self._chosen if settings is self._settings else make(settings)
@@ -88,7 +94,7 @@ class TlsFallback:
         probe = None
         try:
             probe = self._native(self._settings)
-            yield partial(probe.call, Inspect(call.keys[0] if isinstance(call, AcquireAll) else call.key))
+            yield partial(probe.call, Inspect(_key(call)))
         except (MutexConfigError, MutexUnavailableError) as error:
             if self._is_about_tls(error, probe):
                 # If the client cannot connect either, stay native, so that its error is raised.
@@ -125,6 +131,10 @@ class AsyncTlsFallback(TlsFallback):
     async def call(self, call: Call) -> Any:
         transport = self._chosen or await self._drive(self._choose(call))
         return await transport.call(call)
+
+
+def _key(call: Call) -> Name:
+    return call.keys[0] if isinstance(call, AcquireAll) else call.key
 
 
 def _patience(call: Call, settings: NativeSettings) -> float:

@@ -63,7 +63,7 @@ class LeaseLog:
     def _write(self, lease: int, kind: str, fault: str, left: float) -> None:
         reference = self._guards.get(lease)
         guard = None if reference is None else reference()
-        if guard is None or guard._done:
+        if guard is None or (guard._done and kind != "lost"):
             return
         if kind == "lost":
             # Dropping a guard releases its lock, which a failed renewal must not do.

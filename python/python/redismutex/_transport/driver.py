@@ -98,8 +98,8 @@ class DrivenGrant:
     def downgrade(self) -> Any:
         return self._run(self._guard.downgrade())
 
-    def note_end(self, exit_code: int) -> Any:
-        return self._run(self._guard.note_end(exit_code))
+    def note_end(self, exit_code: int, retries: bool) -> Any:
+        return self._run(self._guard.note_end(exit_code, retries))
 
     def release(self) -> Any:
         return self._run(self._guard.release())

@@ -14,6 +14,7 @@ from .. import _core
 from .._log import now
 from .._redis_py import detection
 from .._runtime.threads import ProcessLocal
+from .._runtime.wait_log import wait_log
 from .._types import NativeSettings, ServerConfig
 from .adapters import with_key_mapping
 from .driver import Driver
@@ -49,7 +50,9 @@ class LoopConnections(Driver):
         """The shared mutex for `server`. Keep the result and call `configured` on it, because
         `settings` apply only to a new connection."""
         server = with_default_timeout(server, settings)
-        mutex = self._shared.get(server, owner, lambda: _core.AsyncMutex(self._reactor, server, settings["expiry"]))
+        mutex = self._shared.get(
+            server, owner, lambda: wait_log().watching(_core.AsyncMutex(self._reactor, server, settings["expiry"]))
+        )
         if server["credentials"] is None:
             # A URL has no owner, and a program may make a client for each request.
             self._lasting[detection.identity({**server, "username": None, "password": None})] = mutex
@@ -125,7 +128,7 @@ def running() -> asyncio.AbstractEventLoop:
     except RuntimeError:
         raise RuntimeError(
             "redismutex.aio needs a running asyncio event loop; trio and curio are not supported. There, run "
-            "the blocking redismutex.RedisMutex in a thread: `await trio.to_thread.run_sync(mutex.acquire, key)`"
+            "the blocking RedisMutex in a thread: `with await trio.to_thread.run_sync(mutex.acquire, key):`"
         ) from None
 
 

@@ -20,6 +20,7 @@ from .._calls import STOP_POLL_SECONDS, Call, CheckStop
 from .._log import logger, now
 from .._runtime.shutdown import at_exit
 from .._runtime.threads import after_fork_in_child
+from .._runtime.wait_log import wait_log
 from .._types import Login, NativeSettings, ServerConfig
 from .driver import DrivenGrant, Driver
 
@@ -48,7 +49,7 @@ class HubConnections(Driver):
         self._wakeup = self._watchers[wakeup]
 
     def connect(self, server: ServerConfig, expiry: Optional[float]) -> _core.AsyncMutex:
-        mutex = _core.AsyncMutex(self._reactor, server, expiry)
+        mutex = wait_log().watching(_core.AsyncMutex(self._reactor, server, expiry))
         _mutexes[id(mutex)] = mutex
         return mutex
 

@@ -10,6 +10,7 @@ from .._redis_py import detection, patches
 from .._redis_py.tls_fallback import TlsFallback
 from .._runtime.shutdown import at_exit
 from .._runtime.threads import ProcessLocal
+from .._runtime.wait_log import wait_log
 from .._settings import NO_FAILOVER, refuse_through_client
 from .._types import FailoverSettings, NativeSettings, ServerConfig
 from .adapters import ProxyTransport, through_client, with_key_mapping
@@ -49,13 +50,12 @@ def _for_proxied_client(failover: FailoverSettings, client: Any, settings: Nativ
 
 
 def _connected(server: ServerConfig, owner: Optional[object], settings: NativeSettings) -> Any:
-    kind: Any = _core.Mutex
+    server = with_default_timeout(server, settings)
     if patches.gevent_has_sockets():
         from .gevent_hub import HubMutex
 
-        kind = HubMutex
-    server = with_default_timeout(server, settings)
-    return _shared().get(server, owner, lambda: kind(server, settings["expiry"]))
+        return _shared().get(server, owner, lambda: HubMutex(server, settings["expiry"]))
+    return _shared().get(server, owner, lambda: wait_log().watching(_core.Mutex(server, settings["expiry"])))
 
 
 at_exit(_core.finish_releases)

@@ -103,11 +103,14 @@ guard_class!(AsyncGuard, Guard, {
     }
 
     /// Records the exit code of a run of `once`.
-    fn note_end(&self, py: Python<'_>, exit_code: u8) -> PyResult<Operation> {
+    fn note_end(&self, py: Python<'_>, exit_code: u8, retries: bool) -> PyResult<Operation> {
         self.check_ownership(py)?;
         let (cell, key) = (self.cell.clone(), self.key.clone());
         Ok(self.context.spawn(async move {
-            unless_released(key, cell.with(async |guard| guard.note_end(exit_code).await).await)
+            unless_released(
+                key,
+                cell.with(async |guard| guard.note_end_with(exit_code, retries).await).await,
+            )
         }))
     }
 

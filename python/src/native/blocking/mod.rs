@@ -78,8 +78,8 @@ guard_class!(Guard, blocking::Guard, {
     }
 
     /// Records the exit code of a run of `once`.
-    fn note_end(&self, py: Python<'_>, exit_code: u8) -> PyResult<()> {
-        self.with_guard(py, move |guard| guard.note_end(exit_code))
+    fn note_end(&self, py: Python<'_>, exit_code: u8, retries: bool) -> PyResult<()> {
+        self.with_guard(py, move |guard| guard.note_end_with(exit_code, retries))
     }
 
     fn release(&self, py: Python<'_>) -> PyResult<()> {

@@ -1,9 +1,14 @@
 //! Reports why an acquisition gets no reply.
 
+use crate::Instant;
 use crate::engine::{Env, Event, EventKind, Servers};
 use crate::machine::WaiterId;
 use crate::protocol::{Fault, LockKeys};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// A fault that lasts is reported again after this time.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Stores the current fault of one acquisition in `WaitFaults` until dropped, and reports an event
 /// whenever the kind of fault changes.
@@ -14,7 +19,7 @@ pub(super) struct FaultReporter<'a, E: Env> {
     id: WaiterId,
     is_clear: bool,
     /// Boxed, because every future that acquires contains this reporter.
-    last_reported: Option<Box<Fault>>,
+    last_reported: Option<Box<(Fault, Instant)>>,
 }
 
 impl<'a, E: Env> FaultReporter<'a, E> {
@@ -36,19 +41,26 @@ impl<'a, E: Env> FaultReporter<'a, E> {
     /// Records the fault of the last request; `None` after a reply.
     pub(super) fn record(&mut self, fault: Option<&Fault>) {
         self.store(fault);
-        let key = &self.keys.lock;
-        let is_new = |fault: &&Fault| {
-            let last_reported = self.last_reported.as_ref();
-            last_reported.is_none_or(|last_reported| {
-                (last_reported.kind, &last_reported.code) != (fault.kind, &fault.code)
-            })
-        };
-        if let Some(fault) = fault.filter(is_new) {
-            self.last_reported = Some(Box::new(fault.clone()));
-            let kind = EventKind::WaitFault(fault.clone());
-            let event = Event { key: key.clone(), label: self.label.clone(), kind };
-            self.servers.env().report(event);
+        let Some(fault) = fault else { return };
+        let now = self.servers.env().now();
+        if self.last_reported.as_deref().is_none_or(|(last, at)| {
+            (last.kind, &last.code) != (fault.kind, &fault.code) || now >= *at + REMINDER_INTERVAL
+        }) {
+            self.last_reported = Some(Box::new((fault.clone(), now)));
+            self.report(EventKind::WaitFault(fault.clone()));
         }
+    }
+
+    /// Reports the end of a fault that was reported.
+    pub(super) fn answered(&mut self) {
+        if self.last_reported.take().is_some() {
+            self.report(EventKind::WaitRecovered);
+        }
+    }
+
+    fn report(&self, kind: EventKind) {
+        let (key, label) = (self.keys.lock.clone(), self.label.clone());
+        self.servers.env().report(Event { key, label, kind });
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Servers<E: Env> {
     process: LazyLock<Arc<str>, DrawChannelId>,
     voters: Vec<Route<E>>,
     pub(crate) detached: Arc<DetachedQueue<E>>,
-    wait_faults: WaitFaults,
+    wait_faults: Arc<WaitFaults>,
     /// The newest locks without a guard whose first acquire is unanswered and may still run.
     leaked: Mutex<VecDeque<PendingRelease>>,
     pub(crate) flights: LocalFlights<HeldLock<E>>,
@@ -59,7 +59,7 @@ impl<E: Env> Servers<E> {
     }
 
     /// The faults of waiting acquires.
-    pub fn wait_faults(&self) -> &WaitFaults {
+    pub fn wait_faults(&self) -> &Arc<WaitFaults> {
         &self.wait_faults
     }
 

@@ -17,7 +17,13 @@ impl WaitFaults {
         waits.values().find(|(key, _)| key == lock_key).map(|(_, fault)| fault.clone())
     }
 
-    pub(crate) fn replace(&self, id: WaiterId, entry: Option<(Key, Fault)>) {
+    /// The lock and the fault of each waiter that has one.
+    pub fn all(&self) -> Vec<(Key, Fault)> {
+        lock(&self.0).values().cloned().collect()
+    }
+
+    /// Sets or clears the fault of one waiter.
+    pub fn replace(&self, id: WaiterId, entry: Option<(Key, Fault)>) {
         let mut waits = lock(&self.0);
         match entry {
             Some(entry) => waits.insert(id, entry),

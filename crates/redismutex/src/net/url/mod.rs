@@ -155,7 +155,9 @@ fn read(url: &str) -> Result<Topology, String> {
         // The path is never taken for the service: fred has the database there.
         TopologyKind::Sentinel if is_freds_sentinel => {
             let service = query.master_name.take().ok_or(NO_SERVICE_NAME)?;
-            let shares_login = query.sentinel == Login::default();
+            // A password that TLS protects is not sent to Sentinels without TLS.
+            let is_exposed = query.encrypted && query.sentinel_ssl == Some(false);
+            let shares_login = query.sentinel == Login::default() && !is_exposed;
             let mut topology = sentinel(hosts, service, path, query)?;
             topology.access_mut().shares_login = shares_login;
             Ok(topology)

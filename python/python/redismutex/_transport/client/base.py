@@ -50,7 +50,7 @@ class BaseClientTransport:
             return self._acquire(call.key, None, self._without_waiting(), call.token)
         if isinstance(call, _calls.Once):
             token = _core.new_token()
-            once = _core.Once(call.key, token, settings, call.when, call.retries)
+            once = _core.Once(call.key, token, settings, call.when, call.retries, call.retry_delay)
             return self._run(call.key, token, once, settings, check_stop=call.check_stop)
         if isinstance(call, _calls.JoinFlight):
             acquisition = _core.Acquisition.join_flight(call.key, _core.new_token(), settings)
@@ -182,8 +182,8 @@ class BaseClientGrant:
     def downgrade(self) -> Any:
         return self._drive(self._downgrade())
 
-    def note_end(self, exit_code: int) -> Any:
-        return self._drive(self._note_end(exit_code))
+    def note_end(self, exit_code: int, retries: bool) -> Any:
+        return self._drive(self._note_end(exit_code, retries))
 
     def release(self) -> Any:
         return self._drive(self._release())
@@ -235,9 +235,9 @@ class BaseClientGrant:
             raise
         wake(self._dialect.client, self._key)
 
-    def _note_end(self, exit_code: int) -> Work:
+    def _note_end(self, exit_code: int, retries: bool) -> Work:
         self._check()
-        yield from commands.run(self._dialect, self._grant.note_end(exit_code))
+        yield from commands.run(self._dialect, self._grant.note_end(exit_code, retries))
 
     def _release(self) -> Work:
         self._check()

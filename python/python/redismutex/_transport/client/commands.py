@@ -340,6 +340,7 @@ def acquire(
                 acquirer.without_scripts()
                 listener = None
             acquirer.answered(reply)
+            waiter.set_fault(acquirer.last_fault())
             if isinstance(acquirer, _core.Acquisition) and (warning := acquirer.warning()):
                 _log.once(pool_of(dialect.client), warning)
             continue

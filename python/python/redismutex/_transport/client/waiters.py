@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from typing import Any
+from typing import Any, Optional
 
 from ..._keys import Name, as_bytes
 from ..._runtime.threads import ProcessLocal, Wakeup
+from ..._runtime.wait_log import wait_log
 
 # The id of the connection pool, and the lock's key.
 LockId = tuple[int, bytes]
@@ -40,8 +41,12 @@ class Waiter:
             self.prepare()
             self._queues.join(self._lock, self)
 
+    def set_fault(self, fault: Optional[str]) -> None:
+        wait_log().set_fault(self, self._key, fault)
+
     def leave(self, has_lock: bool) -> None:
         """Leaves the queue. Safe to repeat after a signal handler has interrupted the call."""
+        self.set_fault(None)
         if self._joined:
             self._queues.leave(self._lock, self)
             self._joined = False

@@ -11,7 +11,7 @@ use crate::engine::{Connection, Env};
 use crate::machine::Response;
 use crate::protocol::failover::confirmation;
 use crate::protocol::plain::Dialect;
-use crate::protocol::{Command, Effect, Fault, FaultKind, Value, Verdict};
+use crate::protocol::{Effect, Fault, FaultKind, Value, Verdict};
 use crate::{ConnectionId, Instant};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,11 +30,7 @@ impl<E: Env> Exchange<E> {
         self.target.node.request_succeeded();
         self.report_fallbacks(&connection);
         let target = &mut self.target;
-        // The server names the end of the lease that it would cut. Each of a quorum has its own.
-        if let (Command::Extend { seen_end: Some(seen @ 0), .. }, Value::Int(end @ 2..)) =
-            (&mut target.request.command, &value)
-        {
-            *seen = end.unsigned_abs();
+        if target.request.learns_lease_end(&value) {
             return self.write(connection, false);
         }
         let (effect, verdict) = (target.request.effect(), target.request.verdict(&value));

@@ -105,6 +105,8 @@ pub struct BeginReply {
     pub last: Option<LastRun>,
     /// Whether the last run is in progress: it has not ended, and its host holds the lock.
     pub is_running: bool,
+    /// When a failed run may be tried again, if that is all that [`Turn::Done`] waits for.
+    pub retry_at_ms: Option<u64>,
 }
 
 impl BeginReply {
@@ -117,7 +119,7 @@ impl BeginReply {
     }
 
     fn read(value: &Value) -> Option<Self> {
-        let [turn, now, last, is_running] = value.list()? else { return None };
+        let [turn, now, last, is_running, rest @ ..] = value.list()? else { return None };
         let turn = match turn.bytes()? {
             b"run" => Turn::Run,
             b"done" => Turn::Done,
@@ -126,7 +128,13 @@ impl BeginReply {
             _ => return None,
         };
         let (last, is_running) = (LastRun::parse(last), is_running.int()? == 1);
-        Some(Self { turn, now_ms: now.count()?, last, is_running })
+        Some(Self {
+            turn,
+            now_ms: now.count()?,
+            last,
+            is_running,
+            retry_at_ms: rest.first().and_then(Value::count),
+        })
     }
 }
 

@@ -11,9 +11,11 @@
 -- ARGV[4] tries   maximum number of attempts; only a failed run is repeated
 -- ARGV[5] kept    ms that the record is kept
 -- ARGV[6] owner   " <length of token> <token><label>"
+-- ARGV[7] delay   ms from a recorded failure until the next attempt; optional
 -- returns {turn, server time ms, last run or nil, 1 if that run is in progress, else 0}; turn is
 --         run     the run has begun
---         done    the period has had its run
+--         done    the period has had its run, or the next attempt is delayed until the server time
+--                 in a fifth element
 --         wait    the run is due, but the lock is not ours
 --         other   the server's clock is in another period
 
@@ -28,8 +30,8 @@ local holder, record = call('GET', KEYS[1]), call('GET', KEYS[2])
 local last, finished, tries, code, length, start =
   string.match(record or '', '^(%d+) %d+ (%d+) (%d+) (%d+) (%d+) ()')
 local runner = last and string.sub(record, start, start + length - 1)
-local function answer(turn)
-  return { turn, now, record, runner and runner == holder and finished == '0' and 1 or 0 }
+local function answer(turn, retry_at)
+  return { turn, now, record, runner and runner == holder and finished == '0' and 1 or 0, retry_at }
 end
 
 if now < tonumber(due) or now >= tonumber(ARGV[3]) then return answer('other') end
@@ -38,6 +40,11 @@ if begun and last == due then
   -- If this token has already begun the run, this is a retry after a lost reply.
   if runner == token and token ~= '' then return answer('run') end
   if finished ~= '0' and code == '0' or tonumber(tries) >= tonumber(ARGV[4]) then return answer('done') end
+  if finished ~= '0' then
+    -- The remaining attempts have to fit into the period.
+    local delay = math.floor(math.min(tonumber(ARGV[7]) or 0, (ARGV[3] - finished) / ARGV[4]))
+    if delay > 0 and now < finished + delay then return answer('done', finished + delay) end
+  end
 elseif begun and tonumber(last) > tonumber(due) then
   -- A later period has had a run: the server's clock was set back, or another schedule was used.
   return answer('done')

@@ -1,0 +1,73 @@
+"""A Flask service under gunicorn in which one worker leads, and one runs a job each minute.
+
+pip install flask gunicorn
+export REDISMUTEX_URL=redis://localhost:6379/1
+gunicorn --config python:gunicorn_leader gunicorn_leader:app --workers 3
+curl localhost:8000/health
+"""
+
+import logging
+import os
+import threading
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from datetime import datetime
+from typing import Optional
+
+from flask import Flask
+
+from redismutex import Guard, RedisMutex
+
+logging.basicConfig(level=logging.INFO, format="%(process)d %(levelname)s %(message)s")
+log = logging.getLogger(__name__)
+
+LEADER, JOB, PERIOD_SECONDS = "leader-outbox", "cleanup", 60
+mutex = RedisMutex(os.environ["REDISMUTEX_URL"])
+stop = threading.Event()
+tasks: dict[str, Future[None]] = {}
+
+
+def publish_batch(fence: Optional[int]) -> None:
+    log.info("publishing with fence %s", fence)
+
+
+def clean_up(due: datetime) -> None:
+    log.info("cleaning up for %s", due)
+
+
+def publish(guard: Guard) -> None:
+    while not stop.is_set() and not guard.lost.wait(0.5):
+        publish_batch(guard.fence)
+
+
+def repeat_clean_up() -> None:
+    for turn in mutex.repeat(JOB, PERIOD_SECONDS, retries=2, stop=stop):
+        try:
+            with turn:
+                clean_up(turn.due)
+        except Exception:
+            log.exception("the cleanup has failed")
+
+
+def post_worker_init(worker: object) -> None:
+    """gunicorn calls this in each worker, also with `--preload`."""
+    pool = ThreadPoolExecutor(2)
+    tasks[LEADER] = pool.submit(lambda: mutex.lead(LEADER, publish, stop, retry_delay=2))
+    tasks[JOB] = pool.submit(repeat_clean_up)
+
+
+def worker_exit(server: object, worker: object) -> None:
+    # The master may call this too, and must not pass a set event on to its next workers.
+    if tasks:
+        stop.set()
+        # This waits for the release, so that another worker takes over at once.
+        wait(tasks.values())
+
+
+app = Flask(__name__)
+
+
+@app.get("/health")
+def health() -> tuple[dict[str, str], int]:
+    """Fails only if this worker needs a restart. Trouble with the server passes by itself."""
+    ended = {key: f"ended: {task.exception()}" for key, task in tasks.items() if task.done()}
+    return {key: str(mutex.wait_trouble(key) or "ok") for key in tasks} | ended, 503 if ended else 200

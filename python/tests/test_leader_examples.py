@@ -1,0 +1,89 @@
+"""The services of `python/examples`, with three workers, through faults and a deployment."""
+
+import contextlib
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+
+import httpx
+import pytest
+
+from conftest import PATIENCE, ROOT, eventually, free_port, unix_only
+
+COMMANDS = {
+    "fastapi_leader": "uvicorn fastapi_leader:app --workers 3 --timeout-worker-healthcheck 60 --port {}",
+    "gunicorn_leader": "gunicorn --config python:gunicorn_leader gunicorn_leader:app --workers 3 -b 127.0.0.1:{}",
+}
+FAULTS = """
+PERIOD_SECONDS, real_batch = 1, publish_batch
+def publish_batch(fence):
+    if os.path.exists("broken"):
+        raise OSError("the database is down")
+    return real_batch(fence)
+"""
+
+
+@unix_only
+@pytest.mark.timed
+@pytest.mark.parametrize("name", COMMANDS)
+def test_one_leader_works_or_the_service_says_why_not(own_server, tmp_path, request, name):
+    server, log = own_server("--appendonly", "yes", "--appendfsync", "always"), tmp_path / "log"
+    (tmp_path / f"{name}.py").write_text((ROOT / f"python/examples/{name}.py").read_text() + FAULTS)
+
+    def deploy():
+        port, env = free_port(), {**os.environ, "REDISMUTEX_URL": server.url, "HOME": str(tmp_path)}
+        line = [sys.executable, "-m", *COMMANDS[name].format(port).split()]
+        with log.open("a") as out:
+            service = subprocess.Popen(line, cwd=tmp_path, env=env, stdout=out, stderr=out, start_new_session=True)
+        request.addfinalizer(
+            lambda: service.poll() is None and (os.killpg(service.pid, signal.SIGKILL), service.wait())
+        )
+        return service, port
+
+    def end(service):
+        begin = time.monotonic()
+        service.terminate()
+        service.wait(PATIENCE / 2)
+        print(f"the exit took {time.monotonic() - begin:.1f} s")
+
+    def health(port):
+        with contextlib.suppress(httpx.TransportError):
+            return httpx.get(f"http://127.0.0.1:{port}/health", trust_env=False).text
+        return ""
+
+    def logged(pattern):
+        return re.findall(pattern, log.read_text())
+
+    def works_again():
+        batches, runs = len(logged("publishing")), len(logged("cleaning up"))
+        eventually(lambda: len(logged("publishing")) > batches + 1 and len(logged("cleaning up")) > runs)
+
+    server.kill()
+    old, port = deploy()
+    eventually(lambda: health(port).count("refused") == 2 and logged("WARNING waiting for .*refused"))
+    server.start()
+    works_again()
+
+    (tmp_path / "broken").touch()
+    eventually(lambda: len(set(logged(r"(\d+) ERROR the leader's work"))) == 3)
+    (tmp_path / "broken").unlink()
+    works_again()
+
+    new, port = deploy()
+    admin = server.client()
+    eventually(lambda: admin.zcard("redismutex:{leader-outbox}:queue") >= 5)
+    end(old)
+    works_again()
+
+    admin.config_set("requirepass", "changed")
+    admin.client_kill_filter(user="default", skipme=True)
+    eventually(lambda: health(port).count("NOAUTH") == 2 and logged("WARNING waiting for .*NOAUTH"))
+    end(new)
+
+    fences, periods = logged(r"publishing with fence (\d+)"), logged("cleaning up for (.*)")
+    assert fences == sorted(fences)
+    # Only a run that could not record its end is tried again.
+    assert len(periods) - len(set(periods)) <= len(logged("the cleanup has failed")), log.read_text()
