@@ -132,12 +132,12 @@ async def lead(caller, key, wait, body):
 
 
 JOB = 'echo "$REDISMUTEX_VALUE,$REDISMUTEX_FENCE"; read _'
-ERRORS = {1: Busy, 69: redismutex.MutexUnavailableError, 64: redismutex.MutexConfigError}
+ERRORS = {1: Busy, 69: redismutex.MutexUnavailableError, **dict.fromkeys((2, 70), redismutex.MutexConfigError)}
 
 
 def check_exit(code, message):
     if code:
-        raise ERRORS.get(64 if code == 70 else code, AssertionError)(f"exit {code}: {message}")
+        raise ERRORS.get(code, AssertionError)(f"exit {code}: {message}")
 
 
 async def command(caller, key, wait, body, words, releases=False):

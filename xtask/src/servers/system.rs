@@ -23,6 +23,7 @@ const TOOLS: &[(&str, &str)] = &[
     ("zsh", "zsh"),
     ("fish", "fish"),
     ("lua5.4", "lua5.4"),
+    ("luacheck", "lua-check"),
     ("openssl", "openssl"),
     ("ps", "procps"),
     ("sudo", "sudo"),

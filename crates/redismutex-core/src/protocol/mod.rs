@@ -26,7 +26,7 @@ pub use kinds::mutex::reply::{
 pub use kinds::once::{BeginReply, DuePeriod, LastRun, Turn};
 pub use kinds::share::holders::{ShareHolder, Shares};
 pub use kinds::share::{Share, ShareSettings};
-pub use lua::Gate;
+pub use lua::{Gate, assemble};
 pub use request::{Command, Request};
 pub use script::Script;
 pub use value::Value;

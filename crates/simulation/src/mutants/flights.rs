@@ -6,7 +6,7 @@ use crate::plan::FaultMix::{Calm, Rough};
 pub(super) const MUTANTS: &[Mutant] = &[
     script("store ignores the invalidation", Calm, "previous == '!' .. holder", "false")
         .in_flights(),
-    script("invalidation keeps the stored result", Calm, "pcall('DEL', result)", "0").in_flights(),
+    script("invalidation keeps the stored result", Calm, "try('DEL', result)", "0").in_flights(),
     script("oldest waiter of a flight computes", Calm, "one[3] < other[3]", "one[3] > other[3]")
         .in_flights(),
     script("replica is taken for a primary", Rough, "'role:slave'", "'role:none'").in_flights(),

@@ -55,14 +55,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "holder that has shown itself counts in later histories",
         Failovers,
-        "pause and pcall('GET', KEYS[6]) == pause) then",
-        "pause and pcall('GET', KEYS[6])) then",
+        "KEYS[6]) == pause) then",
+        "KEYS[6])) then",
     ),
     script(
         "forgotten holder comes back after the server has resumed",
         Failovers,
-        "local pause_left = left and left > 0 and history == ARGV[6]",
-        "local pause_left = true",
+        "local is_paused = left and left > 0 and history == ARGV[6]",
+        "local is_paused = true",
     ),
     script(
         "holder comes back after it has released",
@@ -73,8 +73,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "forgotten holder gives way to an earlier one",
         Failovers,
-        "if holder and (votes or not (fence < tonumber(ARGV[5]) and (names(holder) or is_kept()))) then return 0 end",
-        "if holder then return 0 end",
+        "if holder and (votes or not",
+        "if holder and (true or not",
     ),
     script(
         "holder shows itself before replicas confirm the history",
@@ -91,8 +91,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "holder is not restored",
         Failovers,
-        "elseif not (pause_left or lacks_vote) or (has_shown and not holder) then",
-        "elseif true then",
+        "elseif not (is_paused or lacks_vote) or",
+        "elseif true or",
     ),
     // Scripts of servers that vote.
     script(
@@ -104,20 +104,20 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "holder that has shown itself to a voter is enough",
         Quorum,
-        "if pause_left and pause and ARGV[7] == '0' then",
-        "if pause_left and pause then",
+        "pause and ARGV[7] == '0' then",
+        "pause then",
     ),
     script(
         "server that was out of reach for a whole lease gets no vote back",
         Quorum,
-        "(is_owed or not names(ARGV[1]))",
-        "not names(ARGV[1])",
+        "(is_owed or granted ~= token)",
+        "granted ~= token",
     ),
     script(
         "vote that was taken away by force comes back",
         Quorum,
-        "not holder and (is_owed or not names(ARGV[1]))",
-        "not holder",
+        " and (is_owed or granted ~= token)",
+        "",
     ),
     script(
         "lock is taken over while the server pauses",
@@ -230,15 +230,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "renewal of a longer lease writes nothing",
         Failovers,
-        "local kept = redis.pcall(",
-        "if redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('PTTL', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end\nlocal kept = redis.pcall(",
+        "local failure = touch_record(KEYS[2]",
+        "if holder == ARGV[1] and call('PTTL', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end\nlocal failure = touch_record(KEYS[2]",
     ),
-    script(
-        "holder is restored without comparing fences",
-        Failovers,
-        "not (fence < tonumber(ARGV[5]) and (names",
-        "not ((names",
-    ),
+    script("holder is restored without comparing fences", Failovers, "fence < own_fence and ", ""),
     script(
         "release leaves its fence plus one",
         Failovers,
@@ -254,7 +249,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "own record is refused after the server has resumed",
         Failovers,
-        "if holder == ARGV[1] then\n  if call('PTTL'",
-        "if holder == ARGV[1] and pause_left then\n  if call('PTTL'",
+        "if holder == token then\n  if call('PTTL'",
+        "if holder == token and is_paused then\n  if call('PTTL'",
     ),
 ];

@@ -9,27 +9,27 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "acquire overtakes the queue",
         Rough,
-        "if not (holder or has_queue or has_queued) then",
-        "if not (holder or has_queued) then",
+        "if not (holder or queue_exists or is_repeat) then",
+        "if not (holder or is_repeat) then",
     ),
     script(
         "grant forgets the last fence",
         SetBack,
-        "type(last) == 'table' or last >= fence",
+        "type(last) == 'table' or last >= now_us",
         "false",
     ),
     script(
         "grant is published before it is known whether anybody listens (S1)",
         Rough,
-        "if not is_deserted then\n",
-        "if is_deserted then\n    pcall(PUBLISH, channel, id .. ' ' .. now_us .. ' ' .. now_us .. ' ' .. lease .. ' ' .. length .. ' ' .. string.sub(named, 1, length) .. lock)\n  else\n",
+        "if is_alive then return",
+        "if not is_alive then publish(channel, lease, id, length, token, now_us, now_us) else return",
     ),
-    script("lock is handed to the dead", Rough, "if not is_deserted then", "if true then"),
+    script("lock is handed to the dead", Rough, "if is_alive then", "if true then"),
     script(
         "lock is handed to a vanished host after its block time",
         Vanishing,
-        "is_overdue = id and",
-        "is_overdue = false and",
+        "return #id > 14 and",
+        "return false and",
     ),
     script(
         "shorter lease is told to nobody (L2)",
@@ -72,8 +72,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "grant lasts for less than was asked",
         Rough,
-        "taken = pcall('SET', lock, token, 'PX', expiry)",
-        "taken = pcall('SET', lock, token, 'PX', math.ceil(expiry * 0.9))",
+        "taken = try('SET', lock, token, 'PX', expiry)",
+        "taken = try('SET', lock, token, 'PX', math.ceil(expiry * 0.9))",
     ),
     script(
         "hand-off lasts for less than was asked",
@@ -87,12 +87,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "if waiting == 0 then",
         "if waiting == 0 then return 1 elseif false then",
     ),
-    script(
-        "fence is kept forever",
-        Calm,
-        "pcall('SET', grant, record, 'PX', kept, 'GET')",
-        "pcall('SET', grant, record, 'GET')",
-    ),
+    script("fence is kept forever", Calm, "record, 'PX', kept, 'GET')", "record, 'GET')"),
     script(
         "acquire takes a lock that is held",
         Rough,
@@ -109,14 +104,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "renewal changes nothing",
         Rough,
-        "redis.call('PEXPIRE', KEYS[1], string.format('%.0f', lasts))",
+        "call('PEXPIRE', KEYS[1], string.format('%.0f', lasts))",
         "",
     ),
     script(
         "lock that was given away keeps its owner token",
         Rough,
-        "local set = pcall('SET', lock, ARGV[1], 'PX', expiry)",
-        "local set = pcall('SET', lock, holder, 'PX', expiry)",
+        "local set = try('SET', lock, ARGV[1], 'PX', expiry)",
+        "local set = try('SET', lock, holder, 'PX', expiry)",
     ),
     script(
         "lock can be taken over though nobody gave it away",
@@ -129,8 +124,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     script(
         "batch answers with a fence that is too low",
         SetBack,
-        "reply = fence",
-        "reply = now_us",
+        "head .. token .. label, kept)",
+        "head .. token .. label, kept) and now_us",
     ),
     script(
         "batch is granted while the server pauses",

@@ -19,14 +19,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
     share_script(
         "group whose holders were evicted counts as free",
         Rough,
-        "if highest then",
-        "if holder and not highest and string.find(holder, GROUP, 1, true) then holder = false end\nif highest then",
+        "if not highest then return",
+        "if not highest then group.holder = holder and not string.find(holder, GROUP, 1, true) and holder return",
     ),
     share_script(
         "dead waiter that does not fit stays first",
         Deadly,
-        "if is_alive and not fits(token) then",
-        "if channel and not fits(token) then",
+        "if token and not fits(group, token) then",
+        "if not fits(group, token or string.match(waiter, '~share:.*') or '') then",
     ),
     share_script(
         "release that shortens a group tells nobody",
@@ -38,7 +38,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "share joins a group while the server pauses",
         Failovers,
         "if not pause_left then",
-        "if not pause_left or is_group then",
+        "if not pause_left or group.is_open then",
     ),
     share_script(
         "restored share ends the pause",
@@ -57,19 +57,19 @@ pub(super) const MUTANTS: &[Mutant] = &[
     share_script(
         "group trusts a clock that is behind",
         Slots,
-        "if key_end < group_end - 1 then",
+        "if key_end < highest - 1 then",
         "if false then",
     ),
     share_script(
         "share keeps the length of its reservation",
         Rough,
-        "if was_kept then",
+        "if was_reserved then",
         "if false then",
     ),
     share_script(
         "returning share waits behind later ones",
         Late,
-        "if has_queued and has_queue and not is_ours then",
+        "if is_repeat and queue_exists and not is_ours then",
         "if false then",
     ),
 ];

@@ -107,6 +107,11 @@ pub fn script_of_2_1(name: &str) -> String {
     assemble(Release::V0588b954, name, true)
 }
 
+/// A script of 2.2.0, with or without its failover check.
+pub fn script_of_2_2(name: &str, has_gate: bool) -> String {
+    assemble(Release::V835ba92d, name, has_gate)
+}
+
 fn assemble(release: Release, name: &str, has_gate: bool) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(release.folder());
     let read = |kind| std::fs::read_to_string(folder.join(kind).join(name)).ok();

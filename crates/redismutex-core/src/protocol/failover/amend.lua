@@ -15,7 +15,11 @@ local LONG_AGO = '1000000000000000'
 --#include clock.lua
 --#include records.lua
 
-if type(info) ~= 'string' or not string.find(info, 'master_replid:' .. ARGV[1], 1, true) then return 0 end
+local info, refusal = read_replication()
+if refusal then return refusal end
+local now_us, failure = read_clock()
+if failure then return failure end
+if not string.find(info, 'master_replid:' .. ARGV[1], 1, true) then return 0 end
 local is_server = ARGV[2] == 'server'
 local record = read_era(KEYS[1])
 -- A slot without a record inherits from its server.

@@ -1,6 +1,9 @@
 -- decide.lua: the failover decision, without I/O. The numbers are the rows of the table in
 -- docs/protocol.md. The result is a pause, with a `cause` if lineage.lua cannot know it.
 
+--#include inherit.lua
+--#include lineage.lua
+
 -- `since`, or the start of `pause` if that is later: a pause under an older replication id goes on.
 local function not_before(pause, since)
   return pause and pause.state == PAUSED and pause.since > since and pause.since or since

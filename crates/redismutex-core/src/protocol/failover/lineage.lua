@@ -1,5 +1,7 @@
 -- lineage.lua: computes a server's next lineage record (see records.lua) from the facts. No I/O.
 
+--#include records.lua
+
 local MAX_ANCESTORS = 8
 
 -- Whether the server had the replication id `id` before, and has kept that history's data.

@@ -6,4 +6,4 @@ local function only_reads(run)
 end
 -- Hides the server's `redis` from the code below.
 local redis = { call = only_reads(redis.call), pcall = only_reads(redis.pcall), error_reply = redis.error_reply }
---#include check_era.lua
+--#script check_era.lua

@@ -10,10 +10,14 @@
 --#include clock.lua
 --#include records.lua
 
+local info, refusal = read_replication()
+if refusal then return refusal end
+local now_us, failure = read_clock()
+if failure then return failure end
 local key, history = KEYS[1], ARGV[1]
 local record, lineage = read_era(key), read_lineage(key)
 -- Another failover may have happened since the check.
-if type(info) ~= 'string' or not string.find(info, 'master_replid:' .. history, 1, true) then return 0 end
+if not string.find(info, 'master_replid:' .. history, 1, true) then return 0 end
 if not record or record.history ~= history or record.state ~= PAUSED then return 0 end
 if lineage.history ~= history or lineage.former_run ~= ARGV[2] then return 0 end
 

@@ -16,66 +16,51 @@
 
 --#include keys.lua
 --#include clock.lua
-
--- Write first, so that a replica refuses instead of answering from stale data.
-local kept = pcall('PEXPIRE', grant, ARGV[4])
-if type(kept) == 'table' then return kept end
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
-local era_key = KEYS[5]
 --#include era.lua
-local pause_left = left and left > 0 and history == ARGV[6]
-local has_shown = pause and pcall('GET', KEYS[6]) == pause
+--#include last_grant.lua
+--#include touch.lua
+local token, expiry, owner, kept, own_fence = ARGV[1], ARGV[2], ARGV[3], ARGV[4], tonumber(ARGV[5])
 
-local last = pcall('GET', grant)
-local fence, length, start = string.match(type(last) == 'string' and last or '', '$GRANT_RECORD()')
+local now_us, failure = read_clock()
+if failure then return failure end
+local holder = try('GET', lock)
+failure = touch_record(grant, kept, holder == token) or type(holder) == 'table' and holder
+if failure then return failure end
+local left, pause, history, refusal = server_pause(KEYS[5], now_us)
+if refusal then return refusal end
+local is_paused = left and left > 0 and history == ARGV[6]
+local has_shown = pause and try('GET', KEYS[6]) == pause
+
+local fence, granted = last_grant()
 fence = tonumber(fence or 0)
-local function names(token)
-  return start and tonumber(length) == #token and string.sub(last, start, start + #token - 1) == token
-end
 local votes, is_owed = ARGV[7] == '1' or ARGV[7] == '2', ARGV[7] == '2'
 -- Whether a server of a quorum lacks the holder's lock and may set it. If the grant record names
 -- this holder, the lock may have been released by force, so a majority must have renewed it since.
-local lacks_vote = votes and left == 0 and not holder and (is_owed or not names(ARGV[1]))
+local lacks_vote = votes and left == 0 and not holder and (is_owed or granted ~= token)
 
-if holder == ARGV[1] then
-  if call('PTTL', lock) < tonumber(ARGV[2]) then call('PEXPIRE', lock, ARGV[2]) end
-elseif not (pause_left or lacks_vote) or (has_shown and not holder) then
+if holder == token then
+  if call('PTTL', lock) < tonumber(expiry) then call('PEXPIRE', lock, expiry) end
+elseif not (is_paused or lacks_vote) or (has_shown and not holder) then
   -- Nothing may be restored, or the lock was restored in this pause and has been released since.
   return 0
 else
-  -- Whether the lock is only reserved for a polling waiter, which does not hold it yet.
-  local function is_kept()
-    for _, waiter in ipairs(call('ZRANGE', seen, '0', '-1')) do
-      local _, _, size, _, _, from = string.match(waiter, '$QUEUE_ENTRY()')
-      if size and string.sub(waiter, from, from + size - 1) == holder then return true end
-    end
-    return false
-  end
+  --#include stale_entries.lua
   -- Another holder is replaced only if its fence is lower: the server has missed later grants. In a
   -- quorum it is never replaced: it may yet win a majority, and two servers' fences have no order.
-  if holder and (votes or not (fence < tonumber(ARGV[5]) and (names(holder) or is_kept()))) then return 0 end
+  if holder and (votes or not (fence < own_fence and (granted == holder or is_reserved(holder)))) then return 0 end
   -- Refuse if the record shows a later grant, or that this grant was released, possibly by force.
-  if not holder and fence >= tonumber(ARGV[5]) and not (is_owed or names(ARGV[1])) then return 0 end
-  call('SET', lock, ARGV[1], 'PX', ARGV[2])
+  if not holder and fence >= own_fence and not (is_owed or granted == token) then return 0 end
+  call('SET', lock, token, 'PX', expiry)
   -- Keep the recorded fence if it is greater than the holder's. That happens if this server voted
   -- last, executed a repeated request, or briefly gave its vote to a rival.
-  call('SET', grant, string.format('%.0f', math.max(fence, tonumber(ARGV[5]))) .. ARGV[3], 'PX', ARGV[4])
-  -- A stale queue may still list the holder as a waiter.
-  for _, waiter in ipairs(call('ZRANGE', queue, '0', '99')) do
-    local _, _, size, _, _, from = string.match(waiter, '$QUEUE_ENTRY()')
-    if size and string.sub(waiter, from, from + size - 1) == ARGV[1] then
-      call('ZREM', queue, waiter)
-      call('ZREM', seen, waiter)
-    end
-  end
+  call('SET', grant, string.format('%.0f', math.max(fence, own_fence)) .. owner, 'PX', kept)
+  remove_entries(token)
 end
 -- Record the restore, which ends the pause for this lock. A server of a quorum must not do so,
 -- because another client may hold the lock with a vote that this server has forgotten.
-if pause_left and pause and ARGV[7] == '0' then
-  call('SET', KEYS[6], pause, 'PX', ARGV[4])
-  --#include waiters.lua
-  --#include hint_first.lua
+if is_paused and pause and ARGV[7] == '0' then
+  call('SET', KEYS[6], pause, 'PX', kept)
+  --#include watchers.lua
   -- Wake the waiters at the end of this lease; they would otherwise sleep until the pause ends.
   if not has_shown then hint_first(call('PTTL', lock)) end
 end

@@ -9,10 +9,11 @@
 -- A queue entry is "<expiry ms> <expiry + fence retention ms> <length of token> <channel> <id>
 -- <token><label>". A polling waiter has "-<window ms>" as its channel. The digits of <id> before
 -- its last 14 are the waiter's block time in seconds; without them it has no limit.
---
--- A message is "<id> <time us> <fence> <expiry ms> <length of token> <token><lock>". A time and a
--- fence of 0 make it a hint instead of a grant: the waiter is near the head of the queue, and the
--- holder's lease ends in <expiry ms>. A hint with id 0 and no token is for all waiters of the lock.
 
+--#include calls.lua
 local lock, queue, seen, grant = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
-local call, pcall = redis.call, redis.pcall
+
+-- The TTL of `queue` and `seen`. It is longer than any live waiter sleeps between two attempts.
+local QUEUE_KEPT_MS = '120000'
+-- After this long in the queue, a waiter has read the holder's TTL and sleeps until it ends.
+local SLOW_US = 250000

@@ -1,7 +1,8 @@
 //! Assembles a script from its file and the shared parts that the file includes.
 //!
-//! A server runs a script from its first line at every call, and allocates a closure for each
-//! function definition it passes. So shared code is pasted into the branch that needs it.
+//! A part defines functions and constants, which read only their parameters, the keys and other
+//! parts. A server runs a script from its first line at every call, and allocates a closure for
+//! each function definition it passes. So a part is included in the branch that first needs it.
 //!
 //! Scripts run in Lua 5.1 and 5.4, and pass only strings to commands: Redis 7.2.0 to 7.2.4 format
 //! the number 100000000 as `1e+8`, which no command accepts as an integer.
@@ -9,8 +10,11 @@
 use crate::DEFAULT_FENCE_RETENTION;
 use std::sync::OnceLock;
 
-/// A line with this prefix is replaced by the named file.
+/// A line with this prefix is replaced by the named part, unless that is already in scope.
 const INCLUDE: &str = "--#include ";
+/// A line with this prefix is replaced by a whole script. It gets parts of its own, because it may
+/// have other keys.
+const SCRIPT: &str = "--#script ";
 
 /// Replaces `$QUEUE_ENTRY`: the Lua pattern for the fields before the token in a queue entry.
 /// Captures the expiry, the fence retention, the token length, the channel and the waiter id.
@@ -54,63 +58,88 @@ impl LuaFile {
 
     fn assembled(&self, gate: Gate) -> &(String, String) {
         self.assembled[usize::from(gate != Gate::Off)].get_or_init(|| {
-            let source = expand_includes(self.text, gate)
-                .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
-                .replace("$GRANT_RECORD", GRANT_RECORD)
-                .replace("$FENCE_RETENTION_MS", &DEFAULT_FENCE_RETENTION.as_millis().to_string());
+            let source = assemble(self.text, gate);
             let digest = sha1_smol::Sha1::from(&source).digest().to_string();
             (source, digest)
         })
     }
 }
 
-fn expand_includes(file: &str, gate: Gate) -> String {
-    let mut script = String::new();
-    for (number, line) in file.split_inclusive('\n').enumerate() {
-        match line.trim().strip_prefix(INCLUDE) {
-            Some("gate.lua") if gate == Gate::Off => {}
-            Some(name) => script += &expand_includes(part(name), gate),
-            // Comments are not sent, but the first line names the script in logs of the server.
-            None if number > 0 && line.trim_start().starts_with("--") => {}
-            None => script += line,
+/// The source that a server gets for the Lua `file`.
+pub fn assemble(file: &str, gate: Gate) -> String {
+    // Comments are not sent, but the first line names the script in logs of the server.
+    let mut source = file.split_inclusive('\n').next().unwrap_or_default().to_owned();
+    expand(file, 0, gate, &mut Vec::new(), &mut source);
+    source
+        .replace("$QUEUE_ENTRY", QUEUE_ENTRY)
+        .replace("$GRANT_RECORD", GRANT_RECORD)
+        .replace("$FENCE_RETENTION_MS", &DEFAULT_FENCE_RETENTION.as_millis().to_string())
+}
+
+/// `scope` has the visible parts, each with the indentation of its block.
+fn expand<'a>(
+    file: &'a str,
+    indent: usize,
+    gate: Gate,
+    scope: &mut Vec<(usize, &'a str)>,
+    source: &mut String,
+) {
+    for line in file.lines().filter(|line| !line.is_empty()) {
+        let code = line.trim_start();
+        let indent = indent + line.len() - code.len();
+        scope.retain(|(block, _)| *block <= indent);
+        if let Some(name) = code.strip_prefix(INCLUDE) {
+            let name = if (name, gate) == ("gate.lua", Gate::Off) { "no_gate.lua" } else { name };
+            if scope.iter().all(|(_, visible)| *visible != name) {
+                scope.push((indent, name));
+                expand(part(name), indent, gate, scope, source);
+            }
+        } else if let Some(name) = code.strip_prefix(SCRIPT) {
+            expand(part(name), 0, gate, &mut Vec::new(), source);
+        } else if !code.starts_with("--") {
+            source.extend([line, "\n"]);
         }
     }
-    script
 }
 
 fn part(name: &str) -> &'static str {
     match name {
-        "bookmark.lua" => include_str!("bookmark.lua"),
-        "channel.lua" => include_str!("channel.lua"),
+        "calls.lua" => include_str!("calls.lua"),
+        "channel_of.lua" => include_str!("channel_of.lua"),
         "clock.lua" => include_str!("clock.lua"),
         "enqueue.lua" => include_str!("enqueue.lua"),
         "fence.lua" => include_str!("fence.lua"),
         "hint_all.lua" => include_str!("hint_all.lua"),
-        "hint_first.lua" => include_str!("hint_first.lua"),
+        "keep_waiting.lua" => include_str!("keep_waiting.lua"),
         "keys.lua" => include_str!("keys.lua"),
+        "last_grant.lua" => include_str!("last_grant.lua"),
         "listener.lua" => include_str!("listener.lua"),
+        "live_waiter.lua" => include_str!("live_waiter.lua"),
         "overdue.lua" => include_str!("overdue.lua"),
         "place.lua" => include_str!("place.lua"),
+        "publish.lua" => include_str!("publish.lua"),
+        "requeue.lua" => include_str!("requeue.lua"),
         "role.lua" => include_str!("role.lua"),
-        "score.lua" => include_str!("score.lua"),
         "stale_cut.lua" => include_str!("stale_cut.lua"),
-        "waiters.lua" => include_str!("waiters.lua"),
+        "touch.lua" => include_str!("touch.lua"),
         "watchers.lua" => include_str!("watchers.lua"),
+        "check_era.lua" => include_str!("../failover/check_era.lua"),
         "decide.lua" => include_str!("../failover/decide.lua"),
-        "facts.lua" => include_str!("../failover/facts.lua"),
         "era.lua" => include_str!("../failover/era.lua"),
+        "facts.lua" => include_str!("../failover/facts.lua"),
         "gate.lua" => include_str!("../failover/gate.lua"),
         "inherit.lua" => include_str!("../failover/inherit.lua"),
         "lineage.lua" => include_str!("../failover/lineage.lua"),
+        "no_gate.lua" => include_str!("../failover/no_gate.lua"),
         "records.lua" => include_str!("../failover/records.lua"),
-        "check_era.lua" => include_str!("../failover/check_era.lua"),
+        "stale_entries.lua" => include_str!("../failover/stale_entries.lua"),
+        "newest.lua" => include_str!("../kinds/flight/newest.lua"),
         "acquire.lua" => include_str!("../kinds/mutex/acquire.lua"),
         "hand_to.lua" => include_str!("../kinds/mutex/hand_to.lua"),
+        "holders.lua" => include_str!("../kinds/mutex/holders.lua"),
+        "lock_only.lua" => include_str!("../kinds/mutex/lock_only.lua"),
         "release.lua" => include_str!("../kinds/mutex/release.lua"),
         "take_over.lua" => include_str!("../kinds/mutex/take_over.lua"),
-        "lock_only.lua" => include_str!("../kinds/mutex/lock_only.lua"),
-        "holders.lua" => include_str!("../kinds/mutex/holders.lua"),
-        "newest.lua" => include_str!("../kinds/flight/newest.lua"),
         "admit.lua" => include_str!("../kinds/share/admit.lua"),
         "group.lua" => include_str!("../kinds/share/group.lua"),
         "list_holders.lua" => include_str!("../kinds/share/list_holders.lua"),

@@ -1,6 +1,7 @@
--- overdue.lua: sets the local `is_overdue` if a waiter's block time ended over a second ago.
--- Such a waiter would have left the queue, so its host is gone even if it is still subscribed. The
--- including script supplies `now_us`, and the waiter's `id` (nil if malformed) and `ticket`.
+-- overdue.lua: recognises the waiter of a vanished host, whose subscription may still stand.
 
--- The id is cut as text, because it has more digits than a Lua number keeps.
-local is_overdue = id and #id > 14 and now_us - ticket > (string.sub(id, 1, -15) + 1) * 1000000
+-- Whether the block time in `id` ended over a second ago. A live waiter would have left the queue.
+local function is_overdue(id, waited_us)
+  -- The id is cut as text, because it has more digits than a Lua number keeps.
+  return #id > 14 and waited_us > (string.sub(id, 1, -15) + 1) * 1000000
+end

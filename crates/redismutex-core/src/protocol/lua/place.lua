@@ -1,5 +1,7 @@
--- place.lua: local functions that find the queue position of `me`, the caller's queue entry, which
--- the including script supplies. The position decides how long the waiter sleeps.
+-- place.lua: the position of the caller's queue entry `me`, which decides how long it sleeps.
+
+--#include keys.lua
+--#include channel_of.lua
 
 -- How many waiters at the head of the queue may be watching for the end of the holder's lease.
 local WATCHERS_AMONG, LAST_WATCHER = 10, '9'
@@ -7,15 +9,15 @@ local WATCHERS_AMONG, LAST_WATCHER = 10, '9'
 -- Removes the waiters of dead processes from the head of the queue, and returns the rank of `me`.
 -- Nothing else removes them while the lock is held, and live waiters would wrongly rely on them to
 -- notice the holder's death.
-local function bury_dead()
-  local alive, deserted = { [channel_of(me) or ''] = true }, nil
+local function bury_dead(me)
+  --#include listener.lua
+  local known = { [channel_of(me) or ''] = true }
   for _ = 1, 10 do
     local found = false
     for _, waiter in ipairs(call('ZRANGE', queue, '0', LAST_WATCHER)) do
       local channel = channel_of(waiter)
-      if channel and not alive[channel] and string.sub(channel, 1, 1) ~= '-' then
-        --#include listener.lua
-        if is_deserted then found = call('ZREM', queue, waiter) else alive[channel] = true end
+      if channel and string.sub(channel, 1, 1) ~= '-' and not has_listener(channel, known) then
+        found = call('ZREM', queue, waiter)
       end
     end
     if not found then break end
@@ -26,7 +28,7 @@ end
 -- Returns how many other processes are ahead of `me`, and so wake earlier when the holder's lease
 -- ends. Processes are counted because all waiters of a process die together. Returns `rank` instead
 -- if a waiter of the same process is ahead, or if four or more other processes are.
-local function place_of(rank)
+local function place_of(me, rank)
   if rank < 2 then return rank end
   local mine, known, others = channel_of(me), {}, 0
   for _, waiter in ipairs(call('ZRANGE', queue, '0', LAST_WATCHER)) do

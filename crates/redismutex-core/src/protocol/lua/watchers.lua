@@ -1,20 +1,24 @@
 -- watchers.lua: finds the waiters that wake at the end of the holder's lease: the first of each of
--- two processes, because the waiters of a process die together. Needs waiters.lua.
+-- two processes, because the waiters of a process die together.
 --
 -- One process may have thousands of waiters at the head, so the search leaves a bookmark in `seen`:
 -- all entries with a ticket below the score of "~bookmark" belong to one process. Removing entries
--- keeps that true, and a waiter that queues with an old ticket lowers the score (bookmark.lua).
--- Scripts of 2.1 do not, but they then set the queue's TTL to 120 s. So the search sets a longer
--- TTL, and the bookmark counts only while the TTL is above 120 s.
+-- keeps that true, and a waiter that queues with an old ticket lowers the score (requeue.lua).
+-- Scripts of 2.1 do not, but they then set the queue's usual TTL. So the search doubles the TTL,
+-- and the bookmark counts only while it is longer than usual.
+
+--#include keys.lua
+--#include channel_of.lua
+--#include publish.lua
 
 -- Returns the first entry, the first entry of another process, and the rank of that. It stops at
 -- the first entry if its channel is `led`, and after about `most` entries that were not known.
 local function watchers(led, most)
   local PAGE, LONGEST_PAGE = 10, 500
-  local page = pcall('ZRANGE', queue, '0', '9')
+  local page = try('ZRANGE', queue, '0', '9')
   -- ZRANGE fails in a migrating slot if the queue was just emptied: its key counts as moved.
   if page.err then return end
-  if #page < 2 then pcall('ZREM', seen, '~bookmark') end
+  if #page < 2 then try('ZREM', seen, '~bookmark') end
   local first, leader
   for at, waiter in ipairs(page) do
     local channel = channel_of(waiter)
@@ -27,7 +31,7 @@ local function watchers(led, most)
   if #page < PAGE or not first then return first end
 
   local from = PAGE
-  local bookmark = call('PTTL', queue) > 120000 and pcall('ZSCORE', seen, '~bookmark')
+  local bookmark = call('PTTL', queue) > tonumber(QUEUE_KEPT_MS) and try('ZSCORE', seen, '~bookmark')
   if type(bookmark) == 'string' then
     local unknown = call('ZRANGE', queue, bookmark, '+inf', 'BYSCORE', 'LIMIT', '0', '1')[1]
     if not unknown then return first end
@@ -50,9 +54,22 @@ local function watchers(led, most)
   until second or #page < asked or from >= limit
   -- A short search is cheaper than the bookmark.
   if last and from > 2 * PAGE
-    and type(pcall('ZADD', seen, call('ZSCORE', queue, last), '~bookmark')) == 'number' then
-    call('PEXPIRE', seen, '120000')
-    call('PEXPIRE', queue, '240000')
+    and type(try('ZADD', seen, call('ZSCORE', queue, last), '~bookmark')) == 'number' then
+    call('PEXPIRE', seen, QUEUE_KEPT_MS)
+    call('PEXPIRE', queue, string.format('%.0f', 2 * QUEUE_KEPT_MS))
   end
   return first, second, from
+end
+
+-- Tells the watchers that the holder's lease ends in `left` ms, so that they wake then. `led` is
+-- the channel of the process that was first before, and is passed only if the lease ends no earlier
+-- than before. If that process is still first, the second needs no message.
+local function hint_first(left, led)
+  -- The search is limited, so that it does not block the server. The next one goes on from there.
+  local first, second = watchers(led, 10000)
+  left = string.format('%.0f', left)
+  for _, waiter in ipairs({ first, second }) do
+    local _, _, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
+    if string.sub(channel, 1, 1) ~= '-' then publish(channel, left, id, length, string.sub(named, 1, length)) end
+  end
 end

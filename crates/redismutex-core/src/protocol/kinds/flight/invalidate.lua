@@ -6,10 +6,12 @@
 
 --#include keys.lua
 --#include role.lua
-local result, holder = KEYS[5], pcall('GET', lock)
+local _, refusal = read_replication()
+if refusal then return refusal end
+local result, holder = KEYS[5], try('GET', lock)
 
 -- DEL is the first write, so that a server at maxmemory accepts the SET too.
-local deleted = pcall('DEL', result)
+local deleted = try('DEL', result)
 if type(deleted) == 'table' then return deleted end
 if type(holder) == 'string' and string.find(holder, '^~flight:') then
   call('SET', result, '!' .. holder, 'PX', ARGV[1])

@@ -1,16 +1,17 @@
--- newest.lua: if `waiter`, the head of the queue, wants a result, sets `waiter` and `ticket` to the
--- one with the newest caller among the consecutive waiters that want it. That caller has the most
--- time left to compute. The including script declares `flights`, which keeps the others in case
--- this one is dead.
+-- newest.lua: chooses which of the waiters for a result computes it. The one with the newest caller
+-- has the most time left.
 --
 -- A subscribed waiter may stand for several callers, and its score in `seen` is the time at which
 -- the newest began. For any other waiter the ticket counts.
 
-if waiter and string.find(waiter, '$QUEUE_ENTRY~flight:') then
-  if not (flights and flights[1]) then
+--#include keys.lua
+
+-- Returns that entry and its ticket, among the consecutive such waiters at the head of the queue.
+-- The list `flights` keeps the others, in case this one is dead.
+local function newest_flight(flights)
+  if not flights[1] then
     -- The search is limited, so that it does not block the server.
     local SEARCHED, PAGE = 2000, 100
-    flights = {}
     for from = 0, SEARCHED - PAGE, PAGE do
       local page = call('ZRANGE', queue, string.format('%.0f', from), string.format('%.0f', from + PAGE - 1), 'WITHSCORES')
       for at = 1, #page, 2 do
@@ -24,6 +25,6 @@ if waiter and string.find(waiter, '$QUEUE_ENTRY~flight:') then
     table.sort(flights, function(one, other) return one[3] < other[3] end)
   end
   local newest = table.remove(flights)
-  waiter, ticket = newest[1], newest[2]
-  if newest[4] then call('ZREM', seen, waiter) end
+  if newest[4] then call('ZREM', seen, newest[1]) end
+  return newest[1], newest[2]
 end

@@ -25,14 +25,16 @@
 local token, expiry, owner, kept = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local me, window, ticket = ARGV[5], ARGV[6] or '0', ARGV[7] or '0'
 
+local now_us, failure = read_clock()
+if failure then return failure end
 local found = call('EXISTS', lock, queue)
-local holder = found > 0 and pcall('GET', lock)
+local holder = found > 0 and try('GET', lock)
 if holder and type(holder) == 'table' then return holder end
-local has_queue, has_queued = found > (holder and 1 or 0), ticket ~= '0'
+local queue_exists, is_repeat = found > (holder and 1 or 0), ticket ~= '0'
 
-local first_ticket = ARGV[9] and has_queue and pcall('ZSCORE', queue, ARGV[9])
-if type(first_ticket) == 'string' then
-  local added = pcall('ZADD', queue, 'NX', first_ticket, me)
+local first_ticket = ARGV[9] and queue_exists and try('ZSCORE', queue, ARGV[9])
+if first_ticket and type(first_ticket) == 'string' then
+  local added = try('ZADD', queue, 'NX', first_ticket, me)
   if type(added) == 'table' then return added end
   call('ZREM', queue, ARGV[9])
 end
@@ -41,17 +43,25 @@ end
 local is_grant, pause_left = not holder or holder == token, nil
 if is_grant then
   --#include gate.lua
+  pause_left, failure = read_pause(now_us)
+  if failure then return failure end
 end
 if is_grant and not pause_left then
-  if not (holder or has_queue or has_queued) then
-    local taken = pcall('SET', lock, token, 'PX', expiry)
-    if taken.err then return taken end
-    local record = now_us .. owner
-    --#include fence.lua
-    return fence
+  --#include fence.lua
+  if not (holder or queue_exists or is_repeat) then
+    local taken = try('SET', lock, token, 'PX', expiry)
+    return taken.err and taken or next_fence(grant, now_us, now_us .. owner, kept)
   end
   --#include take_over.lua
+  local caller = { token = token, expiry = expiry, owner = owner, kept = kept, entry = me }
+  if holder then return confirm_grant(caller, now_us) end
+  local reply, successor = grant_in_order(caller, is_repeat, now_us)
+  if reply then return reply end
+  -- The hand-off may have emptied the queue, which then needs its TTL again.
+  holder, queue_exists = successor, false
 end
 
-local holder_left = nil
 --#include enqueue.lua
+if not is_repeat then return begin_waiting(me, window, queue_exists, pause_left, now_us) end
+--#include keep_waiting.lua
+return keep_waiting(me, window, ticket, holder, call('PTTL', lock), pause_left, now_us)

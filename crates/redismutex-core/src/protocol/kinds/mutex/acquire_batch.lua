@@ -12,19 +12,25 @@
 -- returns {fence, position, reply, position, reply, ...}  each listed position (from 1) has its own
 --         reply of acquire.lua; all other locks are granted with `fence`
 
-local keys, call, pcall, sub = KEYS, redis.call, redis.pcall, string.sub
+--#include calls.lua
+--#include clock.lua
+--#include fence.lua
+local keys, sub = KEYS, string.sub
 local tokens, length, expiry, kept, label = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[4], ARGV[5]
 local count = #tokens / length
---#include clock.lua
 
+local now_us, failure = read_clock()
+if failure then return failure end
 local era_key = keys[4 * count + 1]
 if era_key then
   --#include era.lua
+  local left, _, _, refusal = server_pause(era_key, now_us)
+  if refusal then return refusal end
   if left ~= 0 then return redis.error_reply('SETTLING ask for each lock by itself') end
 end
 
 local function acquire(KEYS, ARGV)
-  --#include acquire.lua
+  --#script acquire.lua
 end
 
 local unpack = table.unpack or unpack
@@ -35,9 +41,7 @@ for at = 1, count do
   local reply
   if not (has_queues and call('EXISTS', keys[count + at]) == 1)
     and call('SET', keys[at], token, 'NX', 'PX', expiry) then
-    local record = head .. token .. label
-    --#include fence.lua
-    reply = fence
+    reply = next_fence(grant, now_us, head .. token .. label, kept)
   else
     local owner = ' ' .. ARGV[2] .. ' ' .. token .. label
     reply = acquire({ keys[at], keys[count + at], keys[2 * count + at], grant },

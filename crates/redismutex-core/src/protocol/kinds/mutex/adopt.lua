@@ -14,29 +14,30 @@
 
 --#include keys.lua
 --#include clock.lua
-local record, kept = now_us .. ARGV[3], ARGV[4]
+--#include touch.lua
 
--- Write first, so that a replica refuses instead of answering from stale data.
-local written = pcall('PEXPIRE', grant, kept)
-if type(written) == 'table' then return written end
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
+local now_us, failure = read_clock()
+if failure then return failure end
+local holder = try('GET', lock)
 local is_given = holder == ARGV[5] or holder == ARGV[1]
+failure = touch_record(grant, ARGV[4], is_given) or type(holder) == 'table' and holder
+if failure then return failure end
 if not is_given then return '-' .. now_us end
 
--- During a failover pause the giver may not be the holder: the server may have lost a later grant.
-local pause_left = nil
 --#include gate.lua
+-- During a failover pause the giver may not be the holder: the server may have lost a later grant.
+local pause_left, refusal = read_pause(now_us)
+if refusal then return refusal end
 if pause_left then return { now_us, 0, 0, 0, pause_left } end
 
 local before, expiry = call('PTTL', lock), ARGV[2]
 -- If this is a repeated request that arrives after an extension, keep the longer lease.
 if holder == ARGV[1] and before > tonumber(expiry) then expiry = string.format('%.0f', before) end
-local set = pcall('SET', lock, ARGV[1], 'PX', expiry)
+local set = try('SET', lock, ARGV[1], 'PX', expiry)
 if set.err then return set end
--- A new fence lets a store distinguish the giver's late writes from those of the new holder.
 --#include fence.lua
---#include waiters.lua
---#include hint_first.lua
+--#include watchers.lua
+-- A new fence lets a store distinguish the giver's late writes from those of the new holder.
+local fence = next_fence(grant, now_us, now_us .. ARGV[3], ARGV[4])
 if before < 0 or before > tonumber(expiry) then hint_first(expiry) end
 return fence

@@ -8,22 +8,22 @@
 -- returns 1 it lasts for expiry, 0 not ours, or the end of a lease that was not shortened
 
 --#include keys.lua
-
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
--- Write first, so that a replica refuses instead of answering from stale data.
-local written = pcall('PEXPIRE', grant, ARGV[3])
-if type(written) == 'table' then return written end
 --#include role.lua
+--#include stale_cut.lua
+--#include touch.lua
+
+local holder = try('GET', lock)
+if type(holder) == 'table' then return holder end
+local failure = touch_record(grant, ARGV[3], holder == ARGV[1]) or select(2, read_replication())
+if failure then return failure end
 if holder ~= ARGV[1] then return 0 end
 local before = call('PTTL', lock)
-local left, expiry, seen_end = before, ARGV[2], ARGV[4]
---#include stale_cut.lua
+local lease_end = unseen_end(ARGV[4], before, ARGV[2])
+if lease_end then return lease_end end
 call('PEXPIRE', lock, ARGV[2])
 if before >= 0 and before <= tonumber(ARGV[2]) then return 1 end
 
+--#include watchers.lua
 -- The lease now ends earlier than the waiters expect.
---#include waiters.lua
---#include hint_first.lua
 hint_first(ARGV[2])
 return 1

@@ -8,13 +8,15 @@
 --          the holders of a group (see list_holders.lua) or nil}
 
 --#include clock.lua
+local now_us, failure = read_clock()
+if failure then return failure end
 local last, holder, holders = tonumber(ARGV[1]) - 1, redis.call('GET', KEYS[1]), false
 if holder and string.sub(holder, 1, 7) == '~group:' then
   --#include list_holders.lua
-  holders = list_holders(last >= 0 and 100 or 0)
+  holders = list_holders(last >= 0 and 100 or 0, now_us)
 end
 return {
-  time[1] * 1000000 + time[2],
+  tonumber(now_us),
   holder,
   redis.call('PTTL', KEYS[1]),
   redis.call('GET', KEYS[4]),

@@ -12,14 +12,16 @@
 -- Redis 6 needs this to write after it has read the clock; newer servers do it anyway.
 if redis.replicate_commands then redis.replicate_commands() end
 local lock, verb, token, expiry, giver = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-local call, pcall = redis.call, redis.pcall
-
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
-local time = pcall('TIME')
-local now_us = time[1] and string.format('%.0f', time[1] * 1000000 + time[2])
-if verb == 'inspect' then return { now_us or 0, holder, call('PTTL', lock), false, 0, {} } end
+--#include calls.lua
+--#include clock.lua
 --#include role.lua
+
+local holder = try('GET', lock)
+if type(holder) == 'table' then return holder end
+local now_us = read_clock()
+if verb == 'inspect' then return { now_us or 0, holder, call('PTTL', lock), false, 0, {} } end
+local _, refusal = read_replication()
+if refusal then return refusal end
 -- Every success follows a write, so that a replica refuses instead of answering from stale data.
 if holder == token and verb ~= 'extend' then
   -- Only `extend` may shorten the lease.
@@ -28,11 +30,10 @@ end
 if verb == 'acquire' or verb == 'adopt' then
   local is_free = not holder and verb == 'acquire' or verb == 'adopt' and holder == giver
   if not is_free and holder ~= token then return { now_us or 0, call('PTTL', lock), 0, 1 } end
-  local set = pcall('SET', lock, token, 'PX', expiry)
+  local set = try('SET', lock, token, 'PX', expiry)
   return set.err and set or now_us or 'OK'
 end
 if holder ~= token then return 0 end
-if verb == 'release' then return pcall('DEL', lock) end
-local left, seen_end = call('PTTL', lock), tonumber(giver)
+if verb == 'release' then return try('DEL', lock) end
 --#include stale_cut.lua
-return pcall('PEXPIRE', lock, expiry)
+return unseen_end(tonumber(giver), call('PTTL', lock), expiry) or try('PEXPIRE', lock, expiry)

@@ -11,21 +11,25 @@
 -- returns 1 it was ours and is released, 0 it was not ours (only the queue entry was removed)
 
 --#include keys.lua
-local me = ARGV[2] ~= '-' and ARGV[2]
+local me, kept = ARGV[2] ~= '-' and ARGV[2], ARGV[3]
 
-local holder = pcall('GET', lock)
+local holder = try('GET', lock)
 local is_ours = holder == ARGV[1]
-local waiting = is_ours and not me and pcall('ZCARD', queue)
+local waiting = is_ours and not me and try('ZCARD', queue)
 -- If nobody waits, nothing is handed off, so the failover check below is not needed.
 if waiting == 0 then
-  if ARGV[3] then pcall('PEXPIRE', grant, ARGV[3]) end
+  if kept then try('PEXPIRE', grant, kept) end
   return call('DEL', lock)
 end
-local not_ours = not is_ours and type(holder) == 'table' and holder or 0
 
-local pause_left, rank = nil, false
 --#include clock.lua
 --#include gate.lua
+local now_us, failure = read_clock()
+if failure then return failure end
+local pause_left, refusal = read_pause(now_us)
+if refusal then return refusal end
+
+local rank
 if me and me ~= '' then
   rank = call('ZRANK', queue, me)
   call('ZREM', queue, me)
@@ -37,67 +41,56 @@ if me and me ~= '' then
 end
 
 if is_ours and not pause_left then
-  -- After this long in the queue, a waiter has read the holder's TTL and sleeps until it ends.
-  local SLOW_US = 250000
+  --#include hand_to.lua
   -- If `queue` holds another type, `head` is an error, which counts as an empty queue.
-  local head = pcall('ZPOPMIN', queue)
-  local was_first, deserted, flights = true, nil, nil
+  local head, was_first, known, flights = try('ZPOPMIN', queue), true, {}, nil
   while head[1] do
-    local waiter, ticket = head[1], head[2]
-    -- `known` is the rest of the old lease, if the waiters behind may be sleeping until it ends.
-    local known = waiting ~= 1 and now_us - ticket > SLOW_US and call('PTTL', lock)
+    local waiter, waited_us = head[1], now_us - head[2]
+    -- The rest of the old lease, if the waiters behind may be sleeping until it ends.
+    local expected = waiting ~= 1 and waited_us > SLOW_US and call('PTTL', lock)
     -- The plain search comes first, because the pattern backtracks on the entry of a mutex.
     if waiting ~= 1 and string.find(waiter, '~flight:', 1, true)
-      and string.find(waiter, '$QUEUE_ENTRY~flight:') and type(pcall('ZCARD', queue)) == 'number' then
-      call('ZADD', queue, ticket, waiter)
+      and string.find(waiter, '$QUEUE_ENTRY~flight:') and type(try('ZCARD', queue)) == 'number' then
       --#include newest.lua
-      call('ZREM', queue, waiter)
-      was_first = was_first and waiter == head[1]
+      call('ZADD', queue, head[2], waiter)
+      flights = flights or {}
+      local newest, ticket = newest_flight(flights)
+      call('ZREM', queue, newest)
+      was_first, waiter, waited_us = was_first and newest == waiter, newest, now_us - ticket
     end
-    --#include hand_to.lua
-    if handed then
-      if not known then return 1 end
-      --#include waiters.lua
-      --#include hint_first.lua
+    local successor, channel = hand_to(waiter, waited_us, now_us, known)
+    if successor and expected then
+      --#include watchers.lua
       local lasts = call('PTTL', lock)
-      hint_first(lasts, was_first and lasts >= known and channel)
-      return 1
+      hint_first(lasts, was_first and lasts >= expected and channel)
     end
+    if successor then return 1 end
     -- This waiter is dead, so try the next. If that one gets the lock, both waiters that watched
     -- the lease may be gone, so `was_first` is cleared and hint_first notifies two processes.
-    head, was_first = pcall('ZPOPMIN', queue), false
+    head, was_first = try('ZPOPMIN', queue), false
   end
-  if ARGV[3] then pcall('PEXPIRE', grant, ARGV[3]) end
+  if kept then try('PEXPIRE', grant, kept) end
   return call('DEL', lock)
 end
 
---#include waiters.lua
---#include hint_first.lua
+--#include watchers.lua
 if pause_left then
   -- In the failover pause there is no hand-off, because the server may have forgotten a grant.
   if is_ours then
     call('DEL', lock)
+    --#include last_grant.lua
     -- Remove the token from the grant record, so that a restore still in flight is refused.
-    local last = pcall('GET', grant)
-    local fence, _, start = string.match(type(last) == 'string' and last or '', '$GRANT_RECORD()')
-    if fence and string.sub(last, start, start + #holder - 1) == holder then
-      call('SET', grant, fence .. ' 0 ', 'PX', '$FENCE_RETENTION_MS')
-    end
+    local fence, granted = last_grant()
+    if granted == holder then call('SET', grant, fence .. ' 0 ', 'PX', '$FENCE_RETENTION_MS') end
   end
   -- The first waiters ask at once: they may not wait for the pause, or a proof may have ended it.
   if is_ours or rank == 0 then hint_first(1) end
-  return is_ours and 1 or not_ours
+elseif rank == 0 then
+  -- The waiter that left was a watcher, so a message passes that job to the next.
+  hint_first(0, channel_of(me))
+elseif rank then
+  local first, second, second_rank = watchers(channel_of(me), math.min(rank, 10000))
+  local was_second = first and channel_of(first) ~= channel_of(me) and (not second or second_rank >= rank)
+  if was_second then hint_first(0) end
 end
-
--- Returns whether `me` was to wake at the end of the holder's lease, in case the holder died. That
--- is the job of the first waiter of each of the first two processes in the queue.
-local function has_watched()
-  if rank == 0 then return true end
-  local mine = channel_of(me)
-  local first, second, second_rank = watchers(mine, math.min(rank, 10000))
-  return first and channel_of(first) ~= mine and (not second or second_rank >= rank)
-end
-
--- If the waiter that left had that job, a message passes the job to the next waiter.
-if rank and has_watched() then hint_first(0, rank == 0 and channel_of(me)) end
-return not_ours
+return is_ours and 1 or type(holder) == 'table' and holder or 0

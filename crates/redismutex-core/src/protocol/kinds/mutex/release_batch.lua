@@ -9,23 +9,24 @@
 -- returns {1, position, reply, position, reply, ...}  each listed position (from 1) has its own
 --         reply of release.lua, or nil if that failed; all other locks are released
 
-local keys, call, sub, unpack = KEYS, redis.call, string.sub, table.unpack or unpack
+--#include calls.lua
+--#include holders.lua
+local keys, sub, unpack = KEYS, string.sub, table.unpack or unpack
 local tokens, length, kept = ARGV[1], tonumber(ARGV[2]), ARGV[3]
 local count = #tokens / length
 
 local function release(KEYS, ARGV)
-  --#include release.lua
+  --#script release.lua
 end
 
 -- A lock for which nobody waits needs no hand-off, and so no failover check.
 local has_queues = call('EXISTS', unpack(keys, count + 1, 2 * count)) > 0
---#include holders.lua
-local free, others = {}, {}
+local holders, free, others = read_holders(count), {}, {}
 for at = 1, count do
   if holders[at] == sub(tokens, (at - 1) * length + 1, at * length)
     and not (has_queues and call('EXISTS', keys[count + at]) == 1) then
     free[#free + 1] = keys[at]
-    if kept then redis.pcall('PEXPIRE', sub(keys[count + at], 1, -#'queue' - 1) .. 'grant', kept) end
+    if kept then try('PEXPIRE', sub(keys[count + at], 1, -#'queue' - 1) .. 'grant', kept) end
   else
     others[#others + 1] = at
   end

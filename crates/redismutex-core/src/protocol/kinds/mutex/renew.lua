@@ -8,14 +8,15 @@
 -- ARGV[3] kept    ms for which the grant record is kept
 -- returns 1 it lasts for expiry at least, 0 not ours
 
--- Write first, so that a replica refuses instead of answering from stale data.
-local kept = redis.pcall('PEXPIRE', KEYS[2], ARGV[3])
-if type(kept) == 'table' then return kept end
 --#include role.lua
-local holder = redis.pcall('GET', KEYS[1])
+--#include touch.lua
+
+local holder = try('GET', KEYS[1])
+local failure = touch_record(KEYS[2], ARGV[3], holder == ARGV[1]) or select(2, read_replication())
+if failure then return failure end
 if type(holder) == 'table' then return holder end
 if holder ~= ARGV[1] then return 0 end
 -- Always write, so that replicas that acknowledge the renewal also have the lock.
-local lasts = math.max(redis.call('PTTL', KEYS[1]), tonumber(ARGV[2]))
-redis.call('PEXPIRE', KEYS[1], string.format('%.0f', lasts))
+local lasts = math.max(call('PTTL', KEYS[1]), tonumber(ARGV[2]))
+call('PEXPIRE', KEYS[1], string.format('%.0f', lasts))
 return 1

@@ -9,19 +9,24 @@
 -- returns {1, position, 0, position, 0, ...}  each listed position (from 1) is not ours; all other
 --         locks last for expiry at least
 
-local keys, call, sub, unpack = KEYS, redis.call, string.sub, table.unpack or unpack
+--#include holders.lua
+--#include role.lua
+--#include touch.lua
+local keys, sub = KEYS, string.sub
 local tokens, length, expiry, kept = ARGV[1], tonumber(ARGV[2]), ARGV[3], ARGV[4]
 local count, shortest = #tokens / length, tonumber(expiry)
 
-for at = 1, count do call('PEXPIRE', keys[count + at], kept) end
---#include role.lua
---#include holders.lua
-local replies = { 1 }
+local _, failure = read_replication()
+if failure then return failure end
+local holders, replies = read_holders(count), { 1 }
 for at = 1, count do
   if holders[at] == sub(tokens, (at - 1) * length + 1, at * length) then
+    call('PEXPIRE', keys[count + at], kept)
     local left = call('PTTL', keys[at])
     call('PEXPIRE', keys[at], left > shortest and string.format('%.0f', left) or expiry)
   else
+    failure = touch_record(keys[count + at], kept, false)
+    if failure then return failure end
     replies[#replies + 1] = at
     replies[#replies + 1] = 0
   end

@@ -24,7 +24,11 @@ if redis.replicate_commands then redis.replicate_commands() end
 local call, token, due = redis.call, ARGV[1], ARGV[2]
 --#include clock.lua
 --#include role.lua
-local now = time[1] * 1000 + math.floor(time[2] / 1000)
+local now_us, failure = read_clock()
+if failure then return failure end
+local _, refusal = read_replication()
+if refusal then return refusal end
+local now = tonumber(string.sub(now_us, 1, -4))
 local holder, record = call('GET', KEYS[1]), call('GET', KEYS[2])
 
 local last, finished, tries, code, length, start =

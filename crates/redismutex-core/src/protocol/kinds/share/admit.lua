@@ -1,55 +1,35 @@
--- admit.lua: defines `admit`, which grants the lock to the first waiters, in order, until one does
--- not fit. Needs group.lua.
+-- admit.lua: grants a shared lock to the first waiters, in order, until one does not fit.
+
+--#include group.lua
+--#include live_waiter.lua
 
 -- Returns true if nobody is left ahead of the queue entry `caller`.
-local function admit(caller)
+local function admit(group, caller)
   -- One script admits at most this many, so that it does not block the server.
   local MOST = 128
-  -- A waiter that has queued for longer than this knows its position, and sleeps accordingly.
-  local SLOW_US = 250000
-  local admitted, listening, deserted = 0, {}, nil
+  local admitted, known = 0, {}
   while admitted < MOST do
     local head = call('ZRANGE', queue, '0', '0', 'WITHSCORES')
-    local waiter, ticket = head[1], head[2]
+    local waiter = head[1]
     if not waiter or waiter == caller then return true end
-    local lease, kept, length, channel, id, named = string.match(waiter, '$QUEUE_ENTRY(.*)')
-    local token = channel and string.sub(named, 1, tonumber(length))
-    local wanted_retention = channel and kept - lease
-    local window, is_alive = channel and string.match(channel, '^-(%d+)'), listening[channel or '']
-    --#include overdue.lua
-    if window then
-      -- A polling waiter gets no message. Its share is reserved until its next poll is overdue.
-      local left = (call('ZSCORE', seen, waiter) or 0) - now
-      is_alive, lease = left > 0, text(math.min(left, tonumber(window)))
-    elseif is_overdue then
-      -- If the waiter is alive after all, this hint makes it ask again.
-      is_alive = false
-      publish(channel, id .. ' 0 0 0 ' .. length .. ' ' .. token .. lock)
-    elseif channel and not is_alive then
-      --#include listener.lua
-      is_alive = not is_deserted
-      listening[channel] = is_alive
-    end
+    local waited_us = group.now_us - head[2]
+    local token, lease, kept, length, channel, id, named = live_waiter(waiter, waited_us, group.now_us, known)
     -- A dead waiter is removed even if it does not fit, or it would block everyone behind it.
-    if is_alive and not fits(token) then return false end
+    if token and not fits(group, token) then return false end
     call('ZREM', queue, waiter)
-    if is_alive then
-      local fence, is_share = give(token, string.sub(named, length + 1), lease), string.find(token, SHARE)
-      admitted, retention = admitted + 1, wanted_retention
-      if now_us - ticket > SLOW_US then
-        led = not needs_hint and stored_end and now + lease >= stored_end and channel or nil
-        needs_hint = true
+    if token then
+      local fence, is_share = give(group, token, string.sub(named, length + 1), lease), string.find(token, SHARE)
+      admitted, group.retention = admitted + 1, kept - lease
+      if waited_us > SLOW_US then
+        local is_no_shorter = group.stored_end and group.now + lease >= group.stored_end
+        group.needs_hint, group.led = true, not group.needs_hint and is_no_shorter and channel or nil
       end
-      if not window then
+      if id then
         -- Without the "s", a share asks again, and that request admits the waiters behind it.
         local mark = is_share and admitted < MOST and 's' or ''
-        messages[#messages + 1] = channel
-        messages[#messages + 1] = mark .. id .. ' ' .. now_us .. ' ' .. fence .. ' ' .. lease .. ' '
-          .. length .. ' ' .. token .. lock
+        group.messages[#group.messages + 1] = { channel, lease, mark .. id, length, token, group.now_us, fence }
       end
       if not is_share then return false end
-    elseif window then
-      call('ZREM', seen, waiter)
     end
   end
   return false

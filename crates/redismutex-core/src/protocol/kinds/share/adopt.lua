@@ -6,29 +6,30 @@
 --         same weight and limit
 -- returns what that script returns
 
---#include keys.lua
+--#include admit.lua
 --#include clock.lua
+--#include gate.lua
+--#include touch.lua
 local token, giver = ARGV[1], ARGV[5]
 
--- Write first, so that a replica refuses instead of answering from stale data.
-local written = pcall('PEXPIRE', grant, ARGV[4])
-if type(written) == 'table' then return written end
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
-local has_queue, pause_left = call('EXISTS', queue) == 1, nil
---#include gate.lua
+local now_us, failure = read_clock()
+if failure then return failure end
+local holder = try('GET', lock)
+failure = touch_record(grant, ARGV[4], false) or type(holder) == 'table' and holder
+if failure then return failure end
+local queue_exists = call('EXISTS', queue) == 1
+local pause_left, refusal = read_pause(now_us)
+if refusal then return refusal end
 if pause_left then return { now_us, 0, 0, 0, pause_left } end
 
---#include group.lua
-local fence = '-' .. now_us
-if holds(giver) or holds(token) then
-  if holder == giver then holder = false end
+local group, fence = load_group(holder, now_us), '-' .. now_us
+if holds(group, giver) or holds(group, token) then
+  if group.holder == giver then group.holder = false end
   -- The new token enters first, so that the group is never empty.
-  fence = give(token, string.sub(string.match(ARGV[3], '^ %d+ (.*)'), #token + 1), ARGV[2])
-  if giver ~= token then leave(giver) end
-  --#include admit.lua
-  admit()
-  needs_hint, led = true, nil
+  fence = give(group, token, label_of(ARGV[3], token), ARGV[2])
+  if giver ~= token then leave(group, giver) end
+  admit(group)
+  group.needs_hint, group.led = true, nil
 end
-save()
+save(group, queue_exists)
 return fence

@@ -1,6 +1,5 @@
--- group.lua: the holders of a shared lock. Loads them, drops the expired ones, and defines the
--- functions that change them. The including script supplies `holder`, the value of the lock key,
--- and must call `save` before it returns.
+-- group.lua: the holders of a shared lock. A script calls `load_group`, changes the group with the
+-- functions here, and must call `save` before it returns.
 --
 -- A share's owner token is "~share:<weight>:<limit>:<unique>". A sole share is stored like a mutex.
 -- From the second share on, the lock key holds "~group:<time>" and expires with the longest lease.
@@ -10,222 +9,220 @@
 --         limit: limit -> the sum of those holders' weights, negated. It counts only while the lock
 --         key names a group
 -- labels  hash: token -> "<fence> <label>", for holders with a label
+--
+-- A group is a table:
+--   holder, is_open          the value of the lock key, and whether that names a group
+--   now_us, now              the server's time, as text in us and as a number in ms
+--   weights, stored_weights  the sum of weights for each limit: now, and as `shares` has it
+--   ends, stored_end         when the longest lease ends: now (nil: to be read again), and as the
+--                            lock key has it (nil: the key has to be written)
+--   fence, new_owner         the last fence, and the rest of the grant record if that is new
+--   retention                the ms by which the record of a new grant outlives the lease
+--   messages                 the arguments of each `publish` that `save` has to make
+--   needs_hint, led          whether the first waiters may sleep past the end of a lease, and the
+--                            argument for `hint_first`
+
+--#include keys.lua
+--#include last_grant.lua
+--#include publish.lua
 
 local shares, labels = KEYS[#KEYS - 1], KEYS[#KEYS]
 local SHARE, GROUP, GROUP_LABEL = '^~share:(%d+):(%d+):', '~group:', 'shares'
-local now_ms = string.sub(now_us, 1, -4)
-local now = tonumber(now_ms)
-
--- The sum of weights for each limit: as it is now, and as `shares` has it.
-local weights, stored_weights, is_group = {}, {}, false
--- When the group's longest lease ends: as it is now (nil: to be read again), and as the lock key
--- has it (nil: the key has to be written).
-local group_end, stored_end = nil, nil
--- The last fence, and the rest of the grant record if that has to be written.
-local last_fence, new_owner = nil, nil
--- Grants for `save` to publish, as pairs of channel and message.
-local messages = {}
--- Whether the first waiters may sleep past the end of a lease. `led` is passed to `hint_first`.
-local needs_hint, led = false, nil
 
 local function text(number) return string.format('%.0f', number) end
 
-local function count(token, sign)
+-- The label in `owner`, which is " <length of token> <token><label>".
+local function label_of(owner, token) return string.sub(string.match(owner, '^ %d+ (.*)'), #token + 1) end
+
+-- As `last_grant`, but a missing or malformed record has the fence 0.
+local function last_fence()
+  local fence, token, label = last_grant()
+  if not fence or #fence ~= 16 then return '0', '', '' end
+  return fence, token, label
+end
+
+local function count(group, token, sign)
   local weight, limit = string.match(token, SHARE)
-  local sum = (weights[limit] or 0) + sign * weight
-  weights[limit] = sum > 0 and sum or nil
+  local sum = (group.weights[limit] or 0) + sign * weight
+  group.weights[limit] = sum > 0 and sum or nil
 end
 
-local function close_if_empty()
-  if next(weights) then return end
+local function close_if_empty(group)
+  if next(group.weights) then return end
   call('DEL', lock, shares, labels)
-  holder, is_group, stored_weights = false, false, {}
+  group.holder, group.is_open, group.stored_weights = false, false, {}
 end
 
--- A group whose `shares` is missing (evicted) is no group here. Its lock key then counts as an
--- exclusive holder, so it admits nobody until it expires.
-local highest = holder and string.sub(holder, 1, #GROUP) == GROUP
-  and call('ZRANGE', shares, '-1', '-1', 'WITHSCORES')[2]
-if highest then
-  is_group, group_end = true, tonumber(highest)
-  stored_end = group_end
+-- Reads the holders, and drops the expired ones. `holder` is the value of the lock key.
+local function load_group(holder, now_us)
+  local now_ms = string.sub(now_us, 1, -4)
+  local group = { holder = holder, is_open = false, now_us = now_us, now = tonumber(now_ms), weights = {},
+    stored_weights = {}, retention = '$FENCE_RETENTION_MS', messages = {}, needs_hint = false }
+  -- A group whose `shares` is missing (evicted) is no group here. Its lock key then counts as an
+  -- exclusive holder, so it admits nobody until it expires.
+  local highest = holder and string.sub(holder, 1, #GROUP) == GROUP
+    and tonumber(call('ZRANGE', shares, '-1', '-1', 'WITHSCORES')[2] or '')
+  if not highest then return group end
+  group.is_open, group.ends, group.stored_end = true, highest, highest
   -- Scores can be too low after a slot has moved: share_only.lua has lengthened the lock key alone
   -- and marked it with "!", or this server's clock is ahead. Only the key's TTL is right then.
-  local key_end = now + call('PTTL', lock)
-  local is_marked, outlives_scores = string.sub(holder, -1) == '!', key_end > group_end + 1
+  local key_end = group.now + call('PTTL', lock)
+  local is_marked, outlives_scores = string.sub(holder, -1) == '!', key_end > highest + 1
   -- If this server's clock is behind, the key expires before the scores, and `save` lengthens it.
-  if key_end < group_end - 1 then stored_end = key_end end
+  if key_end < highest - 1 then group.stored_end = key_end end
   if is_marked or outlives_scores then
     for _, token in ipairs(call('ZRANGE', shares, '0', '+inf', 'BYSCORE')) do
       call('ZADD', shares, 'GT', text(key_end + 1), token)
     end
-    holder, group_end, stored_end = string.match(holder, '^[^!]*'), nil, nil
+    group.holder, group.ends, group.stored_end = string.match(holder, '^[^!]*'), nil, nil
   end
   -- The sums have negative scores, so they come before the expired holders.
   local rows = call('ZRANGE', shares, '-inf', '(' .. now_ms, 'BYSCORE', 'WITHSCORES')
   for at = 1, #rows, 2 do
     local member, score = rows[at], tonumber(rows[at + 1])
     if score < 0 then
-      weights[member], stored_weights[member] = -score, -score
+      group.weights[member], group.stored_weights[member] = -score, -score
     else
       call('ZREM', shares, member)
-      pcall('HDEL', labels, member)
-      count(member, -1)
+      try('HDEL', labels, member)
+      count(group, member, -1)
     end
   end
-  close_if_empty()
+  close_if_empty(group)
+  return group
 end
 
-local function holds(token)
-  return holder == token or (is_group and call('ZSCORE', shares, token) and true)
+local function holds(group, token)
+  return group.holder == token or (group.is_open and call('ZSCORE', shares, token) and true)
 end
 
 -- Whether `token` may join the holders: all weights together must stay within every limit.
-local function fits(token)
-  if not holder then return true end
+local function fits(group, token)
+  if not group.holder then return true end
   local weight, limit = string.match(token, SHARE)
   if not weight then return false end
   local used, least = tonumber(weight), tonumber(limit)
-  if not is_group then
-    local other_weight, other_limit = string.match(holder, SHARE)
+  if not group.is_open then
+    local other_weight, other_limit = string.match(group.holder, SHARE)
     return other_weight and used + other_weight <= math.min(least, tonumber(other_limit))
   end
-  for other_limit, sum in pairs(weights) do
+  for other_limit, sum in pairs(group.weights) do
     used, least = used + sum, math.min(least, tonumber(other_limit))
   end
   return used <= least
 end
 
--- Adds `token` to the group for `lease` ms, or lengthens its lease to that.
-local function enter(token, lease)
-  local ends = now + lease + 1
-  if call('ZADD', shares, 'GT', text(ends), token) == 1 then count(token, 1) end
-  group_end = group_end and math.max(group_end, ends)
-end
-
-local function set_label(token, fence, label)
-  if label ~= '' then pcall('HSET', labels, token, fence .. ' ' .. label) end
-end
-
--- Returns the fence, the token and the label in the grant record.
-local function last_grant()
-  local record = pcall('GET', grant)
-  local fence, length, named = string.match(type(record) == 'string' and record or '', '$GRANT_RECORD(.*)')
-  if not fence or #fence ~= 16 then return '0', '', '' end
-  return fence, string.sub(named, 1, tonumber(length)), string.sub(named, length + 1)
-end
-
--- Turns a free lock or a sole share into a group.
-local function open_group()
-  -- An earlier group's keys remain if its lock key has expired, or was released by force.
-  call('DEL', shares, labels)
-  local first, left = holder, call('PTTL', lock)
-  holder, is_group, group_end, stored_end = GROUP .. now_us, true, 0, nil
-  if not first then return end
-  enter(first, left < 0 and '$FENCE_RETENTION_MS' or left)
-  local fence, token, label = last_grant()
-  if token == first and not new_owner then set_label(first, fence, label) end
-  if new_owner then set_label(first, last_fence, string.sub(string.match(new_owner, '^ %d+ (.*)'), #first + 1)) end
-end
-
-local function lengthen(token, lease)
-  if is_group then
-    enter(token, lease)
+-- Lengthens the lease of `token` to `lease` ms. An open group gains `token` if it is new.
+local function lengthen(group, token, lease)
+  if group.is_open then
+    local ends = group.now + lease + 1
+    if call('ZADD', shares, 'GT', text(ends), token) == 1 then count(group, token, 1) end
+    group.ends = group.ends and math.max(group.ends, ends)
   elseif call('PTTL', lock) < tonumber(lease) then
     call('PEXPIRE', lock, lease)
   end
 end
 
 -- Makes the lease of the holder `token` end in `lease` ms, even if that shortens it.
-local function replace_lease(token, lease)
-  if is_group then
-    call('ZADD', shares, text(now + lease + 1), token)
+local function replace_lease(group, token, lease)
+  if group.is_open then
+    call('ZADD', shares, text(group.now + lease + 1), token)
   else
     call('PEXPIRE', lock, lease)
   end
-  group_end, needs_hint, led = nil, true, nil
+  group.ends, group.needs_hint, group.led = nil, true, nil
+end
+
+local function set_label(token, fence, label)
+  if label ~= '' then try('HSET', labels, token, fence .. ' ' .. label) end
+end
+
+-- Turns a free lock or a sole share into a group.
+local function open_group(group)
+  -- An earlier group's keys remain if its lock key has expired, or was released by force.
+  call('DEL', shares, labels)
+  local first, left = group.holder, call('PTTL', lock)
+  group.holder, group.is_open, group.ends, group.stored_end = GROUP .. group.now_us, true, 0, nil
+  if not first then return end
+  lengthen(group, first, left < 0 and '$FENCE_RETENTION_MS' or left)
+  if group.new_owner then return set_label(first, group.fence, label_of(group.new_owner, first)) end
+  local fence, token, label = last_fence()
+  if token == first then set_label(first, fence, label) end
 end
 
 -- The grant record must name the lock key's value, or a waiting mutex takes it for a foreign lock,
 -- and a valid mutex cannot restore its lock over a stale group.
-local function name_group() new_owner = ' ' .. #holder .. ' ' .. holder .. GROUP_LABEL end
+local function record(group, fence, label)
+  group.fence = fence
+  group.new_owner = ' ' .. #group.holder .. ' ' .. group.holder .. (group.is_open and GROUP_LABEL or label)
+end
 
 -- Grants `lease` ms to `token`, which holds the lock already or fits. Returns the fence.
-local function give(token, label, lease)
-  if not holder then
+local function give(group, token, label, lease)
+  if not group.holder then
     call('SET', lock, token, 'PX', lease)
-    holder = token
+    group.holder = token
   else
-    if holder ~= token and not is_group then open_group() end
-    lengthen(token, lease)
+    if group.holder ~= token and not group.is_open then open_group(group) end
+    lengthen(group, token, lease)
   end
   -- Fences stay text, because formatting a number costs almost as much as a command.
-  local last = last_fence or last_grant()
-  local fence = last < now_us and now_us or text(last + 1)
-  last_fence = fence
-  if is_group then
-    name_group()
-    set_label(token, fence, label)
-  else
-    new_owner = ' ' .. #token .. ' ' .. token .. label
-  end
-  return fence
+  local last = group.fence or last_fence()
+  record(group, last < group.now_us and group.now_us or text(last + 1), label)
+  if group.is_open then set_label(token, group.fence, label) end
+  return group.fence
 end
 
 -- Removes `token` from the holders. Returns whether it was one.
-local function leave(token)
-  if holder == token then
-    holder = false
+local function leave(group, token)
+  if group.holder == token then
+    group.holder = false
     return call('DEL', lock) == 1
   end
-  if not is_group or call('ZREM', shares, token) == 0 then return false end
-  pcall('HDEL', labels, token)
-  count(token, -1)
-  group_end = nil
-  close_if_empty()
+  if not group.is_open or call('ZREM', shares, token) == 0 then return false end
+  try('HDEL', labels, token)
+  count(group, token, -1)
+  group.ends = nil
+  close_if_empty(group)
   return true
 end
 
 -- The ms until the first lease ends, which is when a permit may become free without a release.
-local function first_lease_left()
-  local first = is_group
+local function first_lease_left(group)
+  local first = group.is_open
     and call('ZRANGE', shares, '0', '+inf', 'BYSCORE', 'LIMIT', '0', '1', 'WITHSCORES')[2]
-  return first and math.max(1, first - now) or call('PTTL', lock)
+  return first and math.max(1, first - group.now) or call('PTTL', lock)
 end
 
---#include waiters.lua
-
--- How long the record of a new grant outlives the lease. A script that grants sets this.
-local retention = '$FENCE_RETENTION_MS'
-
 -- Stores the changes. Grants are published last, so that a refused command leaves none unrecorded.
-local function save()
-  if is_group then
-    for limit, sum in pairs(weights) do
-      if stored_weights[limit] ~= sum then call('ZADD', shares, text(-sum), limit) end
+local function save(group, queue_exists)
+  local group_end, stored_end = group.ends, group.stored_end
+  if group.is_open then
+    for limit, sum in pairs(group.weights) do
+      if group.stored_weights[limit] ~= sum then call('ZADD', shares, text(-sum), limit) end
     end
-    for limit in pairs(stored_weights) do
-      if not weights[limit] then call('ZREM', shares, limit) end
+    for limit in pairs(group.stored_weights) do
+      if not group.weights[limit] then call('ZREM', shares, limit) end
     end
     group_end = group_end or tonumber(call('ZRANGE', shares, '-1', '-1', 'WITHSCORES')[2])
     if group_end ~= stored_end then
-      call('SET', lock, holder, 'PXAT', text(group_end))
-      local kept = text(group_end - now + '$FENCE_RETENTION_MS')
+      call('SET', lock, group.holder, 'PXAT', text(group_end))
+      local kept = text(group_end - group.now + '$FENCE_RETENTION_MS')
       call('PEXPIRE', shares, kept)
-      pcall('PEXPIRE', labels, kept)
+      try('PEXPIRE', labels, kept)
       -- A waiting mutex sleeps until the lock key expires, which is now earlier.
-      if stored_end and group_end < stored_end then needs_hint, led = true, nil end
-    elseif new_owner then
-      pcall('PEXPIRE', labels, text(group_end - now + '$FENCE_RETENTION_MS'))
+      if stored_end and group_end < stored_end then group.needs_hint, group.led = true, nil end
+    elseif group.new_owner then
+      try('PEXPIRE', labels, text(group_end - group.now + '$FENCE_RETENTION_MS'))
     end
   end
-  if new_owner then
-    local left = is_group and group_end - now or math.max(0, call('PTTL', lock))
-    call('SET', grant, last_fence .. new_owner, 'PX', text(left + retention))
+  if group.new_owner then
+    local left = group.is_open and group_end - group.now or math.max(0, call('PTTL', lock))
+    call('SET', grant, group.fence .. group.new_owner, 'PX', text(left + group.retention))
   end
-  for at = 1, #messages, 2 do publish(messages[at], messages[at + 1]) end
-  if needs_hint and has_queue and holder then
-    --#include hint_first.lua
-    hint_first(math.max(1, first_lease_left()), led)
+  for _, message in ipairs(group.messages) do publish((table.unpack or unpack)(message)) end
+  if group.needs_hint and queue_exists and group.holder then
+    --#include watchers.lua
+    hint_first(math.max(1, first_lease_left(group)), group.led)
   end
 end

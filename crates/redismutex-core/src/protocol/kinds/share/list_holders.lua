@@ -3,10 +3,10 @@
 -- for mutexes still allows the script.
 
 -- Returns {count, permits, smallest limit, {token, left ms, "<fence> <label>" or nil, ...}}.
-local function list_holders(most)
+local function list_holders(most, now_us)
   local stem = string.sub(KEYS[4], 1, -#'grant' - 1)
   local shares, labels = stem .. 'shares', stem .. 'labels'
-  local now = time[1] * 1000 + math.floor(time[2] / 1000)
+  local now = tonumber(string.sub(now_us, 1, -4))
   local rows = redis.pcall('ZRANGE', shares, '-inf', string.format('%.0f', now - 1), 'BYSCORE', 'WITHSCORES')
   if rows.err then return false end
   local weights = {}

@@ -8,34 +8,39 @@
 -- returns 1 it was ours and is released, 0 it was not ours (only the queue entry was removed)
 
 --#include keys.lua
-local token, me = ARGV[1], ARGV[2] ~= '-' and ARGV[2]
+local token, me, kept = ARGV[1], ARGV[2] ~= '-' and ARGV[2], ARGV[3]
 
-local holder = pcall('GET', lock)
-local has_queue = call('EXISTS', queue) == 1
-if holder == token and not (has_queue or me) then
-  if ARGV[3] then pcall('PEXPIRE', grant, ARGV[3]) end
+local holder = try('GET', lock)
+local queue_exists = call('EXISTS', queue) == 1
+if holder == token and not (queue_exists or me) then
+  if kept then try('PEXPIRE', grant, kept) end
   return call('DEL', lock)
 end
 if type(holder) == 'table' then return holder end
 
-local pause_left = nil
 --#include clock.lua
-if has_queue then
+local now_us, failure = read_clock()
+local pause_left
+if queue_exists and not failure then
   --#include gate.lua
+  pause_left, failure = read_pause(now_us)
 end
+if failure then return failure end
+
 --#include group.lua
-local was_ours = leave(token)
+local group = load_group(holder, now_us)
+local was_ours = leave(group, token)
 if me or not was_ours then
   -- This write also makes a replica refuse, instead of answering from stale data.
-  local written = pcall('ZREM', seen, me or '')
+  local written = try('ZREM', seen, me or '')
   if type(written) == 'table' then return written end
   -- The waiter that leaves may be the one that watches the holders' leases.
-  needs_hint = call('ZREM', queue, me or '') == 1
+  group.needs_hint = call('ZREM', queue, me or '') == 1
 end
-if has_queue and not pause_left then
+if queue_exists and not pause_left then
   --#include admit.lua
-  admit()
+  admit(group)
 end
-save()
-if ARGV[3] and was_ours and not holder then pcall('PEXPIRE', grant, ARGV[3]) end
+save(group, queue_exists)
+if kept and was_ours and not group.holder then try('PEXPIRE', grant, kept) end
 return was_ours and 1 or 0

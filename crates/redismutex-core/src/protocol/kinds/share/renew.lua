@@ -9,37 +9,38 @@
 -- ARGV[5] seen_end  optional: the condition for shortening the lease (see stale_cut.lua)
 -- returns 1 it lasts for expiry at least, 0 not ours, or the end of a lease that was not shortened
 
---#include keys.lua
 --#include clock.lua
-local token, expiry = ARGV[1], ARGV[2]
-
--- Write first, so that a replica refuses instead of answering from stale data.
-local written = pcall('PEXPIRE', grant, ARGV[3])
-if type(written) == 'table' then return written end
---#include role.lua
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
-local has_queue, pause_left = call('EXISTS', queue) == 1, nil
-if has_queue then
-  --#include gate.lua
-end
-
 --#include group.lua
-local is_ours, kept_end = holds(token), nil
+--#include role.lua
+--#include touch.lua
+local token, expiry, kept = ARGV[1], ARGV[2], ARGV[3]
+
+local now_us, failure = read_clock()
+failure = failure or touch_record(grant, kept, false) or select(2, read_replication())
+if failure then return failure end
+local holder = try('GET', lock)
+if type(holder) == 'table' then return holder end
+local queue_exists, pause_left = call('EXISTS', queue) == 1, nil
+if queue_exists then
+  --#include gate.lua
+  pause_left, failure = read_pause(now_us)
+  if failure then return failure end
+end
+
+local group = load_group(holder, now_us)
+local is_ours, lease_end = holds(group, token), nil
+if is_ours then call('PEXPIRE', grant, kept) end
 if is_ours and not ARGV[4] then
-  lengthen(token, expiry)
+  lengthen(group, token, expiry)
 elseif is_ours then
-  local left = is_group and call('ZSCORE', shares, token) - now - 1 or call('PTTL', lock)
-  local seen_end = ARGV[5]
-  -- In a function, because `save` has to run even if the lease stays as it is.
-  kept_end = (function()
-    --#include stale_cut.lua
-  end)()
-  if not kept_end then replace_lease(token, expiry) end
+  --#include stale_cut.lua
+  local left = group.is_open and call('ZSCORE', shares, token) - group.now - 1 or call('PTTL', lock)
+  lease_end = unseen_end(ARGV[5], left, expiry)
+  if not lease_end then replace_lease(group, token, expiry) end
 end
-if has_queue and not pause_left then
+if queue_exists and not pause_left then
   --#include admit.lua
-  admit()
+  admit(group)
 end
-save()
-return kept_end or is_ours and 1 or 0
+save(group, queue_exists)
+return lease_end or is_ours and 1 or 0

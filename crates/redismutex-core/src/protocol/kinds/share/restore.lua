@@ -5,59 +5,49 @@
 -- ARGV[1] to ARGV[6] as in the mutex's restore.lua
 -- returns 1 it lasts for expiry at least, 0 not ours
 
---#include keys.lua
 --#include clock.lua
-local token, expiry, own_fence = ARGV[1], ARGV[2], tonumber(ARGV[5])
-
--- Write first, so that a replica refuses instead of answering from stale data.
-local written = pcall('PEXPIRE', grant, ARGV[4])
-if type(written) == 'table' then return written end
-local holder = pcall('GET', lock)
-if type(holder) == 'table' then return holder end
-local era_key, has_queue = KEYS[5], call('EXISTS', queue) == 1
 --#include era.lua
 --#include group.lua
+--#include stale_entries.lua
+--#include touch.lua
+local token, expiry, kept, own_fence = ARGV[1], ARGV[2], ARGV[4], tonumber(ARGV[5])
 
--- Calls `visit` with each entry of the sorted set `key`, up to rank `last`, that has this token.
-local function with_entries_of(wanted, key, last, visit)
-  for _, waiter in ipairs(call('ZRANGE', key, '0', last)) do
-    local _, _, size, _, _, from = string.match(waiter, '$QUEUE_ENTRY()')
-    if size and string.sub(waiter, from, from + size - 1) == wanted then visit(waiter) end
-  end
-end
+local now_us, failure = read_clock()
+if failure then return failure end
+local holder = try('GET', lock)
+failure = touch_record(grant, kept, false) or type(holder) == 'table' and holder
+if failure then return failure end
+local queue_exists = call('EXISTS', queue) == 1
+local left, pause, history, refusal = server_pause(KEYS[5], now_us)
+if refusal then return refusal end
+local group = load_group(holder, now_us)
 
 local function restore()
-  if holds(token) then
-    lengthen(token, expiry)
+  if holds(group, token) then
+    call('PEXPIRE', grant, kept)
+    lengthen(group, token, expiry)
     return true
   end
   -- If a mutex has restored this lock, no share can have been valid beside it.
-  if not (left and left > 0 and history == ARGV[6]) or pcall('GET', KEYS[6]) == pause then return false end
-  local fence, named = last_grant()
+  if not (left and left > 0 and history == ARGV[6]) or try('GET', KEYS[6]) == pause then return false end
+  local fence, granted = last_fence()
   -- Later shares come and go beside this one. Only a later exclusive grant shows that it has ended.
-  local was_shared = string.find(named, SHARE) or string.sub(named, 1, #GROUP) == GROUP
+  local was_shared = string.find(granted, SHARE) or string.sub(granted, 1, #GROUP) == GROUP
   if tonumber(fence) > own_fence and not was_shared then return false end
-  if holder and not is_group and not string.find(holder, SHARE) then
+  if group.holder and not group.is_open and not string.find(holder, SHARE) then
     -- The server has missed the release of this mutex, or of the reservation for a polling one. Any
     -- other value is a foreign lock, which stays.
-    local is_stale = named == holder
-    with_entries_of(holder, seen, '-1', function() is_stale = true end)
-    if not is_stale then return false end
-    holder = false
+    if not (is_reserved(holder) or granted == holder) then return false end
+    group.holder = false
   end
-  if not is_group then open_group() end
-  enter(token, expiry)
-  set_label(token, ARGV[5], string.sub(string.match(ARGV[3], '^ %d+ (.*)'), #token + 1))
-  last_fence = text(math.max(tonumber(fence), own_fence))
-  name_group()
-  -- A stale queue may still list the holder as a waiter.
-  with_entries_of(token, queue, '99', function(waiter)
-    call('ZREM', queue, waiter)
-    call('ZREM', seen, waiter)
-  end)
+  if not group.is_open then open_group(group) end
+  lengthen(group, token, expiry)
+  set_label(token, ARGV[5], label_of(ARGV[3], token))
+  record(group, text(math.max(tonumber(fence), own_fence)))
+  remove_entries(token)
   return true
 end
 
 local is_ours = restore()
-save()
+save(group, queue_exists)
 return is_ours and 1 or 0

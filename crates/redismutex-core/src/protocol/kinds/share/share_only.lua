@@ -15,4 +15,4 @@ if type(group) == 'string' and string.sub(group, 1, 7) == '~group:' and ARGV[1] 
   local set = redis.pcall('SET', KEYS[1], marked, 'PX', string.format('%.0f', lasts))
   return set.err and set or 1
 end
---#include lock_only.lua
+--#script lock_only.lua

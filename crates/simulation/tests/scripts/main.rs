@@ -3,12 +3,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-#[path = "scripts/decision.rs"]
 mod decision;
-#[path = "scripts/long_queues.rs"]
+mod lint;
 mod long_queues;
-#[path = "scripts/overdue.rs"]
 mod overdue;
+mod released;
 
 use redismutex_core::protocol::{
     AcquireReply, Batch, Command, Gate, LockKeys, Push, Request, Script, Share, Value, waiter_entry,
