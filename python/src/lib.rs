@@ -56,8 +56,8 @@ mod _core {
     use super::repeat::{HolderWatch, Repeat};
     #[pymodule_export]
     use super::settings::{
-        check_seconds, check_share, flight_block_time, sets_reply_timeout, unquote_url,
-        url_address, url_longest_lease,
+        FenceRetention, check_seconds, check_share, flight_block_time, sets_reply_timeout,
+        unquote_url, url_address, url_longest_lease,
     };
 
     /// A new owner token: a version 4 UUID.

@@ -164,6 +164,8 @@ impl<'py> FromPyObject<'_, 'py> for Settings {
             label: item!(dict["label"] as String).into(),
             share: share(item!(dict["share"] as ShareOptions)),
             wait_for_release: item!(dict["wait_for_release"] as bool),
+            fence_retention: item!(dict["fence_retention"] as Option<Seconds>)
+                .map_or(redismutex_core::DEFAULT_FENCE_RETENTION, |it| it.0),
             notices_del: lock.is_some(),
             needs_first_reply: lock.is_some(),
             handed_expiry: lock.as_ref().and_then(|(handed, _)| Some(handed.as_ref()?.0)),
@@ -211,4 +213,24 @@ pub(crate) fn check_seconds(
         .map_err(|_| format!("{name} ({value}) is not between {shortest:?} and {LONGEST:?}"))
         .and_then(|value| check_range(name, value, shortest))
         .map_err(|message| exception(py, "MutexConfigError", message, None))
+}
+
+/// The `fence_retention` of one pool of the client transport.
+#[pyclass(frozen, module = "redismutex._core")]
+pub(crate) struct FenceRetention(redismutex_core::FenceRetention);
+
+#[pymethods]
+impl FenceRetention {
+    #[new]
+    fn new() -> Self {
+        Self(redismutex_core::FenceRetention::default())
+    }
+
+    fn count(&self) {
+        self.0.count(redismutex::clock::now());
+    }
+
+    fn seconds(&self) -> f64 {
+        self.0.at(redismutex::clock::now()).as_secs_f64()
+    }
 }

@@ -20,7 +20,7 @@ TOKEN = "ours"
 SETTINGS: NativeSettings = {
     "block_time": 0.0, "delay": 0.5, "expiry": 200.0, "renew": False, "max_hold": None, "label": "",
     "share": ShareOptions(), "wait_for_release": True, "min_hold": 0.0, "on_unavailable": "raise",
-    "lock": None,
+    "lock": None, "fence_retention": None,
 }  # fmt: skip
 
 

@@ -22,6 +22,7 @@ pub mod lease;
 pub mod machine;
 pub mod protocol;
 pub mod quorum;
+mod retention;
 mod settings;
 pub mod text;
 mod time_limits;
@@ -31,6 +32,7 @@ pub use deployment::{AfterFailover, AfterRestart, Deployment};
 pub use duration::parse_duration;
 pub use fence::Fence;
 pub use instant::Instant;
+pub use retention::FenceRetention;
 pub use settings::{
     DEFAULT_BLOCK_TIME, DEFAULT_DELAY, DEFAULT_EXPIRY, DEFAULT_FENCE_RETENTION, LONGEST,
     OnUnavailable, SHORTEST_DELAY, SHORTEST_EXPIRY, Settings, check_in_quorum, check_range,

@@ -75,6 +75,8 @@ pub struct Settings {
     /// `handed_expiry`. That saves an extension after a short wait. Only for a mutex with an
     /// `expiry` of up to a minute.
     pub hands_expiry_at_first: bool,
+    /// How long the grant record outlives the lease, for [`external`](crate::external) drivers.
+    pub fence_retention: Duration,
 }
 
 impl Default for Settings {
@@ -95,6 +97,7 @@ impl Default for Settings {
             needs_first_reply: false,
             handed_expiry: None,
             hands_expiry_at_first: false,
+            fence_retention: DEFAULT_FENCE_RETENTION,
         }
     }
 }

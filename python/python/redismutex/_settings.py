@@ -279,6 +279,7 @@ def native_settings(
         "share": share,
         "wait_for_release": options.wait_for_release,
         "on_unavailable": options.on_unavailable,
+        "fence_retention": None,
         "lock": LockWait(handed, isinstance(options.expiry, UnsetInt)) if options.is_lock else None,
     }
 

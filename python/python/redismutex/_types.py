@@ -106,6 +106,8 @@ class NativeSettings(TypedDict):
     wait_for_release: bool
     on_unavailable: str
     lock: Optional[LockWait]
+    #: Set by the client transport. A native connection has its own.
+    fence_retention: Optional[float]
 
 
 class FailoverSettings(TypedDict):

@@ -88,9 +88,8 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
             raise TypeError("an asyncio client needs redismutex.aio.Lock, not redismutex.Lock")
         if binding.server is None and binding.has_async_client:
             raise MutexConfigError("an asyncio client like this one can only be used by redismutex.aio.RedisMutex")
-        greenlets = patches.unsupported_greenlets()
-        if binding.server is not None and greenlets:
-            raise MutexConfigError(f"{greenlets}: give a client of redis-py or valkey-py instead of a URL")
+        if binding.server is not None and binding.greenlets:
+            raise MutexConfigError(f"{binding.greenlets}: give a client of redis-py or valkey-py instead of a URL")
 
     @classmethod
     def local(cls, **settings: Any) -> RedisMutex:

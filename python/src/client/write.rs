@@ -50,8 +50,10 @@ pub(crate) struct RetriedWrite(Mutex<external::RetriedWrite>);
 #[pymethods]
 impl RetriedWrite {
     #[new]
-    fn new(call: &Bound<'_, PyAny>) -> PyResult<Self> {
-        retried_write(call).map(Mutex::new).map(Self)
+    fn new(call: &Bound<'_, PyAny>, fence_retention: Seconds) -> PyResult<Self> {
+        let mut write = retried_write(call)?;
+        write.set_fence_retention(fence_retention.0);
+        Ok(Self(Mutex::new(write)))
     }
 
     fn step<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {

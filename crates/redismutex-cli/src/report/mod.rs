@@ -106,6 +106,12 @@ impl Reporter {
         state.is_waiting
     }
 
+    /// Whether the wait goes on, and neither a terminal nor a reader of JSON follows it.
+    pub(crate) fn only_logs_the_wait(&self) -> bool {
+        let state = lock(&self.0);
+        state.is_waiting && !state.is_interactive && !state.json && state.status.is_none()
+    }
+
     /// Erases the status line, and keeps it from being drawn again.
     pub(crate) fn end_waiting(&self) {
         let mut state = lock(&self.0);

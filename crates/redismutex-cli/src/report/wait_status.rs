@@ -17,6 +17,7 @@ pub(crate) fn updater(
     keys: BTreeSet<Vec<u8>>,
     token: Option<String>,
     report: &Reporter,
+    is_standby: bool,
 ) -> impl FnOnce() + 'static {
     let (mutex, report) = (mutex.clone(), report.clone());
     let update = move || {
@@ -27,7 +28,13 @@ pub(crate) fn updater(
             if !report.waiting(&line) {
                 return;
             }
+            // A standby waits for months, and its log needs a line only if the trouble changes.
+            let trouble = || mutex.wait_trouble(key).map(|cause| cause.to_string());
+            let (known, is_settled) = (trouble(), is_standby && line.error_text.is_none());
             std::thread::sleep(UPDATE_INTERVAL);
+            while is_settled && report.only_logs_the_wait() && trouble() == known {
+                std::thread::sleep(UPDATE_INTERVAL);
+            }
         }
     };
     // If the thread cannot start, the wait continues without a status line.

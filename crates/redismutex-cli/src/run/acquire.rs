@@ -67,6 +67,7 @@ pub(crate) fn acquire(
     signals: &Rc<Signals>,
     report: &Reporter,
     began: Instant,
+    is_standby: bool,
 ) -> Result<AcquireOutcome, Failure> {
     if !args.busy.timeout().is_zero() {
         args.keys().try_for_each(|key| check_nesting(key, mutex))?;
@@ -80,8 +81,9 @@ pub(crate) fn acquire(
     let on_tick = {
         let (signals, interrupted, budget) = (signals.clone(), interrupted.clone(), budget.clone());
         let (mutex, report, quiet) = (mutex.clone(), report.clone(), args.quiet);
-        let line =
-            (!quiet).then(|| wait_status::updater(&mutex, keys.clone(), token.clone(), &report));
+        let line = (!quiet).then(|| {
+            wait_status::updater(&mutex, keys.clone(), token.clone(), &report, is_standby)
+        });
         let line = RefCell::new(line);
         let next_pause_check = Cell::new(args.busy.wait_out_pause.then_some(started));
         Rc::new(move || {

@@ -56,7 +56,7 @@ impl<'a> RunAttempt<'a> {
             report.emit(&Event::Interrupted { number });
             Ok(RunOutcome::Exit(exit::of_signal(number)))
         };
-        let lock = match acquire(args, periods, &mutex, signals, report, began)? {
+        let lock = match acquire(args, periods, &mutex, signals, report, began, caught.is_some())? {
             AcquireOutcome::Held(lock) => lock,
             AcquireOutcome::HadTurn { left } => return Ok(RunOutcome::HadTurn(left)),
             AcquireOutcome::Busy if args.quiet_busy => return Ok(RunOutcome::Exit(0)),

@@ -99,7 +99,7 @@ impl LockFinder {
         let (snapshot, failure) = self.refresh(|scanner, pattern| match pattern {
             None => {
                 let in_use = scanner.in_use()?;
-                Ok(scanner.held(in_use)?)
+                Ok(scanner.held_locks(in_use)?)
             }
             Some(pattern) => scanner.matching(pattern),
         })?;

@@ -7,6 +7,7 @@ pub(crate) mod doctor;
 pub(crate) mod exporter;
 pub(crate) mod inspect;
 mod json;
+mod key_sampler;
 mod locks;
 pub(crate) mod ls;
 pub(crate) mod man;

@@ -7,6 +7,7 @@
 //! later calls from the keys that it knows, and finds new keys in [`KeyScanner::step`].
 
 use super::cursor::{KEYS_PER_STEP, ScanCursor};
+use super::key_sampler::KeySampler;
 use crate::exit::{Failure, UNAVAILABLE};
 use redismutex::blocking::{self, RedisMutex};
 use redismutex::{Error, Value};
@@ -26,6 +27,8 @@ const COMPANION: &[u8] = b"redismutex:{";
 /// The size up to which a database is scanned in full at every refresh.
 const SMALL_DATABASE_KEYS: usize = 50_000;
 pub(super) const COMMANDS_PER_BATCH: usize = 500;
+/// A batch has one `reply_timeout`, also on a slow link, so it ends after about this many bytes.
+const BYTES_PER_BATCH: usize = 64 * 1024;
 /// How many keys one EXISTS tests. If only some exist, the group is split and tested again.
 const KEYS_PER_EXISTS: usize = 1000;
 const GROUPS_PER_SPLIT: usize = 32;
@@ -39,6 +42,7 @@ pub(super) struct KeyScanner {
     pub(super) examined: Arc<AtomicUsize>,
     /// The scans of a large database, one for each filter. They take turns.
     paced: VecDeque<PacedScan>,
+    sampler: KeySampler,
 }
 
 /// A scan that is repeated without end, one step at a time.
@@ -51,14 +55,19 @@ struct PacedScan {
 }
 
 pub(super) fn servers(mutex: &RedisMutex) -> Result<Vec<KeyScanner>, Error> {
-    let scanner = |server| KeyScanner { server, examined: Arc::default(), paced: VecDeque::new() };
+    let scanner = |server| KeyScanner {
+        server,
+        examined: Arc::default(),
+        paced: VecDeque::new(),
+        sampler: KeySampler::default(),
+    };
     Ok(mutex.servers()?.into_iter().map(scanner).collect())
 }
 
 impl KeyScanner {
     /// Takes over the paced scans of the scanner that this one replaces.
     pub(super) fn resume(&mut self, previous: Self) {
-        self.paced = previous.paced;
+        (self.paced, self.sampler) = (previous.paced, previous.sampler);
     }
 
     /// Whether the database is large, so that only [`Self::step`] finds new keys.
@@ -94,7 +103,7 @@ impl KeyScanner {
         let (mut keys, records) = match pattern {
             None => {
                 let records = self.scan(&[b"MATCH", LOCK_AND_RUN_RECORDS])?;
-                (self.held(lock_keys(&records))?, records)
+                (self.held_locks(lock_keys(&records))?, records)
             }
             Some(pattern) => {
                 // If a lock's key has a hash tag, the name of its `:last` key begins with that tag.
@@ -110,10 +119,18 @@ impl KeyScanner {
         Ok(keys)
     }
 
+    /// Like [`Self::held`], but of many keys that have long been free, it checks only some.
+    pub(super) fn held_locks(&mut self, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Error> {
+        let mut sampler = take(&mut self.sampler);
+        let held = sampler.held(keys, |keys| self.held(keys));
+        self.sampler = sampler;
+        held
+    }
+
     /// Returns the keys that exist and that the ACL allows. Most locks are free, so one EXISTS
     /// tests a whole group of keys, and a group is split only if some of its keys exist.
-    pub(super) fn held(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Error> {
-        let mut groups: Vec<&[Vec<u8>]> = keys.chunks(KEYS_PER_EXISTS).collect();
+    fn held(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Error> {
+        let mut groups: Vec<&[Vec<u8>]> = batches(&keys, KEYS_PER_EXISTS, Vec::len).collect();
         let (mut held, mut refused, mut may_count) = (BTreeSet::new(), Vec::new(), false);
         while !groups.is_empty() {
             let counts = self.pipeline(&groups, |group| {
@@ -170,8 +187,10 @@ impl KeyScanner {
         command: impl Fn(&'a T) -> Vec<&'a [u8]>,
     ) -> Result<Vec<Result<Value, Error>>, Error> {
         let mut replies = Vec::with_capacity(subjects.len());
-        for batch in subjects.chunks(COMMANDS_PER_BATCH) {
-            replies.extend(self.server.commands(&batch.iter().map(&command).collect::<Vec<_>>())?);
+        let commands: Vec<_> = subjects.iter().map(command).collect();
+        let size = |words: &Vec<&[u8]>| words.iter().map(|word| word.len()).sum();
+        for batch in batches(&commands, COMMANDS_PER_BATCH, size) {
+            replies.extend(self.server.commands(batch)?);
         }
         Ok(replies)
     }
@@ -193,6 +212,23 @@ impl KeyScanner {
         }
         Ok(cursor.keys)
     }
+}
+
+/// Splits `items` into batches of at most `most` items, and of a bounded `size` in bytes.
+fn batches<T>(
+    mut items: &[T],
+    most: usize,
+    size: impl Fn(&T) -> usize,
+) -> impl Iterator<Item = &[T]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fits = |item: &&T| {
+            bytes += size(item);
+            bytes <= BYTES_PER_BATCH
+        };
+        let count = items.iter().take(most).take_while(fits).count();
+        items.split_off(..count.max(1))
+    })
 }
 
 /// The lock keys that the `:grant` and `:queue` keys among `records` belong to, sorted.

@@ -2,7 +2,6 @@
 
 use super::{Env, Lane, Servers};
 use crate::external::{Error, RetriedWrite, Step};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Runs `write` to its end. `fence_retention` is the setting of the mutex.
@@ -15,15 +14,14 @@ pub async fn write<E: Env>(
     fence_retention: Duration,
 ) -> Result<(), Error> {
     let env = servers.env();
+    write.set_fence_retention(fence_retention);
     loop {
         let step = write.step(env.now());
-        if let Some(mut retry) = write.retry.take_if(|_| matches!(step, Err(Error::Fault { .. }))) {
-            Arc::make_mut(&mut retry.keys).fence_retention = fence_retention;
+        if let Some(retry) = write.retry.take_if(|_| matches!(step, Err(Error::Fault { .. }))) {
             servers.inbox().background.schedule_release(retry, env.now());
         }
         match step? {
-            Step::Ask(mut request) => {
-                Arc::make_mut(&mut request.keys).fence_retention = fence_retention;
+            Step::Ask(request) => {
                 let deadline = write.reply_deadline(env.now(), env.limits());
                 let released = request.released_token().cloned();
                 let response = servers.ask(Lane::Callers, request, deadline).await;

@@ -136,7 +136,8 @@ impl Acquisition {
         settings.check_values().map_err(|message| Error::Invalid { message })?;
         let token = settings.share.token(owner_token.into(), previous_token.as_deref());
         let token = token.map_err(|message| Error::Invalid { message })?;
-        let (keys, label) = (keys_of(key)?, settings.label.clone());
+        let (mut keys, label) = (keys_of(key)?, settings.label.clone());
+        Arc::make_mut(&mut keys).fence_retention = settings.fence_retention;
         let requester = Requester { keys, token, label, id: WaiterId::NONE, previous_token };
         let queues = has_scripts && !settings.block_time.is_zero();
         let mut acquisition = Self {

@@ -5,6 +5,7 @@ use crate::machine::{CallTimer, PendingRelease};
 use crate::protocol::flight::{MAX_RESULT_BYTES, check_ttl};
 use crate::protocol::{Command, Effect, Fault, OwnerReply, Request, Value};
 use crate::{Instant, ReplyDeadline, TimeLimits};
+use std::sync::Arc;
 use std::time::Duration;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -110,6 +111,17 @@ impl RetriedWrite {
         let pending = PendingRelease::new(write.request.keys.clone(), token.into(), lease_end);
         let kept_until = now + min_hold.unwrap_or_default();
         Ok(Self { retry: Some(PendingRelease { kept_until, longest_lease, ..pending }), ..write })
+    }
+
+    /// Sets how long the grant record outlives the lease.
+    pub fn set_fence_retention(&mut self, fence_retention: Duration) {
+        let Request { keys, command } = &mut self.request;
+        Arc::make_mut(keys).fence_retention = fence_retention;
+        let Some(retry) = &mut self.retry else { return };
+        retry.keys = keys.clone();
+        if let Command::Release { cuts_record, .. } = command {
+            *cuts_record = keys.is_long_lease(retry.longest_lease);
+        }
     }
 
     /// The retries that the driver has to run after [`Self::release_own`] has met a fault.

@@ -5,6 +5,7 @@
 //! all.
 
 use crate::DEFAULT_FENCE_RETENTION;
+use crate::retention::SHORT_RETENTION;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -141,7 +142,8 @@ impl LockKeys {
     /// Whether a lease of `expiry` adds enough to the life of the grant record that a release
     /// should cut that, which costs a command.
     pub(crate) fn is_long_lease(&self, expiry: Duration) -> bool {
-        expiry > self.fence_retention / 10
+        let is_tolerated = expiry <= SHORT_RETENTION && SHORT_RETENTION <= self.fence_retention;
+        !is_tolerated && expiry > self.fence_retention / 10
     }
 
     /// The sorted set of waiters.

@@ -85,6 +85,7 @@ impl MutexInner {
     }
 
     pub(crate) fn guard(&self, held: HeldLock<OsEnv>) -> GuardInner {
+        self.client.fence_retention.count(self.client.env().now());
         // A chosen owner token may be used again, and a late release would undo that acquisition.
         let waits_for_release = self.settings.wait_for_release || self.value.is_some();
         let guard = GuardInner::new(held, self.client.clone(), waits_for_release);
@@ -161,8 +162,7 @@ impl MutexInner {
     ) -> Result<(Arc<LockKeys>, Arc<str>), Error> {
         self.settings.check_values().map_err(Error::config)?;
         let mut keys = keys_of(key)?;
-        self.set_fence_retention(&mut keys);
-        self.client.ready()?;
+        Arc::make_mut(&mut keys).fence_retention = self.fence_retention()?;
         let token = self.settings.share.token(self.token()?, giver).map_err(Error::config)?;
         if self.client.servers.is_quorum() {
             check_in_quorum(Share::of_token(&token)).map_err(Error::config)?;
@@ -170,8 +170,10 @@ impl MutexInner {
         Ok((keys, token))
     }
 
-    fn set_fence_retention(&self, keys: &mut Arc<LockKeys>) {
-        Arc::make_mut(keys).fence_retention = self.client.fence_retention;
+    /// Fails in a forked child, which must not take the lock inside `FenceRetention`.
+    fn fence_retention(&self) -> Result<Duration, Error> {
+        self.client.ready()?;
+        Ok(self.client.fence_retention.at(self.client.env().now()))
     }
 
     pub(crate) async fn try_acquire(&self, key: &[u8]) -> Result<Option<GuardInner>, Error> {
@@ -249,8 +251,7 @@ impl MutexInner {
     }
 
     pub(crate) async fn write(&self, write: RetriedWrite) -> Result<(), Error> {
-        self.client.ready()?;
-        Ok(engine::write(&self.client.servers, write, self.client.fence_retention).await?)
+        Ok(engine::write(&self.client.servers, write, self.fence_retention()?).await?)
     }
 
     pub(crate) async fn release_by_force(&self, key: &[u8]) -> Result<bool, Error> {
@@ -258,7 +259,7 @@ impl MutexInner {
         loop {
             match release.step()? {
                 Step::Ask(mut request) => {
-                    self.set_fence_retention(&mut request.keys);
+                    Arc::make_mut(&mut request.keys).fence_retention = self.fence_retention()?;
                     release.answered(self.client.reply(request).await?);
                 }
                 Step::Wait(pause) => {

@@ -13,7 +13,7 @@ use crate::sys::threads::Threads;
 use redismutex_core::engine::{
     Env as _, Inbox, Lane, LocalFlights, Node, Route, Servers, Watchdog, lock, prove_failovers,
 };
-use redismutex_core::{AfterRestart, DEFAULT_FENCE_RETENTION, Instant};
+use redismutex_core::{AfterRestart, FenceRetention, Instant};
 use std::convert::Infallible;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -28,7 +28,7 @@ const LAST_RELEASES_POLL_INTERVAL: Duration = Duration::from_micros(200);
 /// The servers and background tasks that a mutex shares with its clones and guards.
 pub(crate) struct Client {
     pub(crate) servers: Arc<Servers<OsEnv>>,
-    pub(crate) fence_retention: Duration,
+    pub(crate) fence_retention: FenceRetention,
     /// The single flights that compute without their locks, and when the last of them began.
     pub(crate) lockless: (LocalFlights<Infallible>, Mutex<Option<Instant>>),
     /// For each primary that is found through Sentinels: the client for those Sentinels, and the
@@ -45,14 +45,16 @@ impl Client {
     /// `voters` has a single entry, or one for each independent server of a quorum.
     pub(crate) fn new(mut voters: Vec<Topology>, reader: ReaderChoice) -> io::Result<Self> {
         let (threads, inbox) = (Threads::shared()?, Arc::new(Inbox::default()));
-        let retentions = voters.iter_mut().map(|it| it.access_mut().deployment.fence_retention);
-        let fence_retention = retentions.flatten().max().unwrap_or(DEFAULT_FENCE_RETENTION);
+        let deployments: Vec<_> = voters.iter_mut().map(|it| it.access_mut().deployment).collect();
+        let fence_retention = FenceRetention::new(
+            deployments.iter().filter_map(|it| it.fence_retention).max(),
+            deployments.iter().filter_map(|it| it.longest_lease).max(),
+        );
         let (mut sentinels, is_alone) = (Vec::new(), voters.len() == 1);
         // A blocked caller can read only one connection, so the reactor reads those of a quorum.
         let needs_reactor = !is_alone && matches!(reader, ReaderChoice::Waiters);
         let reader = if needs_reactor { ReaderChoice::Reactor } else { reader };
-        let timeouts = voters.iter_mut().map(|it| it.access_mut().deployment.reply_timeout);
-        let link = Arc::new(Link::new(timeouts.flatten().max()));
+        let link = Arc::new(Link::new(deployments.iter().filter_map(|it| it.reply_timeout).max()));
         let os = |target| OsEnv::new(threads.clone(), target, reader.clone(), link.clone());
         let route = |mut topology: Topology| {
             let deployment = topology.access_mut().deployment;

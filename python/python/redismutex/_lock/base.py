@@ -152,7 +152,8 @@ class BaseLock:
         self.local: Any = threading.local() if thread_local else SimpleNamespace()
         self.local.token = None
         delay = _duration("sleep", sleep)
-        self._mutex: AnyMutex = self._mutex_class._bound(redis, _options(delay, not timeout, settings))
+        options = _options(delay, not timeout, settings) if settings else _default_options(delay, not timeout)
+        self._mutex: AnyMutex = self._mutex_class._bound(redis, options)
         if self._is_overridden("register_scripts") and self._can_use("register_scripts"):
             self.register_scripts()
 
@@ -469,14 +470,12 @@ class BaseLock:
 
 
 def _options(delay: float, renew: bool, settings: NamedLockOptions) -> Options:
-    if not settings:
-        return _default_options(delay, renew)
     return _for_lock(Settings(None, block_time=None, delay=delay, renew=renew, **settings)._frozen)
 
 
 @lru_cache(maxsize=16)
 def _default_options(delay: float, renew: bool) -> Options:
-    return _for_lock(Settings(None, block_time=None, delay=delay, renew=renew)._frozen)
+    return _options(delay, renew, {})
 
 
 @lru_cache(maxsize=256)

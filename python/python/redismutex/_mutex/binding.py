@@ -48,6 +48,7 @@ class Binding:
                 self.snapshot, self.server["fallback"] = snapshot, None
         self.is_quorum = len(urls) > 1
         self.has_async_client = detection.is_async_client(client)
+        self.greenlets = patches.unsupported_greenlets()
         of_urls = min(filter(None, map(_core.url_longest_lease, urls)), default=None)
         self.longest_lease = failover["longest_lease"] or of_urls
         #: The native transport for threads, before it is configured.

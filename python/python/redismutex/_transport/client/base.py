@@ -50,10 +50,12 @@ class BaseClientTransport:
             return self._acquire(call.key, None, self._without_waiting(), call.token)
         if isinstance(call, _calls.Once):
             token = _core.new_token()
-            once = _core.Once(call.key, token, settings, call.when, call.retries, call.retry_delay)
+            once = _core.Once(
+                call.key, token, self._with_retention(settings), call.when, call.retries, call.retry_delay
+            )
             return self._run(call.key, token, once, settings, check_stop=call.check_stop)
         if isinstance(call, _calls.JoinFlight):
-            acquisition = _core.Acquisition.join_flight(call.key, _core.new_token(), settings)
+            acquisition = _core.Acquisition.join_flight(call.key, _core.new_token(), self._with_retention(settings))
             return self._run(call.key, acquisition.token, acquisition, settings)
         if isinstance(call, _calls.Write):
             return self._drive(self._write(call))
@@ -72,13 +74,16 @@ class BaseClientTransport:
         raise NotImplementedError
 
     def _write(self, call: _calls.Write) -> Work:
-        write = _core.RetriedWrite(call)
+        write = _core.RetriedWrite(call, self._dialect.retention.seconds())
         try:
             yield from commands.run(self._dialect, write)
         except (MutexUnavailableError, MutexConfigError):
             self._release_later(call.key, write)
             raise
         wake(self._dialect.client, call.key)
+
+    def _with_retention(self, settings: NativeSettings) -> NativeSettings:
+        return {**settings, "fence_retention": self._dialect.retention.seconds()}
 
     def _without_waiting(self) -> NativeSettings:
         return {**self._settings, "block_time": 0.0}
@@ -93,7 +98,7 @@ class BaseClientTransport:
         check_stop: _calls.CheckStop = None,
     ) -> Any:
         """`adopted_token`: the owner token of a lock to adopt, instead of acquiring a free lock."""
-        unique = token or _core.new_token()
+        unique, settings = token or _core.new_token(), self._with_retention(settings)
         acquisition = _core.Acquisition(key, unique, settings, self._dialect.has_queue, adopted_token)
         return self._run(key, acquisition.token, acquisition, settings, is_try, check_stop)
 
@@ -136,6 +141,7 @@ class BaseClientGrant:
     ) -> None:
         """`release_later` schedules a background release. It runs in a finalizer, so it must do no
         I/O and must not refer to this object."""
+        dialect.retention.count()
         self._dialect = dialect
         self._key = key
         self._start_renewal = start_renewal

@@ -6,7 +6,9 @@ asyncio clients share this code. An action is a function to call or a pause in s
 
 from __future__ import annotations
 
+import contextlib
 import re
+import weakref
 from collections.abc import Generator
 from functools import partial
 from typing import Any, Callable, NoReturn, Optional, Protocol, Union
@@ -103,11 +105,18 @@ class Operation(Protocol):
 Acquirer = Union[_core.Acquisition, _core.Once]
 
 
+_retentions: weakref.WeakKeyDictionary[object, _core.FenceRetention] = weakref.WeakKeyDictionary()
+
+
 class Dialect:
     """Sends requests through one client, as scripts or, if those are refused, plain commands."""
 
     def __init__(self, client: Any) -> None:
         self.client: Any = client
+        self.retention = _core.FenceRetention()
+        # A pool need not be hashable.
+        with contextlib.suppress(TypeError):
+            self.retention = _retentions.setdefault(pool_of(client), self.retention)
         self._is_mocked = overrides.is_mocked(client)
         self._replaced = frozenset() if self._is_mocked else overrides.replaced(client)
         # Scripts would bypass a mocked or replaced `client.set`, so they are off in that case.
