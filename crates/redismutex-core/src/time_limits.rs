@@ -80,8 +80,10 @@ impl TimeLimits {
     }
 
     /// How long the Sentinels may take to confirm the primary. Renewals share such a query.
-    pub fn sentinel_query(self) -> Duration {
-        self.at_least_one_reply(Duration::from_millis(500))
+    /// `round_trip` is the Sentinels', which may be further away than the primary.
+    pub fn sentinel_query(self, round_trip: Duration) -> Duration {
+        Self { round_trip: round_trip.max(self.round_trip), ..self }
+            .at_least_one_reply(Duration::from_millis(500))
     }
 
     /// How long the last voters may take to connect once a majority has. It ignores

@@ -50,6 +50,10 @@ pub enum InjectedBug {
     DownAfterConfirms,
     /// A Sentinel reports no `last-ping-sent`, so that its start counts as a reply from all.
     StartCountsAsReply,
+    /// A Sentinel whose pings are answered counts as informed of a failover.
+    PingCountsAsHello,
+    /// The first hellos after a partition count.
+    CutIsForgotten,
     /// The user's own client reports every renewal as successful.
     ExternalRenewalNeverFails,
     /// No `external::Cleanup` is run.

@@ -68,8 +68,8 @@ pub struct Tally {
     pub scripts_of_835ba92d: u64,
     /// In `FaultMix::Vanishing`, how often a grant passed over a waiter after its block time.
     pub overdue: u64,
-    /// Locks acquired with `after_failover=grant_at_once`.
-    pub unpaused_acquisitions: u64,
+    /// Locks acquired by processes with other settings.
+    pub outsider_acquisitions: u64,
     /// Locks acquired with an expiry above `longest_lease`.
     pub long_acquisitions: u64,
     /// How often a prover has read the status of a primary.
@@ -104,7 +104,7 @@ impl Tally {
         sum!(acquisitions, by_message, given_up, cancelled, renewals, extensions, losses);
         sum!(crashes, pauses, cuts, stalls, restarts, failovers, acknowledged, refusals, moves);
         sum!(overdue, scripts_of_1fc203ca, scripts_of_0588b954, scripts_of_835ba92d);
-        sum!(planned, proved, old_scripts, unpaused_acquisitions, long_acquisitions, status_reads);
+        sum!(planned, proved, old_scripts, outsider_acquisitions, long_acquisitions, status_reads);
         sum!(shares, joined, downgrades, several_keys);
         sum!(computations, results, passed, invalidations, overtaken);
         self.longest_free = self.longest_free.max(other.longest_free);
@@ -162,13 +162,13 @@ impl fmt::Display for Tally {
              {refusals} periods of refusals; {moves} slots moved",
             self.faults()
         )?;
-        let Self { planned, proved, old_scripts, unpaused_acquisitions, long_acquisitions, .. } =
+        let Self { planned, proved, old_scripts, outsider_acquisitions, long_acquisitions, .. } =
             self;
         writeln!(
             f,
             "{planned} failovers were planned, {proved} were proved lossless; {old_scripts} requests \
              with earlier scripts, {long_acquisitions} acquisitions above longest_lease, \
-             {unpaused_acquisitions} with grant_at_once"
+             {outsider_acquisitions} by outsiders"
         )?;
         write!(
             f,

@@ -39,14 +39,13 @@ fn simulated_slots_keep_locks_exclusive_and_alive_while_they_move() {
 
 #[test]
 fn simulated_failovers_keep_locks_exclusive_and_alive() {
-    // 19 and 23 have processes with `after_failover=grant_at_once`.
     let all = sound(FaultMix::Failovers, 0..30);
     assert!(all.failovers > 100 && all.acquisitions > 500 && all.by_message > 200, "{all:?}");
     assert!(all.planned > 10 && all.proved > 10, "{all:?}");
     let later = [all.scripts_of_1fc203ca, all.scripts_of_0588b954, all.scripts_of_835ba92d];
     assert!(later.iter().all(|count| *count > 10), "{all:?}");
     let of_dbbe4cf = all.old_scripts - later.iter().sum::<u64>();
-    let mixed = [of_dbbe4cf, all.long_acquisitions, all.unpaused_acquisitions, all.joined];
+    let mixed = [of_dbbe4cf, all.long_acquisitions, all.outsider_acquisitions, all.joined];
     assert!(mixed.iter().all(|count| *count > 10), "{all:?}");
 }
 

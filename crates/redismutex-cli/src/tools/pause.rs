@@ -66,7 +66,7 @@ impl<'a> Survey<'a> {
     fn write(&self, out: &mut dyn Write, as_json: bool) -> io::Result<()> {
         self.answers.iter().try_for_each(|(primary, status)| match as_json {
             true => JsonRecord::pause(primary.address(), status).write(out),
-            false => describe(out, &primary.address(), status),
+            false => describe(out, primary, status),
         })
     }
 }
@@ -216,8 +216,8 @@ fn store_length(survey: &mut Survey<'_>, length: Duration) -> Outcome {
     ))
 }
 
-fn describe(out: &mut dyn Write, address: &str, status: &PauseStatus) -> io::Result<()> {
-    let left = span(status.left);
+fn describe(out: &mut dyn Write, primary: &Primary, status: &PauseStatus) -> io::Result<()> {
+    let (address, left) = (primary.address(), span(status.left));
     let state = match status {
         _ if status.left.is_zero() => "no pause".into(),
         PauseStatus { waits_for_replicas: true, .. } => waits_for_replicas(status.left),
@@ -236,6 +236,9 @@ fn describe(out: &mut dyn Write, address: &str, status: &PauseStatus) -> io::Res
         Some(length) => writeln!(out, "  length  {}, set by {setter}", span(length))?,
         None => writeln!(out, "  length  not stored yet")?,
     }
+    for text in mixed_settings(primary, status) {
+        writeln!(out, "  mix     {text}")?;
+    }
     for (slot, left) in status.slots.iter().take(LISTED_SLOTS) {
         writeln!(out, "  slot    {slot} has a pause of its own, for {} more", span(*left))?;
     }
@@ -248,4 +251,25 @@ fn describe(out: &mut dyn Write, address: &str, status: &PauseStatus) -> io::Res
 /// The message for a pause of `length` that has not begun, because the primary lacks replicas.
 pub(super) fn waits_for_replicas(length: Duration) -> String {
     format!("a pause of {} begins at the next acquire that finds enough replicas", span(length))
+}
+
+/// What the server's records say about clients whose settings differ from this URL's.
+pub(super) fn mixed_settings(primary: &Primary, status: &PauseStatus) -> Vec<String> {
+    let replicas = status.begun_with.map(|replicas| {
+        format!(
+            "the last pause was begun with acknowledged_by={replicas}, less than this URL's, so a \
+             client with this URL may pause again: run `redismutex pause --prove` with it before a \
+             planned failover"
+        )
+    });
+    let length = status.length.filter(|length| *length > primary.declared()).map(|length| {
+        format!(
+            "{} has declared a longest_lease of {}, more than this URL's {}, and every client \
+             pauses that long",
+            status.setter.as_deref().map_or("another client".into(), clean),
+            span(length),
+            span(primary.declared())
+        )
+    });
+    replicas.into_iter().chain(length).collect()
 }

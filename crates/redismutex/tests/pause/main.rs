@@ -13,6 +13,7 @@ mod false_proofs;
 mod grant_at_once;
 mod late_client;
 mod long_leases;
+mod mixed_settings;
 mod moving;
 mod planned;
 mod restart;

@@ -332,18 +332,18 @@ fn pauses_a_late_client(server: &Server) -> bool {
     // Without a sign of a promotion, the client writes no record.
     let Some(record) = server.admin().cmd(&[b"GET".as_slice(), ERA]).text() else { return false };
     let over_us: u128 = record.split(' ').nth(1).unwrap().parse().unwrap();
-    // Redis 6 has no PEXPIRETIME. The record expires 30 days after it was written.
+    // Redis 6 has no PEXPIRETIME. The record expires 400 days after it was written.
     let expiry = b"local now = redis.call('TIME')
         return now[1] * 1000 + now[2] / 1000 + redis.call('PTTL', KEYS[1])";
     let expiry_ms =
         server.admin().cmd(&[b"EVAL".as_slice(), &expiry[..], b"1", ERA]).int().unwrap() as u128;
-    over_us / 1000 > expiry_ms - 30 * 24 * 3600 * 1000 + 1000
+    over_us / 1000 > expiry_ms - 400 * 24 * 3600 * 1000 + 1000
 }
 
 /// After a backup over the replication protocol, each dump names a previous replication id, which
-/// Redis 7 and later report.
+/// Redis 7 and later report. Such a server looks like a copy that ran beside the old one.
 #[test]
-fn old_restart_from_a_dump_is_not_taken_for_a_promotion() {
+fn old_restart_from_a_dump_is_taken_for_a_copy() {
     let server = Server::start();
     drop(Server::replica_of(&server));
     // SAVE is refused until the server has seen the end of the replica's background save.
@@ -352,7 +352,28 @@ fn old_restart_from_a_dump_is_not_taken_for_a_promotion() {
     let info = server.admin().cmd(&["INFO"]).text().unwrap();
     let has_previous = info_field(&info, "master_replid2:").unwrap().contains(|digit| digit != '0');
     assert!(has_previous || info.contains("redis_version:6."));
-    assert!(!pauses_a_late_client(&server));
+    assert_eq!(pauses_a_late_client(&server), has_previous);
+}
+
+#[test]
+fn copy_from_a_backup_pauses_when_the_address_moves_to_it() {
+    let (old, copy) = (Server::start(), Server::start());
+    if old.version().starts_with("6.") {
+        return eprintln!("skipped: Redis 6 does not report the replication id of a dump");
+    }
+    drop(Server::replica_of(&old));
+    eventually(|| old.admin().cmd(&["SAVE"]).text().as_deref() == Some("OK"));
+    std::fs::copy(old.dir().join("dump.rdb"), copy.dir().join("dump.rdb")).unwrap();
+    copy.restart();
+    let (address, lease) = (Proxy::start(old.address()), Duration::from_secs(2));
+    let rival = connect_with(address.url(), lease).with_block_time(PATIENCE);
+    thread::sleep(lease * 2);
+    let begun = Instant::now();
+    connect_with(address.url(), lease).acquire("key").unwrap().leak();
+    old.kill9();
+    address.turn_to(copy.address());
+    drop(rival.acquire("key").unwrap());
+    assert!(begun.elapsed() >= lease);
 }
 
 #[test]

@@ -93,7 +93,7 @@ impl Worker {
         });
         let (token, lease) = (held.lease().token.clone(), held.lease().clone());
         env.begin_release(&Guard::Engine(lease.clone()));
-        let has_own_key = env.draw(|_, plan| plan.grants_at_once(env.process));
+        let has_own_key = env.draw(|_, plan| plan.is_outsider(env.process));
         let is_given = choice == 13 && leaks == 1 && !has_own_key;
         match choice {
             _ if choice < leaks => leak(held),

@@ -62,8 +62,7 @@ impl SimEnv {
     pub(super) fn random_lock(&self, prefix: &str) -> (usize, Arc<LockKeys>, Arc<str>) {
         self.sim.with(|world| {
             let shared = world.rng.below(world.plan.keys);
-            let key =
-                if world.plan.grants_at_once(self.process) { world.plan.keys } else { shared };
+            let key = if world.plan.is_outsider(self.process) { world.plan.keys } else { shared };
             let token = format!("{prefix}{}", world.unique());
             (key, world.keys[key].clone(), token.into())
         })
@@ -100,7 +99,7 @@ impl SimEnv {
         let mut settings = self.random_settings();
         let (mut key, _, unique) = self.random_lock(prefix);
         let giver = self.sim.with(|world| {
-            if world.plan.grants_at_once(self.process) {
+            if world.plan.is_outsider(self.process) {
                 return None;
             }
             let (given, giver) = random_offered_lock(world, self.process)?;

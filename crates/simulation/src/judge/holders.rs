@@ -65,9 +65,9 @@ impl Judge {
             let text = format!("{} was returned after its deadline", guard.token());
             self.report(world, "P2 (a lease counts from before its request)", &text);
         }
-        let is_exempt = world.plan.grants_at_once(process);
+        let is_exempt = world.plan.is_outsider(process);
         let is_long = world.plan.longest_lease().is_some_and(|it| guard.expiry() > Some(it));
-        self.tally.unpaused_acquisitions += u64::from(is_exempt);
+        self.tally.outsider_acquisitions += u64::from(is_exempt);
         self.tally.long_acquisitions += u64::from(is_long);
         // A guard never becomes valid again, so the permits in use grow only here.
         let others = self.holders.values().filter(|it| it.key == key && is_valid(world, it));
@@ -129,7 +129,7 @@ impl Judge {
 
     /// Whether the run promises that this process keeps a lock that the server has forgotten.
     fn keeps_locks_of(&self, world: &World, process: usize) -> bool {
-        self.restores_locks && !world.plan.grants_at_once(process)
+        self.restores_locks && !world.plan.is_outsider(process)
     }
 
     /// If guard `number` is valid, checks that the server stores its token under the lock's key.

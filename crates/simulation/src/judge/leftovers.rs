@@ -116,7 +116,7 @@ impl Judge {
             server.set_time(later);
             server.machine.keys()
         });
-        // Ignore a server's failover state, which lasts for 30 days.
+        // Ignore a server's failover state, which lasts for 400 days.
         let is_beside_era =
             |key: &[u8]| key.ends_with(b"}:lineage") || key.ends_with(b"}:inherited");
         if let Some(key) = left.find(|key| !is_era(key) && !is_beside_era(key)) {

@@ -1,4 +1,4 @@
-//! Mistakes in the confirmation of a primary, and in dating its promotion. The first four make the
+//! Mistakes in the confirmation of a primary, and in dating its promotion. The first six make the
 //! engine misjudge its evidence without a change of its source, so they need no build.
 
 use crate::mutant::{InjectedBug, Mutant, script, source, world};
@@ -12,6 +12,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     world("isolated Sentinel confirms the primary", Failovers, InjectedBug::SentinelHasNoPeers),
     world("Sentinel confirms for its own down-after", Failovers, InjectedBug::DownAfterConfirms),
     world("restarted Sentinel confirms the primary", Failovers, InjectedBug::StartCountsAsReply),
+    world("Sentinel confirms before a hello", Failovers, InjectedBug::PingCountsAsHello),
+    world("Sentinel confirms after an old hello", Failovers, InjectedBug::CutIsForgotten),
     source(
         "freshest replica confirms the primary",
         Failovers,

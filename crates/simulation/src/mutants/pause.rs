@@ -1,6 +1,6 @@
-//! Mistakes in the scripts of servers that may have forgotten grants.
+//! Mistakes in the failover pause of servers that may have forgotten grants.
 
-use crate::mutant::{Mutant, script};
+use crate::mutant::{Mutant, script, source};
 use crate::plan::FaultMix::{Failovers, Quorum, Restarts, Slots};
 
 pub(super) const MUTANTS: &[Mutant] = &[
@@ -251,5 +251,21 @@ pub(super) const MUTANTS: &[Mutant] = &[
         Failovers,
         "if holder == token then\n  if call('PTTL'",
         "if holder == token and is_paused then\n  if call('PTTL'",
+    ),
+    script("early pause needs no replicas", Failovers, "if is_early then", "if false then"),
+    script("early pause keeps its start", Failovers, "facts.linked_since > pause.since", "false"),
+    script(
+        "proof brings back an early pause",
+        Failovers,
+        "mark_of(marks, lineage.former_since) < replicas",
+        "false",
+    ),
+    script("slot keeps an early pause", Slots, "node.since > pause.since", "false"),
+    source(
+        "slot keeps another client's shorter pause",
+        Slots,
+        "engine/failover/checks.rs",
+        "|| node_pauses()",
+        "|| node_pauses() && false",
     ),
 ];

@@ -61,6 +61,7 @@ impl OldScripts {
         let check_era = if release < Release::V0588b954 { "settle.lua" } else { "check_era.lua" };
         let name = match keys.last() {
             _ if source.starts_with(b"-- check_era.lua") => check_era,
+            Some(_) if command == b"EVALSHA" && keys.len() == 1 => check_era,
             _ if source.starts_with(b"-- prove.lua") => "prove.lua",
             // A restore is sent by its digest, so only its keys tell the kind of lock.
             Some(key) if key.ends_with(b":labels") => "share/restore.lua",

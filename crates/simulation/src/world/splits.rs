@@ -15,7 +15,8 @@
 //!
 //! In half of the partitions of the primary, the isolated Sentinel has a `down-after` of 30 s. In
 //! three of ten it restarts with its state. In three of ten, `SENTINEL FAILOVER` starts the
-//! promotion after 3 s, whatever `down-after` is.
+//! promotion after 3 s, whatever `down-after` is. Unless that Sentinel restarts, its pings are
+//! answered up to 2 s before a hello tells it of the failover.
 //!
 //! In three of ten partitions of the primary, one process reaches every server and hears no
 //! Sentinel. The judge checks P15 and P16 as in any failover, and that the Sentinels confirm a
@@ -29,8 +30,9 @@
 //! P15 is checked on these conditions:
 //!
 //! - each Sentinel's `down-after-milliseconds` is at least 3 s,
-//! - no Sentinel restarts without its state, and an isolated one learns of the new primary as soon
-//!   as it hears the others again,
+//! - no Sentinel restarts without its state,
+//! - pings resume before hellos only after a partition of 5 s, and at a Sentinel that has not just
+//!   restarted,
 //! - after a failover that does not wait for `down-after`, such as `SENTINEL FAILOVER`, no client
 //!   uses the old primary in the 3 s for which an earlier confirmation may last. A lease that it
 //!   grants then can outlast the pause.
@@ -57,6 +59,10 @@ pub(crate) struct Split {
     pub(crate) down_after: Duration,
     /// When the isolated Sentinel restarts with its state.
     pub(crate) restart: Option<Nanos>,
+    /// When the isolated Sentinel's pings are answered again. Hellos and clients wait for `until`.
+    pub(crate) pings_resume: Nanos,
+    /// When that Sentinel gets hellos that have waited in a socket since the partition began.
+    pub(crate) old_hellos: Option<Nanos>,
     /// When the others begin a failover: after their `down-after`, or at `SENTINEL FAILOVER`.
     pub(crate) failover: Nanos,
     /// The processes whose index has this parity are isolated.
@@ -95,6 +101,8 @@ impl World {
             sentinel: servers.first().copied(),
             down_after: self.plan.down_after(),
             restart: None,
+            pings_resume: self.now + length,
+            old_hellos: None,
             failover: self.now + nanos(self.plan.down_after()),
             side: None,
             deaf: None,
@@ -126,6 +134,9 @@ impl World {
             }
             if self.rng.chance(0.3) {
                 split.restart = Some(self.now + self.rng.number() % length);
+            } else {
+                let early = split.until - self.random_time(0, 2_000);
+                split.pings_resume = early.max(self.now + 5 * SECOND);
             }
             if self.rng.chance(0.3) {
                 split.failover = self.now + 3 * SECOND;

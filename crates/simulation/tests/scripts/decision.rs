@@ -124,10 +124,10 @@ impl State {
     }
 }
 
-fn load_current(machine: &mut SimulatedServer) -> LoadedScript {
+fn current_source() -> String {
     let command =
         check_era(b"", Duration::ZERO, "", ReplicaConfirmation::NotNeeded, EraScope::Server);
-    machine.load(&(MORE_INFO.to_owned() + std::str::from_utf8(&command[1]).unwrap()))
+    MORE_INFO.to_owned() + std::str::from_utf8(&command[1]).unwrap()
 }
 
 /// The row, a state, and the age and state of the pause that it must lead to.
@@ -139,16 +139,20 @@ fn rows() -> Vec<(u32, State, i64, &'static str)> {
     let dated = || service().promoted().more_args(&[THIS, "100000"]);
     let successor = |age| format!("{THIS} {RUN} {PREVIOUS} - f2 {} {PAUSED} - - ", ago(age));
     let confirmed = || dated().record(THIS, 1, UNCONFIRMED).followed(THIS);
-    let from_dump = |commands: &str| {
-        let mut state = single().promoted().key("commandstats", commands);
-        state.replication.received = Some(0);
-        state
+    let mut from_dump = single().promoted().key("commandstats", "cmdstat_info:calls=3");
+    from_dump.replication.received = Some(0);
+    let mark = |replicas| format!("!{}={replicas};", ago(90));
+    let strict = |state: State, linked_ms| {
+        state.record(THIS, 90, PAUSED).followed("").more_args(&[&format!("replicas=2,{linked_ms}")])
     };
+    let marked = |by| service().key(LINEAGE, format!("{THIS} {RUN} {} - - - - - - ", mark(by)));
     vec![
         (1, service().record(THIS, 10, PAUSED).knew(UNRELATED), 10, PAUSED),
         (1, single().record(THIS, 70, PRISTINE).knew(UNRELATED), 70, PRISTINE),
         (1, service().record(THIS, -10, PAUSED), 0, PAUSED),
         (1, proved.key(INHERITED, inherited), 800, PAUSED),
+        (1, strict(marked(2), 0), 90, PAUSED),
+        (1, strict(service(), 0), 90, PAUSED),
         (2, State::slot(5, PAUSED).record(THIS, 10, PRISTINE), 5, PAUSED),
         (3, service().record(THIS, 90, UNCONFIRMED).followed(PREVIOUS), 90, UNCONFIRMED),
         (4, service().record(THIS, 90, UNCONFIRMED).followed(THIS), 0, PAUSED),
@@ -167,27 +171,29 @@ fn rows() -> Vec<(u32, State, i64, &'static str)> {
         (12, service(), 0, PRISTINE),
         (13, single().knew(UNRELATED), 999, PAUSED),
         (13, single().record(UNRELATED, 20, PAUSED), 20, PAUSED),
-        (13, from_dump("cmdstat_info:calls=3"), 999, PAUSED),
         (14, dated().record(PREVIOUS, 500, PAUSED), 100, PAUSED),
         (14, dated().record(PREVIOUS, 20, PAUSED), 20, PAUSED),
         (15, dated(), 0, PAUSED),
         (15, dated().record(ANCESTOR, 500, PAUSED), 0, PAUSED),
         (15, dated().record(PREVIOUS, 500, UNCONFIRMED), 0, PAUSED),
         (15, dated().record(PREVIOUS, 500, PAUSED).arg(6, UNRELATED), 0, PAUSED),
-        (15, from_dump("cmdstat_info:calls=3\r\ncmdstat_config|resetstat:calls=1"), 0, PAUSED),
-        (15, from_dump("cmdstat_info:calls=3\r\ncmdstat_replicaof:calls=1"), 0, PAUSED),
-        (15, from_dump(""), 0, PAUSED),
         (15, service().knew(UNRELATED), 0, PAUSED),
         (15, single().promoted(), 0, PAUSED),
         (15, single().knew(THIS), 0, PAUSED),
         (15, State::slot(500, PAUSED).record(UNRELATED, 110, PAUSED), 0, PAUSED),
+        (15, from_dump, 0, PAUSED),
+        (16, strict(State::slot(90, UNCONFIRMED).arg(9, &mark(0)), 0), 90, UNCONFIRMED),
+        (16, strict(State::slot(5, PAUSED).arg(9, &mark(0)), 0), 5, PAUSED),
+        (17, strict(marked(1), 0), 90, UNCONFIRMED),
+        (18, strict(marked(1), 20_000).followed(THIS), 20, PAUSED),
+        (18, strict(marked(0), 500_000).followed(THIS), 90, PAUSED),
     ]
 }
 
 #[test]
 fn each_row_of_the_table_holds() {
     let mut machine = SimulatedServer::new();
-    let script = load_current(&mut machine);
+    let script = machine.load(&current_source());
     for (row, state, age, pause) in rows() {
         let (reply, _) = state.run(&machine, script);
         let decided = [3, 4].map(|at| reply.parts()[at].text().unwrap());
@@ -204,7 +210,7 @@ fn each_row_of_the_table_holds() {
 #[test]
 fn record_of_an_old_promotion_would_hide_a_later_switch() {
     let mut machine = SimulatedServer::new();
-    let script = load_current(&mut machine);
+    let script = machine.load(&current_source());
     let pause = |state: State| state.run(&machine, script).0.parts()[1].int().unwrap();
     let returning = || State::of("server").promoted().knew(PREVIOUS);
     assert!(pause(returning()) > 0);
@@ -260,12 +266,20 @@ fn generate(rng: &mut Rng) -> State {
     keys.fold(state, |state, (_, key, value)| state.key(key, value))
 }
 
-/// No state has a dated promotion or a restart from a dump, which 2.1.0 does not recognise.
+/// The deliberate differences from 2.1.0 in what these states store, as edits of its script.
+const CHANGES: [(&str, &str); 2] = [
+    ("2592000000", "34560000000"),
+    ("state ~= PAUSED or since ~= ARGV[10]", "state ~= PAUSED or since > ARGV[10]"),
+];
+
+/// No state has a dated promotion or an early pause, which 2.1.0 does not recognise.
 #[test]
 fn generated_states_are_decided_as_in_2_1() {
     let mut machine = SimulatedServer::new();
     let released = MORE_INFO.to_owned() + &redismutex_simulation::script_of_2_1("check_era.lua");
-    let (released, current) = (machine.load(&released), load_current(&mut machine));
+    let released = CHANGES.iter().fold(released, |script, (old, new)| script.replace(old, new));
+    let unmarked = current_source().replace("if marks ~= '' then", "if false then");
+    let (released, current) = (machine.load(&released), machine.load(&unmarked));
     let states = std::env::var("STATES").map_or(20_000, |count| count.parse().unwrap());
     for seed in 0..states {
         let state = generate(&mut Rng::new(seed));

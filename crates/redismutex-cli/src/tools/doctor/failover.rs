@@ -7,7 +7,7 @@ use crate::exit::Failure;
 use crate::report::wait_status::pause_text;
 use crate::server::{deployment, summaries};
 use crate::text::span;
-use crate::tools::pause::waits_for_replicas;
+use crate::tools::pause::{mixed_settings, waits_for_replicas};
 use redismutex::blocking::{RedisMutex, Server};
 use redismutex::unstable::pause::{PauseStatus, Primary, ReplicaSurvey};
 use redismutex_core::protocol::failover::proof::MAX_CLOCK_LEAD;
@@ -96,6 +96,8 @@ fn costs(
         );
     }
     let mut findings = vec![Finding::ok(UNPLANNED, text)];
+    // A mix on different keys is safe, so it is no warning.
+    findings.extend(mixed_settings(primary, status).into_iter().map(|it| Finding::ok("mix", it)));
     if status.cause == Some(PauseCause::Eviction) {
         let text = "the server pauses because it has evicted its era record, and perhaps locks and \
                     records of `once` too: CONFIG SET maxmemory-policy noeviction";
@@ -196,7 +198,8 @@ fn planned(survey: &ReplicaSurvey, backlog_ttl: Option<u64>, length: Duration) -
     if problems.is_empty() {
         let text = "FAILOVER, CLUSTER FAILOVER and Valkey's coordinated failover cost no pause: the \
                     replicas answer this user, and the clocks agree. A plain SENTINEL FAILOVER \
-                    counts as unplanned, and Sentinels do not follow FAILOVER";
+                    counts as unplanned without the manual's preStop hook, and Sentinels do not \
+                    follow FAILOVER";
         return vec![Finding::ok(PLANNED, text)];
     }
     problems.into_iter().map(|text| Finding::warning(PLANNED, text)).collect()

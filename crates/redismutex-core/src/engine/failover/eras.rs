@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// How often the era record (the key with the replication id and the failover pause) is rewritten.
-/// Unused, it expires after 30 days, or after an hour for a cluster slot.
+/// Unused, it expires after 400 days, or after an hour for a cluster slot.
 const HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// How long the failover state of a cluster node is reused for its other slots. Short, because the

@@ -38,6 +38,8 @@ else
   if new > longest and not is_recent then
     -- The pause must stay over with the new length, also for a slot that moves (see inherit.lua).
     since = digits(math.min(tonumber(since), now_us - 2000 * (new + 1000)))
+    -- Its mark moves with it (see marks.lua).
+    lineage.ancestors = lineage.ancestors and string.gsub(lineage.ancestors, '!' .. record.since, '!' .. since)
   end
   longest, lineage.longest, lineage.setter = new, ARGV[3], ARGV[4]
 end

@@ -26,7 +26,7 @@ pub enum PauseCause {
 pub struct Lineage {
     /// The replication id that the record describes.
     pub history: String,
-    /// The server's earlier replication ids, newest first, separated by commas, then byte counts.
+    /// The server's earlier replication ids, newest first, then byte counts and marks.
     pub ancestors: String,
     /// Why the last pause began; `None` if a client of an older version began it.
     pub cause: Option<PauseCause>,
@@ -43,6 +43,11 @@ impl Lineage {
     pub(super) fn received_by(&self, history: &str) -> Option<u64> {
         let (_, count) = self.ancestors.split_once(&format!("#{}=", history.get(24..)?))?;
         count.split(',').next()?.strip_suffix(';')?.parse().ok()
+    }
+
+    /// The `acknowledged_by` of the client that began a pause at `since`, if recorded.
+    pub(crate) fn mark_of(&self, since: &str) -> Option<u32> {
+        self.ancestors.split_once(&format!("!{since}="))?.1.split_once(';')?.0.parse().ok()
     }
 
     /// Reads a lineage record.

@@ -7,7 +7,8 @@
 --   ancestors     its earlier replication ids, newest first, separated by commas. Byte counts
 --                 follow as further items, "#<last 16 digits of an id>=<bytes>;": how much
 --                 the primary with that id had read as a replica. Older clients copy this list and
---                 may cut it short, so each count names its id and has an end mark
+--                 may cut it short, so each count names its id and ends with ';'. The last item
+--                 holds the marks of marks.lua
 --   cause         why its last failover pause began
 --   former ...    while a proof may still end the pause: the run_id of the previous primary, and
 --                 the start and state of that primary's pause
@@ -19,7 +20,8 @@
 --
 -- These two keys are not in KEYS, so that an ACL that allows only the era key loses only the proof.
 
-local KEPT_MS = 2592000000
+-- 400 days, so that even a yearly job finds the records, and begins no pause.
+local KEPT_MS = 34560000000
 -- The pause waits for replicas, has begun, or is not needed because no grant is known to be lost.
 local UNCONFIRMED, PAUSED, PRISTINE = '0', '1', '2'
 local LINEAGE_FIELDS = { 'history', 'run', 'ancestors', 'cause', 'former_run', 'former_since',

@@ -130,6 +130,7 @@ fn part(name: &str) -> &'static str {
         "gate.lua" => include_str!("../failover/gate.lua"),
         "inherit.lua" => include_str!("../failover/inherit.lua"),
         "lineage.lua" => include_str!("../failover/lineage.lua"),
+        "marks.lua" => include_str!("../failover/marks.lua"),
         "no_gate.lua" => include_str!("../failover/no_gate.lua"),
         "records.lua" => include_str!("../failover/records.lua"),
         "stale_entries.lua" => include_str!("../failover/stale_entries.lua"),

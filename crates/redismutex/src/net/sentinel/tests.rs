@@ -14,7 +14,14 @@ fn peer(port: u16) -> SentinelPeer {
 fn answer(from: u16, epoch: u64, primary: u16) -> SentinelReport {
     let peers = (1..=3).filter(|port| *port != from).map(peer).collect();
     let primary = Primary { epoch, host: host(primary), run_ids: Vec::new() };
-    SentinelReport { asked: START, from: peer(from), primary, peers, reading: None }
+    SentinelReport {
+        asked: START,
+        round_trip: Duration::ZERO,
+        from: peer(from),
+        primary,
+        peers,
+        reading: None,
+    }
 }
 
 /// The port of the primary; `None` if the Sentinels disagree.

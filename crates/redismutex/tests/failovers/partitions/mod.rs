@@ -84,18 +84,14 @@ fn measure(number: usize) -> (String, bool) {
             overlaps += &format!(", for up to {:.1} s", longest.as_secs_f64());
         }
         let (lock, grants, lost) = (way.name(), report.acquisitions, lost.count());
-        let in_cut = report.overlaps.iter().filter(|it| it.second.from_ns < healed_ns).count();
         if scenario.is_row {
             rows += &format!("| {name} | {lock} | {grants} | {overlaps} | {lost} | {gap} s |\n");
         } else {
-            rows += &format!("{name}: {grants} grants, {lost} lost, overlaps: {overlaps}");
-            rows += &format!(" ({in_cut} began during the cut)\n");
+            rows += &format!("{name}: {grants} grants, {lost} lost, overlaps: {overlaps}\n");
             assert!(lost > 0, "{name}: the isolated holders were not disturbed");
         }
-        // With the default URL, the end of a partition can give two holders
-        // (docs/appendix/failover.md). Those are reported, but break no promise.
-        let forbidden = if scenario.is_recommended { report.overlaps.len() } else { in_cut };
-        if way == Way::Ours && scenario.is_exclusive() && forbidden > 0 {
+        // Every client here has reached all Sentinels before the cut, so none is excused.
+        if way == Way::Ours && scenario.is_exclusive() && !report.overlaps.is_empty() {
             eprintln!("{name}: cut at {cut_ns} ns, healed at {healed_ns} ns");
             eprintln!("attempts 1-N are isolated\n{report}");
             is_sound = false;

@@ -125,6 +125,11 @@ impl Network {
         }
     }
 
+    /// Lets the `packets` that an nft expression matches through the cut to `side`.
+    pub(super) fn admit(&self, side: Side, packets: &str) {
+        self.run(side, &format!("nft insert rule ip cut input {packets} accept"));
+    }
+
     pub(super) fn heal(&self) {
         for side in Side::BOTH {
             self.run(side, "nft flush chain ip cut input");

@@ -16,13 +16,17 @@ pub(super) enum Timing {
     Defaults,
 }
 
-/// An operator's action during the cut.
+/// What else happens during the cut.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     /// `SENTINEL FAILOVER` on the majority's side, which waits for no timeout.
     ForceFailover,
     /// Restarts the isolated Sentinel several times, from the file that it has written.
     RestartSentinel,
+    /// Lets the isolated Sentinel ping its peers, while no news reaches it or its clients.
+    ResumePings,
+    /// The same, and the peers' old connections deliver the hellos that have waited in them.
+    ResumeOldHellos,
 }
 
 #[derive(Clone, Copy)]
@@ -67,6 +71,8 @@ impl Scenario {
             all.push(Self { cut, timing: Timing::Defaults, action, ..case });
             all.push(Self { cut, action: Some(Action::RestartSentinel), ..case });
         }
+        let heals = [Action::ResumePings, Action::ResumeOldHellos];
+        all.extend(heals.map(|it| Self { action: Some(it), ..case }));
         for replicas in [2, 3] {
             let (topology, cut) = (Topology::SentinelsApart { replicas }, Cut::HideSentinels);
             all.push(Self { topology, cut, action, is_recommended: true, ..case });
@@ -89,6 +95,8 @@ impl Scenario {
         let action = match self.action {
             Some(Action::ForceFailover) => "; SENTINEL FAILOVER",
             Some(Action::RestartSentinel) => "; the isolated Sentinel restarts",
+            Some(Action::ResumePings) => "; pings resume first",
+            Some(Action::ResumeOldHellos) => "; pings and old hellos resume first",
             None => "",
         };
         format!("{topology}; servers {timing}; clients {clients}; {:?}{action}", self.cut)

@@ -18,6 +18,8 @@ pub(super) const TAG: &str = "{b}";
 const DOWN_AFTER_MS: u64 = 3000;
 const PORT: u16 = 6379;
 const FLOATING_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 100);
+/// The source address of the isolated Sentinel, where a rule has to tell it from the clients.
+const PING_SOURCE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 11);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Topology {
@@ -203,6 +205,16 @@ impl Servers {
                     self.sentinels[0].wait_for("INFO sentinel", "slaves=2,sentinels=3", 1);
                 }
             }
+            Some(Action::ResumePings | Action::ResumeOldHellos) => {
+                sleep_until(Duration::from_secs(22));
+                let sentinels = format!("tcp dport {SENTINEL_PORT}-{}", SENTINEL_PORT + 2);
+                self.network.admit(Majority, &format!("ip saddr {PING_SOURCE} {sentinels}"));
+                self.network.admit(Isolated, &format!("ip daddr {PING_SOURCE}"));
+                if action == Some(Action::ResumeOldHellos) {
+                    self.network.admit(Isolated, &format!("{sentinels} tcp flags & syn == 0"));
+                    self.network.admit(Majority, &format!("tcp sport {SENTINEL_PORT}"));
+                }
+            }
             None => {}
         }
         if topology == Topology::OneAddress {
@@ -243,6 +255,13 @@ fn monitor(network: &Network, primary: &Node, scenario: Scenario) -> Vec<Node> {
             settings += &format!("\nsentinel down-after-milliseconds service {down_after}");
             // After a split vote, the next election waits for twice `failover-timeout`.
             settings += "\nsentinel failover-timeout service 10000";
+        }
+        let resumes =
+            matches!(scenario.action, Some(Action::ResumePings | Action::ResumeOldHellos));
+        if resumes && place.0 == Isolated {
+            network.run(Isolated, &format!("ip address add {PING_SOURCE}/24 dev wire"));
+            settings += &format!("\nbind-source-addr {PING_SOURCE}");
+            settings += &format!("\nsentinel announce-ip {}", Isolated.at(0).ip());
         }
         Node::start(network, place, &settings)
     };

@@ -94,13 +94,13 @@ fn first_try_after_a_stall_of_the_primary_succeeds() {
 
 #[test]
 #[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
-fn sentinels_are_300_ms_away_while_a_dead_replica_is_listed() {
+fn sentinels_are_600_ms_away_while_a_dead_replica_is_listed() {
     let service = start();
     let (mut url, mut links) = (service.url(), Vec::new());
     for sentinel in service.sentinels() {
         let link = Proxy::start(sentinel.address());
-        // In each direction. A round trip above `TimeLimits::sentinel_query` would fail a try.
-        link.delay_all(Duration::from_millis(150));
+        // In each direction.
+        link.delay_all(Duration::from_millis(300));
         // Otherwise the client would learn the direct address from the other Sentinels.
         let port = link.address().port().to_string();
         sentinel.admin().cmd(&["SENTINEL", "CONFIG", "SET", "announce-port", &port]);
@@ -133,4 +133,23 @@ fn idle_client_outlives_all_sentinels_of_its_url() {
     service.sentinels().iter().chain([replica]).for_each(Server::kill9);
     sleep(DOWNTIME);
     assert!(mutex.try_acquire("key").unwrap().is_some());
+}
+
+#[test]
+#[ignore = "waits for default timeouts: cargo xtask failovers --rules"]
+fn client_of_one_sentinel_outlives_a_freeze_of_the_others() {
+    let service = start();
+    let [reached, others @ ..] = service.sentinels() else { unreachable!() };
+    for sentinel in others {
+        // Their peers need only PING and PUBLISH while no primary is down.
+        assert!(!sentinel.admin().cmd(&["ACL", "SETUSER", "default", "-sentinel"]).is_error());
+    }
+    service.servers()[1].kill9();
+    let mutex = connect(format!("redis+sentinel://{}/{}", reached.address(), Sentinels::SERVICE));
+    let guard = mutex.with_expiry(Duration::from_secs(15)).acquire("held").unwrap();
+    let frozen: Vec<_> = others.iter().map(Server::pause).collect();
+    sleep(Duration::from_secs(7));
+    drop(frozen);
+    sleep(FAULT);
+    assert!(guard.is_valid());
 }

@@ -18,12 +18,13 @@ use crate::run::shrink::promise;
 use crate::run::{Outcome, play};
 use crate::time::{Nanos, SECOND, ms, nanos};
 use crate::world::World;
-use crate::world::message::Downstream;
+use crate::world::message::{Call, Downstream};
 use crate::world::peers::SurvivingData;
 use crate::world::server::Refusal;
 use redismutex_core::Settings;
 use redismutex_core::engine::{HeldLock, Lane, acquire, extend, release};
-use redismutex_core::protocol::Script;
+use redismutex_core::protocol::failover::{EraScope, ReplicaConfirmation, check_era};
+use redismutex_core::protocol::{Script, era_of};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::{Context, Poll};
@@ -53,6 +54,7 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
     let repeated = play(plan(FaultMix::Failovers), repeats_release_elsewhere);
     let unknown = play(plan(FaultMix::Slots), restarts_after_first_client_crashed);
     let refused = play(plan(FaultMix::Slots), refuses_first_request);
+    let shortened = play(plan(FaultMix::Slots), meets_a_shorter_pause_in_its_slot);
     let outvoted = play(plan(FaultMix::Quorum), misses_a_vote);
     let rivals = play(plan(FaultMix::Quorum), share_the_last_vote);
     let behind_address = Plan { is_behind_address: true, ..plan(FaultMix::Failovers) };
@@ -64,6 +66,7 @@ pub(crate) fn failed_scenes(mutant: Option<&'static Mutant>) -> Vec<(&'static st
         ("a release is repeated, and takes the lock from the next holder", repeated),
         ("only crashed processes knew the replication id", unknown),
         ("a restart goes undetected after CLUSTERDOWN", refused),
+        ("a shorter longest_lease decides for a whole slot", shortened),
         ("a lock of a majority never gets the last vote", outvoted),
         ("waiters that release a vote wake each other", rivals),
         ("a lock is restored for less than its holder relies on", extended),
@@ -209,6 +212,28 @@ async fn restarts_after_first_client_crashed([first, second, third]: [Worker; 3]
     let none = third.acquires("third", ms(1_000)).await;
     third.finishes(none).await;
     second.finishes(held).await;
+}
+
+/// A cluster node restarts empty. An outsider with a short `longest_lease` is the first to use it,
+/// with another key in the lock's slot.
+async fn meets_a_shorter_pause_in_its_slot([first, second, third]: [Worker; 3]) {
+    second.releases(second.acquires("before", ms(1_000)).await).await;
+    let held = first.acquires("first", ms(1_000)).await;
+    second.with(|world| {
+        world.processes[first.env.process].offline_until = world.now + 10 * SECOND;
+        let (slot, now) = (world.keys[0].slot(), world.now);
+        world.primary = world.owner_of(slot);
+        world.restart_peer(SurvivingData::Nothing);
+        let (server, confirmed) = (world.server_mut(), ReplicaConfirmation::NotNeeded);
+        server.down_until = 0;
+        server.begin_request(now);
+        let command = check_era(&era_of(slot), ms(10), "another", confirmed, EraScope::Server);
+        drop(server.run(&Call::Command(command)));
+    });
+    pause(&second.env, ms(100)).await;
+    second.finishes(second.acquires("second", ms(1_000)).await).await;
+    third.finishes(None).await;
+    first.finishes(held).await;
 }
 
 /// A cluster node restarts empty. It answers CLUSTERDOWN to the first request of the only process

@@ -22,7 +22,7 @@ const BLOCK_TIME: Duration = ms(8_000);
 const LENGTH: Nanos = 40 * SECOND;
 
 /// Runs each scene, and returns a description of the bug that it looks for, and its outcome.
-pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 9] {
+pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outcome); 11] {
     let plan = || quiet_plan(FaultMix::Failovers, mutant);
     [
         ("an isolated primary grants", play(plan(), |it| is_isolated(it, |_| {}))),
@@ -30,6 +30,8 @@ pub(super) fn play_all(mutant: Option<&'static Mutant>) -> [(&'static str, Outco
         ("a patient Sentinel confirms", play(plan(), |it| is_isolated(it, with_uneven_settings))),
         ("a forced failover is missed", play(plan(), |it| is_isolated(it, with_forced_failover))),
         ("a restarted Sentinel confirms", play(plan(), |it| is_isolated(it, with_a_restart))),
+        ("a ping counts as news", play(plan(), |it| is_isolated(it, with_early_pings))),
+        ("an old hello counts as news", play(plan(), hears_old_hellos)),
         ("a client without Sentinels misses a failover", play(plan(), is_replaced_unheard)),
         ("a dead replica stops locks", play(plan(), |it| goes_on(it, lose_a_replica))),
         ("a dead primary stops locks", play(plan(), |it| goes_on(it, World::replace_primary))),
@@ -93,6 +95,28 @@ fn with_forced_failover(split: &mut Split) {
 
 fn with_a_restart(split: &mut Split) {
     split.restart = Some(split.until);
+}
+
+fn with_early_pings(split: &mut Split) {
+    split.pings_resume = split.since + 6 * SECOND;
+}
+
+/// The isolated Sentinel gets its peers' replies, and hellos from before the failover.
+async fn hears_old_hellos([stale, holder, idle]: [Worker; 3]) {
+    stale.releases(stale.acquires("before", BLOCK_TIME).await).await;
+    let side = Some(stale.env.process % 2);
+    stale.with(|world| world.begin_split(Split { side, ..world.split_of(&[OLD], LENGTH) }));
+    pause(&stale.env, BLOCK_TIME).await;
+    let rival = async {
+        stale.with(|world| {
+            world.read_sentinels(stale.env.process);
+            let split = world.split.as_mut().expect("the partition lasts");
+            (split.pings_resume, split.old_hellos) = (world.now, Some(world.now));
+        });
+        stale.finishes(stale.acquires("stale", ms(300)).await).await;
+    };
+    holder.keeps_the_lock(rival).await;
+    idle.finishes(None).await;
 }
 
 /// `SENTINEL FAILOVER` promotes one replica, while the other still follows the old primary.

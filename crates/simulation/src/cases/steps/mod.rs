@@ -3,6 +3,7 @@
 
 mod eras;
 mod holders;
+mod marks;
 mod queue;
 mod shares;
 
@@ -60,7 +61,12 @@ const CASES: [(&str, Case); 16] = [
 /// Runs all fixed test cases. Returns the description of each failure and the promise that it
 /// broke. A case without the engine checks no promise, so it reports "steps" instead.
 pub fn wrong_steps(mutant: Option<&'static Mutant>) -> Vec<(&'static str, String)> {
-    let cases = CASES.iter().chain(eras::CASES).chain(holders::CASES).chain(queue::CASES);
+    let cases = CASES
+        .iter()
+        .chain(eras::CASES)
+        .chain(marks::CASES)
+        .chain(holders::CASES)
+        .chain(queue::CASES);
     let cases =
         cases.chain(shares::CASES.iter().filter(|_| mutant.is_none_or(|it| it.needs_shares)));
     let wrong = cases.filter(|(_, case)| !case(&mut ScriptFixture::new(mutant)));
