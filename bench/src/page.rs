@@ -3,6 +3,8 @@
 mod peers;
 mod plot;
 
+pub use peers::every_library;
+
 use crate::results::{Measurement, Results, Row};
 use crate::rounds::PairedTimes;
 use std::fmt::Write as _;
@@ -13,7 +15,7 @@ pub const LEADING: [&str; 5] =
 const COMPARISONS: &str =
     "| workload | case | µs | baseline | µs | ratio |\n|---|---|--:|---|--:|--:|\n";
 
-/// The generated part of the page, which shows every row.
+/// The generated part of the page. With [`every_library`], it shows every row.
 pub fn tables(results: &Results) -> String {
     let [mut others, mut figures, mut costs, mut failures] = [const { String::new() }; 4];
     // A table names each workload in its first row only.
@@ -33,12 +35,12 @@ pub fn tables(results: &Results) -> String {
             }
             Measurement::Comparison {
                 baseline,
-                times: PairedTimes { ours_us, baseline_us, ratio },
+                times: times @ PairedTimes { ours_us, baseline_us, .. },
             } => {
-                let name = named(&others, workload);
+                let (name, ratio) = (named(&others, workload), ratio(times));
                 writeln!(
                     others,
-                    "| {name} | {case} | {ours_us:.1} | {baseline} | {baseline_us:.1} | {ratio:.2} |"
+                    "| {name} | {case} | {ours_us:.1} | {baseline} | {baseline_us:.1} | {ratio} |"
                 )
             }
             Measurement::Figure { amount, decimals, unit } => {
@@ -52,15 +54,14 @@ pub fn tables(results: &Results) -> String {
     }
     let (machine, minutes) = (&results.machine, results.seconds.div_ceil(60));
     let rough = if results.quick { "**These are rough figures from `--quick`.**\n\n" } else { "" };
-    let (leading, details) = (peers::leading(results), peers::details(results));
+    let leading = peers::leading(results);
     let versions: Vec<_> = results.peers.chunks(3).map(|names| names.join(", ")).collect();
     let versions = versions.join(",\n");
     format!(
         "{rough}{failures}{leading}\
          Measured on {machine},\nin {minutes} minutes, with {versions}.\n\n\
          ![Our time as a multiple of the best peer's](images/benchmarks-peers.svg)\n\n\
-         ## Every library\n\n{details}\
-         ## Other results\n\nThese are on loopback.\n\n\
+         ## Other results\n\nThese are on loopback, unless a row says otherwise.\n\n\
          ![Every ratio as a bar](images/benchmarks.svg)\n\n\
          {COMPARISONS}{others}\n\
          | workload | case | result |\n|---|---|---|\n{figures}\n\
@@ -70,6 +71,11 @@ pub fn tables(results: &Results) -> String {
 
 fn workload_name(filter: &str) -> String {
     if filter == "hand-off" { filter.to_owned() } else { filter.replace('-', " ") }
+}
+
+/// The median ratio and its quartiles.
+fn ratio(PairedTimes { ratio, spread: [low, high], .. }: &PairedTimes) -> String {
+    format!("**{}** ({}–{})", figure(*ratio), figure(*low), figure(*high))
 }
 
 /// A time or a ratio with at least two significant digits.
@@ -123,10 +129,12 @@ mod tests {
     #[test]
     fn every_result_has_a_row() {
         // Rust, Python and gevent each have a leading table.
-        let (results, leading) = (saved(), 3 * LEADING.len());
+        let results = saved();
+        let leading = rows(&peers::leading(&results));
+        assert!(leading >= 3 * LEADING.len());
         let failed =
             results.rows.iter().filter(|it| matches!(it.value, Measurement::Failure { .. }));
-        assert_eq!(rows(&peers::leading(&results)), leading);
-        assert_eq!(rows(&tables(&results)), leading + results.rows.len() - failed.count());
+        let all = tables(&results) + &peers::every_library(&results);
+        assert_eq!(rows(&all), leading + results.rows.len() - failed.count());
     }
 }

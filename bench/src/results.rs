@@ -62,10 +62,10 @@ impl Series {
         median(&mut self.rounds_us.clone())
     }
 
-    /// The median of the per-round ratios to `baseline`.
-    pub fn ratio_to(&self, baseline: &Self) -> f64 {
-        let rounds = self.rounds_us.iter().zip(&baseline.rounds_us);
-        median(&mut Vec::from_iter(rounds.map(|(ours, baseline)| ours / baseline)))
+    /// These rounds beside those of `baseline`.
+    pub fn beside(&self, baseline: &Self) -> PairedTimes {
+        let rounds = self.rounds_us.iter().copied().zip(baseline.rounds_us.iter().copied());
+        PairedTimes::of(&Vec::from_iter(rounds))
     }
 }
 
@@ -117,7 +117,7 @@ impl fmt::Display for Row {
             Measurement::Failure { reason } => write!(f, "FAILED: {reason}"),
             Measurement::Comparison {
                 baseline,
-                times: PairedTimes { ours_us, baseline_us, ratio },
+                times: PairedTimes { ours_us, baseline_us, ratio, .. },
             } => {
                 write!(f, "{ours_us:.1} µs, {ratio:.2} × {baseline} ({baseline_us:.1} µs)")
             }

@@ -8,6 +8,12 @@ pub fn median(values: &mut [f64]) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
+/// The first and the third quartile.
+pub fn quartiles(values: &mut [f64]) -> [f64; 2] {
+    values.sort_by(f64::total_cmp);
+    [1, 3].map(|part| values.get(values.len() * part / 4).copied().unwrap_or(f64::NAN))
+}
+
 /// The times of redismutex and of a baseline over the same rounds.
 #[derive(Serialize, Deserialize)]
 pub struct PairedTimes {
@@ -17,6 +23,8 @@ pub struct PairedTimes {
     pub baseline_us: f64,
     /// The median of the per-round ratios.
     pub ratio: f64,
+    /// The quartiles of those ratios.
+    pub spread: [f64; 2],
 }
 
 impl PairedTimes {
@@ -24,7 +32,9 @@ impl PairedTimes {
     pub fn of(rounds: &[(f64, f64)]) -> Self {
         let of =
             |part: fn(&(f64, f64)) -> f64| median(&mut Vec::from_iter(rounds.iter().map(part)));
-        Self { ours_us: of(|it| it.0), baseline_us: of(|it| it.1), ratio: of(|it| it.0 / it.1) }
+        let mut ratios = Vec::from_iter(rounds.iter().map(|it| it.0 / it.1));
+        let (ratio, spread) = (median(&mut ratios), quartiles(&mut ratios));
+        Self { ours_us: of(|it| it.0), baseline_us: of(|it| it.1), ratio, spread }
     }
 }
 

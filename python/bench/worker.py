@@ -57,11 +57,22 @@ def finish(work: Coroutine[Any, Any, Any]) -> Any:
     raise RuntimeError("a blocking library suspended")
 
 
+def connect(url: str) -> Any:
+    """The client of redis-py for one of our URLs."""
+    scheme, _, hosts, *path = url.split("/")
+    if "+" not in scheme:
+        return redis.StrictRedis.from_url(url, **POOL)
+    addresses = [(host, int(port)) for host, port in (it.split(":") for it in hosts.split(","))]
+    if "sentinel" in scheme:
+        return redis.Sentinel(addresses).master_for(path[0])
+    return redis.RedisCluster(*addresses[0])
+
+
 class Library:
     """A blocking library, connected to one URL."""
 
     def __init__(self, url: str) -> None:
-        self.client = redis.StrictRedis.from_url(url, **POOL)
+        self.client = connect(url)
 
     def lock(self, key: str) -> Any:
         """What the library's manual writes after `with`."""
@@ -232,6 +243,11 @@ class Version1(Library):
         held.release_lock()
 
 
+class NewMutex(Version1):
+    def lock(self, key: str) -> Any:
+        return self.make(key).acquire_lock(key)
+
+
 class Floor(Library):
     """Plain commands, without a lock object."""
 
@@ -287,6 +303,7 @@ LIBRARIES: dict[str, type[Library]] = {
     "python-redis-lock": PythonRedisLock,
     "redis-fifo-lock": RedisFifoLock,
     "redismutex 1.0.0": Version1,
+    "new mutex": NewMutex,
     "SET NX": SetNx,
     "BLPOP": Blpop,
 }
@@ -333,11 +350,11 @@ WORKLOADS: dict[str, Callable[..., Coroutine[Any, Any, list[int]]]] = {
 
 
 async def serve(kind: type[Library], read: Callable[[], Coroutine[Any, Any, bytes]]) -> None:
-    connect = functools.cache(kind)
+    library_for = functools.cache(kind)
     print(flush=True)
     while line := await read():
         verb, url, key, *numbers = line.decode().split()
-        library = connect(url)
+        library = library_for(url)
         if verb == "hold":
             held = await library.acquire(key)
             print(flush=True)

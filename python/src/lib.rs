@@ -25,7 +25,7 @@ mod _core {
     #[pymodule_export]
     use super::client::operations::{
         Acquisition, Cleanup, Extension, ForcedRelease, Grant, NoteEnd, Release, busy_error,
-        inspect, inspected, now,
+        inspect, inspected, now, now_seconds,
     };
     #[pymodule_export]
     use super::client::request_runner::{Change, Dialect, Fault, RequestRunner, Run};

@@ -9,8 +9,9 @@ from contextlib import contextmanager
 import pytest
 import redis.asyncio
 
-from conftest import PATIENT, requests
+from conftest import PATIENT, requests, unix_only
 from redismutex import Lock, RedisMutex, aio
+from test_topologies import cluster, port_of, sentinel  # noqa: F401
 
 HOUR = 3600
 
@@ -41,7 +42,7 @@ def test_new_lock_makes_few_calls(conn, key, timeout):
             pass
     assert len(making) <= 15, making
     assert len(using) <= 75, using
-    assert "_native_settings" not in using
+    assert "native_settings" not in using
 
 
 async def test_new_asyncio_lock_makes_few_calls(server, key):
@@ -80,3 +81,25 @@ async def test_task_locks_many_keys_by_few_scripts(quiet_server, quiet_conn):
         assert quiet_conn.exists(*range(1000)) == 1000
     assert requests(quiet_conn) < 100
     assert quiet_conn.exists(*range(1000)) == 0
+
+
+@unix_only
+@pytest.mark.parametrize("topology", ["conn", "sentinel", "cluster"])
+def test_new_objects_do_not_inspect_their_client_again(request, topology, key):
+    client = request.getfixturevalue(topology)
+    if topology == "sentinel":
+        client = redis.Sentinel([("127.0.0.1", client[0])]).master_for("it")
+    elif topology == "cluster":
+        client = redis.RedisCluster("127.0.0.1", port_of(client))
+    for _ in range(2):
+        with python_calls() as calls:
+            Lock(client, key, HOUR), RedisMutex(client)
+    assert len(calls) <= 30 and "from_client" not in calls, calls
+
+
+def test_free_lock_makes_three_writes(quiet_conn):
+    for lock in lambda: Lock(quiet_conn, "a", 60), lambda: RedisMutex(quiet_conn, **PATIENT).acquire("b"):
+        before = quiet_conn.info()["rdb_changes_since_last_save"]
+        with lock():
+            pass
+        assert quiet_conn.info()["rdb_changes_since_last_save"] - before == 3

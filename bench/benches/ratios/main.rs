@@ -22,16 +22,18 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
 const RESULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/results.json");
+const EVERY_LIBRARY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/every-library.md");
 const IMAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/images");
 
 type Workload = (&'static str, fn(&BenchRun));
 
-const WORKLOADS: [Workload; 10] = [
+const WORKLOADS: [Workload; 11] = [
     ("one-lock", peers::one_lock),
     ("hand-off", peers::hand_off),
     (peers::CONTENDED, peers::contended),
     ("many-locks", peers::many_locks),
     ("idle-waiters", peers::idle_waiters),
+    ("services", peers::services),
     ("tls", peers::tls),
     ("command-line", command_line::run),
     ("server-time", server_time::run),
@@ -86,6 +88,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         for (name, plot) in page::plots(&results) {
             fs::write(format!("{IMAGES}/{name}"), plot)?;
         }
+        fs::write(EVERY_LIBRARY, page::every_library(&results))?;
         print!("{}", page::tables(&results));
         return Ok(());
     }
@@ -110,7 +113,7 @@ fn measure(names: &[String], quick: bool, save: bool) -> Result<(), Box<dyn Erro
         results = Results { quick: quick || saved.quick, ..saved };
     }
     let field = peers::Field::new(&server).into();
-    let rounds = if quick { 1 } else { 7 };
+    let rounds = if quick { 1 } else { 11 };
     let mut run = BenchRun { server, field, rounds, quick, workload: "", rows: RefCell::default() };
     let mut failures = Vec::new();
     for (name, work) in WORKLOADS {

@@ -1,7 +1,8 @@
 //! The tables and bars that compare redismutex with its peers and the floor.
 
-use super::{LEADING, figure, workload_name};
+use super::{LEADING, figure, ratio, workload_name};
 use crate::results::{Language, Measurement, Results, Role, Row, Series};
+use crate::rounds::PairedTimes;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
@@ -34,17 +35,33 @@ impl<'a> Field<'a> {
         self.0.iter().find(|entry| entry.role == Role::Ours)
     }
 
+    /// The time of `ours` on `link`, and how it compares with the best peer and with the floor.
+    fn cells(&self, ours: &Entry<'_>, link: usize) -> String {
+        let peer = self.beside(ours, Role::Peer, link).map_or("-".into(), |(best, times)| {
+            format!("{} × {}, {}", ratio(&times), best.name, figure(times.baseline_us))
+        });
+        let floor = self.beside(ours, Role::Floor, link);
+        let floor = floor.map_or("-".into(), |(_, times)| figure(times.ratio) + " ×");
+        format!(" {} | {peer} | {floor} |", figure(ours.links[link].median_us()))
+    }
+
     /// The fastest library with `role` on `link`, and the time of `entry` as a multiple of its
     /// time.
-    fn beside(&self, entry: &Entry<'_>, role: Role, link: usize) -> Option<(&Entry<'a>, f64)> {
+    fn beside(
+        &self,
+        entry: &Entry<'_>,
+        role: Role,
+        link: usize,
+    ) -> Option<(&Entry<'a>, PairedTimes)> {
         let time = |entry: &Entry<'_>| entry.links[link].median_us();
         let rivals = self.0.iter().filter(|rival| rival.role == role);
         let best = rivals.min_by(|a, b| time(a).total_cmp(&time(b)))?;
-        Some((best, entry.links[link].ratio_to(&best.links[link])))
+        Some((best, entry.links[link].beside(&best.links[link])))
     }
 }
 
-/// A table for each language, with a row for each leading workload.
+/// A table for each language, with a row for each leading workload, for `Lock`, and for each other
+/// variant that loses.
 pub(super) fn leading(results: &Results) -> String {
     let mut text = String::new();
     for language in LANGUAGES {
@@ -55,20 +72,19 @@ pub(super) fn leading(results: &Results) -> String {
         let _ = writeln!(text, "| {language:?} |{links}\n|---|--:|---|---|--:|---|---|");
         for workload in LEADING {
             let field = Field::of(results, workload, language);
-            let Some(ours) = field.ours() else { continue };
-            let _ = write!(text, "| {} |", workload_name(workload));
-            for link in 0..LINKS.len() {
-                let [peer, floor] = [Role::Peer, Role::Floor].map(|role| {
-                    let Some((best, ratio)) = field.beside(ours, role, link) else {
-                        return "-".to_owned();
-                    };
-                    let time = figure(best.links[link].median_us());
-                    format!("**{} ×** {} ({time})", figure(ratio), best.name)
-                });
-                let _ =
-                    write!(text, " {} | {peer} | {floor} |", figure(ours.links[link].median_us()));
+            for (at, ours) in field.0.iter().filter(|it| it.role == Role::Ours).enumerate() {
+                let loses =
+                    |link| field.beside(ours, Role::Peer, link).is_some_and(|it| it.1.ratio > 1.0);
+                let variant = match at {
+                    0 => String::new(),
+                    _ if ours.name == "Lock" || loses(0) || loses(1) => {
+                        format!(", `{}`", ours.name)
+                    }
+                    _ => continue,
+                };
+                let cells = [0, 1].map(|link| field.cells(ours, link)).concat();
+                let _ = writeln!(text, "| {}{variant} |{cells}", workload_name(workload));
             }
-            text.push('\n');
         }
         text.push('\n');
     }
@@ -76,7 +92,7 @@ pub(super) fn leading(results: &Results) -> String {
 }
 
 /// A table for each leading workload, with a row for each library and one for the round trip.
-pub(super) fn details(results: &Results) -> String {
+pub fn every_library(results: &Results) -> String {
     let mut text = String::new();
     for workload in LEADING {
         let fields = LANGUAGES.map(|language| (language, Field::of(results, workload, language)));
@@ -92,7 +108,9 @@ pub(super) fn details(results: &Results) -> String {
                 let _ = write!(text, "| {language:?}: {ours}{} |", entry.name);
                 for (link, series) in entry.links.iter().enumerate() {
                     let [peer, floor] = [Role::Peer, Role::Floor].map(|role| {
-                        field.beside(entry, role, link).map_or("-".to_owned(), |it| figure(it.1))
+                        field
+                            .beside(entry, role, link)
+                            .map_or("-".to_owned(), |it| figure(it.1.ratio))
                     });
                     let _ = write!(text, " {} | {peer} | {floor} |", figure(series.median_us()));
                 }
@@ -124,7 +142,7 @@ pub(super) fn bars(results: &Results) -> Vec<(String, f64)> {
             let field = Field::of(results, workload, language);
             for (link, name) in LINKS.iter().enumerate() {
                 let best = field.ours().and_then(|ours| field.beside(ours, Role::Peer, link));
-                bars.extend(best.map(|(peer, ratio)| {
+                bars.extend(best.map(|(peer, PairedTimes { ratio, .. })| {
                     let workload = workload_name(workload);
                     (format!("{language:?}: {workload}, {name} / {}", peer.name), ratio)
                 }));

@@ -34,8 +34,7 @@ pub enum AfterFailover {
     #[default]
     Pause,
     /// Free locks are granted immediately, although another client may still hold one. For locks
-    /// that only save work. Do not use it in a database where any client sets `acknowledged_by`,
-    /// because that client's locks could then have two holders too.
+    /// that only save work.
     GrantAtOnce,
 }
 
@@ -136,9 +135,7 @@ impl Deployment {
         let conflict = match (self.after_restart, self.after_failover) {
             (_, Some(AfterFailover::GrantAtOnce)) if is_acknowledged => {
                 "after_failover=grant_at_once allows two holders after a failover, which \
-                 acknowledged_by is meant to prevent: remove one of them. All clients of a \
-                 database need the same acknowledged_by, so locks that only save work need another \
-                 database number, or a server outside your cluster"
+                 acknowledged_by is meant to prevent: remove one of them"
             }
             (Some(AfterRestart::GrantAtOnce), _) if is_acknowledged => {
                 "after_restart=grant_at_once does not work with acknowledged_by: remove it, and \

@@ -64,6 +64,7 @@ __all__ = [
     "is_generated_token",
     "new_token",
     "now",
+    "now_seconds",
     "sets_reply_timeout",
     "share_of",
     "unquote_url",
@@ -80,6 +81,7 @@ SHORTEST_DELAY: float
 SHORTEST_EXPIRY: float
 LONGEST: float
 
+def now_seconds() -> float: ...
 def now() -> int:
     """The lease clock, in nanoseconds."""
 

@@ -25,9 +25,8 @@ meter: Optional[Callable[[str, Call], AbstractContextManager[Callable[[Any], Any
 LONG_WAIT_SECONDS = 1.0
 
 
-def now() -> float:
-    """The clock that measures leases, in seconds. Not `time.monotonic`, which tests may patch."""
-    return _core.now() / 1e9
+#: The clock that measures leases, in seconds. Not `time.monotonic`, which tests may patch.
+now = _core.now_seconds
 
 
 _logged: weakref.WeakKeyDictionary[Any, set[str]] = weakref.WeakKeyDictionary()

@@ -57,6 +57,9 @@ class MutexDefault(Enum):
 
     MUTEX_DEFAULT = "that of the mutex"
 
+    # That of `Enum` is written in Python, and each call looks this value up in a cache.
+    __hash__ = object.__hash__
+
     def __repr__(self) -> str:
         return f"<{self.value}>"
 
@@ -66,9 +69,9 @@ MUTEX_DEFAULT = MutexDefault.MUTEX_DEFAULT
 
 def seconds(name: str, value: Any, is_lease: bool = False) -> float:
     """Converts `value` to seconds, or raises an error that names the setting."""
-    if type(value) is float:
+    if type(value) is float or (type(value) is int and 0 <= value <= _core.LONGEST):
         _core.check_seconds(name, value, is_lease)
-        return value
+        return float(value)
     if isinstance(value, timedelta):
         value = value.total_seconds()
     # `__float__` also admits `Decimal` and numpy numbers.
@@ -378,7 +381,7 @@ class Settings:
                 it, a restarted single server pauses for less: for the longest `expiry` among the
                 clients that reconnect, and 60 at most. A smaller value shortens the pause, but a
                 holder loses its lock if the server does not answer for about this long, even with a
-                longer `expiry`. Give all clients of a database the same value.
+                longer `expiry`. Give all clients of a key the same value.
             after_restart: Whether a single server begins a failover pause when it has restarted.
                 With the default, `"pause"`, it does, for the time that `longest_lease` describes.
                 With `"grant_at_once"` free locks are available immediately, although an earlier
@@ -389,14 +392,12 @@ class Settings:
                 replicas and the primary are a majority of the servers. That is one of several
                 conditions for a single holder across failovers; docs/guarantees.md has them all.
                 Each acquisition and renewal takes one more request, and nothing is granted or
-                renewed while too few replicas are connected. Give all clients of a database the
-                same value, even if they lock different keys. They share one failover pause, and a
-                client without this setting begins it too early.
+                renewed while too few replicas are connected. Give all users of a key the same
+                value.
             after_failover: Whether this mutex waits for the end of a failover pause. With the
                 default, `"pause"`, it does. With `"grant_at_once"` it takes free locks immediately,
                 so a lock may have two holders. Use that only for locks that merely save work. That
-                value is refused with `acknowledged_by`. Do not use it in a database where another
-                client sets that, because that client's locks could then have two holders too.
+                value is refused with `acknowledged_by`.
             limit: Makes the lock a semaphore with this many permits, so that several callers can
                 hold it. The default, `None`, allows one holder. The server stores no limit of its
                 own, so the smallest limit among the holders and the newcomer counts.
@@ -417,9 +418,9 @@ class Settings:
                 pause. The default, `"raise"`, raises the error. `"compute"` computes without the
                 lock, so several processes may do the same work. No other method is affected.
             fence_retention: For how many seconds the server keeps the record of a grant after its
-                lease has ended. The default is 600. The record keeps fencing tokens growing if the
-                server's clock is set back by less than this. Lower it to save memory if very many
-                keys are each locked once. It must be at least as long as the failover pause.
+                lease has ended. The default is 600, or 60 for a client that has taken 500 locks in
+                ten minutes. The record keeps fencing tokens growing if the server's clock is set
+                back by less than this. It must be at least as long as the failover pause.
             reply_timeout: For how many seconds a call waits for a server that says nothing. The
                 default is 3, and a `socket_timeout` above 5 in the client or the URL raises it. A
                 shorter time reports an outage sooner, but also fails calls during a short stall. A

@@ -746,23 +746,28 @@ class RedisMutex(BlockingLockMixin, BaseMutex):
         try:
             return self._transport(settings).call(call)
         except _ForkError:
-            self._binding.blocking = self._ready = None
+            binding = self._binding
+            binding.blocking = binding.for_options = binding.for_call = self._ready = None
             return self._transport(settings).call(call)
 
     def _transport(self, settings: Optional[NativeSettings]) -> Transport:
         """The transport with `settings`, or else with those of the mutex."""
         if self._binding.patch_state is not patches.state():
             self._attach(self._redis, self._frozen)
-        binding, options, ready = self._binding, self._frozen, self._ready
+        binding, options, ready = self._binding, self._frozen, self._ready or self._binding.for_options
         if settings is not None and binding.blocking is not None:
-            return binding.blocking.configured(settings)
+            last = binding.for_call
+            if last is None or last[0] != settings:
+                last = binding.for_call = settings.copy(), binding.blocking.configured(settings)
+            return last[1]
         if ready is None or ready[0] is not options:
             own = self._native_settings()
             if binding.server is None:
                 ready = options, through_client(ClientTransport, self.redis, own)
             else:
                 shared = binding.blocking or native.mutex_for(binding.server, native.owner_of(self.redis), own)
-                binding.blocking, ready = shared, (options, shared.configured(own))
+                ready = options, shared.configured(own)
+                binding.blocking, binding.for_options = shared, ready
             vars(self)["_ready"] = ready
         return ready[1] if settings is None else ready[1].configured(settings)
 

@@ -20,6 +20,12 @@ pub(crate) fn now() -> u64 {
     clock::now().0
 }
 
+/// The same in seconds.
+#[pyfunction]
+pub(crate) fn now_seconds() -> f64 {
+    now() as f64 / 1e9
+}
+
 /// The state machine that acquires a lock. Python sends its requests and passes back the replies.
 #[pyclass(frozen, module = "redismutex._core")]
 pub(crate) struct Acquisition(Mutex<external::Acquisition>);

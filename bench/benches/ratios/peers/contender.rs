@@ -19,6 +19,8 @@ pub(super) const BLPOP: &str = "BLPOP";
 /// therefore retries at once, and one of 3 ms pauses for 1 ms on average.
 pub(super) const RSLOCK_1_MS: &str = "rslock, retry delay 1 ms";
 pub(super) const RSLOCK_3_MS: &str = "rslock, retry delay 3 ms";
+/// Before the name of an async Rust library, this selects the runtime of `#[tokio::main]`.
+pub(super) const THREADED: &str = "threaded ";
 const SHORT_LOCK: &str = "Lock, timeout=5";
 /// The variants that differ from another library only while a lock is busy.
 const ONLY_CONTENDED: [&str; 3] = [RSLOCK_1_MS, RSLOCK_3_MS, SHORT_LOCK];
@@ -84,7 +86,9 @@ impl Contender {
         if !self.workers.is_empty() {
             return Ok(());
         }
-        self.workers = (0..PROCESSES).map(|_| Worker::start(self.command())).collect();
+        self.workers = (0..PROCESSES)
+            .map(|_| Worker::start(command(self.language, self.name, self.role)))
+            .collect();
         for number in 0..PROCESSES {
             self.workers[number].numbers()?;
             for url in urls {
@@ -94,22 +98,6 @@ impl Contender {
             }
         }
         Ok(())
-    }
-
-    pub(super) fn command(&self) -> Command {
-        if self.language == Language::Rust {
-            return worker::command(&format!("library {}", self.name));
-        }
-        let packages = Path::new(ROOT).join("target/bench");
-        assert!(packages.exists(), "the Python packages are missing: run `cargo xtask bench`");
-        // The peers include redismutex 1.0.0, which our package must shadow.
-        let ours = (self.role == Role::Ours).then(|| packages.join("ours"));
-        let path = std::env::join_paths(ours.into_iter().chain([packages.join("peers")]));
-        let mut python = Command::new("python3");
-        python.arg(format!("{ROOT}/python/bench/worker.py")).arg(self.name);
-        python.args((self.language == Language::Gevent).then_some("gevent"));
-        python.env("PYTHONPATH", path.expect("paths without a colon"));
-        python
     }
 
     /// A new key that this library can lock.
@@ -129,6 +117,23 @@ impl Contender {
         self.phases += 1;
         self.poll.mul_f64(part)
     }
+}
+
+/// The command of a worker process for one library.
+pub(super) fn command(language: Language, name: &str, role: Role) -> Command {
+    if language == Language::Rust {
+        return worker::command(&format!("library {name}"));
+    }
+    let packages = Path::new(ROOT).join("target/bench");
+    assert!(packages.exists(), "the Python packages are missing: run `cargo xtask bench`");
+    // The peers include redismutex 1.0.0, which our package must shadow.
+    let ours = (role == Role::Ours).then(|| packages.join("ours"));
+    let path = std::env::join_paths(ours.into_iter().chain([packages.join("peers")]));
+    let mut python = Command::new("python3");
+    python.arg(format!("{ROOT}/python/bench/worker.py")).arg(name);
+    python.args((language == Language::Gevent).then_some("gevent"));
+    python.env("PYTHONPATH", path.expect("paths without a colon"));
+    python
 }
 
 /// The names and versions of the peers and their clients.

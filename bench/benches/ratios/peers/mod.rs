@@ -4,10 +4,12 @@
 
 mod contender;
 mod library;
+mod services;
 mod tls;
 mod worker;
 
 pub(crate) use contender::versions;
+pub(crate) use services::services;
 pub(crate) use tls::tls;
 pub(crate) use worker::serve;
 
@@ -50,15 +52,15 @@ impl Field {
 type Round = Result<(f64, Vec<(&'static str, f64)>), String>;
 
 pub(crate) fn one_lock(run: &BenchRun) {
-    compare(run, 11, SET_NX, |contender, url| {
+    compare(run, [21, 21], SET_NX, |contender, url| {
         let key = contender.free_lock(&run.server);
-        contender.workers[0].say(&format!("pairs {url} {key} 60000000"));
+        contender.workers[0].say(&format!("pairs {url} {key} 30000000"));
         Ok((contender.workers[0].number()? as f64 / 1e3, Vec::new()))
     });
 }
 
 pub(crate) fn hand_off(run: &BenchRun) {
-    compare(run, 7, BLPOP, |contender, url| {
+    compare(run, [11, 11], BLPOP, |contender, url| {
         let time = repeat(Duration::from_millis(100), || {
             let key = contender.free_lock(&run.server);
             queue(contender, url, &key, 1)?;
@@ -73,7 +75,7 @@ pub(crate) fn hand_off(run: &BenchRun) {
 pub(crate) fn contended(run: &BenchRun) {
     const WARM_UP: Duration = Duration::from_millis(50);
     const LENGTH: Duration = Duration::from_millis(300);
-    compare(run, 5, BLPOP, |contender, url| {
+    compare(run, [11, 7], BLPOP, |contender, url| {
         let (key, admin) = (contender.free_lock(&run.server), run.server.admin());
         let start = now() + WARM_UP.as_nanos() as u64;
         let end = start + LENGTH.as_nanos() as u64;
@@ -98,8 +100,8 @@ pub(crate) fn contended(run: &BenchRun) {
 }
 
 pub(crate) fn many_locks(run: &BenchRun) {
-    compare(run, 3, SET_NX, |contender, url| {
-        let time = repeat(Duration::from_millis(150), || {
+    compare(run, [31, 5], SET_NX, |contender, url| {
+        let time = repeat(Duration::from_millis(60), || {
             let key = contender.free_lock(&run.server);
             contender.workers[0].say(&format!("many {url} {key} {LOCKS}"));
             Ok(contender.workers[0].number()? as f64 / 1e3)
@@ -110,7 +112,7 @@ pub(crate) fn many_locks(run: &BenchRun) {
 
 pub(crate) fn idle_waiters(run: &BenchRun) {
     let loads = idle_loads(run);
-    compare(run, 3, BLPOP, |contender, url| {
+    compare(run, [9, 5], BLPOP, |contender, url| {
         let notes = loads[&(contender.language, contender.name)].clone()?;
         let key = contender.free_lock(&run.server);
         queue(contender, url, &key, WAITERS)?;
@@ -186,11 +188,11 @@ fn repeat(
     Ok(median(&mut times))
 }
 
-/// Runs `round` for every library and `floor` on both links, `rounds` times, and records the
-/// results. A library that fails is left out of the later rounds, and its row has the reason.
+/// Runs `round` for every library and `floor` on both links, and records the results.
+/// A library that fails is left out of the later rounds, and its row has the reason.
 fn compare(
     run: &BenchRun,
-    rounds: usize,
+    [rust_rounds, python_rounds]: [usize; 2],
     floor: &str,
     round: impl Fn(&mut Contender, &str) -> Round,
 ) {
@@ -202,13 +204,15 @@ fn compare(
         entries.push((contender, started.map(|()| [Vec::new(), Vec::new()])));
     }
     relay.calibrate();
-    for number in 0..if run.quick { 1 } else { rounds } {
+    for number in 0..if run.quick { 1 } else { rust_rounds.max(python_rounds) } {
         for (link, url) in urls.iter().enumerate() {
             for place in 0..entries.len() {
                 // Reverse the order in every other round, because the machine's speed drifts.
                 let place = if number % 2 == 0 { place } else { entries.len() - 1 - place };
                 let (contender, outcome) = &mut entries[place];
-                let Ok(links) = outcome else { continue };
+                let is_rust = contender.language == Language::Rust;
+                let is_due = number < if is_rust { rust_rounds } else { python_rounds };
+                let (Ok(links), true) = (&mut *outcome, is_due) else { continue };
                 match round(contender, url) {
                     Ok(result) => links[link].push(result),
                     Err(reason) => *outcome = Err(reason),

@@ -1,10 +1,10 @@
 //! TLS: one lock in Python, on a `rediss://` client that trusts the system's authorities.
 
-use super::contender::Contender;
+use super::contender::command;
+use super::services::timer;
 use crate::BenchRun;
-use redismutex_bench::results::Language;
+use redismutex_bench::results::{Language, Role};
 use redismutex_bench::rounds::alternate;
-use redismutex_bench::worker::Worker;
 use redismutex_testkit::{Server, random_key, server::Port};
 use std::fs;
 use std::process::Command;
@@ -37,19 +37,12 @@ pub(crate) fn tls(run: &BenchRun) {
         .start();
 
     let url = format!("rediss://127.0.0.1:{}", port.number());
-    let start = |name| {
-        let is_wanted = |it: &Contender| it.language == Language::Python && it.name == name;
-        let mut command = Contender::all().into_iter().find(is_wanted).expect("listed").command();
+    let start = |name, role| {
+        let mut command = command(Language::Python, name, role);
         command.env("SSL_CERT_FILE", &bundle);
-        let line = format!("pairs {url} {} {}", random_key(), ROUND.as_nanos());
-        let mut worker = Worker::start(command);
-        worker.numbers().expect("the worker starts");
-        move || {
-            worker.say(&line);
-            Duration::from_nanos(worker.number().expect("the worker takes locks"))
-        }
+        timer(command, &format!("pairs {url} {} {}", random_key(), ROUND.as_nanos()))
     };
-    let times = alternate(run.rounds, start("Lock"), start("redis-py"));
+    let times = alternate(run.rounds, start("Lock", Role::Ours), start("redis-py", Role::Peer));
     run.compared("one lock, Python Lock", "redis-py", times);
 }
 

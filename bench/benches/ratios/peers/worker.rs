@@ -5,6 +5,7 @@
 //! times in nanoseconds:
 //!
 //! - `pairs LENGTH` acquires and releases for that long, and prints the mean time of a pair.
+//! - `apart CLIENTS LENGTH`, only in Rust, does the same with a key for each client.
 //! - `hold` acquires and prints an empty line. It releases at the next line, and prints the time of
 //!   that call at the line after, so that the answer does not compete with a hand-off for a core.
 //! - `wait CLIENTS SPREAD` starts clients, evenly within `SPREAD`. Each acquires and releases once.
@@ -12,6 +13,7 @@
 //! - `contend CLIENTS START END` prints how often each client acquired between the two times.
 //! - `many COUNT` acquires that many locks, releases them, and prints the time for each.
 
+use super::contender::THREADED;
 use super::library::{Library, finish, is_async};
 use redismutex_bench::worker::{now, tell};
 use std::collections::HashMap;
@@ -19,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) fn serve(name: &str) {
+    let (is_threaded, name) = (name.starts_with(THREADED), name.trim_start_matches(THREADED));
     let mut lines = std::io::stdin().lines().map_while(Result::ok);
     if !is_async(name) {
         return finish(obey(name, async || lines.next()));
@@ -29,7 +32,11 @@ pub(crate) fn serve(name: &str) {
     std::thread::spawn(move || {
         std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
     });
-    crate::runtime().block_on(obey(name, async || receiver.recv().await));
+    let runtime = match is_threaded {
+        true => tokio::runtime::Runtime::new().expect("a runtime"),
+        false => crate::runtime(),
+    };
+    runtime.block_on(obey(name, async || receiver.recv().await));
 }
 
 async fn obey(name: &str, mut read: impl AsyncFnMut() -> Option<String>) {
@@ -45,6 +52,7 @@ async fn obey(name: &str, mut read: impl AsyncFnMut() -> Option<String>) {
         let library = &libraries[url];
         tell(match (verb, &numbers[..]) {
             ("pairs", &[length]) => vec![pairs(library, key, length).await],
+            ("apart", &[clients, length]) => vec![apart(library, key, clients, length).await],
             ("hold", []) => {
                 let held = library.acquire(key).await;
                 tell([]);
@@ -70,6 +78,15 @@ async fn pairs(library: &Library, key: &str, length: u64) -> u64 {
         count += 1;
     }
     (now() - started) / count
+}
+
+async fn apart(library: &Arc<Library>, key: &str, clients: u64, length: u64) -> u64 {
+    let client = |number| {
+        let (library, key) = (library.clone(), format!("{key}:{number}"));
+        async move { 1.0 / pairs(&library, &key, length).await as f64 }
+    };
+    let locks_per_ns: f64 = library.together((0..clients).map(client)).await.into_iter().sum();
+    locks_per_ns.recip() as u64
 }
 
 async fn wait(library: &Arc<Library>, key: &str, clients: u64, spread: u64) -> Vec<u64> {

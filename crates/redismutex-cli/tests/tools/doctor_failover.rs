@@ -35,7 +35,7 @@ fn doctor_recommends_the_settings_to_copy() {
 
     let own = format!("{}?longest_lease=20&after_failover=grant_at_once", sentinel.url());
     let came = call(&own, &["doctor"]);
-    let advice = format!("{own} for all clients of this database");
+    let advice = format!("{own} for all clients of your keys");
     assert!(row(&came, "url").contains(&advice), "{came:?}");
     assert!(row(&came, "url").contains("`--expiry 8`"), "{came:?}");
 }

@@ -181,7 +181,7 @@ macro_rules! builder_settings {
         }
 
         /// How long a server that may have forgotten grants, after a failover or a restart, grants
-        /// no free lock; 60 s unless set. Choose the same in all clients of a database. If it is
+        /// no free lock; 60 s unless set. Choose the same in all clients of one key. If it is
         /// not set, a single server pauses after a restart only for the longest `expiry` of the
         /// returning clients, up to a minute.
         ///
@@ -206,8 +206,7 @@ macro_rules! builder_settings {
         /// Whether this mutex waits for the pause after a failover or a restart; it does unless
         /// set. With [`GrantAtOnce`](crate::AfterFailover::GrantAtOnce) it takes free locks at
         /// once, so a lock may then have two holders. Use that for locks that only save work. Not
-        /// allowed with `acknowledged_by`. Do not use it in a database where another client sets
-        /// that, because that client's locks could then have two holders too.
+        /// allowed with `acknowledged_by`.
         pub fn after_failover(mut self, after: $crate::AfterFailover) -> Self {
             self.0.deployment.after_failover = Some(after);
             self
@@ -219,15 +218,14 @@ macro_rules! builder_settings {
         /// each renewal takes one more request, and nothing is granted or renewed while fewer
         /// replicas follow the primary.
         ///
-        /// Choose the same in all clients of a database, even if they lock different keys. They
-        /// share one failover pause, and a client without this setting begins it too early.
+        /// Choose the same in all clients of one key.
         pub fn acknowledged_by(mut self, replicas: u32) -> Self {
             self.0.deployment.acknowledged_by = Some(replicas);
             self
         }
 
-        /// How long the server keeps the record of a grant, about 240 bytes, after its lease has
-        /// ended; ten minutes unless set. Lower it if very many keys are each locked once. Fencing
+        /// How long the server keeps the record of a grant after its lease has ended. Unless set,
+        /// that is ten minutes, or one for a client that has taken 500 locks in ten. Fencing
         /// tokens keep growing if the server's clock is set back by less than this. It must be at
         /// least as long as the pause after a failover or restart.
         pub fn fence_retention(mut self, retention: Duration) -> Self {

@@ -80,3 +80,27 @@ fn client_that_never_asked_for_the_slots_waits_too() {
     let tried = late.try_acquire(&key);
     assert!(matches!(tried, Err(Error::Unavailable { .. })), "two holders: {tried:?}");
 }
+
+#[test]
+fn idle_slot_takes_four_round_trips_and_no_script_text() {
+    let cluster = Cluster::start();
+    let (mutex, node) = (crate::connect(cluster.url()), &cluster.servers()[0]);
+    let admin = node.admin();
+    // A busy machine can split a write, so the least of several counts is the one to judge.
+    let cost = || {
+        let key = cluster.key_at(node);
+        std::thread::sleep(Duration::from_millis(150));
+        admin.cmd(&["CONFIG", "RESETSTAT"]);
+        mutex.acquire(key).unwrap().release().unwrap();
+        let reads: u64 = admin.info("stats", "total_reads_processed").unwrap().parse().unwrap();
+        // One read is that of INFO.
+        (reads - 1, admin.calls("eval").unwrap_or(0))
+    };
+    for _ in 0..2 {
+        let cold = (0..10).map(|_| cost()).filter(|(reads, _)| *reads > 2);
+        assert_eq!(cold.min(), Some((4, 0)));
+        admin.cmd(&["SCRIPT", "FLUSH"]);
+    }
+    admin.cmd(&["ACL", "SETUSER", "default", "-evalsha"]);
+    assert!((0..3).map(|_| cost().1).all(|evals| evals > 0));
+}

@@ -214,7 +214,7 @@ fn difference(edit: impl Fn(String) -> String) -> Option<String> {
                 let server = [&old, &new][side];
                 server.refuse(refusal);
                 server.change_replication(|it| {
-                    (it.is_primary, it.history) = (is_primary, "a".repeat(40))
+                    (it.is_primary, it.history) = (is_primary, "a".repeat(40));
                 });
                 let reply = server.run(scripts[number][gate][side], &keys, &args);
                 server.refuse(None);

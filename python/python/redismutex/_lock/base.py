@@ -215,13 +215,8 @@ class BaseLock:
         mutex, until = self._mutex, _log.now() + (wait if blocking else 0.0)
         if (mutex.delay, mutex.renew) != (sleep, not self.timeout):
             mutex.delay, mutex.renew = sleep, not self.timeout
-        expiry, timeout = seconds("expiry", mutex.expiry), self._timeout()
-        if timeout is None and isinstance(mutex._frozen.expiry, UnsetInt):
-            # redis-py's lock never ends here, so its users do not expect a stall to end it.
-            expiry = renewed_expiry(mutex._longest_lease())
-        lease = expiry if timeout is None else max(timeout, _SHORTEST_FIRST_LEASE_SECONDS)
-        # A waiter is handed at most `expiry`, so that a dead one does not cost a long timeout.
-        enough = max(lease * _FRESH_PART, expiry if expiry < lease else 0.0)
+        timeout = self._timeout()
+        lease, expiry, enough = _leases(mutex._frozen, mutex._binding.longest_lease, timeout)
         request: Action
         if blocking and wait > 0 and not mutex._binding.is_quorum:
             request = partial(mutex.acquire, self.name, block_time=wait, expiry=lease)
@@ -481,6 +476,19 @@ def _default_options(delay: float, renew: bool) -> Options:
 @lru_cache(maxsize=256)
 def _for_lock(options: Options) -> Options:
     return replace(options, is_lock=True)
+
+
+@lru_cache(maxsize=256)
+def _leases(options: Options, longest_lease: Optional[float], timeout: Optional[float]) -> tuple[float, float, float]:
+    """The lease to ask for, the longest that a waiter is handed, and the least that needs no
+    extension."""
+    expiry = seconds("expiry", options.capped_expiry(longest_lease))
+    if timeout is None and isinstance(options.expiry, UnsetInt):
+        # redis-py's lock never ends here, so its users do not expect a stall to end it.
+        expiry = renewed_expiry(longest_lease)
+    lease = expiry if timeout is None else max(timeout, _SHORTEST_FIRST_LEASE_SECONDS)
+    # A waiter is handed at most `expiry`, so that a dead one does not cost a long timeout.
+    return lease, expiry, max(lease * _FRESH_PART, expiry if expiry < lease else 0.0)
 
 
 def raise_translated(error: MutexConfigError) -> NoReturn:

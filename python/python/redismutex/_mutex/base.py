@@ -208,7 +208,7 @@ class BaseMutex(Settings):
 
     def _display_key(self, key: KeyLike, name: Name) -> Key:
         """The value of `mutex.key`: the key as given, or the name in Redis if there is a prefix."""
-        return name if self._frozen.prefix else cast(Key, key)
+        return name if name is key or self._frozen.prefix else cast(Key, key)
 
     def __getstate__(self) -> dict[str, Any]:
         """The settings and the client, without held locks and native connections."""

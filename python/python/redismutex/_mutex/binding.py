@@ -53,6 +53,9 @@ class Binding:
         self.longest_lease = failover["longest_lease"] or of_urls
         #: The native transport for threads, before it is configured.
         self.blocking: Optional[Transport] = None
+        #: The same with the options, and with the settings of one call, that were last asked for.
+        self.for_options: Optional[tuple[Options, Transport]] = None
+        self.for_call: Optional[tuple[NativeSettings, Transport]] = None
         #: The result of `NativeTransport.weakly`, for the event loop that last used this binding.
         self.in_loop: Optional[Callable[[LoopConnections, NativeSettings], Optional[Transport]]] = None
 

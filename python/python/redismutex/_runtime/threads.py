@@ -114,7 +114,11 @@ class _PollingQueue(Generic[T]):
 
 def new_queue() -> Any:
     """A queue that is safe to `put` into from a finalizer."""
-    return _PollingQueue[Any]() if _greenlet_library() else queue.SimpleQueue()
+    if _greenlet_library():
+        return _PollingQueue[Any]()
+    # After `patch_thread` alone, the queue that is written in C would block all greenlets.
+    would_block = starts_greenlets() and queue.SimpleQueue.__module__ == "_queue"
+    return vars(queue)["_PySimpleQueue"]() if would_block else queue.SimpleQueue()
 
 
 class Wakeup:

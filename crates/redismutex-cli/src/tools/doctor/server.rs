@@ -139,7 +139,7 @@ fn replication(
             format!(
                 "there are replicas, and if one takes over this address, clients that still reach \
                  the old primary get the same locks: set acknowledged_by={} in all clients of \
-                 this database{}",
+                 your keys{}",
                 majority_of(count.parse().unwrap_or(1)),
                 if count == "1" { ", after adding a second replica" } else { "" }
             ),

@@ -43,7 +43,7 @@ pub(super) fn recommended(urls: &[UrlSummary], majority: Option<u32>) -> Vec<Fin
         format!("{}{separator}{query}", url.address)
     };
     let mut text = urls.iter().map(with_settings).collect::<Vec<_>>().join(" ");
-    text += " for all clients of this database, with your login and TLS parameters; longest_lease \
+    text += " for all clients of your keys, with your login and TLS parameters; longest_lease \
              should be their longest expiry";
     if needs_slack {
         text += &format!(", plus {} s with Sentinel", slack.as_secs());

@@ -10,7 +10,7 @@ use crate::engine::sync::lock;
 use crate::engine::{Connection, Lane};
 use crate::protocol::failover::{self, EraReport, EraScope, ReplicaConfirmation};
 use crate::protocol::plain::RawCommand;
-use crate::protocol::{Effect, LockKeys, Request, slot_of};
+use crate::protocol::{Effect, Fault, FaultKind, LockKeys, Request, slot_of};
 use crate::{AfterFailover, ConnectionId, Deployment, Instant};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,6 +75,9 @@ struct EraCache {
 struct ConnectionEras {
     id: Option<ConnectionId>,
     has_asked: bool,
+    /// Whether the server has run `check_era.lua`, and has not replied NOSCRIPT since.
+    has_script: bool,
+    refuses_digests: bool,
     /// The slot that stores the server's own failover pause, and its last `check_era.lua` reply.
     of_server: Option<(u16, Arc<EraReport>)>,
     eras: BTreeMap<u16, Era>,
@@ -248,6 +251,23 @@ impl EraTracker {
         lock(&self.known).get(lane, connection).is_some_and(|on| on.has_asked)
     }
 
+    /// Whether `check_era.lua` goes by EVALSHA. Only a cluster runs it often enough to gain.
+    pub(crate) fn sends_digest(&self, lane: Lane, connection: ConnectionId) -> bool {
+        let takes_digest = |on: &ConnectionEras| on.has_script && !on.refuses_digests;
+        self.is_by_slot() && lock(&self.known).get(lane, connection).is_some_and(takes_digest)
+    }
+
+    /// Whether `check_era.lua` has to be sent again by EVAL after `fault`.
+    pub(crate) fn needs_source(&self, lane: Lane, connection: ConnectionId, fault: &Fault) -> bool {
+        let needs_source = fault.kind == FaultKind::NoScript || fault.refuses_digests();
+        if needs_source {
+            let mut known = lock(&self.known);
+            let on = known.on(lane, connection);
+            (on.has_script, on.refuses_digests) = (false, fault.refuses_digests());
+        }
+        needs_source
+    }
+
     /// The pause to ask the server for. No lease raises it beyond `longest_lease`, because no
     /// holder relies on a reply for longer.
     pub(crate) fn longest(&self, request: &Request) -> Duration {
@@ -292,16 +312,15 @@ impl EraTracker {
     ) -> Option<Arc<SharedReply>> {
         let mut known = lock(&self.known);
         let pending = &mut known.on(lane, connection.id()).pending;
-        // Compare only the arguments, without EVAL and the script's source.
-        let args = command.get(2..)?;
+        // Compare all but the script's source.
+        let args = [command.get(..1)?, command.get(2..)?].concat();
         if let Some((same, reply)) = pending.get(&slot)
-            && same == args
+            && *same == args
             && !reply.is_there()
             && !self.proof.outdates(reply.sent)
         {
             return Some(reply.clone());
         }
-        let args = args.to_vec();
         let reply = SharedReply::new(connection.send(&[command]).pop()?, now);
         pending.insert(slot, (args, reply.clone()));
         Some(reply)
@@ -386,7 +405,7 @@ impl EraTracker {
         }
         let mut known = lock(&self.known);
         let on = known.on(lane, connection);
-        on.has_asked = true;
+        (on.has_asked, on.has_script) = (true, !is_refused);
         on.of_server = of_server.map(|report| (slot, report)).or(on.of_server.take());
         on.pending.remove(&slot);
         on.eras.insert(slot, era);

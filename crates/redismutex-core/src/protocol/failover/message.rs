@@ -5,7 +5,7 @@ use crate::protocol::{Fault, FaultKind};
 use std::time::Duration;
 
 const REMEDY: &str = " (see `redismutex pause`; longest_lease sets the length of a pause, and \
-                      after_failover=grant_at_once skips it in a database without acknowledged_by)";
+                      after_failover=grant_at_once skips it, at the risk of two holders)";
 
 /// Where the pause that an acquire has met comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
